@@ -8,6 +8,7 @@ mod alerts;
 mod body;
 mod cli;
 mod config;
+mod decision;
 mod destination;
 mod hidden;
 mod http;

@@ -25,7 +25,7 @@ mod payloads;
 mod things;
 
 use files::FILES;
-pub use payloads::{FieldKind, PayloadObject, Payloads};
+pub use payloads::{FieldKind, Missing, PayloadObject, Payloads};
 pub use things::{Things, singular};
 
 /// Everything that is known about a provider.

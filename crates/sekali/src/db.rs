@@ -51,7 +51,8 @@ pub use sql::ParameterKind;
 pub(crate) use sql::Sql;
 pub use tables::{Check, CheckAll, ListTables, ReadTable, Setup, Table, TableColumn, UniqueIndex};
 pub(crate) use tables::{
-    Checked, Columns, ConvertedRow, Ran, Sample, StateColumn, Write, WriteKind, quoted,
+    Checked, Columns, ConvertedRow, CopyRows, Ran, Sample, StateColumn, TableCopy, Write,
+    WriteKind, quoted,
 };
 
 /// One unit of work against the database; it commits or rolls back as a whole.

@@ -16,6 +16,7 @@ use crate::mapping::Lookup;
 use crate::order::EffectOrder;
 use crate::reason::Reason;
 
+mod compat;
 mod config;
 mod field;
 mod filter;
@@ -23,17 +24,21 @@ mod message;
 mod row;
 mod samples;
 mod statements;
+mod tables;
 mod transition;
 mod value;
 
 pub use crate::db::ParameterKind;
 pub use crate::pattern::matches_pattern;
-pub use config::{ColumnConfig, EffectConfig, EffectKind, ParameterConfig};
+pub use compat::EffectConfig;
+pub use config::{ColumnConfig, ColumnSettings, EffectKind, EffectSettings, ParameterConfig};
 pub use field::{EventField, FieldRef, FieldRefs};
 pub use filter::Filter;
 pub(crate) use message::{Handing, PlannedMessage};
 pub(crate) use row::Row;
+pub use sekali_verify::Missing;
 pub(crate) use statements::Statements;
+pub(crate) use tables::KeptTable;
 pub(crate) use transition::{PlannedStep, Transition};
 
 /// An effect, checked and with its statements made.
@@ -85,7 +90,7 @@ pub(crate) fn values(cells: &[Cell]) -> Vec<Value<'_>> {
 
 impl Effect {
     /// Checks an effect's settings; the message reads after its place in the configuration.
-    pub fn build(config: &EffectConfig) -> Result<Self, String> {
+    pub fn new(config: &EffectSettings) -> Result<Self, String> {
         if let Some(name) = config.foreign() {
             let kind = config.kind.name();
             return Err(format!("{name} is no setting of kind = \"{kind}\""));
@@ -192,6 +197,14 @@ impl Effect {
         matches!(&self.act, Act::Step(transition) if transition.column.is_none())
     }
 
+    /// Returns the row that it upserts or deletes.
+    pub(crate) fn row(&self) -> Option<&Row> {
+        match &self.act {
+            Act::Row(row) => Some(row),
+            _ => None,
+        }
+    }
+
     pub(crate) fn act(&self) -> &Act {
         &self.act
     }
@@ -280,7 +293,7 @@ impl Effect {
 }
 
 /// Says what an effect does to which table.
-fn called(config: &EffectConfig) -> String {
+fn called(config: &EffectSettings) -> String {
     let kind = config.kind.name();
     if let Some(what) = config.table.as_ref().or(config.to.as_ref()) {
         return format!("{kind} {what}");

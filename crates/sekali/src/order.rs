@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
 
+pub(crate) mod origins;
 pub(crate) mod tick;
 
 /// Where an event stands in its entity's order.

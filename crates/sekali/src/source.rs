@@ -4,7 +4,7 @@
 //! its sender signs ([`Source::verify`]), how its payload is read ([`crate::identify`]) and what applying does
 //! ([`crate::effect`]). It does no I/O: secrets are handed in.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::Method;
@@ -14,7 +14,7 @@ use sekali_verify::{
 };
 
 use crate::db::Check;
-use crate::effect::{Effect, EffectConfig, EffectKind};
+use crate::effect::{Effect, EffectKind, EffectSettings, KeptTable};
 use crate::error::{Error, Result};
 use crate::event::Sender;
 use crate::forward::Forward;
@@ -112,8 +112,9 @@ pub struct Source {
     pub(crate) entrance: Entrance,
     /// How long a request holds its event, where it is answered once that is applied.
     pub(crate) held_for: Option<Duration>,
-    /// How long an event waits if a foreign key refuses its write.
+    /// How long an event waits for a row that it needs.
     pub(crate) wait_for_row: Duration,
+    kept_tables: OnceLock<Vec<KeptTable>>,
     max_body: Option<usize>,
     methods: Vec<Method>,
     is_signed: bool,
@@ -178,6 +179,7 @@ impl Source {
             wait_for_row: config
                 .wait_for_row
                 .map_or(Duration::from_hours(24), Into::into),
+            kept_tables: OnceLock::new(),
             max_body: None,
             methods: config.methods(preset)?,
             is_signed: !schemes.is_empty(),
@@ -354,6 +356,21 @@ impl Source {
             })
     }
 
+    /// Returns the tables that its effects write in the order of events.
+    pub(crate) fn kept_tables(&self) -> &[KeptTable] {
+        // Not before the first event, since a program may still add effects.
+        self.kept_tables
+            .get_or_init(|| KeptTable::all(&self.effects))
+    }
+
+    pub(crate) fn kept_table(&self, name: &str) -> Option<&KeptTable> {
+        self.kept_tables().iter().find(|table| table.name == name)
+    }
+
+    pub(crate) fn kept_table_names(&self) -> impl Iterator<Item = &str> {
+        self.kept_tables().iter().map(|table| &*table.name)
+    }
+
     /// Returns the offset of the provider's times that name none.
     pub(crate) fn time_offset(&self) -> Option<&str> {
         self.mapping.times.offset.as_deref()
@@ -380,8 +397,8 @@ impl Source {
 }
 
 fn effects(config: &SourceSettings) -> Result<Vec<Effect>> {
-    let build = |(index, effect): (usize, &EffectConfig)| {
-        Effect::build(effect).map_err(|problem| {
+    let build = |(index, effect): (usize, &EffectSettings)| {
+        Effect::new(effect).map_err(|problem| {
             Error::config(format!("source.{}.effect[{index}]", config.id), problem)
         })
     };

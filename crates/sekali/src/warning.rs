@@ -63,6 +63,8 @@ pub enum WarningCode {
     MissingEventId,
     /// A forward has no `final`, so most 4xx answers are kept for good.
     ImplicitFinal,
+    /// An optional column has no `missing`, so an event without the field erases its value.
+    ImplicitMissing,
     /// A type in `when` has a blank at its edge, or an invisible or typographic character.
     OddEventType,
     /// No source is configured.

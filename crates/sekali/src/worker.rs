@@ -1,7 +1,7 @@
 //! The worker: claims due events, applies them, and records what became of each attempt.
 //!
 //! A claim takes of each source what can be done in a moment ([`crate::claims`]), and a transaction applies several events
-//! together. If that fails, nothing of it is kept, and its events are applied again with more care ([`doubts`]), so that an event
+//! together. If that fails, nothing of it is kept, and its events are applied again with more care ([`schedule`]), so that an event
 //! only ever fails itself and costs the others one more round. Events that were taken over from a worker that died run alone from the
 //! start. While a worker is at it, its leases are renewed, so that no worker that lives is ever taken over.
 
@@ -25,8 +25,8 @@ use crate::wake::Wake;
 mod apply;
 mod batch;
 mod changes;
+mod columns;
 mod decide;
-mod doubts;
 mod fail;
 mod forward;
 mod gate;
@@ -37,6 +37,7 @@ mod prepare;
 mod rebuild;
 mod replay;
 mod rounds;
+mod schedule;
 mod steps;
 mod tie;
 mod watchdog;

@@ -161,6 +161,7 @@ impl Contender {
                 ids: traffic.ids,
                 sources: 0..self.sources(),
                 duplicates: traffic.duplicates,
+                is_partial: matches!(self, Self::Product(product) if product.mode == Mode::ApplyPartial),
                 first: traffic.first + done.deliveries(),
                 ..Load::new(self.address(), usize::MAX)
             };

@@ -31,6 +31,8 @@ pub(crate) struct Load {
     pub(crate) sources: Range<usize>,
     /// How many of a hundred requests repeat an earlier event.
     pub(crate) duplicates: usize,
+    /// Whether each event lacks a field.
+    pub(crate) is_partial: bool,
     /// As fast as possible without.
     pub(crate) per_second: Option<f64>,
     /// The number of the first event.
@@ -68,6 +70,7 @@ impl Load {
             ids: Ids::Rising,
             sources: 0..1,
             duplicates: 0,
+            is_partial: false,
             per_second: None,
             first: 0,
         }
@@ -117,7 +120,10 @@ impl Load {
             }
             let number = self.number(index);
             let source = self.sources.start + number % self.sources.len();
-            let event = Event::new(number, self.ids).to(source);
+            let mut event = Event::new(number, self.ids).to(source);
+            if self.is_partial {
+                event.lose_a_field();
+            }
             signer.write(&mut request, &event, Clock::System.now_ms());
             let status = connection.exchange(&request).await?;
             if status / 100 != 2 {

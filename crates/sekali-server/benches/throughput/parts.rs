@@ -120,6 +120,7 @@ pub(crate) fn all() -> Vec<Part> {
         beside::apply_postgres(),
         beside::php("mariadb", Store::MariaDb),
         beside::php("mysql", Store::MySql),
+        partial(),
         beside::payments(),
         beside::slow_fsync(),
         beside::handing_on(),
@@ -132,4 +133,30 @@ pub(crate) fn all() -> Vec<Part> {
         lasting::keys("keys", Store::Postgres),
         lasting::keys("keys-mariadb", Store::MariaDb),
     ]
+}
+
+fn partial() -> Part {
+    let stores = [
+        (Store::Sqlite, "SQLite, whole", "SQLite, partial"),
+        (Store::Postgres, "PostgreSQL, whole", "PostgreSQL, partial"),
+        (Store::MariaDb, "MariaDB, whole", "MariaDB, partial"),
+        (Store::MySql, "MySQL, whole", "MySQL, partial"),
+    ];
+    Part {
+        name: "partial",
+        title: "Applying events that each lack a random field",
+        lines: stores
+            .into_iter()
+            .flat_map(|(store, whole, partial)| {
+                [
+                    Line::new(whole, APPLY, store),
+                    Line::new(partial, Who::Product(Mode::ApplyPartial), store),
+                ]
+            })
+            .collect(),
+        beyond: None,
+        ratios: (0..stores.len())
+            .map(|index| Ratio::new(2 * index + 1, 2 * index).rate(0.8))
+            .collect(),
+    }
 }

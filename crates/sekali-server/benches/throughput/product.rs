@@ -22,6 +22,8 @@ pub(crate) enum Mode {
     Admit,
     /// Stores and applies them.
     Apply,
+    /// The same for events that each lack a random field, whose column keeps its value.
+    ApplyPartial,
     /// The same for many sources.
     ApplyMany,
     /// Applies them before it answers, and keeps the answer.
@@ -266,6 +268,9 @@ fn configure(folder: &TempDir, mode: Mode, place: &Place) -> Result<()> {
         config = config.replacen("[[source]]", "[[source]]\nmode = \"sync\"", 1);
         config.truncate(config.find("[[source.effect]]").ok_or("no effect")?);
         config.push_str(&std::fs::read_to_string(bench("payments.toml"))?);
+    }
+    if mode == Mode::ApplyPartial {
+        config = config.replace("missing = \"null\"", "missing = \"keep\"");
     }
     if let Mode::HandOn(to) = mode {
         config.push_str(&to.config());

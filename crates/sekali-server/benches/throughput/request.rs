@@ -45,6 +45,15 @@ impl Event {
         &self.body
     }
 
+    /// Takes a random field away. It is renamed, so that the body stays as long as a whole one.
+    pub(crate) fn lose_a_field(&mut self) {
+        const OPTIONAL: [&str; 5] = ["title", "summary", "authors", "citations", "published_at"];
+        let name = OPTIONAL[fastrand::usize(..OPTIONAL.len())];
+        self.body = String::from_utf8_lossy(&self.body)
+            .replacen(name, &name.to_uppercase(), 1)
+            .into();
+    }
+
     /// Has it sent to another source.
     pub(crate) fn to(self, number: usize) -> Self {
         Self {

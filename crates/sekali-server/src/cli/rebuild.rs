@@ -30,6 +30,9 @@ pub(crate) struct Rebuild {
     /// Swap although some events cannot be used any more, so that rows may lack something
     #[arg(long, requires = "swap")]
     force: bool,
+    /// Do not copy the rows and values of the old table that no stored event has
+    #[arg(long, requires = "into")]
+    events_only: bool,
 }
 
 impl Rebuild {
@@ -42,8 +45,13 @@ impl Rebuild {
         output::line(&format!("{into} has the rows of {entities} entities"));
         if whole.incomplete > 0 {
             let incomplete = whole.incomplete;
+            let result = if self.events_only {
+                "may lack something"
+            } else {
+                "keep old values and may lack something new"
+            };
             let problem = format!(
-                "events of {incomplete} entities are not kept any more or lack what the effects need, so that their rows may lack something"
+                "events of {incomplete} entities are not kept any more or lack what the effects need, so that their rows {result}"
             );
             if self.swap && !self.force {
                 bail!("{problem}; --force swaps the tables all the same");
@@ -82,7 +90,10 @@ impl Rebuild {
     /// Fills the new table, and goes on until few entities moved meanwhile; the result is told of the first pass, and since when the
     /// last one has to be repeated.
     async fn fill(&self, store: &Store, sources: &Sources, into: &str) -> anyhow::Result<Rebuilt> {
-        let fresh = Table::new(store, sources, &self.table, into).await?;
+        let mut fresh = Table::new(store, sources, &self.table, into).await?;
+        if self.events_only {
+            fresh = fresh.events_only();
+        }
         let progress = ProgressBar::new_spinner();
         let told = |entities| {
             progress.set_message(format!("{entities} entities"));

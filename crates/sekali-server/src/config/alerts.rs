@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sekali::effect::EffectConfig;
+use sekali::effect::EffectSettings;
 use sekali::source::Span;
 use sekali::{Error, Result, Source, SourceSettings};
 use serde::Deserialize;
@@ -26,7 +26,7 @@ pub(crate) struct AlertsConfig {
     /// How long before its end a secret is told of (14d).
     pub(crate) secret_ends: Span,
     /// What is done with an alert, as with any event.
-    pub(crate) effect: Vec<EffectConfig>,
+    pub(crate) effect: Vec<EffectSettings>,
 }
 
 impl Default for AlertsConfig {

@@ -6,6 +6,7 @@ use sekali::effect::{Effect, EffectKind};
 use sekali::machine::Machine;
 use sekali::order::EffectOrder;
 use sekali::{Sources, Warning, WarningCode};
+use sekali_verify::Preset;
 use serde::Deserialize;
 
 use super::Config;
@@ -28,6 +29,7 @@ impl Config {
         let mut warnings: Vec<_> = self
             .missing_event_ids()
             .chain(self.implicit_finals())
+            .chain(self.implicit_missing())
             .chain(self.odd_event_types())
             .collect();
         if sources.received().next().is_none() {
@@ -118,6 +120,44 @@ impl Config {
             );
             Warning::new(WarningCode::ImplicitFinal, message)
         })
+    }
+
+    fn implicit_missing(&self) -> Vec<Warning> {
+        let mut warnings = Vec::new();
+        for source in &self.source {
+            for effect in &source.effect {
+                let open: Vec<&str> = effect
+                    .columns
+                    .iter()
+                    .filter(|(_, column)| column.value.optional && column.missing.is_none())
+                    .map(|(name, _)| &**name)
+                    .collect();
+                if open.is_empty() {
+                    continue;
+                }
+                let usual = source
+                    .preset
+                    .as_deref()
+                    .and_then(Preset::find)
+                    .map(|preset| {
+                        format!(
+                            " (for {}, init writes \"{}\")",
+                            preset.title,
+                            preset.payloads().missing
+                        )
+                    });
+                let message = format!(
+                    "source {}: an event that lacks a field erases its value in {} ({}); in place of optional = true, write \
+                     missing = \"keep\" if the value is unchanged, or missing = \"null\" if it was removed{}",
+                    source.id,
+                    effect.table.as_deref().unwrap_or_default(),
+                    open.join(", "),
+                    usual.unwrap_or_default()
+                );
+                warnings.push(Warning::new(WarningCode::ImplicitMissing, message));
+            }
+        }
+        warnings
     }
 
     /// Warns of types that were pasted with characters that no event has. They would never match.

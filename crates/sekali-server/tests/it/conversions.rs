@@ -149,8 +149,7 @@ fn check_names_a_generated_column(store: &TestStore) {
 }
 
 fn doctor_names_a_column_that_stays_null(store: &TestStore) {
-    let columns =
-        "email = { from = '/emial', optional = true }, note = { from = '/note', optional = true }";
+    let columns = "email = { from = '/emial', missing = \"null\" }, note = { from = '/note', missing = \"null\" }";
     let server = start(store, "email text, note text", columns).serve();
     apply(store, &server, 1, r#""note":"rare""#);
     for version in 2..100 {

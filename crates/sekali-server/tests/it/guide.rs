@@ -137,12 +137,21 @@ macro_rules! page {
     };
 }
 
-#[test]
-fn first_hour() {
+fn play_on_postgres(text: &str) {
     let server = Postgres::start(&[]);
     let mut page = Page::new(APPLICATION, free_port());
     page.env.push(("DATABASE_URL", server.database()));
-    page.play(page!("first-hour"));
+    page.play(text);
+}
+
+#[test]
+fn first_hour() {
+    play_on_postgres(page!("first-hour"));
+}
+
+#[test]
+fn repairing_emptied_rows() {
+    play_on_postgres(page!("partial-events"));
 }
 
 #[test]

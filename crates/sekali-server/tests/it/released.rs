@@ -256,7 +256,16 @@ fn a_database_of_the_release_opens_and_goes_on(store: &TestStore) {
         Some(Kind::MySql(Flavor::MySql)) => "mysql",
     };
     store.run(&released(&format!("databases/{name}.sql")));
+    let is_postgres = name == "postgres";
+    if is_postgres {
+        store.run("grant update (last_event_id) on webhook_entities to pg_monitor");
+    }
     let server = store.receiver(ORDERS, "").serve();
+    if is_postgres {
+        let may_write =
+            "select has_column_privilege('pg_monitor', 'webhook_entities', 'origins', 'update')";
+        assert_eq!(store.query(may_write), "t", "a role needs no new grant");
+    }
     assert_eq!(
         hook("e1", order("o-1", 2, "paid")).send(&server).says(),
         "200 duplicate"

@@ -51,6 +51,24 @@ impl Pointer {
         Ok(Some(found))
     }
 
+    /// Returns whether the document says that there is no such value: the way there ends at a null, or behind the end of a list.
+    /// An object that only lacks a key says nothing.
+    pub fn is_cleared_in(&self, document: &Json<'_>) -> bool {
+        let mut found = document;
+        for step in &self.steps {
+            let next = match found {
+                Json::Object(members) => member(members, step).ok().flatten(),
+                Json::Array(items) => array_index(step).and_then(|index| items.get(index)),
+                _ => None,
+            };
+            match next {
+                Some(next) => found = next,
+                None => return matches!(found, Json::Null | Json::Array(_)),
+            }
+        }
+        *found == Json::Null
+    }
+
     /// Shows the pointer up to the step that is ambiguous.
     fn ambiguous(&self, index: usize) -> Ambiguous {
         let ends = self

@@ -4,8 +4,9 @@
 //! `src/payloads` and its name to the list here. List only fields that you saw in its API description, SDK or samples.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::Preset;
 
@@ -48,6 +49,7 @@ static FILES: &[(&str, &str)] = files![
     "shopify",
     "square",
     "stripe",
+    "telegram",
     "tripay",
     "twilio",
     "vercel",
@@ -67,8 +69,28 @@ pub struct Payloads {
     pub confirmed: Vec<String>,
     /// The largest body that the provider sends, if that is more than receivers accept by default.
     pub max_body_bytes: Option<usize>,
+    /// What it means if an event lacks a field.
+    pub missing: Missing,
     /// The main objects, by their names in the singular.
     pub objects: BTreeMap<String, PayloadObject>,
+}
+
+/// What it means if an event lacks a field.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Missing {
+    /// The value is unchanged.
+    #[default]
+    Keep,
+    /// The value was removed.
+    Null,
+}
+
+impl fmt::Display for Missing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
 }
 
 /// An object that events carry, such as a customer.

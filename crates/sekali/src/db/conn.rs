@@ -60,7 +60,7 @@ pub enum Conn<'c> {
     },
 }
 
-pub(super) use mysql::{PACKET, literal_rows, rendered, run_several};
+pub(super) use mysql::{PACKET, literal_rows, push_literal, rendered, run_several};
 pub(super) use postgres::ColumnTypes;
 
 /// What came of a query.

@@ -79,6 +79,14 @@ pub(crate) struct Sql {
 }
 
 impl Sql {
+    /// Returns whether it has a table's name as a word.
+    pub(crate) fn names(&self, table: &str) -> bool {
+        let name = table.rsplit('.').next().unwrap_or(table);
+        self.sqlite
+            .split(|character: char| !character.is_alphanumeric() && character != '_')
+            .any(|word| word.eq_ignore_ascii_case(name))
+    }
+
     /// Tells whether it may end the transaction on MySQL: what only reads or writes rows never does.
     pub(super) fn may_commit(&self) -> bool {
         const ROWS: [&str; 6] = ["select", "insert", "update", "delete", "replace", "with"];

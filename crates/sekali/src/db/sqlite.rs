@@ -36,6 +36,7 @@ const MIGRATIONS: &[&str] = &[
     include_str!("../../migrations/sqlite/0007_people.sql"),
     include_str!("../../migrations/sqlite/0008_requests.sql"),
     include_str!("../../migrations/sqlite/0009_variants.sql"),
+    include_str!("../../migrations/sqlite/0010_origins.sql"),
 ];
 /// Transactions that may wait in one line.
 const MAX_WAITING: usize = 64;

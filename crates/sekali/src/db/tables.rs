@@ -5,21 +5,28 @@
 //!
 //! SQLite writes row by row. The others write all rows at once; for PostgreSQL values are text that is cast to the types
 //! of their columns, without the length of those, so that a text that is too long is refused and not cut.
+//!
+//! A row may be partial. Databases check `not null` before they look for a conflict, so such a row is updated first, and inserted
+//! only if it is absent.
 
+use super::convert::Vendor;
 use super::{Conn, Sql, Transaction, Value};
 use crate::error::{DbError, Error, Result, Step as _};
 use crate::warning::{Warning, WarningCode};
 
+mod copy;
 mod describe;
 mod loose;
 mod mysql;
 mod postgres;
 mod risks;
 mod setup;
+mod single;
 mod sqlite;
 mod state;
 mod targets;
 
+pub(crate) use copy::{CopyRows, TableCopy};
 pub use describe::{ListTables, ReadTable, Table, TableColumn, UniqueIndex};
 pub use setup::{CheckAll, Setup};
 pub(crate) use state::StateColumn;
@@ -47,7 +54,7 @@ pub(crate) struct Write {
     kind: WriteKind,
     columns: Columns,
     sqlite: sqlite::Texts,
-    mysql: mysql::Texts,
+    mysql: mysql::Writer,
     targets: targets::TargetCache,
 }
 
@@ -61,6 +68,22 @@ pub(crate) struct Columns {
     pub(crate) version: Option<String>,
     /// Where the value of each key and each other column comes from.
     pub(crate) places: Vec<String>,
+    /// The columns that an event need not have a value for.
+    pub(crate) optional: Vec<String>,
+}
+
+impl Columns {
+    /// Names the columns in the order of a row's values.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+        self.keys.iter().chain(&self.others)
+    }
+
+    /// Returns the index of the version among a row's values.
+    fn version_index(&self) -> Option<usize> {
+        self.version
+            .as_ref()
+            .map(|_| self.keys.len() + self.others.len() - 1)
+    }
 }
 
 impl Write {
@@ -68,7 +91,7 @@ impl Write {
     pub(crate) fn new(kind: WriteKind, columns: Columns) -> Self {
         Self {
             sqlite: sqlite::Texts::new(kind, &columns),
-            mysql: mysql::Texts::new(kind, &columns),
+            mysql: mysql::Writer::default(),
             targets: targets::TargetCache::default(),
             kind,
             columns,
@@ -84,9 +107,8 @@ impl Write {
         rows: &[ConvertedRow<'_>],
         guarded: bool,
     ) -> Result<Ran, DbError> {
-        let rows: Vec<Vec<Value<'_>>> = rows.iter().map(|row| row.values().collect()).collect();
         let ran = self
-            .execute(conn, &rows, guarded && self.columns.version.is_some())
+            .execute(conn, rows, guarded && self.columns.version.is_some())
             .await;
         if ran
             .as_ref()
@@ -101,7 +123,7 @@ impl Write {
     async fn execute(
         &self,
         conn: &mut Conn<'_>,
-        rows: &[Vec<Value<'_>>],
+        rows: &[ConvertedRow<'_>],
         uses_guard: bool,
     ) -> Result<Ran, DbError> {
         if let Conn::Postgres { db, types, wire } = conn {
@@ -120,14 +142,6 @@ impl Write {
             }
         }
         Ok(Ran::Done)
-    }
-
-    /// Returns the values that a statement binds.
-    fn bound<'r, 'v>(&self, row: &'r [Value<'v>], uses_guard: bool) -> &'r [Value<'v>] {
-        match self.kind {
-            WriteKind::Delete if !uses_guard => self.key_of(row),
-            _ => row,
-        }
     }
 
     /// Makes the same write to another table with such columns.
@@ -152,14 +166,18 @@ impl Write {
         &self.columns.table
     }
 
+    pub(crate) fn columns(&self) -> &Columns {
+        &self.columns
+    }
+
     /// Returns how many of a row's values are its key.
     pub(crate) fn key_len(&self) -> usize {
         self.columns.keys.len()
     }
 
     /// Returns the values of a row's key.
-    fn key_of<'r, 'v>(&self, row: &'r [Value<'v>]) -> &'r [Value<'v>] {
-        &row[..self.columns.keys.len()]
+    fn key_of<'r>(&self, row: &'r ConvertedRow<'_>) -> Vec<Value<'r>> {
+        row.values().take(self.key_len()).collect()
     }
 
     async fn check(&self, conn: &mut Conn<'_>) -> Result<(), DbError> {
@@ -170,8 +188,8 @@ impl Write {
                 }
             }
             Conn::MySql { .. } => {
-                for sql in self.mysql.all() {
-                    conn.check(sql).await?;
+                for sql in mysql::to_check(self) {
+                    conn.check(&sql).await?;
                 }
             }
             Conn::Postgres { db, types, .. } => {
@@ -182,6 +200,14 @@ impl Write {
             }
         }
         Ok(())
+    }
+}
+
+fn vendor(conn: &Conn<'_>) -> Vendor {
+    match conn {
+        Conn::Sqlite { .. } => Vendor::Sqlite,
+        Conn::Postgres { .. } => Vendor::Postgres,
+        Conn::MySql { .. } => Vendor::MySql,
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use sekali_verify::Span;
-use serde::{Deserialize, Deserializer};
+use sekali_verify::{Missing, Span};
+use serde::{Deserialize, Deserializer, de};
 
 use super::FieldRefs;
 use crate::db::ParameterKind;
@@ -44,7 +44,8 @@ impl EffectKind {
 /// The settings of an effect.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct EffectConfig {
+#[non_exhaustive]
+pub struct EffectSettings {
     /// What it does.
     pub kind: EffectKind,
     /// What it is called in decisions and logs; made of what it does otherwise.
@@ -61,7 +62,7 @@ pub struct EffectConfig {
     pub key: BTreeMap<String, ColumnConfig>,
     /// The other columns that an upsert writes.
     #[serde(default)]
-    pub columns: BTreeMap<String, ColumnConfig>,
+    pub columns: BTreeMap<String, ColumnSettings>,
     /// The column that holds the entity's version; it guards the write.
     pub version_column: Option<String>,
     /// The statements that are run, in the same transaction.
@@ -102,7 +103,7 @@ pub struct EffectConfig {
     pub timeout: Option<Span>,
 }
 
-impl EffectConfig {
+impl EffectSettings {
     /// Finds a setting that an effect of this kind does not have.
     pub(super) fn foreign(&self) -> Option<&'static str> {
         let (is_row, is_step, is_message) = (
@@ -161,6 +162,25 @@ pub struct ColumnConfig {
     pub optional: bool,
 }
 
+/// Where the value of an upsert's column comes from, and what it means if an event has none.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ColumnSettings {
+    /// The places, and whether an event may lack them all.
+    pub value: ColumnConfig,
+    /// What it means if an event does. By default, null.
+    pub missing: Option<Missing>,
+}
+
+impl From<ColumnConfig> for ColumnSettings {
+    fn from(value: ColumnConfig) -> Self {
+        Self {
+            value,
+            missing: None,
+        }
+    }
+}
+
 /// Where a parameter's value comes from, and what it is.
 #[derive(Clone, Debug)]
 pub struct ParameterConfig {
@@ -170,31 +190,63 @@ pub struct ParameterConfig {
     pub kind: ParameterKind,
 }
 
-impl<'de> Deserialize<'de> for ColumnConfig {
+impl<'de> Deserialize<'de> for ColumnSettings {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
         struct Table {
             from: FieldRefs,
-            #[serde(default)]
-            optional: bool,
+            optional: Option<bool>,
+            missing: Option<Missing>,
         }
         #[derive(Deserialize)]
         #[serde(
             untagged,
-            expecting = "a place (\"/a/b\", \"header:Name\", \"event:field\"), a list of them, or { from = …, optional = true }"
+            expecting = "a place (\"/a/b\", \"header:Name\", \"event:field\"), a list of them, or { from = …, missing = \"keep\" or \"null\" }"
         )]
         enum Form {
             Plain(FieldRefs),
             Table(Table),
         }
-        Ok(match Form::deserialize(deserializer)? {
-            Form::Plain(from) => Self {
+        match Form::deserialize(deserializer)? {
+            Form::Plain(from) => Ok(ColumnConfig {
                 from,
                 optional: false,
-            },
-            Form::Table(Table { from, optional }) => Self { from, optional },
-        })
+            }
+            .into()),
+            Form::Table(Table {
+                optional: Some(false),
+                missing: Some(_),
+                ..
+            }) => Err(de::Error::custom(
+                "a column with missing is optional; remove optional = false",
+            )),
+            Form::Table(Table {
+                from,
+                optional,
+                missing,
+            }) => {
+                let optional = optional.unwrap_or(missing.is_some());
+                Ok(Self {
+                    value: ColumnConfig { from, optional },
+                    missing,
+                })
+            }
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for ColumnConfig {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match ColumnSettings::deserialize(deserializer)? {
+            ColumnSettings {
+                value,
+                missing: None,
+            } => Ok(value),
+            _ => Err(de::Error::custom(
+                "only the columns of an upsert take missing; a key does not",
+            )),
+        }
     }
 }
 

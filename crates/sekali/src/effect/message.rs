@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::field::FieldRef;
 use super::filter::Filter;
-use super::{ColumnConfig, EffectConfig, FieldRefs, value};
+use super::{ColumnConfig, EffectSettings, FieldRefs, value};
 use crate::error::storable;
 use crate::event::Claimed;
 use crate::limits::MAX_KEY_BYTES;
@@ -42,7 +42,7 @@ enum Part {
 }
 
 impl Handing {
-    pub(super) fn build(config: &EffectConfig) -> Result<Self, String> {
+    pub(super) fn build(config: &EffectSettings) -> Result<Self, String> {
         let to = config.to.as_deref();
         let to = to.ok_or("to is missing: the id of the destination")?;
         let transform = config.transform.as_deref().map(Filter::parse);

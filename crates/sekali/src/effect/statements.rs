@@ -1,7 +1,7 @@
 //! The user's own statements with their parameters.
 
 use super::value::{read_all, read_parameter};
-use super::{Cell, ColumnConfig, EffectConfig, ParameterConfig};
+use super::{Cell, ColumnConfig, EffectSettings, ParameterConfig};
 use crate::db::{Checked, Routine, Sql};
 use crate::error::Failure;
 use crate::event::Claimed;
@@ -21,7 +21,7 @@ impl Statements {
     pub(super) fn build(
         place: &str,
         texts: &[String],
-        config: &EffectConfig,
+        config: &EffectSettings,
     ) -> Result<Self, String> {
         let mut parameters: Vec<(String, ParameterConfig)> = Vec::new();
         for (name, parameter) in &config.parameters {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::value::read;
-use super::{Cell, ColumnConfig, EffectConfig, Statements, check_name, values};
+use super::{Cell, ColumnConfig, EffectSettings, Statements, check_name, values};
 use crate::db::{Checked, Conn, Routine, StateColumn};
 use crate::error::{DbError, Failure};
 use crate::event::Claimed;
@@ -40,7 +40,7 @@ pub(crate) struct PlannedStep {
 }
 
 impl Transition {
-    pub(super) fn build(config: &EffectConfig) -> Result<Self, String> {
+    pub(super) fn build(config: &EffectSettings) -> Result<Self, String> {
         let from = config.state.clone();
         let from = from.ok_or("state is missing: where the payload says which state is reached")?;
         let initial = config
@@ -145,7 +145,7 @@ impl Transition {
 }
 
 /// Finds the column of the user that holds the state, where there is one.
-fn state_column(config: &EffectConfig) -> Result<Option<StateColumn>, String> {
+fn state_column(config: &EffectSettings) -> Result<Option<StateColumn>, String> {
     let (table, column) = match (&config.table, &config.column, config.key.is_empty()) {
         (None, None, true) => return Ok(None),
         (Some(table), Some(column), false) => (table, column),
@@ -167,7 +167,7 @@ fn state_column(config: &EffectConfig) -> Result<Option<StateColumn>, String> {
 
 /// Reads the statements that belong to states.
 fn on_states(
-    config: &EffectConfig,
+    config: &EffectSettings,
     machine: &Machine,
 ) -> Result<BTreeMap<String, Statements>, String> {
     let mut on = BTreeMap::new();

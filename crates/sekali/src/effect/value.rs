@@ -1,6 +1,6 @@
 //! The value of one column or parameter: out of the payload, a header or what identification found.
 
-use sekali_verify::Json;
+use sekali_verify::{Json, Place};
 
 use super::{ColumnConfig, EventField, FieldRef, ParameterConfig};
 use crate::db::{Cell, ParameterKind};
@@ -110,6 +110,22 @@ fn read_as(
         }
     }
     found.ok_or(Reason::FieldMissing)
+}
+
+/// Returns whether the event says that a column has no value, and does not just leave it out.
+pub(super) fn is_cleared(lookup: &Lookup<'_>, column: &ColumnConfig) -> bool {
+    column.from.0.iter().any(|place| {
+        let FieldRef::Place(place) = place else {
+            return false;
+        };
+        if let Place::Body(path) = place
+            && let Some((pointer, document)) = path.pointer().zip(lookup.view.json())
+        {
+            pointer.is_cleared_in(document)
+        } else {
+            matches!(lookup.view.json_at(place), Ok(Some(Json::Null)))
+        }
+    })
 }
 
 /// Tells whether the place that counts for a column holds a text that cannot be written.

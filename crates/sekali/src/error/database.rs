@@ -148,6 +148,19 @@ impl DbError {
         }
     }
 
+    /// Returns whether a `not null` column got no value.
+    pub(crate) fn violates_not_null(&self) -> bool {
+        match self {
+            Self::Sqlite(rusqlite::Error::SqliteFailure(error, _)) => {
+                error.extended_code == rusqlite::ffi::SQLITE_CONSTRAINT_NOTNULL
+            }
+            Self::Network(sqlx::Error::Database(error)) => {
+                error.kind() == sqlx::error::ErrorKind::NotNullViolation
+            }
+            _ => false,
+        }
+    }
+
     /// Returns whether a constraint that is checked at the commit can cause this error. SQLite defers only foreign keys.
     pub(crate) fn may_be_deferred_constraint(&self) -> bool {
         match self {

@@ -1,9 +1,8 @@
-//! Types of earlier releases. Programs may build them with struct literals, so they never get another field.
+//! Types of earlier releases.
 
 use std::collections::BTreeMap;
 
 use sekali_verify::{AnswerRules, Condition, Handshake, Map, Pattern, Pointer, Verb};
-use serde::Deserialize;
 
 use super::{
     Addresses, FingerprintRule, Mode, Ordering, RateLimit, Resolve, RetryConfig, SchemeRef,
@@ -13,73 +12,49 @@ use crate::effect::EffectConfig;
 use crate::error::Result;
 use crate::forward::ForwardConfig;
 use crate::order::{EqualVersion, Tie};
+use crate::predecessor::predecessor;
 
-/// Declares the struct and its conversion from the fields that it shares with its successor.
-macro_rules! source_config {
-    ($($(#[$attribute:meta])* $field:ident: $type:ty,)*) => {
-        /// The predecessor of [`SourceSettings`], without `wait_for_row` and `forward.final`.
-        #[derive(Clone, Debug, Deserialize)]
-        #[serde(deny_unknown_fields)]
-        pub struct SourceConfig {
-            $(
-                #[doc = concat!("See [`SourceSettings::", stringify!($field), "`](field@SourceSettings::", stringify!($field), ").")]
-                $(#[$attribute])*
-                pub $field: $type,
-            )*
-            /// The application that gets the event and answers it.
-            pub forward: Option<ForwardConfig>,
-        }
-
-        impl From<SourceConfig> for SourceSettings {
-            fn from(config: SourceConfig) -> Self {
-                Self {
-                    $($field: config.$field,)*
-                    forward: config.forward.map(Into::into),
-                    wait_for_row: None,
-                }
-            }
-        }
-    };
-}
-
-source_config! {
-    id: String,
-    path: Option<String>,
-    preset: Option<String>,
-    scheme: Option<SchemeRef>,
-    #[serde(default)] settings: BTreeMap<String, String>,
-    handshake: Option<Vec<Handshake>>,
-    #[serde(default)] confirm_handshakes: bool,
-    public_url: Option<String>,
-    allow_from: Option<Addresses>,
-    #[serde(default)] keep_rejected: u32,
-    #[serde(default)] unsigned: bool,
-    #[serde(default)] secrets: Vec<SecretRef>,
-    tolerance: Option<Span>,
-    tolerance_future: Option<Span>,
-    #[serde(default)] strict_expiry: bool,
-    unusable: Option<Unusable>,
-    #[serde(default)] fingerprint: FingerprintRule,
-    volatile: Option<Vec<Pointer>>,
-    #[serde(default)] map: Map,
-    methods: Option<Vec<Verb>>,
-    batch: Option<Vec<Pattern>>,
-    batch_when: Option<Vec<Condition>>,
-    replay_guard: Option<bool>,
-    equal_version: Option<EqualVersion>,
-    rank: Option<Vec<String>>,
-    tie: Option<Tie>,
-    #[serde(default)] require_version: bool,
-    max_future: Option<Span>,
-    #[serde(default)] order: Ordering,
-    #[serde(default)] worker: Work,
-    #[serde(default)] retry: RetryConfig,
-    #[serde(default)] answer: AnswerRules,
-    rate_limit: Option<RateLimit>,
-    #[serde(default)] store_headers: Vec<String>,
-    #[serde(default)] mode: Mode,
-    lease: Option<Span>,
-    #[serde(default)] effect: Vec<EffectConfig>,
+predecessor! {
+    SourceConfig of SourceSettings, without [wait_for_row] {
+        id: String,
+        path: Option<String>,
+        preset: Option<String>,
+        scheme: Option<SchemeRef>,
+        #[serde(default)] settings: BTreeMap<String, String>,
+        handshake: Option<Vec<Handshake>>,
+        #[serde(default)] confirm_handshakes: bool,
+        public_url: Option<String>,
+        allow_from: Option<Addresses>,
+        #[serde(default)] keep_rejected: u32,
+        #[serde(default)] unsigned: bool,
+        #[serde(default)] secrets: Vec<SecretRef>,
+        tolerance: Option<Span>,
+        tolerance_future: Option<Span>,
+        #[serde(default)] strict_expiry: bool,
+        unusable: Option<Unusable>,
+        #[serde(default)] fingerprint: FingerprintRule,
+        volatile: Option<Vec<Pointer>>,
+        #[serde(default)] map: Map,
+        methods: Option<Vec<Verb>>,
+        batch: Option<Vec<Pattern>>,
+        batch_when: Option<Vec<Condition>>,
+        replay_guard: Option<bool>,
+        equal_version: Option<EqualVersion>,
+        rank: Option<Vec<String>>,
+        tie: Option<Tie>,
+        #[serde(default)] require_version: bool,
+        max_future: Option<Span>,
+        #[serde(default)] order: Ordering,
+        #[serde(default)] worker: Work,
+        #[serde(default)] retry: RetryConfig,
+        #[serde(default)] answer: AnswerRules,
+        rate_limit: Option<RateLimit>,
+        #[serde(default)] store_headers: Vec<String>,
+        #[serde(default)] mode: Mode,
+        lease: Option<Span>,
+        #[serde(default)] effect: Vec<EffectConfig> => effect.into_iter().map(Into::into).collect(),
+        forward: Option<ForwardConfig> => forward.map(Into::into),
+    }
 }
 
 impl Source {

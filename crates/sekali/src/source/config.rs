@@ -11,7 +11,7 @@ use sekali_verify::{
 use serde::Deserialize;
 
 use crate::answers::Answers;
-use crate::effect::{Effect, EffectConfig, EffectKind};
+use crate::effect::{Effect, EffectKind, EffectSettings};
 use crate::error::{Error, Result};
 use crate::fingerprint::FingerprintRule;
 use crate::forward::{Forward, ForwardSettings};
@@ -103,7 +103,7 @@ pub struct SourceSettings {
     /// How failed attempts are repeated.
     #[serde(default)]
     pub retry: RetryConfig,
-    /// How long an event waits if a foreign key refuses its write (24h). With zero it is a dead letter at once.
+    /// How long an event waits for its own row, or for one that a foreign key needs (24h). With zero it is a dead letter at once.
     pub wait_for_row: Option<Span>,
     /// What the sender hears.
     #[serde(default)]
@@ -122,7 +122,7 @@ pub struct SourceSettings {
     pub forward: Option<ForwardSettings>,
     /// What applying an event does.
     #[serde(default)]
-    pub effect: Vec<EffectConfig>,
+    pub effect: Vec<EffectSettings>,
 }
 
 impl SourceSettings {
@@ -303,7 +303,7 @@ impl SourceSettings {
             let problem = "its answer is that of the delivery, so the source needs mode = \"sync\"";
             return Err(self.error("forward", problem));
         }
-        let steps = |effect: &EffectConfig| effect.kind == EffectKind::Transition;
+        let steps = |effect: &EffectSettings| effect.kind == EffectKind::Transition;
         if self.order.contiguous || self.effect.iter().any(steps) {
             let problem = "an application is asked before the order of events is known, so neither contiguous versions nor \
                 transitions go with it";

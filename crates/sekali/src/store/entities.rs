@@ -19,6 +19,8 @@ pub(crate) struct EntityState {
     pub(crate) was_reset: bool,
     /// The state of its state machine, where one keeps it here.
     pub(crate) stands_in: Option<String>,
+    /// Which events gave the columns their values, as [`Origins`](crate::order::origins::Origins) stores it.
+    pub(crate) origins: Option<String>,
     /// Whether this transaction moved it.
     pub(crate) has_moved: bool,
 }
@@ -38,7 +40,7 @@ static MISSING: Insert = Insert::new(
 );
 
 static LOCK: Select = Select::new(
-    "version, occurred_at, type_rank, last_event_id, deleted, reset_at, state",
+    "version, occurred_at, type_rank, last_event_id, deleted, reset_at, state, origins",
     "webhook_entities",
     "source = {0} and scope = {1} and entity_type = {2} and entity_id = {3}",
     KEY,
@@ -92,6 +94,7 @@ async fn lock(conn: &mut Conn<'_>, keys: &[EntityKey]) -> Result<HashMap<usize, 
             is_deleted: row.int(4)? != 0,
             was_reset: row.opt_int(5)?.is_some(),
             stands_in: row.opt_text(6)?,
+            origins: row.opt_text(7)?,
             has_moved: false,
         };
         Ok((index, state))
@@ -113,6 +116,7 @@ static SAVE: Insert = Insert::new(
         ("deleted", Kind::Int),
         ("reset_at", Kind::Int),
         ("state", Kind::Key),
+        ("origins", Kind::Text),
         ("updated_at", Kind::Int),
     ],
     // The row is there and locked. Putting it in its place costs MySQL half of what finding it by a table of keys does.
@@ -126,6 +130,7 @@ static SAVE: Insert = Insert::new(
             "deleted",
             "reset_at",
             "state",
+            "origins",
             "updated_at",
         ],
     },
@@ -133,7 +138,7 @@ static SAVE: Insert = Insert::new(
 
 /// Moves the entities that have moved to their new positions.
 pub(super) fn save(states: &BTreeMap<EntityKey, EntityState>, now_ms: i64) -> Change<'_> {
-    let mut rows = Rows::with_capacity(12, states.len());
+    let mut rows = Rows::with_capacity(13, states.len());
     for (key, state) in states {
         let (Some(position), true) = (&state.position, state.has_moved) else {
             continue;
@@ -151,10 +156,23 @@ pub(super) fn save(states: &BTreeMap<EntityKey, EntityState>, now_ms: i64) -> Ch
             i64::from(state.is_deleted).into(),
             Value::Null(Kind::Int),
             state.stands_in.as_deref().into(),
+            state.origins.as_deref().into(),
             now_ms.into(),
         ]);
     }
     Change::insert(&SAVE, rows)
+}
+
+/// Stores the entities that have changed.
+pub(crate) async fn save_entities(
+    conn: &mut Conn<'_>,
+    states: &BTreeMap<EntityKey, EntityState>,
+    now_ms: i64,
+) -> Result<()> {
+    conn.change_all(&[save(states, now_ms)])
+        .await
+        .step("save entities")
+        .map(drop)
 }
 
 pub(super) fn columns(key: &EntityKey) -> [Value<'_>; 4] {

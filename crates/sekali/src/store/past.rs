@@ -1,6 +1,6 @@
 //! Events that are looked at again: with their bodies, and with how they and their entities stand.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use serde::Deserialize;
 
@@ -92,15 +92,19 @@ pub(crate) struct ReadHad {
     pub(crate) seqs: Vec<i64>,
 }
 
+/// The effects that ran, by name. If the event was late, each has the columns that it wrote.
+pub(crate) type AppliedEffects = HashMap<String, Option<Vec<String>>>;
+
 /// What an attempt says about an effect, as far as that matters here.
 #[derive(Deserialize)]
 struct Told {
     effect: String,
     decision: String,
+    columns: Option<Vec<String>>,
 }
 
 impl Transaction for ReadHad {
-    type Output = HashMap<i64, HashSet<String>>;
+    type Output = HashMap<i64, AppliedEffects>;
     const STEP: &'static str = "read which effects events had";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -113,7 +117,10 @@ impl Transaction for ReadHad {
             let decisions = decisions.await.step(Self::STEP)?.into_iter();
             let told = decisions.flat_map(|text| serde_json::from_str::<Vec<Told>>(&text));
             let applied = told.flatten().filter(|told| told.decision == "applied");
-            had.insert(*seq, applied.map(|told| told.effect).collect());
+            had.insert(
+                *seq,
+                applied.map(|told| (told.effect, told.columns)).collect(),
+            );
         }
         Ok(had)
     }

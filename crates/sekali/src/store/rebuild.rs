@@ -72,9 +72,13 @@ pub(crate) struct Known {
     pub(crate) event_type: String,
     pub(crate) position: Position,
     pub(crate) status: Option<Status>,
+    pub(crate) is_accepted_variant: bool,
+    /// Whether it was the last event to arrive before an operator reset the entity.
+    pub(crate) precedes_reset: bool,
 }
 
-const HISTORY: &str = "select i.seq, i.event_type, i.source_version, i.occurred_at, i.type_rank, i.event_id, i.processing_status \
+const HISTORY: &str = "select i.seq, i.event_type, i.source_version, i.occurred_at, i.type_rank, i.event_id, i.processing_status, \
+    i.bypass_equal, (select count(*) from webhook_attempts a where a.inbox_seq = i.seq and a.reason = 'entity_reset') \
     from webhook_positions p join webhook_inbox i on i.seq = p.seq \
     where p.source = ? and p.scope = ? and p.entity_type = ? and p.entity_id = ? order by i.seq";
 
@@ -92,6 +96,8 @@ pub(crate) async fn history(conn: &mut Conn<'_>, key: &EntityKey) -> Result<Vec<
                 event_id: row.text(5)?,
             },
             status: Status::from_code(&row.text(6)?),
+            is_accepted_variant: row.int(7)? != 0,
+            precedes_reset: row.int(8)? != 0,
         })
     });
     known.await.step("read the events of an entity")

@@ -4,18 +4,19 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use super::apply::{Apply, Done};
-use super::decide::{Decision, attempt_rows, decide, deletes, given_up, settlement, waiting};
+use super::columns::EntityUpdate;
+use super::decide::{Decision, attempt_rows, decide, given_up, settlement, waiting};
 use super::gate::{Gate, Verdict, gate};
 use super::handed::Handed;
 use super::prepare::Prepared;
 use super::steps::{Turn, judge};
+use super::tie::Placed;
 use super::writes::Writes;
 use crate::db::Conn;
 use crate::effect::{Act, Effect, Plan};
 use crate::error::Result;
 use crate::event::{Claimed, EntityKey, StoredAnswer};
 use crate::handler::Event;
-use crate::order::Standing;
 use crate::reason::{Reason, Status};
 use crate::store::{
     Attempt, EntityState, Noted, Settlement, conflicting, note_positions, settle, wake_followers,
@@ -233,7 +234,7 @@ impl<'e> Batch<'e> {
         &mut self,
         conn: &mut Conn<'_>,
         (index, prepared): (usize, &'e Prepared),
-        mut entity: Option<(&'e EntityKey, &mut EntityState)>,
+        entity: Option<(&'e EntityKey, &mut EntityState)>,
     ) -> Result<Judged<'e>> {
         let known = entity.as_ref().map(|(key, state)| (*key, &**state));
         let has_conflict = self.has_conflict(prepared);
@@ -249,7 +250,19 @@ impl<'e> Batch<'e> {
             return Ok(given_up(prepared, &failure).into());
         }
         let mut decisions = decide(prepared, &verdict);
-        let rows = match convert_rows(conn, prepared, &decisions).await? {
+        let mut update = None;
+        if let Some((key, state)) = known {
+            let begun = EntityUpdate::begin(
+                conn,
+                prepared,
+                &Placed::of(prepared, key),
+                state,
+                verdict.standing,
+            )
+            .await?;
+            update.insert(begun).limit(&mut decisions);
+        }
+        let rows = match convert_rows(conn, prepared, &decisions, update.as_ref()).await? {
             Ok(rows) => rows,
             Err(failure) => {
                 return Ok(Judged {
@@ -283,9 +296,10 @@ impl<'e> Batch<'e> {
             self.writes.flush_alone(conn).await?;
         }
         let settlement = settlement(prepared, &decisions, verdict);
-        if let (Some((_, state)), Status::Processed) = (&mut entity, settlement.status) {
-            let reached = reached(prepared, &decisions);
-            advance(state, prepared, verdict.standing, reached);
+        if let (Some((_, state)), Some(update), Status::Processed) =
+            (entity, update, settlement.status)
+        {
+            update.finish(&decisions, state);
         }
         Ok(Judged {
             settlement,
@@ -358,34 +372,6 @@ impl<'e> Batch<'e> {
                 && *other_key == key
                 && !is_same_content(event, other)
         })
-    }
-}
-
-/// Returns the state that an entity reached. One that a column of the user holds is not the entity's own.
-fn reached<'d>(prepared: &Prepared, decisions: &'d [Decision<'_>]) -> Option<&'d str> {
-    let mut steps = decisions.iter().zip(&prepared.plans);
-    steps.find_map(|(decision, (effect, _))| {
-        let keeps_state = prepared.source.effects[*effect].keeps_state();
-        decision.reaches().filter(|_| keeps_state)
-    })
-}
-
-/// Moves an entity to where an event put it, and to the state that it reached.
-fn advance(
-    state: &mut EntityState,
-    prepared: &Prepared,
-    standing: Standing,
-    reached: Option<&str>,
-) {
-    if standing == Standing::Newer {
-        state.position = Some(prepared.event.position.clone());
-        state.is_deleted = deletes(prepared);
-        state.was_reset = false;
-        state.has_moved = true;
-    }
-    if let Some(reached) = reached {
-        state.stands_in = Some(reached.to_owned());
-        state.has_moved = true;
     }
 }
 

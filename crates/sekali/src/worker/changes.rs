@@ -3,7 +3,7 @@
 //! No table is read, and nothing is stored for it: the values are taken out of the payloads, as the effects read them today, and each is
 //! held against what the event before it wrote. Which events wrote at all is told by their attempts.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -16,7 +16,7 @@ use crate::event::Claimed;
 use crate::headers;
 use crate::private::HIDDEN;
 use crate::source::Source;
-use crate::store::{ReadHad, ReadPast};
+use crate::store::{AppliedEffects, ReadHad, ReadPast};
 
 /// What an event changed in a column.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -65,9 +65,9 @@ pub async fn changes(
                 continue;
             };
             let open = without_private(&body).into();
-            for (row, [cells, shown]) in written(source, &event, ([&body, &open], had)) {
+            for (row, only, [cells, shown]) in written(source, &event, ([&body, &open], had)) {
                 let told = (event.seq, row);
-                changes.extend(write(&mut rows, told, cells, shown));
+                changes.extend(write(&mut rows, told, only, cells, shown));
             }
         }
     }
@@ -75,17 +75,17 @@ pub async fn changes(
 }
 
 /// Lists the rows that an event wrote or deleted, with their values, and with those that are shown of them.
-fn written<'s>(
+fn written<'s, 'h>(
     source: &'s Source,
     event: &Claimed,
-    (bodies, had): ([&Bytes; 2], &HashSet<String>),
-) -> impl Iterator<Item = (&'s Row, [Vec<Cell>; 2])> {
+    (bodies, had): ([&Bytes; 2], &'h AppliedEffects),
+) -> impl Iterator<Item = (&'s Row, Option<&'h [String]>, [Vec<Cell>; 2])> {
     let kept = headers::read(&event.headers);
     let [all, shown] = bodies.map(|body| plans(source, event, (&kept, body)));
     all.into_iter().filter_map(move |(index, plan)| {
         let effect = &source.effects[index];
-        let (Act::Row(row), Ok(Plan::Row(cells)), true) =
-            (effect.act(), plan, had.contains(effect.name()))
+        let (Act::Row(row), Ok(Plan::Row(cells)), Some(only)) =
+            (effect.act(), plan, had.get(effect.name()))
         else {
             return None;
         };
@@ -95,14 +95,15 @@ fn written<'s>(
             // What is left of its body says nothing.
             _ => vec![Cell::Text(HIDDEN.to_owned()); cells.len()],
         };
-        Some((&**row, [cells, shown]))
+        Some((&**row, only.as_deref(), [cells, shown]))
     })
 }
 
-/// Writes a row, and tells which of its columns that changed.
+/// Writes a row, or `only` some columns of it, and tells which of its columns that changed.
 fn write<'e>(
     rows: &mut Rows<'e>,
     (event_seq, row): (i64, &'e Row),
+    only: Option<&[String]>,
     cells: Vec<Cell>,
     shown: Vec<Cell>,
 ) -> Vec<ColumnChange> {
@@ -115,10 +116,8 @@ fn write<'e>(
             .collect(),
     );
     let is_deleted = row.write.kind() == WriteKind::Delete;
-    let mut before = match is_deleted {
-        true => rows.remove(&key).unwrap_or_default(),
-        false => rows.get(&key).cloned().unwrap_or_default(),
-    };
+    let before = rows.entry(key).or_default();
+    let is_written = |name: &str| only.is_none_or(|only| only.iter().any(|column| column == name));
     let change = |column: &str, before: Option<Shown>, after: Option<Shown>| ColumnChange {
         event_seq,
         table: row.write.table().to_owned(),
@@ -127,13 +126,16 @@ fn write<'e>(
         after: after.and_then(|shown| shown.text),
     };
     if is_deleted {
-        let gone = before.into_iter();
-        return gone
+        return before
+            .extract_if(.., |name, _| is_written(name))
             .map(|(column, was)| change(column, Some(was), None))
             .collect();
     }
     let mut changes = Vec::new();
     for (name, (value, text)) in row.names().zip(cells.into_iter().zip(shown)) {
+        if value == Cell::Keep || !is_written(name) {
+            continue;
+        }
         let after = Shown {
             value: value.into_text(),
             text: text.into_text(),
@@ -144,6 +146,5 @@ fn write<'e>(
             changes.push(change(name, was, Some(after)));
         }
     }
-    rows.insert(key, before);
     changes
 }

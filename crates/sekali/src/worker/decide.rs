@@ -6,18 +6,31 @@ use serde::Serialize;
 
 use super::gate::Verdict;
 use super::prepare::Prepared;
-use crate::effect::{EffectKind, Plan};
+use crate::effect::Plan;
 use crate::error::{Failure, storable};
+use crate::order::origins::Reach;
 use crate::order::{EffectOrder, Standing, TieRule};
 use crate::reason::{Outcome, Reason, Status};
 use crate::source::Source;
 use crate::store::{Attempt, DeliveryAnswer, Settlement};
 
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Choice {
+    Applied,
+    /// Its first statement changed nothing, so the others did not run.
+    Unchanged,
+    /// Newer events replaced all that it would write.
+    Skipped,
+    /// Its state machine does not take the step.
+    Ignored,
+}
+
 /// What was decided about one effect.
 #[derive(Serialize)]
 pub(super) struct Decision<'a> {
     effect: &'a str,
-    decision: &'static str,
+    decision: Choice,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<Reason>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -28,12 +41,24 @@ pub(super) struct Decision<'a> {
     /// The state that was left and the one that was reached.
     #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<[String; 2]>,
+    /// The columns that a late event writes or resets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) columns: Option<Vec<&'a str>>,
 }
 
-impl Decision<'_> {
+impl<'a> Decision<'a> {
+    /// Decides an upsert or delete by the events that wrote its row, instead of by the entity's last event.
+    pub(super) fn limit(&mut self, reach: Reach<'a>) {
+        (self.decision, self.columns) = match reach {
+            Reach::Row => (Choice::Applied, None),
+            Reach::Columns(columns) if columns.is_empty() => (Choice::Skipped, None),
+            Reach::Columns(columns) => (Choice::Applied, Some(columns)),
+        };
+    }
+
     /// Tells whether the effect is had.
     pub(super) fn runs(&self) -> bool {
-        matches!(self.decision, "applied" | "unchanged")
+        matches!(self.decision, Choice::Applied | Choice::Unchanged)
     }
 
     /// Tells whether the event's entity stands above it.
@@ -43,12 +68,12 @@ impl Decision<'_> {
 
     /// Notes that the first statement changed nothing and the others were not run.
     pub(super) fn leave_unchanged(&mut self) {
-        self.decision = "unchanged";
+        self.decision = Choice::Unchanged;
     }
 
     /// Notes that a step is not taken.
     pub(super) fn ignore(&mut self, reason: Reason) {
-        (self.decision, self.reason) = ("ignored", Some(reason));
+        (self.decision, self.reason) = (Choice::Ignored, Some(reason));
     }
 
     /// Notes that a step is not taken, and which one.
@@ -82,66 +107,76 @@ pub(super) fn decide<'p>(prepared: &'p Prepared, verdict: &Verdict) -> Vec<Decis
         let stale = stale && reason != Some(Reason::AlreadyApplied);
         Decision {
             effect: effect.name(),
-            decision: if is_skipped { "skipped" } else { "applied" },
+            decision: if is_skipped {
+                Choice::Skipped
+            } else {
+                Choice::Applied
+            },
             reason,
             stale,
             tie: verdict.tie,
             step: None,
+            columns: None,
         }
     };
     prepared.plans.iter().map(decide).collect()
 }
 
-pub(super) fn deletes(prepared: &Prepared) -> bool {
-    prepared
-        .plans
-        .iter()
-        .any(|(index, _)| prepared.source.effects[*index].kind() == EffectKind::Delete)
-}
-
+/// Decides where an event goes whose effects were decided like this.
 pub(super) fn settlement(
     prepared: &Prepared,
     decisions: &[Decision<'_>],
     verdict: Verdict,
 ) -> Settlement {
-    if let Some(answer) = &prepared.answer
-        && !answer.is_success()
-        && prepared.source.forward.is_some()
-        // A handler's answer is stored instead, and a redrive would repeat the handler.
-        && !prepared.plans.iter().any(|(_, plan)| matches!(plan, Ok(Plan::Handler)))
-    {
-        return Settlement {
-            reason: Some(Reason::MessageRefused),
-            message: Some(format!("the application answered {}", answer.status)),
-            ..settle_as(prepared)
-        };
-    }
-    let mut ignored = decisions.iter().filter(|one| one.decision == "ignored");
-    let ignored = ignored.next();
-    let step = ignored.and_then(|one| one.step.as_ref());
-    let message = step.map(|[from, to]| format!("from {from} to {to}"));
-    let ignored = ignored.and_then(|one| one.reason);
-    let mut had = decisions.iter().filter(|one| one.runs());
-    let is_unchanged = prepared.answer.is_none() && had.all(|one| one.decision == "unchanged");
-    let (status, reason) = match ignored {
-        _ if decisions.iter().any(Decision::runs) || prepared.answer.is_some() => {
-            let unchanged = is_unchanged.then_some(Reason::Unchanged);
-            (Status::Processed, verdict.reason().or(unchanged))
+    let find = |choice: Choice| decisions.iter().find(|one| one.decision == choice);
+    let (status, reason, message) = if let Some(code) = refusal(prepared) {
+        (
+            Status::Processed,
+            Some(Reason::MessageRefused),
+            Some(format!("the application answered {code}")),
+        )
+    } else if find(Choice::Applied).is_some() || prepared.answer.is_some() {
+        (Status::Processed, verdict.reason(), None)
+    } else if find(Choice::Unchanged).is_some() {
+        (
+            Status::Processed,
+            verdict.reason().or(Some(Reason::Unchanged)),
+            None,
+        )
+    } else if decisions.is_empty() {
+        (Status::IgnoredUnmatched, Some(Reason::NoEffect), None)
+    } else if let Some(ignored) = find(Choice::Ignored) {
+        match &ignored.step {
+            Some([from, to]) => (
+                Status::IgnoredTransition,
+                ignored.reason,
+                Some(format!("from {from} to {to}")),
+            ),
+            None => (Status::IgnoredUnmatched, ignored.reason, None),
         }
-        _ if decisions.is_empty() => (Status::IgnoredUnmatched, Some(Reason::NoEffect)),
-        Some(Reason::StateUnknown) => (Status::IgnoredUnmatched, ignored),
-        Some(_) => (Status::IgnoredTransition, ignored),
-        None if verdict.standing == Standing::Stale(Reason::AlreadyApplied) => {
-            (Status::Processed, Some(Reason::AlreadyApplied))
-        }
-        None => (Status::IgnoredOutOfOrder, verdict.reason()),
+    } else if verdict.standing == Standing::Stale(Reason::AlreadyApplied) {
+        (Status::Processed, Some(Reason::AlreadyApplied), None)
+    } else {
+        (Status::IgnoredOutOfOrder, verdict.reason(), None)
     };
     Settlement {
-        message: message.filter(|_| status == Status::IgnoredTransition),
         status,
         reason,
+        message,
         ..settle_as(prepared)
     }
+}
+
+/// Returns the status code with which the source's application refused the event.
+fn refusal(prepared: &Prepared) -> Option<u16> {
+    // A handler's answer is stored instead, and a redrive would repeat the handler.
+    let has_handler = prepared
+        .plans
+        .iter()
+        .any(|(_, plan)| matches!(plan, Ok(Plan::Handler)));
+    let answer = prepared.answer.as_ref()?;
+    (!answer.is_success() && prepared.source.forward.is_some() && !has_handler)
+        .then_some(answer.status)
 }
 
 pub(super) fn waiting(prepared: &Prepared, reason: Reason, until: i64) -> Settlement {

@@ -139,7 +139,7 @@ impl Worker {
     }
 }
 
-/// Lets an event wait whose write a foreign key refused. Each pause is about as long as all before it: 1 s, 2 s, 4 s.
+/// Lets an event wait that needs a row which does not exist. Each pause is about as long as all before it: 1 s, 2 s, 4 s.
 fn wait_for_row(waited: Duration, limit: Duration) -> Consequence {
     const FIRST_PAUSE: Duration = Duration::from_secs(1);
     const LONGEST_PAUSE: Duration = Duration::from_secs(60);

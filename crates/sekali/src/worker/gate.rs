@@ -3,7 +3,7 @@
 use crate::db::Conn;
 use crate::error::Result;
 use crate::event::EntityKey;
-use crate::order::{EqualVersion, Standing, TieRule, is_regressed};
+use crate::order::{Standing, TieRule, is_regressed};
 use crate::reason::Reason;
 use crate::source::gap_wait_ms;
 use crate::store::{EntityState, is_any_waiting, missing_versions, waiting_since};
@@ -49,17 +49,9 @@ pub(super) async fn gate(
         return Ok(Gate::Open(verdict));
     };
     let event = &prepared.event;
-    let equal = match event.bypasses_equal_version {
-        true => EqualVersion::TieBreak,
-        false => prepared.source.equal_version,
-    };
-    let of = Placed {
-        source: &prepared.source,
-        key,
-        seq: event.seq,
-        position: &event.position,
-    };
-    (verdict.standing, verdict.tie) = of.stand(conn, state.position.as_ref(), equal).await?;
+    (verdict.standing, verdict.tie) = Placed::of(prepared, key)
+        .stand(conn, state.position.as_ref())
+        .await?;
     verdict.is_version_regressed = state
         .position
         .as_ref()

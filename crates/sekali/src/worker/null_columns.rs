@@ -147,7 +147,7 @@ impl Transaction for ReadFilled {
                     (prepared.source.effects[*index].act(), plan)
                     && let Ok(row) = row
                         .write
-                        .convert(conn, cells, None)
+                        .convert(conn, cells.into(), None)
                         .await
                         .step(Self::STEP)?
                 {

@@ -1,14 +1,13 @@
 //! Rounds of transactions over the events that are held, until each is applied, failed or somebody else's.
 use std::collections::HashSet;
-use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::apply::{Applied, Apply, Done};
-use super::doubts::Doubts;
 use super::fail::Failed;
 use super::forward::CALLS_AT_ONCE;
 use super::prepare::Prepared;
+use super::schedule::{Round, Schedule};
 use super::writes::blame_deferred_constraint;
 use super::{Worker, settled, source_of};
 use crate::claims::{REST, held};
@@ -20,68 +19,65 @@ use crate::reason::Reason;
 use crate::store::{ReadTaken, Taken};
 use crate::wake::Wake;
 
+/// How a transaction ended.
+enum Ending {
+    Applied(Applied),
+    /// Several events were rolled back, and some of them may be innocent.
+    FailedTogether(Error),
+    FailedAlone(Failure),
+    LeaseLost,
+    StoreDown(Error),
+}
+
+impl Ending {
+    fn of(result: Result<Applied, Error>, events: usize) -> Self {
+        match result.map_err(blame_deferred_constraint) {
+            Ok(applied) => Self::Applied(applied),
+            Err(
+                error @ (Error::Effect { .. } | Error::Together { .. } | Error::LostLease { .. }),
+            ) if events > 1 => Self::FailedTogether(error),
+            Err(Error::Effect { failure, .. } | Error::Together { failure, .. }) => {
+                Self::FailedAlone(failure)
+            }
+            Err(Error::LostLease { .. }) => Self::LeaseLost,
+            Err(error) => Self::StoreDown(error),
+        }
+    }
+}
+
 impl Worker {
     /// Applies events, as many in a transaction as can be done in a moment. Where effects take much longer than they lately did,
     /// what is left waits for its next turn.
     pub(super) async fn apply(&self, events: &Arc<[Prepared]>, taken: &Mutex<Taken>) {
-        let (mut open, mut doubts) = (0..events.len(), Doubts::default());
-        // What was done in vain does not count: another claim would have the same events fail again.
-        let mut at_effects = Duration::ZERO;
-        while !open.is_empty() {
-            // An application that answered already is not to be asked again.
-            let is_late =
-                events[open.start].answer.is_none() && at_effects > self.claims.shares.longest();
-            if *self.claims.stop.borrow() || is_late {
-                return;
-            }
-            let len = held(taken).holding(events[open.clone()].iter().map(|of| of.event.seq));
-            if len == 0 {
-                open.start += 1;
-                continue;
-            }
-            let step = self.step(events, open.start..open.start + len, &doubts);
-            let began = Instant::now();
-            let transaction = Apply {
-                has_parts: doubts.has_parts(&step),
-                ..self.transaction(events, step.clone(), held(taken).clone())
-            };
-            match self
-                .claims
-                .store
-                .write(transaction)
-                .await
-                .map_err(blame_deferred_constraint)
-            {
-                Ok(applied) => {
-                    open.start += applied.done.len() + applied.undone.len();
-                    at_effects += applied.took;
-                    self.took(&events[step.start..open.start], applied.took);
-                    self.finish(&events[step], &applied, taken).await;
+        let mut schedule = Schedule::new(events);
+        while let Some(round) = schedule.next(&self.claims, taken) {
+            let (batch, began) = (&events[round.range.clone()], Instant::now());
+            let transaction = self.transaction(events, &round, held(taken).clone());
+            let result = self.claims.store.write(transaction).await;
+            let took = began.elapsed();
+            match Ending::of(result, batch.len()) {
+                Ending::Applied(applied) => {
+                    let finished = applied.done.len() + applied.undone.len();
+                    self.took(&batch[..finished], applied.took);
+                    self.finish(batch, &applied, taken).await;
+                    schedule.advance(finished, applied.took);
                 }
-                Err(
-                    error @ (Error::Effect { .. }
-                    | Error::Together { .. }
-                    | Error::LostLease { .. }),
-                ) if step.len() > 1 => {
-                    self.claims.observer.rolled_back(step.len());
-                    let sources = events[step.clone()].iter().map(source_of);
-                    self.claims.shares.took(sources, began.elapsed());
-                    doubts.add(events, step, &error);
+                Ending::FailedTogether(error) => {
+                    self.claims.observer.rolled_back(batch.len());
+                    self.claims.shares.took(batch.iter().map(source_of), took);
+                    schedule.isolate(round, &error);
                 }
-                Err(Error::LostLease { .. }) => {
-                    self.let_go(&events[open.start].event, taken).await;
-                    open.start += 1;
+                Ending::FailedAlone(failure) => {
+                    self.claims.shares.took(batch.iter().map(source_of), took);
+                    self.effects_failed(&batch[0], taken, (&failure, took))
+                        .await;
+                    schedule.advance(1, took);
                 }
-                Err(Error::Effect { failure, .. } | Error::Together { failure, .. }) => {
-                    let (prepared, took) = (&events[open.start], began.elapsed());
-                    at_effects += took;
-                    self.claims
-                        .shares
-                        .took(std::iter::once(source_of(prepared)), took);
-                    self.effects_failed(prepared, taken, (&failure, took)).await;
-                    open.start += 1;
+                Ending::LeaseLost => {
+                    self.let_go(&batch[0].event, taken).await;
+                    schedule.advance(1, Duration::ZERO);
                 }
-                Err(error) => return self.rest_after(&events[step], taken, &error).await,
+                Ending::StoreDown(error) => return self.rest_after(batch, taken, &error).await,
             }
         }
     }
@@ -122,20 +118,8 @@ impl Worker {
         held(taken).forget(event.seq);
     }
 
-    /// Returns what the next transaction takes of the events that are open, some of which are applied alone.
-    fn step(&self, events: &[Prepared], open: Range<usize>, doubts: &Doubts) -> Range<usize> {
-        if events[open.start].event.was_taken_over {
-            return open.start..open.start + 1;
-        }
-        // What failed before is likely to fail again: it is no company for what was never tried.
-        let is_new = |prepared: &Prepared| prepared.event.attempt == 1;
-        let alike = events[open.clone()].iter();
-        let alike = alike.take_while(|prepared| is_new(prepared) == is_new(&events[open.start]));
-        let len = self.claims.shares.step(alike.map(source_of));
-        open.start..doubts.end(open.start..open.start + len)
-    }
-
-    fn transaction(&self, events: &Arc<[Prepared]>, range: Range<usize>, taken: Taken) -> Apply {
+    fn transaction(&self, events: &Arc<[Prepared]>, round: &Round, taken: Taken) -> Apply {
+        let range = round.range.clone();
         let effects = events[range.clone()].iter();
         let effects = effects.flat_map(|prepared| &prepared.source.effects);
         let longest = effects.filter_map(Effect::timeout).max();
@@ -150,7 +134,7 @@ impl Worker {
             events: events.clone(),
             range,
             taken,
-            has_parts: false,
+            has_parts: round.has_savepoints,
             budget,
             effects_within: self.claims.shares.longest(),
             lease_ms: self.claims.lease_ms(),

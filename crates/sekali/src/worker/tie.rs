@@ -9,6 +9,7 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 use sekali_verify::{Change, Json, Sequence};
 
+use super::prepare::Prepared;
 use crate::db::Conn;
 use crate::error::Result;
 use crate::event::{Claimed, EntityKey};
@@ -26,16 +27,33 @@ pub(super) struct Placed<'p> {
     pub(super) key: &'p EntityKey,
     pub(super) seq: i64,
     pub(super) position: &'p Position,
+    /// Whether it is a variant that an operator accepted. Such an event is never ignored for its equal version.
+    pub(super) is_accepted_variant: bool,
 }
 
-impl Placed<'_> {
+impl<'p> Placed<'p> {
+    pub(super) fn of(prepared: &'p Prepared, key: &'p EntityKey) -> Self {
+        let event = &prepared.event;
+        Self {
+            source: &prepared.source,
+            key,
+            seq: event.seq,
+            position: &event.position,
+            is_accepted_variant: event.bypasses_equal_version,
+        }
+    }
+
     /// Compares an event with the last one of its entity; where they are at the same place, it also says what decided.
     pub(super) async fn stand(
         &self,
         conn: &mut Conn<'_>,
         last: Option<&Position>,
-        equal: EqualVersion,
     ) -> Result<(Standing, Option<TieRule>)> {
+        let equal = if self.is_accepted_variant {
+            EqualVersion::TieBreak
+        } else {
+            self.source.equal_version
+        };
         let rules = self.source.rules;
         match last.filter(|last| is_tied(rules, self.position, last, equal)) {
             None => Ok((stand(rules, self.position, last, equal), None)),

@@ -67,12 +67,26 @@ impl Group<'_> {
 
     /// Explains an error. A database does not know where a value came from, and PostgreSQL does not name the column.
     fn failure(&self, conn: &mut Conn<'_>, error: DbError) -> Result<Failure> {
-        let is_about_value = error.is_about_value();
+        let (is_about_value, lacks_value) = (error.is_about_value(), error.violates_not_null());
         let mut failure = failure(conn, self.effect, error)?;
         if let Work::Write { rows, .. } = &self.work
-            && let ([row], true) = (&rows[..], is_about_value)
+            && let [row] = &rows[..]
         {
-            failure.message = row.explain(&failure.message);
+            if is_about_value {
+                failure.message = row.explain(&failure.message);
+            } else if lacks_value
+                && !row.is_late
+                && row.lacks_column_named_in(&failure.message[self.effect.name().len()..])
+            {
+                let (effect, lacking) = (
+                    self.effect.name(),
+                    row.lacking().collect::<Vec<_>>().join(", "),
+                );
+                failure.message = format!(
+                    "{effect}: the row does not exist, and a new one needs a value for {lacking}"
+                );
+                (failure.reason, failure.is_permanent) = (Reason::WaitingForRow, false);
+            }
         }
         Ok(failure)
     }
@@ -135,12 +149,19 @@ impl<'e> Writes<'e> {
         let key = (write.table(), key.collect::<Vec<_>>());
         let is_same = |group: &Group<'_>| match group.work {
             Work::Write {
-                is_guarded: same, ..
-            } => group.is_of(effect) && same == is_guarded,
+                write: other,
+                is_guarded: same,
+                ..
+            } => std::ptr::eq(other, write) && same == is_guarded,
             Work::Statements(..) => false,
         };
         let is_near = |group: &Group<'_>| match group.work {
-            Work::Write { write: other, .. } => other.table() == write.table() && !is_same(group),
+            // Another key may find the same row, and a delete may free a unique value that an upsert needs.
+            Work::Write { write: other, .. } => {
+                other.table() == write.table()
+                    && (other.kind() != write.kind()
+                        || other.columns().keys != write.columns().keys)
+            }
             Work::Statements(..) => true,
         };
         if self.rows.contains(&key) || self.groups.iter().any(is_near) {

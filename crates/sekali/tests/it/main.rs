@@ -20,6 +20,7 @@ mod operators;
 mod order;
 mod outbox;
 mod parents;
+mod partial;
 mod payments;
 mod people;
 mod permutations;

@@ -45,13 +45,16 @@ enum Step {
     Jump,
     /// A node is stopped as it should be, and started again.
     Restart,
+    /// A table is rebuilt in place while the nodes write it.
+    Rebuild,
     /// The nodes work for a moment.
     Rest,
 }
 
 fn step(dice: &mut fastrand::Rng) -> Step {
     match dice.u32(..100) {
-        0..40 => Step::Deliver,
+        0..3 => Step::Rebuild,
+        3..40 => Step::Deliver,
         40..48 => Step::Twins,
         48..63 => Step::Crash,
         63..72 => Step::Cut,
@@ -101,8 +104,20 @@ fn run(seed: u64) -> [usize; 2] {
         run.answers.note(&request, outcomes);
     }
     run.world.drain();
-    let wrong = [run.wrong(), run.world.unlike(&run.events)].concat();
+    let wrong = [
+        run.wrong(),
+        run.world.unlike(&run.events),
+        run.world.wrong_contacts(),
+    ]
+    .concat();
     assert_eq!(wrong, [""; 0], "seed {seed}, at the end of {steps:?}");
+    run.world.replay_and_accept();
+    run.world.drain();
+    assert_eq!(
+        run.world.wrong_contacts(),
+        [""; 0],
+        "seed {seed}, after replays and variants"
+    );
     run.answers.unheard
 }
 
@@ -151,6 +166,7 @@ impl Run {
                 let (sent, node, at) = self.trouble();
                 return self.send(sent, |world, sent| world.cut(node, sent, at));
             }
+            Step::Rebuild => self.world.rebuild_contacts(),
             Step::Claim => self.world.claim_and_die(),
             Step::Jump => self.world.jump(self.dice.i64(-5_000..60_000)),
             Step::Restart => self.world.restart(self.dice.usize(..world::NODES)),

@@ -19,6 +19,7 @@ use crate::admin::people::Visitor;
 use crate::admin::problem::Problem;
 use crate::body;
 use crate::cli::output::{or_dash, time, time_ns};
+use crate::decision::columns_note;
 
 /// How many values of two bodies are held against each other at most.
 const MOST_DIFFERENCES: usize = 200;
@@ -223,7 +224,7 @@ fn attempts(story: &Story) -> Vec<Vec<Markup>> {
         let all = all.map(|decision| {
             let parts = ["effect", "decision", "reason"]
                 .map(|name| decision[name].as_str().unwrap_or_default());
-            parts.join(" ").trim().to_owned()
+            parts.join(" ").trim().to_owned() + &columns_note(decision)
         });
         all.collect::<Vec<_>>().join("; ")
     };

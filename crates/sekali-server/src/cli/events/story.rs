@@ -8,6 +8,7 @@ use super::One;
 use crate::body::without_private;
 use crate::cli::output::{or_dash, time, time_ns};
 use crate::cli::{DONE, entities, messages, output};
+use crate::decision::columns_note;
 use crate::hidden::hide_in;
 
 #[derive(Debug, Args)]
@@ -166,7 +167,7 @@ fn tell_attempts(story: &Story) {
                     "{}: {}",
                     text("effect"),
                     parts.collect::<Vec<_>>().join(" ")
-                )
+                ) + &columns_note(decision)
             });
         let decisions: Vec<_> = decisions.collect();
         let who = if attempt.attempt == 0 {

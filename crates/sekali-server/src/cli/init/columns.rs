@@ -12,12 +12,10 @@ use super::object::{Field, Object, plain};
 
 pub(super) const ENTITY_ID: &str = "event:entity_id";
 
-/// A column and the places that fill it.
+/// A column and the place that fills it.
 pub(super) struct Mapped {
     pub(super) column: String,
-    /// The first place that has a value counts.
-    pub(super) from: Vec<String>,
-    pub(super) is_optional: bool,
+    pub(super) from: String,
 }
 
 /// How events write a table.
@@ -33,11 +31,10 @@ pub(super) struct RowMap {
 }
 
 impl Mapped {
-    pub(super) fn new(column: &str, place: &str, is_optional: bool) -> Self {
+    pub(super) fn new(column: &str, place: &str) -> Self {
         Self {
             column: column.to_owned(),
-            from: vec![place.to_owned()],
-            is_optional,
+            from: place.to_owned(),
         }
     }
 }
@@ -82,7 +79,6 @@ impl Matcher<'_> {
                 Mapped::new(
                     &key.name,
                     other.map_or(ENTITY_ID, |(_, field)| &field.place),
-                    false,
                 )
             }),
             is_mirror: key.is_some_and(|key| key.is_primary),
@@ -155,8 +151,7 @@ impl Matcher<'_> {
 
     /// Maps a column, or says why not.
     fn fill(&self, column: &TableColumn) -> Result<Mapped, &'static str> {
-        let default = column.default.as_deref().map(constant);
-        if column.is_generated || default == Some(None) {
+        if column.is_generated || !column.default.as_deref().is_none_or(is_constant) {
             return Err("the database fills it");
         }
         if column.is_primary {
@@ -177,13 +172,7 @@ impl Matcher<'_> {
         if has_better_column {
             return Err("another column has this field");
         }
-        let mut mapped = Mapped::new(&column.name, &field.place, column.is_nullable);
-        if !column.is_nullable {
-            mapped
-                .from
-                .extend(default.flatten().map(|value| format!("literal:{value}")));
-        }
-        Ok(mapped)
+        Ok(Mapped::new(&column.name, &field.place))
     }
 }
 
@@ -202,17 +191,13 @@ fn fits(field: &Field, column: &TableColumn) -> bool {
     }
 }
 
-/// Returns the value of a default, unless the database computes it.
-fn constant(sql: &str) -> Option<String> {
-    if let Some((text, cast)) = sql
+/// Returns whether a default is a value, and not something that the database computes.
+fn is_constant(sql: &str) -> bool {
+    match sql
         .strip_prefix('\'')
         .and_then(|rest| rest.rsplit_once('\''))
     {
-        return (cast.is_empty() || cast.starts_with("::")).then(|| text.replace("''", "'"));
-    }
-    match sql.to_ascii_lowercase().as_str() {
-        "true" => Some("1".to_owned()),
-        "false" => Some("0".to_owned()),
-        number => number.parse::<f64>().is_ok().then(|| number.to_owned()),
+        Some((_, cast)) => cast.is_empty() || cast.starts_with("::"),
+        None => sql.to_ascii_lowercase().parse::<bool>().is_ok() || sql.parse::<f64>().is_ok(),
     }
 }

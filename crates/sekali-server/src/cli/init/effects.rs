@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use sekali_verify::Missing;
+
 use super::columns::{ENTITY_ID, RowMap};
 use super::object::Object;
 use super::quoted;
@@ -11,7 +13,7 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
     let (key, place) = map
         .key
         .as_ref()
-        .map_or(("COLUMN", ENTITY_ID), |key| (&key.column, &key.from[0]));
+        .map_or(("COLUMN", ENTITY_ID), |key| (&key.column, &key.from));
     let head = |kind: &str, when: &[String]| {
         let mut text = format!("[[source.effect]]\nkind = \"{kind}\"\ntable = \"{table}\"\n");
         if !when.is_empty() {
@@ -26,7 +28,7 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
         }
         text + &format!("key = {{ {key} = {} }}\n", quoted(place))
     };
-    let mut text = head("upsert", &object.changed) + &columns(map);
+    let mut text = head("upsert", &object.changed) + &columns(map, object.missing);
     if !object.ended.is_empty() {
         let delete = head("delete", &object.ended);
         if map.is_mirror {
@@ -53,22 +55,15 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
     format!("\n# Keeps {table} current. {order}.\n{text}")
 }
 
-fn columns(map: &RowMap) -> String {
-    let mut text = "[source.effect.columns]\n".to_owned();
+fn columns(map: &RowMap, missing: Missing) -> String {
+    let mut text = "# If an event lacks a field, \"keep\" leaves the column as it is and \"null\" empties it.\n[source.effect.columns]\n".to_owned();
     for mapped in &map.columns {
-        let from = match &mapped.from[..] {
-            [place] => quoted(place),
-            places => list(places),
-        };
-        let _ = if mapped.is_optional {
-            writeln!(
-                text,
-                "{} = {{ from = {from}, optional = true }}",
-                mapped.column
-            )
-        } else {
-            writeln!(text, "{} = {from}", mapped.column)
-        };
+        let _ = writeln!(
+            text,
+            "{} = {{ from = {}, missing = \"{missing}\" }}",
+            mapped.column,
+            quoted(&mapped.from)
+        );
     }
     for (column, reason) in &map.unmapped {
         let _ = writeln!(text, "# {} is not written: {reason}", column.escape_debug());

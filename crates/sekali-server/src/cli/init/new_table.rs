@@ -61,12 +61,12 @@ impl NewTable {
 
     pub(super) fn map(&self) -> RowMap {
         RowMap {
-            key: Some(Mapped::new("id", ENTITY_ID, false)),
+            key: Some(Mapped::new("id", ENTITY_ID)),
             is_mirror: true,
             columns: self
                 .0
                 .iter()
-                .map(|column| Mapped::new(&column.name, &column.place, true))
+                .map(|column| Mapped::new(&column.name, &column.place))
                 .collect(),
             unmapped: Vec::new(),
         }

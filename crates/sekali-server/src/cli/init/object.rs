@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sekali_verify::{FieldKind, PayloadObject, Place, Places, Preset};
+use sekali_verify::{FieldKind, Missing, PayloadObject, Place, Places, Preset};
 
 /// A value that events really carry.
 #[derive(Clone, Debug)]
@@ -30,6 +30,7 @@ pub(super) struct Object {
     pub(super) ended: Vec<String>,
     /// Whether its events say which of them is newer.
     pub(super) has_order: bool,
+    pub(super) missing: Missing,
 }
 
 /// Drops case and separators, so that `customerId`, `customer_id` and `customer/id` are one name.
@@ -59,6 +60,7 @@ impl Object {
             .or_else(|| objects.iter().find(|(_, object)| object.changed.is_empty()));
         let map = &preset.map;
         Self {
+            missing: preset.payloads().missing,
             has_order: map
                 .version
                 .iter()

@@ -109,21 +109,16 @@ impl Plan {
             .field(&object.id)
             .map_or(ENTITY_ID, |field| &field.place);
         for mapped in std::iter::once(key).chain(&map.columns) {
-            let place = match &*mapped.from[0] {
+            let place = match &*mapped.from {
                 ENTITY_ID => id,
                 "" => "the whole body",
                 place => place,
             };
             let _ = write!(text, "  {:24} from {}", mapped.column, place.escape_debug());
             if let Some(sample) = sample {
-                let fallback = mapped
-                    .from
-                    .last()
-                    .and_then(|place| place.strip_prefix("literal:"));
-                let _ = match sample.value(place).or(fallback) {
+                let _ = match sample.value(place) {
                     Some(value) => write!(text, " = {value:?}"),
-                    None if mapped.is_optional => write!(text, " = NULL"),
-                    None => write!(text, ", which the sample lacks"),
+                    None => write!(text, ", for which the sample has no value"),
                 };
             }
             text.push('\n');

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use sekali::db::Table;
-use sekali_verify::{FieldKind, Json, JsonError, Preset, elements, parse_time};
+use sekali_verify::{FieldKind, Json, JsonError, Missing, Preset, elements, parse_time};
 
 use super::object::{Field, Object, id_places, plain};
 use super::quoted;
@@ -206,6 +206,7 @@ impl Sample {
                 .into_iter()
                 .collect(),
             ended: Vec::new(),
+            missing: Missing::Keep,
             has_order: self.time(&id.parent).is_some(),
         })
     }

@@ -3,6 +3,28 @@
 use crate::support::{Kind, ORDERS, Server, Start, TestStore, assert_has, hook, order};
 
 #[test]
+fn check_names_the_columns_that_do_not_say_what_missing_means() {
+    let with = |setting| Start::new(&ORDERS.replace("missing = \"null\"", setting));
+    assert_has(
+        &with("optional = true").succeeds(&["check"]),
+        "erases its value in orders (status)",
+    );
+    assert_has(
+        &with("optional = true").fails(&["check", "--strict"]),
+        "[implicit_missing]",
+    );
+    with("missing = 'keep'").succeeds(&["check", "--strict"]);
+    assert_has(
+        &with("missing = 'kep'").fails(&["check"]),
+        "\"keep\" or \"null\"",
+    );
+    assert_has(
+        &with("missing = 'keep', optional = false").fails(&["check"]),
+        "remove optional",
+    );
+}
+
+#[test]
 fn a_slip_in_the_configuration_is_named() {
     for (config, message) in [
         (
@@ -70,7 +92,7 @@ fn an_error_of_postgresql_has_the_users_line() {
 #[test]
 fn all_missing_fields_are_named_with_their_places() {
     let config = ORDERS
-        .replace("{ from = \"/status\", optional = true }", "['/a', '/b']")
+        .replace("{ from = \"/status\", missing = \"null\" }", "['/a', '/b']")
         .replace("event:id", "/data/id");
     let server = Server::start(&config);
     hook("e", order("o-1", 1, "paid")).send(&server);

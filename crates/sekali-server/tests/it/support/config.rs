@@ -25,7 +25,7 @@ kind = "upsert"
 when = ["unknown", "order.created", "order.updated"]
 table = "orders"
 key = { entity_id = "/entity_id" }
-columns = { status = { from = "/status", optional = true }, last_event_id = "event:id" }
+columns = { status = { from = "/status", missing = "null" }, last_event_id = "event:id" }
 version_column = "version"
 
 [[source.effect]]

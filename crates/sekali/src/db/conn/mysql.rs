@@ -18,7 +18,7 @@ use crate::error::DbError;
 
 mod literal;
 
-pub(in crate::db) use literal::{rendered, rows as literal_rows};
+pub(in crate::db) use literal::{push as push_literal, rendered, rows as literal_rows};
 
 /// Asks for the time.
 pub(super) const NOW: &str = "select cast(unix_timestamp(now(3)) * 1000 as signed)";

@@ -10,6 +10,10 @@ use crate::db::{Kind, Value};
 /// A value to write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cell {
+    /// No value. A row that exists keeps the one it has, and a new row gets the column's default.
+    Keep,
+    /// The column's default.
+    Default,
     Null,
     Bool(bool),
     Int(i64),
@@ -37,9 +41,14 @@ impl Cell {
         })
     }
 
+    /// Returns whether it is a value to bind, which null is too.
+    pub(crate) fn is_value(&self) -> bool {
+        !matches!(self, Self::Keep | Self::Default)
+    }
+
     pub(crate) fn as_value(&self) -> Value<'_> {
         match self {
-            Self::Null => Value::Null(Kind::Text),
+            Self::Keep | Self::Default | Self::Null => Value::Null(Kind::Text),
             Self::Bool(value) => Value::Int(i64::from(*value)),
             Self::Int(value) => Value::Int(*value),
             Self::Text(text) | Self::Raw(text) => Value::Text(text),
@@ -49,7 +58,7 @@ impl Cell {
     /// Returns it as text, unless it is null.
     pub(crate) fn to_text(&self) -> Option<Cow<'_, str>> {
         match self {
-            Self::Null => None,
+            Self::Keep | Self::Default | Self::Null => None,
             Self::Bool(value) => Some(value.to_string().into()),
             Self::Int(value) => Some(value.to_string().into()),
             Self::Text(text) | Self::Raw(text) => Some(text.into()),

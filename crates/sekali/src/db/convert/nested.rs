@@ -8,7 +8,7 @@ use super::{Cell, ColumnType, Conversion, Converter};
 pub(super) fn to_json(cell: &Cell, text: &str) -> Conversion {
     let is_json = || serde_json::from_str::<IgnoredAny>(text).is_ok();
     match cell {
-        Cell::Null | Cell::Bool(_) | Cell::Int(_) => {
+        Cell::Keep | Cell::Default | Cell::Null | Cell::Bool(_) | Cell::Int(_) => {
             Conversion::Becomes(Cell::Raw(text.to_owned()))
         }
         // `jsonb` refuses some escapes, such as that of NUL.

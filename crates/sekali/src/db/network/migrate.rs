@@ -12,7 +12,7 @@ use crate::error::{DbError, DbErrorKind};
 use crate::error::{Error, Result, Step as _};
 
 /// The version of the schema that this program needs.
-const NEWEST: usize = 9;
+const NEWEST: usize = 10;
 const POSTGRES: [&str; NEWEST] = [
     include_str!("../../../migrations/postgres/0001_inbox.sql"),
     include_str!("../../../migrations/postgres/0002_parcels.sql"),
@@ -23,6 +23,7 @@ const POSTGRES: [&str; NEWEST] = [
     include_str!("../../../migrations/postgres/0007_people.sql"),
     include_str!("../../../migrations/postgres/0008_requests.sql"),
     include_str!("../../../migrations/postgres/0009_variants.sql"),
+    include_str!("../../../migrations/postgres/0010_origins.sql"),
 ];
 const MYSQL: [&str; NEWEST] = [
     include_str!("../../../migrations/mysql/0001_inbox.sql"),
@@ -34,6 +35,7 @@ const MYSQL: [&str; NEWEST] = [
     include_str!("../../../migrations/mysql/0007_people.sql"),
     include_str!("../../../migrations/mysql/0008_requests.sql"),
     include_str!("../../../migrations/mysql/0009_variants.sql"),
+    include_str!("../../../migrations/mysql/0010_origins.sql"),
 ];
 /// Starts a file whose statements are run by themselves, each of which can be run again: it changes an index of a table
 /// that may be big, and nobody is kept waiting meanwhile.
@@ -238,8 +240,8 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
 
 /// Runs a statement that may have been run before.
 async fn run_again(db: &mut MySqlConnection, statement: &'static str) -> Result<(), DbError> {
-    /// An index of that name is there; none is to be dropped.
-    const DONE: [u16; 2] = [1061, 1091];
+    /// The column exists, the index exists, or there is nothing to drop.
+    const DONE: [u16; 3] = [1060, 1061, 1091];
     match db.execute(sqlx::raw_sql(statement)).await {
         Err(sqlx::Error::Database(error))
             if error

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::db::convert::Vendor;
 use crate::db::{Conn, Row, Transaction, Value, quoted};
 use crate::error::{DbError, Result, Step as _};
 
@@ -37,6 +38,27 @@ pub struct TableColumn {
     pub(super) is_computed: bool,
     /// Its type with sizes and labels. A domain is replaced by its base type.
     pub(super) declared: String,
+}
+
+impl TableColumn {
+    /// Returns whether a new row needs a value for it.
+    pub(super) fn is_required(&self, vendor: Vendor) -> bool {
+        !(self.is_nullable
+            || self.default.is_some()
+            || self.is_generated
+            || self.is_row_number(vendor)
+            // MySQL takes an enum's first label.
+            || (vendor == Vendor::MySql && self.type_name.starts_with("enum")))
+    }
+
+    /// SQLite numbers an integer primary key without being asked.
+    pub(super) fn is_row_number(&self, vendor: Vendor) -> bool {
+        vendor == Vendor::Sqlite && self.is_primary && self.type_name == "integer"
+    }
+
+    pub(super) fn is_named(&self, name: &str, vendor: Vendor) -> bool {
+        self.name == name || (vendor != Vendor::Postgres && self.name.eq_ignore_ascii_case(name))
+    }
 }
 
 /// A unique index.

@@ -10,219 +10,212 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{Columns, Ran, Write, WriteKind, equal, list, quoted};
 use sqlx::MySqlConnection;
 
-use crate::db::Value;
-use crate::db::conn::{PACKET, literal_rows, rendered, run_several};
+use super::single::SingleRow;
+use super::{ConvertedRow, Ran, Write, WriteKind, equal, list, quoted};
+use crate::db::Cell;
+use crate::db::conn::{PACKET, literal_rows, push_literal, rendered, run_several};
 use crate::error::{DbError, DbErrorKind};
 
-/// The statements of one effect.
-#[derive(Clone, Debug)]
-pub(super) struct Texts {
-    /// Changes the row that is there, or deletes it; with the guard and without.
-    guarded: String,
-    unguarded: String,
-    /// Inserts the row.
-    insert: Option<String>,
-    exists: String,
-    /// Writes all rows; with the guard and without.
-    together: Option<[String; 2]>,
+/// Writes the rows of one effect.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Writer {
     /// Whether the table did not take its rows together.
     is_apart: Arc<AtomicBool>,
 }
 
-impl Texts {
-    pub(super) fn new(kind: WriteKind, columns: &Columns) -> Self {
-        let (table, keys) = (
-            quoted(&columns.table, '`'),
-            equal(&columns.keys, '`', " and "),
-        );
-        let head = match kind {
-            WriteKind::Delete => format!("delete from {table}"),
-            WriteKind::Upsert => {
-                format!("update {table} set {}", equal(&columns.others, '`', ", "))
-            }
-        };
-        let guard = |version: &String| format!(" and ({} > ?) is not true", quoted(version, '`'));
-        let names = [&columns.keys[..], &columns.others].concat();
-        let marks = vec!["?"; names.len()].join(", ");
-        let insert = || {
-            format!(
-                "insert into {table} ({}) values ({marks})",
-                list(&names, '`')
-            )
-        };
-        Self {
-            guarded: format!(
-                "{head} where {keys}{}",
-                columns.version.as_ref().map(guard).unwrap_or_default()
-            ),
-            unguarded: format!("{head} where {keys}"),
-            insert: (kind == WriteKind::Upsert).then(insert),
-            exists: format!("select 1 from {table} where {keys} for update"),
-            together: (kind == WriteKind::Upsert && !columns.others.is_empty())
-                .then(|| [true, false].map(|uses_guard| together(columns, uses_guard))),
-            is_apart: Arc::default(),
-        }
-    }
-
-    pub(super) fn all(&self) -> impl Iterator<Item = &str> {
-        let changes = [&self.guarded, &self.unguarded];
-        let changes = changes
-            .into_iter()
-            .filter(|sql| !sql.contains(" set  where "));
-        changes.chain(&self.insert).map(String::as_str)
-    }
-
-    /// Writes rows.
+impl Writer {
     pub(super) async fn run(
         &self,
         write: &Write,
         db: &mut MySqlConnection,
-        rows: &[Vec<Value<'_>>],
+        rows: &[ConvertedRow<'_>],
         uses_guard: bool,
     ) -> Result<Ran, DbError> {
-        let [guarded, unguarded] = match &self.together {
-            Some(together) if !self.is_apart.load(Ordering::Relaxed) => together,
-            _ => return self.run_apart(write, db, rows, uses_guard).await,
-        };
-        let sql = if uses_guard { guarded } else { unguarded };
-        match run_together(db, sql, rows).await {
-            Ok(true) => return Ok(Ran::Done),
-            Ok(false) => {}
-            Err(error) => match error.kind() {
-                kind if kind.refuses_row() || kind == DbErrorKind::Other => {}
-                _ => return Err(error),
-            },
+        let may_join = write.kind == WriteKind::Upsert
+            && !write.columns.others.is_empty()
+            && !self.is_apart.load(Ordering::Relaxed);
+        let (together, mut apart): (Vec<_>, Vec<_>) =
+            rows.iter().partition(|row| may_join && row.can_be_new());
+        let is_refused = !together.is_empty()
+            && match run_together(write, db, &together, uses_guard).await {
+                Ok(is_written) => !is_written,
+                Err(error) if error.kind().refuses_row() || error.kind() == DbErrorKind::Other => {
+                    true
+                }
+                Err(error) => return Err(error),
+            };
+        if is_refused {
+            apart = rows.iter().collect();
         }
-        let ran = self.run_apart(write, db, rows, uses_guard).await?;
-        if ran == Ran::Done {
-            // Nothing is the matter with the rows: the table has columns that only the user fills, or numbers its rows itself.
+        let ran = run_apart(single(write, uses_guard), db, &apart).await?;
+        if is_refused && ran == Ran::Done {
+            // Nothing is wrong with the rows, so the cause is the table: it numbers its rows itself, for example.
             self.is_apart.store(true, Ordering::Relaxed);
         }
         Ok(ran)
     }
+}
 
-    /// Writes rows by themselves: those that are there are changed, and those that are missing inserted.
-    async fn run_apart(
-        &self,
-        write: &Write,
-        db: &mut MySqlConnection,
-        rows: &[Vec<Value<'_>>],
-        uses_guard: bool,
-    ) -> Result<Ran, DbError> {
-        let untouched = self.change(write, db, rows, uses_guard).await?;
-        if untouched.is_empty() || (self.insert.is_none() && !uses_guard) {
-            return Ok(Ran::Done);
+fn single(write: &Write, uses_guard: bool) -> SingleRow<'_> {
+    SingleRow {
+        write,
+        quote: '`',
+        default: |_| "default".to_owned(),
+        uses_guard,
+    }
+}
+
+/// Returns statements that need every column and right that the write needs.
+pub(super) fn to_check(write: &Write) -> Vec<String> {
+    let columns = &write.columns;
+    let (table, names) = (
+        quoted(&columns.table, '`'),
+        [&columns.keys[..], &columns.others].concat(),
+    );
+    let compared = equal(
+        &[&columns.keys[..], columns.version.as_slice()].concat(),
+        '`',
+        " and ",
+    );
+    let insert = single(write, false).insert_into(&names);
+    match write.kind {
+        WriteKind::Delete => vec![format!("delete from {table} where {compared}")],
+        WriteKind::Upsert if columns.others.is_empty() => vec![insert],
+        WriteKind::Upsert => vec![
+            format!(
+                "update {table} set {} where {compared}",
+                equal(&columns.others, '`', ", ")
+            ),
+            insert,
+        ],
+    }
+}
+
+/// Changes the rows that exist and inserts the others, in at most three round trips.
+async fn run_apart(
+    single: SingleRow<'_>,
+    db: &mut MySqlConnection,
+    rows: &[&ConvertedRow<'_>],
+) -> Result<Ran, DbError> {
+    let changes: Vec<_> = rows.iter().map(|row| single.change(row)).collect();
+    let texts = changes
+        .iter()
+        .flatten()
+        .map(|(sql, values)| rendered(sql, values))
+        .collect();
+    let mut ends = run_several(db, texts).await?.into_iter();
+    // Each untouched row: whether its guard may be the cause, and how to insert it if it is absent.
+    let (mut untouched, mut finds) = (Vec::new(), Vec::new());
+    for (row, change) in rows.iter().zip(&changes) {
+        if change.is_some() && ends.next().is_some_and(|end| end.changed > 0) {
+            continue;
         }
-        let mut exists = Vec::with_capacity(untouched.len());
-        for row in &untouched {
-            exists.push(rendered(&self.exists, write.key_of(row)));
+        let (is_guarded, insert) = (single.uses_guard && change.is_some(), single.insert(row));
+        if is_guarded || insert.is_some() {
+            let (sql, key) = single.find(row);
+            finds.push(rendered(&sql, &key) + " for update");
+            untouched.push((is_guarded, insert));
         }
-        let there = run_several(db, exists).await?;
-        if uses_guard && there.iter().any(|end| end.found > 0) {
+    }
+    let mut inserts = Vec::new();
+    for (end, (is_guarded, insert)) in run_several(db, finds).await?.iter().zip(&untouched) {
+        if end.found == 0 {
+            inserts.extend(insert.iter().map(|(sql, values)| rendered(sql, values)));
+        } else if *is_guarded {
             return Ok(Ran::MetGuard);
         }
-        if let Some(insert) = &self.insert {
-            let mut inserts = Vec::with_capacity(untouched.len());
-            for (row, end) in untouched.iter().zip(&there) {
-                if end.found == 0 {
-                    inserts.push(rendered(insert, row.iter()));
-                }
-            }
-            run_several(db, inserts).await?;
-        }
-        Ok(Ran::Done)
     }
-
-    /// Changes or deletes the rows that are there, and returns those that were not touched.
-    async fn change<'r, 'v>(
-        &self,
-        write: &Write,
-        db: &mut MySqlConnection,
-        rows: &'r [Vec<Value<'v>>],
-        uses_guard: bool,
-    ) -> Result<Vec<&'r Vec<Value<'v>>>, DbError> {
-        let sql = match uses_guard {
-            true => &self.guarded,
-            false => &self.unguarded,
-        };
-        let statement = |row: &Vec<Value<'_>>| {
-            let (key, others) = row.split_at(write.columns.keys.len());
-            match write.kind {
-                WriteKind::Delete => rendered(sql, write.bound(row, uses_guard)),
-                WriteKind::Upsert => {
-                    let version = others.last().filter(|_| uses_guard);
-                    rendered(sql, others.iter().chain(key).chain(version))
-                }
-            }
-        };
-        if write.kind == WriteKind::Upsert && write.columns.others.is_empty() {
-            // An update of nothing but keys would change nothing.
-            return Ok(rows.iter().collect());
-        }
-        let changes = rows.iter().map(statement).collect();
-        let ends = run_several(db, changes).await?;
-        let mut untouched = Vec::new();
-        for (row, end) in rows.iter().zip(&ends) {
-            if end.changed == 0 {
-                untouched.push(row);
-            }
-        }
-        Ok(untouched)
-    }
+    run_several(db, inserts).await?;
+    Ok(Ran::Done)
 }
 
-/// Writes the statement for all rows, whose values are still missing.
-fn together(columns: &Columns, uses_guard: bool) -> String {
-    let table = quoted(&columns.table, '`');
-    let names = [&columns.keys[..], &columns.others].concat();
-    let old = |name: &String| format!("{table}.{}", quoted(name, '`'));
-    let new = |name: &String| format!("values({})", quoted(name, '`'));
-    let same = |name: &String| format!("{} <=> {}", old(name), new(name));
-    let mut is_meant: Vec<String> = columns.keys.iter().map(same).collect();
-    if let Some(version) = columns.version.as_ref().filter(|_| uses_guard) {
-        // It is the last column, and still the old one where the others ask.
-        is_meant.push(format!("({} > {}) is not true", old(version), new(version)));
-    }
-    let (is_meant, row) = (is_meant.join(" and "), new(&columns.keys[0]));
-    let set = |(index, name): (usize, &String)| {
-        let (column, old, new) = (quoted(name, '`'), old(name), new(name));
-        let kept = match index {
-            // A constant would be said before any row is looked at.
-            0 => format!("if(last_insert_id(1 + ifnull(length({row}), 0)) = 0, null, {old})"),
-            _ => old,
-        };
-        format!("{column} = if({is_meant}, {new}, {kept})")
-    };
-    let sets: Vec<String> = columns.others.iter().enumerate().map(set).collect();
-    format!(
-        "insert into {table} ({}) values ? on duplicate key update {}",
-        list(&names, '`'),
-        sets.join(", ")
-    )
-}
-
-/// Writes all rows, and tells whether each was a new one or met the one that is meant.
+/// Writes all rows, and returns whether each was new or met the row that is meant.
 async fn run_together(
+    write: &Write,
     db: &mut MySqlConnection,
-    sql: &str,
-    rows: &[Vec<Value<'_>>],
+    rows: &[&ConvertedRow<'_>],
+    uses_guard: bool,
 ) -> Result<bool, DbError> {
     let mut statements = vec!["do last_insert_id(0)".to_owned()];
     let mut rest = rows;
     while !rest.is_empty() {
         let mut len = 0;
-        let fits = |row: &&Vec<Value<'_>>| {
-            len += row.iter().map(Value::size).sum::<usize>() * 2;
+        let fits = |row: &&&ConvertedRow<'_>| {
+            len += row.values().map(|value| value.size()).sum::<usize>() * 2;
             len < PACKET
         };
         let (some, more) = rest.split_at(rest.iter().take_while(fits).count().max(1));
-        statements.push(sql.replacen('?', &literal_rows(some.iter().map(Vec::as_slice)), 1));
+        statements.push(together(write, some, uses_guard));
         rest = more;
     }
     statements.push("select 1 from dual where last_insert_id() > 0".to_owned());
     let ended = run_several(db, statements).await?;
     Ok(ended.iter().all(|end| end.found == 0))
+}
+
+/// Builds the one statement for these rows.
+fn together(write: &Write, rows: &[&ConvertedRow<'_>], uses_guard: bool) -> String {
+    let columns = &write.columns;
+    let table = quoted(&columns.table, '`');
+    let old = |name: &String| format!("{table}.`{name}`");
+    let new = |name: &String| format!("values(`{name}`)");
+    let mut is_meant: Vec<String> = columns
+        .keys
+        .iter()
+        .map(|name| format!("{} <=> {}", old(name), new(name)))
+        .collect();
+    if let Some(version) = columns.version.as_ref().filter(|_| uses_guard) {
+        // It is assigned last, so the other assignments still see its old value.
+        is_meant.push(format!("({} > {}) is not true", old(version), new(version)));
+    }
+    let (is_meant, row) = (is_meant.join(" and "), new(&columns.keys[0]));
+    let set = |(index, name): (usize, &String)| {
+        let (old, mut new) = (old(name), new(name));
+        // The inserted row cannot say which of its values are only defaults, so the rows that keep theirs are named by key.
+        let keeping: Vec<_> = rows
+            .iter()
+            .filter(|row| *row.cell(write.key_len() + index) == Cell::Keep)
+            .map(|row| write.key_of(row))
+            .collect();
+        if !keeping.is_empty() {
+            let keys = literal_rows(keeping.iter().map(Vec::as_slice));
+            new = format!(
+                "if(({}) in ({keys}), {old}, {new})",
+                list(&columns.keys, '`')
+            );
+        }
+        let kept = match index {
+            // A constant would be evaluated before any row is looked at.
+            0 => format!("if(last_insert_id(1 + ifnull(length({row}), 0)) = 0, null, {old})"),
+            _ => old,
+        };
+        format!("`{name}` = if({is_meant}, {new}, {kept})")
+    };
+    let sets: Vec<String> = columns.others.iter().enumerate().map(set).collect();
+    let names = list(&[&columns.keys[..], &columns.others].concat(), '`');
+    format!(
+        "insert into {table} ({names}) values {} on duplicate key update {}",
+        tuples(rows),
+        sets.join(", ")
+    )
+}
+
+/// Writes rows as `(…), (…)`.
+fn tuples(rows: &[&ConvertedRow<'_>]) -> String {
+    let mut text = String::with_capacity(rows.len() * 512);
+    for row in rows {
+        let mut separator = if text.is_empty() { "(" } else { ", (" };
+        for cell in row.cells() {
+            text.push_str(std::mem::replace(&mut separator, ", "));
+            if cell.is_value() {
+                push_literal(&mut text, &cell.as_value());
+            } else {
+                text.push_str("default");
+            }
+        }
+        text.push(')');
+    }
+    text
 }

@@ -4,10 +4,12 @@ use std::collections::HashMap;
 
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, SqlSafeStr as _};
 
-use super::{Ran, Write, WriteKind, list, quoted};
+use super::{ConvertedRow, Ran, Write, WriteKind, list, quoted};
 use crate::db::Value;
 use crate::db::conn::ColumnTypes;
 use crate::error::DbError;
+
+mod partial;
 
 /// A write, with its guard or without.
 pub(super) struct Statement<'w> {
@@ -27,10 +29,14 @@ impl<'w> Statement<'w> {
         &self,
         db: &mut PgConnection,
         types: &ColumnTypes,
-        rows: &[Vec<Value<'_>>],
+        rows: &[ConvertedRow<'_>],
     ) -> Result<Ran, DbError> {
         let names = self.names();
         let known = types.of(db, &self.write.columns.table).await?;
+        let rows = &rows.iter().collect::<Vec<_>>();
+        if !rows.iter().all(|row| row.is_whole()) {
+            return self.run_partial(db, &known, rows).await;
+        }
         let changed = bound(&self.text(&names, &known)?, names.len(), rows)
             .execute(&mut *db)
             .await?
@@ -39,19 +45,10 @@ impl<'w> Statement<'w> {
         if is_all || !self.uses_guard {
             return Ok(Ran::Done);
         }
-        let is_there = match self.write.kind {
-            WriteKind::Upsert => true,
-            // A delete may also have found no row.
-            WriteKind::Delete => {
-                let keys = &names[..self.write.columns.keys.len()];
-                let left = bound(&self.left(keys, &known)?, keys.len(), rows);
-                left.fetch_optional(db).await?.is_some()
-            }
-        };
-        Ok(match is_there {
-            true => Ran::MetGuard,
-            false => Ran::Done,
-        })
+        // A delete may also have found no row.
+        let is_there =
+            self.write.kind == WriteKind::Upsert || self.is_any_there(db, &known, rows).await?;
+        Ok(if is_there { Ran::MetGuard } else { Ran::Done })
     }
 
     /// Prepares the statement without running it.
@@ -90,7 +87,7 @@ impl<'w> Statement<'w> {
                 }
                 _ => String::new(),
             };
-            let matching = self.matching(keys, types)?;
+            let matching = self.matching(types)?;
             return Ok(format!(
                 "delete from {table} using {rows} where {matching}{guard}"
             ));
@@ -119,26 +116,35 @@ impl<'w> Statement<'w> {
         Ok(format!("{head} do update set {}{guard}", sets.join(", ")))
     }
 
-    /// Asks whether one of the rows is still there.
-    fn left(&self, keys: &[&String], types: &HashMap<String, String>) -> Result<String, DbError> {
-        let table = quoted(&self.write.columns.table, '"');
-        let (rows, matching) = (rows_of(keys.len()), self.matching(keys, types)?);
-        Ok(format!(
-            "select 1 from {table} join {rows} on {matching} limit 1"
-        ))
+    async fn is_any_there(
+        &self,
+        db: &mut PgConnection,
+        types: &HashMap<String, String>,
+        rows: &[&ConvertedRow<'_>],
+    ) -> Result<bool, DbError> {
+        let (table, keys) = (quoted(self.write.table(), '"'), self.write.key_len());
+        let sql = format!(
+            "select 1 from {table} join {} on {} limit 1",
+            rows_of(keys),
+            self.matching(types)?
+        );
+        Ok(bound(&sql, keys, rows).fetch_optional(db).await?.is_some())
     }
 
-    fn matching(
-        &self,
-        keys: &[&String],
-        types: &HashMap<String, String>,
-    ) -> Result<String, DbError> {
+    fn matching(&self, types: &HashMap<String, String>) -> Result<String, DbError> {
         let table = quoted(&self.write.columns.table, '"');
-        let pair = |(index, name): (usize, &&String)| {
+        let pair = |(index, name): (usize, &String)| {
             let value = self.value(index, name, types)?;
             Ok(format!("{table}.{} = {value}", quoted(name, '"')))
         };
-        let pairs: Result<Vec<String>, DbError> = keys.iter().enumerate().map(pair).collect();
+        let pairs: Result<Vec<String>, DbError> = self
+            .write
+            .columns
+            .keys
+            .iter()
+            .enumerate()
+            .map(pair)
+            .collect();
         Ok(pairs?.join(" and "))
     }
 
@@ -149,20 +155,29 @@ impl<'w> Statement<'w> {
         name: &str,
         types: &HashMap<String, String>,
     ) -> Result<String, DbError> {
-        match types.get(name) {
-            // A direct cast would drop a zone that only PostgreSQL reads, such as `PDT`.
-            Some(kind) if kind == "pg_catalog.\"timestamp\"" => {
-                Ok(format!("webhook_rows.c{index}::timestamptz::{kind}"))
-            }
-            Some(kind) if kind == "pg_catalog._timestamp" => {
-                Ok(format!("webhook_rows.c{index}::timestamptz[]::{kind}"))
-            }
-            Some(kind) => Ok(format!("webhook_rows.c{index}::{kind}")),
-            None => Err(DbError::NoColumn {
-                table: self.write.columns.table.clone(),
-                column: name.to_owned(),
-            }),
-        }
+        let kind = self.type_of(name, types)?;
+        Ok(cast(&format!("webhook_rows.c{index}"), kind))
+    }
+
+    fn type_of<'t>(
+        &self,
+        name: &str,
+        types: &'t HashMap<String, String>,
+    ) -> Result<&'t String, DbError> {
+        types.get(name).ok_or_else(|| DbError::NoColumn {
+            table: self.write.columns.table.clone(),
+            column: name.to_owned(),
+        })
+    }
+}
+
+/// Casts an expression of type `text`.
+pub(super) fn cast(text: &str, kind: &str) -> String {
+    match kind {
+        // A direct cast would drop a zone that only PostgreSQL reads, such as `PDT`.
+        "pg_catalog.\"timestamp\"" => format!("{text}::timestamptz::{kind}"),
+        "pg_catalog._timestamp" => format!("{text}::timestamptz[]::{kind}"),
+        _ => format!("{text}::{kind}"),
     }
 }
 
@@ -172,7 +187,7 @@ fn rows_of(width: usize) -> String {
         .collect();
     let names: Vec<String> = (0..width).map(|index| format!("c{index}")).collect();
     format!(
-        "unnest({}) as webhook_rows({})",
+        "unnest({}) with ordinality as webhook_rows({}, number)",
         arrays.join(", "),
         names.join(", ")
     )
@@ -181,7 +196,7 @@ fn rows_of(width: usize) -> String {
 fn bound<'q>(
     sql: &str,
     width: usize,
-    rows: &[Vec<Value<'_>>],
+    rows: &[&ConvertedRow<'_>],
 ) -> sqlx::query::Query<'q, sqlx::Postgres, sqlx::postgres::PgArguments> {
     let text = |value: &Value<'_>| match *value {
         Value::Int(value) => Some(value.to_string()),
@@ -190,7 +205,7 @@ fn bound<'q>(
     };
     let query = sqlx::query(AssertSqlSafe(sql.to_owned()));
     (0..width).fold(query, |query, index| {
-        let column = rows.iter().map(|row| text(&row[index]));
+        let column = rows.iter().map(|row| text(&row.cell(index).as_value()));
         query.bind(column.collect::<Vec<Option<String>>>())
     })
 }

@@ -2,7 +2,7 @@
 //! removes its cause.
 
 use super::describe::{Table, TableColumn, read_table};
-use super::{Columns, list, quoted};
+use super::{Columns, list, quoted, vendor};
 use crate::db::{Conn, Value};
 use crate::error::DbError;
 use crate::warning::{Warning, WarningCode};
@@ -89,17 +89,10 @@ fn unfilled(conn: &Conn<'_>, table: &Table, written: &Columns) -> Vec<Warning> {
     let name = &written.table;
     let mut warnings = Vec::new();
     for column in &table.columns {
-        // SQLite numbers an integer primary key, and MySQL takes an enum's first value.
-        let has_implicit_default = match conn {
-            Conn::Sqlite { .. } => column.is_primary && column.type_name == "integer",
-            Conn::MySql { .. } => column.type_name.starts_with("enum"),
-            Conn::Postgres { .. } => false,
-        };
-        let fills_itself = column.is_nullable
-            || column.default.is_some()
-            || column.is_generated
-            || has_implicit_default;
-        if fills_itself || has(&written.keys, &column.name) || has(&written.others, &column.name) {
+        if !column.is_required(vendor(conn))
+            || has(&written.keys, &column.name)
+            || has(&written.others, &column.name)
+        {
             continue;
         }
         let TableColumn {
@@ -124,14 +117,9 @@ fn unfilled(conn: &Conn<'_>, table: &Table, written: &Columns) -> Vec<Warning> {
             ),
             _ => "give it a default".to_owned(),
         };
-        let result = if matches!(conn, Conn::MySql { .. }) {
-            "events for new rows fail"
-        } else {
-            "every event fails"
-        };
         let message = format!(
-            "{name}.{column} is not null and nothing fills it, so {result}; map it if events may overwrite it, \
-             update existing rows with kind = \"sql\" instead, or {remedy}"
+            "{name}.{column} is not null and this effect does not fill it, so an event waits until its row exists; map it if \
+             events may overwrite it, or {remedy}"
         );
         warnings.push(Warning::new(WarningCode::UnfilledColumn, message));
     }

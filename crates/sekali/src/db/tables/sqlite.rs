@@ -1,16 +1,16 @@
 //! SQLite: one row a statement, which costs nothing but its work.
 
-use super::{Columns, Ran, Write, WriteKind, equal, list, quoted};
+use super::single::SingleRow;
+use super::{Columns, ConvertedRow, Ran, Write, WriteKind, equal, list, quoted};
 use crate::db::exact::expect_exact;
 use crate::db::{Conn, Value};
 use crate::error::DbError;
 
-/// The statements of one effect.
+/// The statements for whole rows.
 #[derive(Clone, Debug)]
 pub(super) struct Texts {
     guarded: String,
     unguarded: String,
-    exists: String,
 }
 
 impl Texts {
@@ -19,14 +19,9 @@ impl Texts {
             WriteKind::Upsert => upsert(columns, version),
             WriteKind::Delete => delete(columns, version),
         };
-        let (table, keys) = (
-            quoted(&columns.table, '"'),
-            equal(&columns.keys, '"', " and "),
-        );
         Self {
             guarded: build(columns.version.as_deref()),
             unguarded: build(None),
-            exists: format!("select 1 from {table} where {keys}"),
         }
     }
 
@@ -38,33 +33,74 @@ impl Texts {
         &self,
         write: &Write,
         conn: &mut Conn<'_>,
-        row: &[Value<'_>],
+        row: &ConvertedRow<'_>,
         uses_guard: bool,
     ) -> Result<Ran, DbError> {
-        let sql = match uses_guard {
-            true => &self.guarded,
-            false => &self.unguarded,
-        };
-        let columns = &write.columns;
-        for (name, value) in columns.keys.iter().chain(&columns.others).zip(row) {
-            expect_exact(conn, &columns.table, name, *value).await?;
+        let mut values: Vec<Value<'_>> = row.values().collect();
+        for (name, value) in write.columns.names().zip(&values) {
+            expect_exact(conn, write.table(), name, *value).await?;
         }
-        let changed = conn.execute(sql, write.bound(row, uses_guard)).await?;
-        if changed > 0 || !uses_guard {
+        let single = SingleRow {
+            write,
+            quote: '"',
+            default: expression,
+            uses_guard,
+        };
+        let changed = if row.is_whole() {
+            if write.kind == WriteKind::Delete && !uses_guard {
+                values.truncate(write.key_len());
+            }
+            let sql = if uses_guard {
+                &self.guarded
+            } else {
+                &self.unguarded
+            };
+            Some(conn.execute(sql, &values).await?)
+        } else if let Some((sql, values)) = single.change(row) {
+            Some(conn.execute(&sql, &values).await?)
+        } else {
+            None
+        };
+        if changed > Some(0) {
             return Ok(Ran::Done);
         }
-        // An upsert that touched nothing met the guard; a delete may also have found no row.
-        let is_there = match write.kind {
-            WriteKind::Upsert => true,
-            WriteKind::Delete => {
-                let row = conn.fetch_one(&self.exists, write.key_of(row), |_| Ok(()));
-                row.await?.is_some()
-            }
-        };
-        Ok(match is_there {
-            true => Ran::MetGuard,
-            false => Ran::Done,
-        })
+        let (find, key) = single.find(row);
+        if conn.fetch_one(&find, &key, |_| Ok(())).await?.is_some() {
+            return Ok(if uses_guard && changed.is_some() {
+                Ran::MetGuard
+            } else {
+                Ran::Done
+            });
+        }
+        if let Some((sql, values)) = single.insert(row).filter(|_| !row.is_whole()) {
+            conn.execute(&sql, &values).await?;
+        }
+        Ok(Ran::Done)
+    }
+}
+
+/// SQLite has no `set column = default`. In a default it also reads a name as text, which it does not in an expression.
+fn expression(default: &str) -> String {
+    const KEYWORDS: [&str; 6] = [
+        "null",
+        "true",
+        "false",
+        "current_time",
+        "current_date",
+        "current_timestamp",
+    ];
+    let is_name = default.starts_with(char::is_alphabetic)
+        && default
+            .chars()
+            .all(|character| character.is_alphanumeric() || character == '_')
+        && !KEYWORDS.contains(&&*default.to_lowercase());
+    match default
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'))
+    {
+        Some(text) => format!("'{}'", text.replace("\"\"", "\"").replace('\'', "''")),
+        None if is_name => format!("'{default}'"),
+        None => format!("({default})"),
     }
 }
 

@@ -1,10 +1,11 @@
 //! The columns that a write fills, with their types from the catalogue, and rows that are converted for them.
 
+use std::borrow::Cow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::describe::{TableColumn, read_columns};
-use super::{Write, WriteKind};
+use super::{Write, WriteKind, vendor};
 use crate::db::convert::{Cell, ColumnType, Conversion, Converter, Vendor};
 use crate::db::{Conn, Value};
 use crate::error::DbError;
@@ -22,11 +23,23 @@ struct Target {
     declared: String,
     column_type: ColumnType,
     is_nullable: bool,
+    /// Whether a new row needs a value for it.
+    is_required: bool,
+    /// Its default, as SQL.
+    default: Option<String>,
+    /// Whether it is optional in the effect and `not null` with a default in the table.
+    replaces_null: bool,
 }
 
 impl Target {
     fn convert(&self, converter: Converter<'_>, cell: &Cell) -> Conversion {
         match converter.convert(cell, &self.column_type) {
+            // There is nothing to reset it to.
+            _ if *cell == Cell::Default && self.is_required => Conversion::Becomes(Cell::Keep),
+            _ if *cell == Cell::Null && self.replaces_null => Conversion::Becomes(Cell::Default),
+            Conversion::Becomes(Cell::Null) if self.replaces_null => {
+                Conversion::Becomes(Cell::Default)
+            }
             // SQLite keeps any value as it is, whatever the column's type.
             Conversion::Refused(_) if converter.vendor == Vendor::Sqlite => Conversion::Doubtful,
             // For a null, MySQL would make up a number or a time.
@@ -84,6 +97,8 @@ pub(crate) enum Sample {
 #[derive(Debug)]
 struct Targets {
     columns: Vec<Target>,
+    /// The other columns that a new row needs a value for.
+    unfilled: Vec<String>,
     read_at: Instant,
 }
 
@@ -104,26 +119,29 @@ impl TargetCache {
 /// A row whose values suit their columns.
 pub(crate) struct ConvertedRow<'c> {
     targets: Arc<Targets>,
-    received: &'c [Cell],
+    received: Cow<'c, [Cell]>,
     conversions: Vec<Conversion>,
+    /// Whether it only changes a row that exists. Its version guards the write, and is not written.
+    pub(crate) is_late: bool,
 }
 
 impl<'c> ConvertedRow<'c> {
     fn new(
         targets: Arc<Targets>,
-        received: &'c [Cell],
+        received: Cow<'c, [Cell]>,
         converter: Converter<'_>,
     ) -> Result<Self, String> {
         let conversions = targets
             .columns
             .iter()
-            .zip(received)
+            .zip(&*received)
             .map(|(target, cell)| target.convert(converter, cell))
             .collect();
         let row = Self {
             targets,
             received,
             conversions,
+            is_late: false,
         };
         let refusals: Vec<String> = row
             .columns()
@@ -143,17 +161,62 @@ impl<'c> ConvertedRow<'c> {
         self.targets
             .columns
             .iter()
-            .zip(self.received)
+            .zip(&*self.received)
             .zip(&self.conversions)
     }
 
-    /// Returns the values to bind.
+    /// Returns what a column gets.
+    pub(super) fn cell(&self, column: usize) -> &Cell {
+        match &self.conversions[column] {
+            Conversion::Becomes(converted) => converted,
+            _ => &self.received[column],
+        }
+    }
+
+    pub(super) fn cells(&self) -> impl Iterator<Item = &Cell> {
+        (0..self.conversions.len()).map(|column| self.cell(column))
+    }
+
+    /// Returns the values to bind, with null for a column that gets none.
     pub(crate) fn values(&self) -> impl Iterator<Item = Value<'_>> {
-        self.columns()
-            .map(|((_, cell), conversion)| match conversion {
-                Conversion::Becomes(converted) => converted.as_value(),
-                _ => cell.as_value(),
-            })
+        self.cells().map(Cell::as_value)
+    }
+
+    /// Returns a column's default, as SQL.
+    pub(super) fn default(&self, column: usize) -> &str {
+        self.targets.columns[column]
+            .default
+            .as_deref()
+            .unwrap_or("null")
+    }
+
+    /// Names the columns that a new row needs and this one lacks.
+    pub(crate) fn lacking(&self) -> impl Iterator<Item = &str> {
+        self.targets
+            .columns
+            .iter()
+            .zip(self.cells())
+            .filter(|(target, cell)| target.is_required && !cell.is_value())
+            .map(|(target, _)| &target.name)
+            .chain(&self.targets.unfilled)
+            .map(String::as_str)
+    }
+
+    /// Returns whether a database's message is about a column that the row lacks, and not about one that it sets to null.
+    pub(crate) fn lacks_column_named_in(&self, message: &str) -> bool {
+        message
+            .split(['\'', '"', '.'])
+            .any(|word| self.lacking().any(|name| name.eq_ignore_ascii_case(word)))
+    }
+
+    /// Returns whether it may be inserted, and has all that a new row needs.
+    pub(crate) fn can_be_new(&self) -> bool {
+        !self.is_late && self.lacking().next().is_none()
+    }
+
+    /// Returns whether a plain upsert writes it.
+    pub(super) fn is_whole(&self) -> bool {
+        self.can_be_new() && self.cells().all(Cell::is_value)
     }
 
     /// Completes the message with which the database refused this row.
@@ -203,7 +266,7 @@ impl Write {
     pub(crate) async fn convert<'c>(
         &self,
         conn: &mut Conn<'_>,
-        cells: &'c [Cell],
+        cells: Cow<'c, [Cell]>,
         time_offset: Option<&str>,
     ) -> Result<Result<ConvertedRow<'c>, String>, DbError> {
         let converter = Converter {
@@ -215,14 +278,11 @@ impl Write {
         if let Some(known) = known
             .clone()
             .filter(|known| known.read_at.elapsed() < KEEP_TYPES)
-            && let Ok(row) = ConvertedRow::new(known, cells, converter)
+            && let Ok(row) = ConvertedRow::new(known, cells.clone(), converter)
         {
             return Ok(Ok(row));
         }
-        let fresh = Arc::new(Targets {
-            columns: self.read_targets(conn).await?,
-            read_at: Instant::now(),
-        });
+        let fresh = Arc::new(self.read_targets(conn).await?);
         if let Conn::Postgres { types, .. } = conn
             && known.is_none_or(|known| known.columns != fresh.columns)
         {
@@ -243,7 +303,7 @@ impl Write {
             time_offset: None,
         };
         let mut warnings = Vec::new();
-        for (target, samples) in self.read_targets(conn).await?.iter().zip(samples) {
+        for (target, samples) in self.read_targets(conn).await?.columns.iter().zip(samples) {
             let advice = if target.column_type == ColumnType::Computed {
                 "the database computes the column, so remove it from the effect"
             } else if !samples.is_empty()
@@ -270,7 +330,7 @@ impl Write {
         Ok(warnings)
     }
 
-    async fn read_targets(&self, conn: &mut Conn<'_>) -> Result<Vec<Target>, DbError> {
+    async fn read_targets(&self, conn: &mut Conn<'_>) -> Result<Targets, DbError> {
         let (written, vendor) = (&self.columns, vendor(conn));
         let existing = read_columns(conn, &written.table).await?;
         // The database reports a missing column when the row is written.
@@ -278,10 +338,7 @@ impl Write {
         let target = |(name, place): (&String, &String)| {
             let column = existing
                 .iter()
-                .find(|column| {
-                    column.name == *name
-                        || (vendor != Vendor::Postgres && column.name.eq_ignore_ascii_case(name))
-                })
+                .find(|column| column.is_named(name, vendor))
                 .unwrap_or(&missing);
             let is_assigned = self.kind == WriteKind::Upsert && !written.keys.contains(name);
             Target {
@@ -295,22 +352,22 @@ impl Write {
                 },
                 // A null key would find no row, and each event would add one.
                 is_nullable: column.is_nullable && is_assigned,
+                is_required: column.is_required(vendor),
+                default: column.default.clone(),
+                replaces_null: written.optional.contains(name)
+                    && !column.is_nullable
+                    && column.default.is_some(),
             }
         };
-        Ok(written
-            .keys
-            .iter()
-            .chain(&written.others)
-            .zip(&written.places)
-            .map(target)
-            .collect())
-    }
-}
-
-fn vendor(conn: &Conn<'_>) -> Vendor {
-    match conn {
-        Conn::Sqlite { .. } => Vendor::Sqlite,
-        Conn::Postgres { .. } => Vendor::Postgres,
-        Conn::MySql { .. } => Vendor::MySql,
+        Ok(Targets {
+            columns: written.names().zip(&written.places).map(target).collect(),
+            unfilled: existing
+                .iter()
+                .filter(|column| self.kind == WriteKind::Upsert && column.is_required(vendor))
+                .filter(|column| !written.names().any(|name| column.is_named(name, vendor)))
+                .map(|column| column.name.clone())
+                .collect(),
+            read_at: Instant::now(),
+        })
     }
 }

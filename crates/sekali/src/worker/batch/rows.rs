@@ -1,9 +1,12 @@
 //! Converts an event's rows before any of its effects runs, so that a refused value rolls nothing back.
 
-use crate::db::{Conn, ConvertedRow, Write};
-use crate::effect::{Act, Plan};
+use std::borrow::Cow;
+
+use crate::db::{Cell, Conn, ConvertedRow, Write};
+use crate::effect::{Act, Plan, Row};
 use crate::error::{Failure, Result, Step as _};
 use crate::reason::Reason;
+use crate::worker::columns::EntityUpdate;
 use crate::worker::decide::Decision;
 use crate::worker::prepare::Prepared;
 
@@ -15,6 +18,7 @@ pub(super) async fn convert_rows<'e>(
     conn: &mut Conn<'_>,
     prepared: &'e Prepared,
     decisions: &[Decision<'_>],
+    update: Option<&EntityUpdate<'_>>,
 ) -> Result<Result<Rows<'e>, Failure>> {
     let source = &prepared.source;
     let mut rows = Vec::with_capacity(decisions.len());
@@ -24,13 +28,30 @@ pub(super) async fn convert_rows<'e>(
             _ if !decision.runs() => None,
             (_, Err(failure)) => return Ok(Err(failure.clone())),
             (Act::Row(row), Ok(Plan::Row(cells))) => {
-                match row
-                    .write
+                let table = row.write.table();
+                let (write, cells) = match &decision.columns {
+                    None => (&row.write, Cow::from(cells)),
+                    Some(columns) => {
+                        let reset = source
+                            .kept_table(table)
+                            .and_then(|table| table.resets.get(index));
+                        let write = reset.unwrap_or(&row.write);
+                        let version = update.and_then(|update| update.row_version(table));
+                        (
+                            write,
+                            late_cells(write, row, cells, columns, version).into(),
+                        )
+                    }
+                };
+                match write
                     .convert(conn, cells, source.time_offset())
                     .await
                     .step("read the types of columns")?
                 {
-                    Ok(converted) => Some((&row.write, converted)),
+                    Ok(mut converted) => {
+                        converted.is_late = decision.columns.is_some();
+                        Some((write, converted))
+                    }
                     Err(problem) => {
                         return Ok(Err(Failure {
                             reason: Reason::Constraint,
@@ -45,4 +66,25 @@ pub(super) async fn convert_rows<'e>(
         });
     }
     Ok(Ok(rows))
+}
+
+/// Returns the values with which a late event changes only these columns. The guard gets the version that the row should have.
+fn late_cells(
+    write: &Write,
+    row: &Row,
+    cells: &[Cell],
+    columns: &[&str],
+    version: Option<i64>,
+) -> Vec<Cell> {
+    let written = write.columns();
+    let others = written.others.iter().map(|name| {
+        if written.version.as_ref() == Some(name) {
+            version.map_or(Cell::Null, Cell::Int)
+        } else if columns.contains(&name.as_str()) {
+            row.cell(cells, name)
+        } else {
+            Cell::Keep
+        }
+    });
+    row.key(cells).iter().cloned().chain(others).collect()
 }

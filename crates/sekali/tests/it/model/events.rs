@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::partial::contacts;
+
 /// A title that the user's table refuses.
 const REFUSED: &str = "refused";
 const ENTITIES: usize = 5;
@@ -15,6 +17,7 @@ pub(super) struct Body {
     version: u32,
     is_delete: bool,
     pub(super) title: String,
+    data: serde_json::Value,
 }
 
 impl Body {
@@ -25,6 +28,7 @@ impl Body {
         };
         serde_json::json!({
             "id": self.id, "type": kind, "entity": self.entity, "version": self.version, "title": self.title,
+            "data": self.data,
         })
         .to_string()
     }
@@ -52,6 +56,7 @@ impl Events {
                 id: format!("{:04x}-{number}", dice.u16(..)),
                 entity: format!("entity-{}", dice.usize(..ENTITIES)),
                 version: dice.u32(..20),
+                data: contacts::data(dice),
                 is_delete: dice.u8(..6) == 0,
                 title: match dice.u8(..12) {
                     0 => REFUSED.to_owned(),
@@ -62,6 +67,7 @@ impl Events {
                 let title = format!("another title {number}");
                 bodies.push(Body {
                     title,
+                    data: contacts::data(dice),
                     ..body.clone()
                 });
             }

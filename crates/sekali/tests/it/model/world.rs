@@ -19,6 +19,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::answers::Request;
 use super::events::Body;
 use super::fuse::{Fuse, Moment};
+use crate::partial::contacts;
 use crate::support::{DOCS, Place, START_MS, query, script, sources, store_name};
 
 /// How many nodes there are where a store takes several; on SQLite, deliveries to the others go to the one.
@@ -59,6 +60,10 @@ const REFUSES: &str = "
         select raise(abort, 'refused'); end;
     create trigger refuses_update before update on docs when new.title = 'refused' begin
         select raise(abort, 'refused'); end;";
+
+fn model_sources() -> Sources {
+    Sources::new(sources(&[SOURCE, contacts::EFFECTS].concat())).unwrap()
+}
 
 struct Silent;
 
@@ -111,6 +116,7 @@ impl World {
                 .await;
             script(&store, DOCS).await;
             script(&store, REFUSES).await;
+            script(&store, contacts::TABLE).await;
             store
         });
         world.store = Some(made);
@@ -148,7 +154,7 @@ impl World {
             .unwrap();
         let clock = Clock::manual(self.clock.now_ms() + SKEWS[number]);
         let options = EngineOptions {
-            sources: Sources::new(sources(SOURCE)).unwrap(),
+            sources: model_sources(),
             retired: Vec::new(),
             limits: Limits {
                 lease: LEASE,
@@ -364,5 +370,31 @@ fn delivery(source: &Arc<Source>, body: &Body, now_ms: i64) -> Delivery {
         started: Instant::now(),
         remote_address: None,
         only_if_known: None,
+    }
+}
+
+/// The table that partial events fill.
+impl World {
+    pub(super) fn rebuild_contacts(&self) {
+        self.runtime.block_on(contacts::rebuild(
+            self.store.as_ref().unwrap(),
+            &model_sources(),
+            "contacts",
+        ));
+    }
+
+    pub(super) fn replay_and_accept(&self) {
+        self.runtime.block_on(contacts::replay_and_accept(
+            self.store.as_ref().unwrap(),
+            &model_sources(),
+            &self.clock,
+        ));
+    }
+
+    pub(super) fn wrong_contacts(&self) -> Vec<String> {
+        self.runtime.block_on(contacts::mismatches(
+            self.store.as_ref().unwrap(),
+            "contacts",
+        ))
     }
 }

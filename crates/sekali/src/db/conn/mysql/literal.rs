@@ -48,7 +48,8 @@ pub(in crate::db) fn rendered<'v>(
     out
 }
 
-fn push(out: &mut String, value: &Value<'_>) {
+/// Appends a value.
+pub(in crate::db) fn push(out: &mut String, value: &Value<'_>) {
     match *value {
         Value::Null(_) => out.push_str("null"),
         // Writing to a text cannot fail.

@@ -1,0 +1,13 @@
+//! What an attempt decided about an effect, in words that the command line and the console share.
+
+use serde_json::Value;
+
+/// Names the columns that a late event wrote. Empty if it wrote all that it has, or nothing.
+pub(crate) fn columns_note(decision: &Value) -> String {
+    decision["columns"]
+        .as_array()
+        .map_or_else(String::new, |columns| {
+            let names: Vec<&str> = columns.iter().filter_map(Value::as_str).collect();
+            format!(" (only {})", names.join(", "))
+        })
+}

@@ -1,0 +1,2 @@
+-- concurrently
+alter table webhook_entities add column origins mediumtext;

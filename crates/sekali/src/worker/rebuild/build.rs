@@ -1,0 +1,198 @@
+//! The transaction that rebuilds the rows of some entities.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::merge::Merge;
+use super::sort::sort;
+use super::{Rebuild, SourceWriter};
+use crate::db::{Conn, ConvertedRow, Transaction, Write, WriteKind};
+use crate::error::{DbError, Error, Result, Step as _};
+use crate::event::EntityKey;
+use crate::order::origins::Origins;
+use crate::order::{EqualVersion, Position, Standing, stand};
+use crate::store::{EntityState, history, lock_entities, read_event, save_entities};
+use crate::worker::prepare::prepare;
+
+/// After how long a transaction begins no further entity, since workers wait for its locks.
+const BUDGET: Duration = Duration::from_millis(500);
+
+pub(super) struct Build {
+    pub(super) rebuild: Rebuild,
+    pub(super) writer: Arc<SourceWriter>,
+    pub(super) keys: Vec<EntityKey>,
+    /// Whether it inserts rows that the old table lacks.
+    pub(super) adds_rows: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Built {
+    pub(super) entities: u64,
+    pub(super) incomplete: u64,
+    /// The last entity that was written.
+    pub(super) last: Option<EntityKey>,
+}
+
+/// Why no older event was merged. What an older one says may be out of date if a newer one is unknown.
+#[derive(PartialEq, Eq)]
+enum End {
+    /// None has anything to add.
+    Complete,
+    /// An event that gave a value is no longer stored at all.
+    Pruned,
+    /// An event's body is gone, or lacks what an effect needs.
+    Unusable,
+}
+
+impl Transaction for Build {
+    type Output = Built;
+    const STEP: &'static str = "build rows anew";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Built> {
+        let (now, began) = (conn.now_ms().await.step(Self::STEP)?, Instant::now());
+        let mut states = lock_entities(conn, self.keys.iter().cloned(), now).await?;
+        let mut built = Built::default();
+        for key in &self.keys {
+            let state = states.entry(key.clone()).or_default();
+            built.incomplete += u64::from(!self.entity(conn, key, state).await?);
+            built.entities += 1;
+            built.last = Some(key.clone());
+            if began.elapsed() > BUDGET {
+                break;
+            }
+        }
+        save_entities(conn, &states, now).await?;
+        Ok(built)
+    }
+}
+
+impl Build {
+    /// Writes an entity's rows. Returns `false` if they may lack something.
+    async fn entity(
+        &self,
+        conn: &mut Conn<'_>,
+        key: &EntityKey,
+        state: &mut EntityState,
+    ) -> Result<bool> {
+        let source = &self.writer.source;
+        let mut origins = Origins::read(state.origins.as_deref(), state.position.as_ref());
+        let (mut merge, end) = self.merge(conn, key, &origins).await?;
+        let mut is_whole = end != End::Unusable;
+        for row in &merge.rows {
+            let (write, cells) = row.write();
+            let refused = |problem| Error::config("into", merge.hide(problem));
+            let row = write
+                .convert(conn, cells.into(), source.time_offset())
+                .await
+                .step(Self::STEP)?
+                .map_err(refused)?;
+            is_whole &= match self.write(conn, write, row).await {
+                Err(error) if error.kind().refuses_row() => return Err(refused(error.to_string())),
+                written => written.step(Self::STEP)?,
+            };
+        }
+        // Late events are compared with what the row has now.
+        if let (Some(row), Some(last)) = (merge.rows.pop(), &state.position)
+            && merge.rows.is_empty()
+            && end == End::Complete
+            && self.rebuild.is_in_place
+        {
+            origins.adopt(row.origins);
+            let text = origins.write(last, source.kept_table_names());
+            state.has_moved = text != state.origins;
+            state.origins = text;
+        }
+        Ok(is_whole)
+    }
+
+    async fn merge(
+        &self,
+        conn: &mut Conn<'_>,
+        key: &EntityKey,
+        origins: &Origins,
+    ) -> Result<(Merge<'_>, End)> {
+        let SourceWriter {
+            source,
+            table,
+            writes,
+        } = &*self.writer;
+        let events = history(conn, key).await?;
+        let is_pruned = |origin: &&Position| {
+            events
+                .iter()
+                .all(|event| event.position.event_id != origin.event_id)
+        };
+        let pruned: Vec<&Position> = origins
+            .of_table(table)
+            .flatten()
+            .filter(is_pruned)
+            .collect();
+        let mut merge = Merge::new(&self.writer);
+        for event in sort(conn, source, key, events, origins.events().first())
+            .await?
+            .iter()
+            .rev()
+        {
+            if !writes
+                .keys()
+                .any(|index| source.effects[*index].matches(&event.event_type))
+            {
+                continue;
+            }
+            if pruned.iter().any(|gone| {
+                stand(
+                    source.rules,
+                    &event.position,
+                    Some(gone),
+                    EqualVersion::Ignore,
+                ) != Standing::Newer
+            }) {
+                break;
+            }
+            let stored = read_event(conn, event.seq).await?;
+            if !prepare(&self.rebuild.sources, stored, true)
+                .is_ok_and(|prepared| merge.add(&prepared, &event.position))
+            {
+                return Ok((merge, End::Unusable));
+            }
+            if merge.is_complete() {
+                break;
+            }
+        }
+        Ok((
+            merge,
+            if pruned.is_empty() {
+                End::Complete
+            } else {
+                End::Pruned
+            },
+        ))
+    }
+
+    /// Returns `false` if the row is absent, and lacks a value that a new one needs.
+    async fn write(
+        &self,
+        conn: &mut Conn<'_>,
+        write: &Write,
+        mut row: ConvertedRow<'_>,
+    ) -> Result<bool, DbError> {
+        if write.kind() == WriteKind::Upsert {
+            if let Some(copy) = &self.rebuild.copy
+                && copy.insert(conn, write, &row).await?
+            {
+                return Ok(true);
+            }
+            row.is_late = !self.adds_rows;
+        }
+        let may_lack = row.lacking().next().is_some();
+        if may_lack {
+            conn.begin_part(true).await?;
+        }
+        match write.run(conn, &[row], false).await {
+            Err(error) if may_lack && error.violates_not_null() => {
+                conn.undo_part().await.map(|()| false)
+            }
+            ran => ran.map(|_| true),
+        }
+    }
+}

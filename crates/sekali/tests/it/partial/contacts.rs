@@ -1,0 +1,148 @@
+//! A table that several effects fill from partial events, and what it has to hold in the end.
+
+use std::collections::BTreeMap;
+
+use sekali::store::{AcceptVariant, Redrive, ShowEvent};
+use sekali::{Clock, Rebuild, Sources, Store};
+use serde_json::{Value, json};
+
+use crate::fixtures::differences;
+use crate::support::query;
+
+pub(crate) const TABLE: &str = "create table contacts (entity text primary key, version bigint, email text, name text, \
+    plan varchar(20) not null default 'free', city varchar(20) default 'nowhere', bio text);";
+
+pub(crate) const EFFECTS: &str = r#"
+[[source.effect]]
+kind = "upsert"
+when = ["doc.updated", "doc.deleted"]
+table = "contacts"
+key = { entity = "/entity" }
+version_column = "version"
+columns.email = { from = "/data/email", missing = "keep" }
+columns.name = { from = "/data/name", missing = "keep" }
+columns.plan = { from = "/data/plan", missing = "keep" }
+[[source.effect]]
+kind = "upsert"
+name = "profile"
+condition = ".data.has_profile"
+table = "contacts"
+key = { entity = "event:entity_id" }
+version_column = "version"
+columns.name = { from = "/data/nickname", missing = "keep" }
+columns.city = { from = "/data/city", missing = "keep" }
+columns.bio = { from = "/data/bio", missing = "null" }
+[[source.effect]]
+kind = "delete"
+when = ["doc.deleted"]
+table = "contacts"
+key = { entity = "/entity" }
+version_column = "version"
+"#;
+
+/// Draws an event's fields. Each is left out, is null, or has a value.
+pub(crate) fn data(dice: &mut fastrand::Rng) -> Value {
+    let mut data = json!({ "has_profile": dice.u8(..3) == 0 });
+    for name in ["email", "name", "plan", "nickname", "city", "bio"] {
+        match dice.u8(..8) {
+            0 => data[name] = Value::Null,
+            1 | 2 => data[name] = format!("{name} {}", dice.u16(..)).into(),
+            _ => {}
+        }
+    }
+    data
+}
+
+/// Compares a table with the result of applying the stored events one by one, in the order of versions and ids.
+pub(crate) async fn mismatches(store: &Store, table: &str) -> Vec<String> {
+    let sql = "select source_version, event_id, cast(body as text) from webhook_inbox i \
+        join webhook_payloads p on p.seq = i.seq where processing_status <> 'dead_letter'";
+    let mut events = query(store, sql).await;
+    events.sort_by_key(|event| (event[0].parse::<i64>().unwrap(), event[1].clone()));
+    let mut rows = BTreeMap::new();
+    for event in events {
+        let body: Value = serde_json::from_str(&event[2]).unwrap();
+        let (entity, data) = (body["entity"].as_str().unwrap(), &body["data"]);
+        let (is_update, has_profile) = (body["type"] == "doc.updated", data["has_profile"] == true);
+        if body["type"] == "doc.deleted" {
+            rows.remove(entity);
+        } else if is_update || has_profile {
+            let row = rows.entry(entity.to_owned()).or_insert(
+                ["", "-", "-", "free", "nowhere", "-"]
+                    .map(String::from)
+                    .to_vec(),
+            );
+            row[0].clone_from(&event[0]);
+            for (column, runs, value, null) in [
+                (1, is_update, data.get("email"), "-"),
+                (2, is_update, data.get("name"), "-"),
+                (3, is_update, data.get("plan"), "free"),
+                (2, has_profile, data.get("nickname"), "-"),
+                (4, has_profile, data.get("city"), "-"),
+                (5, has_profile, Some(&data["bio"]), "-"),
+            ] {
+                if let Some(value) = value.filter(|_| runs) {
+                    row[column] = value.as_str().unwrap_or(null).into();
+                }
+            }
+        }
+    }
+    differences(
+        table,
+        &rows,
+        query(store, &format!("select * from {table}")).await,
+    )
+}
+
+pub(crate) async fn rebuild(store: &Store, sources: &Sources, into: &str) {
+    let rebuild = Rebuild::new(store, sources, "contacts", into)
+        .await
+        .unwrap()
+        .events_only();
+    assert_eq!(rebuild.pass(None, |_| {}).await.unwrap().incomplete, 0);
+}
+
+/// Replays every event that was applied, and accepts every variant.
+pub(crate) async fn replay_and_accept(store: &Store, sources: &Sources, clock: &Clock) {
+    let seqs = query(
+        store,
+        "select seq from webhook_inbox where processing_status <> 'dead_letter'",
+    )
+    .await;
+    let seqs = seqs
+        .concat()
+        .iter()
+        .map(|seq| seq.parse().unwrap())
+        .collect();
+    store
+        .write(Redrive {
+            seqs,
+            force: true,
+            note: None,
+        })
+        .await
+        .unwrap();
+    let ids = query(store, "select distinct event_id from webhook_variants")
+        .await
+        .concat();
+    assert!(!ids.is_empty());
+    for id in ids {
+        for variant in store
+            .read(ShowEvent { id, source: None })
+            .await
+            .unwrap()
+            .variants
+        {
+            let event = sekali::identify::restore(sources.iter().next().unwrap(), &variant, clock)
+                .unwrap()
+                .into();
+            store
+                .write(AcceptVariant {
+                    id: variant.id,
+                    event,
+                })
+                .await
+                .unwrap();
+        }
+    }
+}
