@@ -176,8 +176,8 @@ fn init_knows_the_columns_of_a_table() {
         "when = [\"issues.opened\", ",
         "when = [\"issues.deleted\"]",
         "key = { number = \"/issue/number\" }",
-        "title = \"/issue/title\"",
-        "state = { from = \"/issue/state\", optional = true }",
+        "title = { from = \"/issue/title\"",
+        "state = { from = \"/issue/state\", missing = \"keep\" }",
         "# n is not written",
     ] {
         assert!(written.contains(line), "{line} is not in:\n{written}");

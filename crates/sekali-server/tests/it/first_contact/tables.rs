@@ -54,7 +54,7 @@ fn a_not_null_column_needs_a_value(store: &TestStore) {
     let printed = receiver(store).succeeds(&["check"]);
     assert_has(
         &printed,
-        "warning: source orders: orders.sku is not null and nothing fills it",
+        "warning: source orders: orders.sku is not null and this effect does not fill it",
     );
     assert!(!printed.contains("orders.stock"), "{printed}");
     if store.kind.is_some() {

@@ -157,7 +157,24 @@ impl TableCopy {
         self.shared
             .iter()
             .filter(|column| is_meant(column))
-            .map(|column| (column.name.clone(), self.old_value(&column.name)))
+            .map(|column| {
+                let value = self.old_value(&column.name);
+                let was_nullable = self
+                    .old
+                    .columns
+                    .iter()
+                    .any(|old| old.name == column.name && old.is_nullable);
+                let default = column
+                    .default
+                    .as_ref()
+                    .filter(|_| was_nullable && !column.is_nullable);
+                (
+                    column.name.clone(),
+                    default
+                        .map(|default| format!("coalesce({value}, {default})"))
+                        .unwrap_or(value),
+                )
+            })
             .collect()
     }
 
@@ -210,10 +227,9 @@ impl TableCopy {
         }
         // Rows of the user's own may have no provider's id.
         let by_primary = self.matching(&self.new, &primary, |name| self.old_value(name));
-        format!(
-            "({by_key}) or ({by_primary} and {} is null)",
-            self.old_value(&self.keys[0])
-        )
+        let [old_key, new_key] = [&self.old, &self.new]
+            .map(|side| format!("{}.{}", side.table, quoted(&self.keys[0], self.quote)));
+        format!("({by_key}) or ({by_primary} and ({old_key} is null or {new_key} is null))")
     }
 
     async fn refresh(&self, conn: &mut Conn<'_>) -> Result<u64, DbError> {
@@ -255,12 +271,13 @@ impl TableCopy {
             // The other databases move a counter past every number that is inserted.
             if self.vendor == Vendor::Postgres && self.is_counter(column) {
                 let sql = format!(
-                    "select setval(pg_get_serial_sequence(?, ?), max(\"{}\")) from {new}",
+                    "select setval(pg_get_serial_sequence(?, ?), greatest(max(\"{}\"), nextval(pg_get_serial_sequence(?, ?)))) from {new}",
                     column.name
                 );
                 conn.fetch(
                     &sql,
-                    &[new.as_str().into(), column.name.as_str().into()],
+                    &[new, &column.name, &self.old.table, &column.name]
+                        .map(|name| Value::Text(name)),
                     |_| Ok(()),
                 )
                 .await?;

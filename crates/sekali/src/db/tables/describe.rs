@@ -77,7 +77,8 @@ const COLUMNS: [&str; 3] = [
      from pragma_table_xinfo(?) order by cid",
     "select a.attname::text, case t.typtype when 'e' then 'enum' else lower(format_type(a.atttypid, null)) end, \
      exists (select from pg_index i where i.indrelid = a.attrelid and i.indisprimary and a.attnum = any (i.indkey)), \
-     not a.attnotnull, coalesce(pg_get_expr(d.adbin, d.adrelid), t.typdefault), \
+     not a.attnotnull, coalesce(pg_get_expr(d.adbin, d.adrelid), t.typdefault, case when a.attidentity <> '' then \
+     'nextval(' || quote_literal(pg_get_serial_sequence(a.attrelid::regclass::text, a.attname)) || ')' end), \
      a.attidentity <> '' or a.attgenerated <> '' or coalesce(pg_get_expr(d.adbin, d.adrelid), '') like 'nextval(%', \
      a.attgenerated <> '', ( \
      with recursive base (id, size, brackets, depth) as (select a.atttypid, a.atttypmod, '', 0 union all \

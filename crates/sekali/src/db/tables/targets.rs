@@ -352,7 +352,10 @@ impl Write {
                 },
                 // A null key would find no row, and each event would add one.
                 is_nullable: column.is_nullable && is_assigned,
-                is_required: column.is_required(vendor),
+                // MySQL makes up a label for a new row, but refuses to reset an enum to it.
+                is_required: !column.is_nullable
+                    && column.default.is_none()
+                    && !column.is_generated,
                 default: column.default.clone(),
                 replaces_null: written.optional.contains(name)
                     && !column.is_nullable

@@ -71,15 +71,18 @@ impl<'w> Merge<'w> {
             is_usable |= row.write.kind() == WriteKind::Delete;
             self.seen.push(&writes.own);
             let turn = (Reverse(self.private.len()), *index);
+            let taken = self.given_under_other_keys(&writes.merged);
             let merged = self.row(writes, row.key(cells));
             let origins = &mut merged.origins;
             let event = merged.event.get_or_insert_with(|| {
                 origins.add(position.clone(), vec![false; origins.events().len()])
             });
-            let reach = origins.give(event, &writer.table, mapped, |column| {
+            let mut reach = origins.give(event, &writer.table, mapped, |column| {
                 row.replaces(Some(cells), column)
             });
-            if reach == Reach::Row {
+            if let Reach::Columns(columns) = &mut reach {
+                columns.retain(|column| !taken.contains(column));
+            } else {
                 merged.turn = turn;
                 merged.delete =
                     (row.write.kind() == WriteKind::Delete).then(|| (&writes.own, cells.clone()));
@@ -91,6 +94,17 @@ impl<'w> Merge<'w> {
         }
         self.rows.sort_by_key(|row| row.turn);
         is_usable
+    }
+
+    /// Names the columns that newer events wrote by another unique key, which may lead to the same row.
+    fn given_under_other_keys(&self, upsert: &Write) -> Vec<&'w str> {
+        self.rows
+            .iter()
+            .filter(|row| row.upsert.columns().keys != upsert.columns().keys)
+            .flat_map(|row| row.upsert.columns().names().zip(&row.cells))
+            .filter(|(_, cell)| **cell != Cell::Keep)
+            .map(|(name, _)| name.as_str())
+            .collect()
     }
 
     fn row(&mut self, writes: &'w EffectWrites, key_cells: &[Cell]) -> &mut MergedRow<'w> {
@@ -125,16 +139,18 @@ impl<'w> Merge<'w> {
                     .iter()
                     .any(|seen| key_places(seen) == key_places(write))
         };
-        self.seen
+        let has_delete = self
+            .seen
             .iter()
-            .any(|write| write.kind() == WriteKind::Delete)
-            || (!self.rows.is_empty()
-                && self.rows.iter().all(|row| {
-                    row.origins
-                        .of_table(&self.writer.table)
-                        .all(|origin| origin.is_some())
-                })
-                && self
+            .any(|write| write.kind() == WriteKind::Delete);
+        !self.rows.is_empty()
+            && self.rows.iter().all(|row| {
+                row.origins
+                    .of_table(&self.writer.table)
+                    .all(|origin| origin.is_some())
+            })
+            && (has_delete
+                || self
                     .writer
                     .writes
                     .values()
