@@ -64,8 +64,9 @@ pub use map::{Change, EventIds, Map, Sequence, TimeOffset, VersionIs};
 pub use outside::{is_allowed, matches_label};
 pub use place::{OneOrMany, Path, PathStep, Piece, Place, Places};
 pub use preset::{
-    AnswerRules, FieldKind, Missing, PayloadObject, Payloads, Preset, Retries, RetryTimestamp,
-    SettingRule, Things, Tick, Unusable, Vectors, Verb, signs_places, singular,
+    AnswerRules, FieldKind, MapRule, Missing, PayloadObject, Payloads, Preset, PresetRules,
+    Repeats, Retries, RetryTimestamp, Revision, SettingRule, Things, Tick, Unusable, Vectors, Verb,
+    signs_places, singular,
 };
 pub use problem::{SignatureProblem, TimestampProblem};
 pub use prover::{CannotProve, Prover};

@@ -49,6 +49,8 @@ pub enum Place {
     Hash(Box<Place>),
     /// Several places and texts joined.
     Join(Vec<Piece>),
+    /// The SHA-256 of a form without one field.
+    HashFormWithout(String),
 }
 
 /// A piece of joined places.
@@ -159,6 +161,8 @@ mod tests {
         );
         assert_eq!(found(razorpay, "/payload/{/nothing}/id"), None);
         assert_eq!(found(razorpay, "/payload/*/name"), None);
+        assert_eq!(found(r#"[{"id":1},{"id":2}]"#, "/-1/id"), pair("id", "2"));
+        assert_eq!(found(r#"{"-1":{"id":3}}"#, "/-1/id"), pair("id", "3"));
     }
 
     #[test]
@@ -185,6 +189,7 @@ mod tests {
             "literal:{not a place}",
             "count:../../first",
             "hash:body",
+            "hash-without:retry",
             "hash:form:x",
             "{/a}:{header:x}-{/b?}",
             "{/payload/{/contains/0}/id}:x",

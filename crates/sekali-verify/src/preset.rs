@@ -4,6 +4,7 @@
 //! it must state, down to the test vectors that check it, is in its type: a file without it cannot be read.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use http::Method;
 use serde::Deserialize;
@@ -22,10 +23,12 @@ use crate::timestamp::Window;
 mod files;
 mod generic;
 mod payloads;
+mod rules;
 mod things;
 
 use files::FILES;
 pub use payloads::{FieldKind, Missing, PayloadObject, Payloads};
+pub use rules::{MapRule, PresetRules, Repeats, Revision};
 pub use things::{Things, singular};
 
 /// Everything that is known about a provider.
@@ -277,6 +280,15 @@ impl Preset {
         FILES.iter().map(files::File::read)
     }
 
+    /// Returns how it reads the events that its map does not fit.
+    pub fn rules(&self) -> &'static PresetRules {
+        static NONE: LazyLock<PresetRules> = LazyLock::new(PresetRules::default);
+        FILES
+            .iter()
+            .find(|file| file.name == self.name)
+            .map_or(&NONE, |file| &file.parts().1)
+    }
+
     /// Gives the settings that have a value where nothing is configured.
     pub fn defaults(&self) -> Settings {
         let defaults = self.settings.iter();
@@ -325,7 +337,7 @@ fn signs_in_order(scheme: &Scheme, places: &[Place]) -> bool {
         let leaves = Places(vec![place.clone()]);
         let is_signed = |leaf: &Place| match leaf {
             Place::Literal(_) => true,
-            Place::HashBody => index > 0 || scheme.covers_whole_body(),
+            Place::HashBody | Place::HashFormWithout(_) => index > 0 || scheme.covers_whole_body(),
             leaf => scheme.signs_place(leaf),
         };
         match place {

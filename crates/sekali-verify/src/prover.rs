@@ -13,7 +13,7 @@ use crate::problem::SignatureProblem;
 use crate::rejection::Rejection;
 use crate::request::{Opened, Request};
 use crate::scene::Scene;
-use crate::scheme::{Coverage, MessageRules, Part, Scheme};
+use crate::scheme::{Coverage, KeyForm, MessageRules, Part, Scheme};
 use crate::secret::Secret;
 use crate::settings::Settings;
 use crate::timestamp::Window;
@@ -47,6 +47,12 @@ pub struct Prover {
     window: Window,
 }
 
+/// Also recognises an RSA key that was pasted without its first and last line.
+fn looks_like_public_key(secret: &Secret) -> bool {
+    let text = String::from_utf8_lossy(secret.bytes());
+    text.contains("-----BEGIN") || (text.starts_with("MII") && text.len() > 300)
+}
+
 /// One scheme with the keys that it makes of the secrets.
 pub(crate) struct Lane {
     pub(crate) scheme: Scheme,
@@ -75,9 +81,20 @@ impl Prover {
         if schemes.is_empty() {
             return Err(CannotProve::NoScheme);
         }
+        // A public key is no secret. If a shared-key scheme beside its own used it, anybody could sign.
+        let is_public = |secret: &Secret| {
+            schemes
+                .iter()
+                .any(|scheme| scheme.key == KeyForm::PublicPem)
+                && looks_like_public_key(secret)
+        };
+        let key = |scheme: &Scheme, secret: &Secret| {
+            Key::new(scheme, secret).filter(|_| scheme.is_asymmetric() || !is_public(secret))
+        };
         let lane = |scheme: &Scheme| {
-            let keys = secrets.iter();
-            let keys = keys.filter_map(|secret| Some((secret.clone(), Key::new(scheme, secret)?)));
+            let keys = secrets
+                .iter()
+                .filter_map(|secret| Some((secret.clone(), key(scheme, secret)?)));
             Ok(Lane {
                 label: label(scheme, &settings)?,
                 keys: keys.collect(),
@@ -87,9 +104,7 @@ impl Prover {
         let lanes: Result<Vec<Lane>, CannotProve> = schemes.iter().map(lane).collect();
         let mut lanes = lanes?;
         for (index, secret) in secrets.iter().enumerate() {
-            let is_used = lanes
-                .iter()
-                .any(|lane| Key::new(&lane.scheme, secret).is_some());
+            let is_used = lanes.iter().any(|lane| key(&lane.scheme, secret).is_some());
             if !is_used {
                 return Err(CannotProve::Secret(index + 1));
             }

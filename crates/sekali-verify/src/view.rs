@@ -282,18 +282,20 @@ impl<'v> View<'v> {
             Place::Nonce => text(nonce(self.headers)?.map(Cow::Owned)),
             Place::Literal(literal) => text(Some(Cow::Owned(literal.clone()))),
             Place::Count(levels, path) => self.count(*levels, path),
-            Place::HashBody => {
-                let hash = format!("sha256:{}", hex::encode(Sha256::digest(self.body)));
-                text(Some(hash.into()))
+            Place::HashBody => text(Some(hash(self.body))),
+            Place::HashFormWithout(name) => {
+                let prefix = format!("{name}=");
+                let kept: Vec<_> = self
+                    .body
+                    .split(|byte| *byte == b'&')
+                    .filter(|field| !field.starts_with(prefix.as_bytes()))
+                    .collect();
+                text(Some(hash(&kept.join(&b'&'))))
             }
-            Place::Hash(place) => {
-                let value = self.scalar(place)?;
-                let hash = |scalar: Scalar<'_>| {
-                    let digest = Sha256::digest(scalar.as_text().as_bytes());
-                    format!("sha256:{}", hex::encode(digest)).into()
-                };
-                text(value.map(hash))
-            }
+            Place::Hash(place) => text(
+                self.scalar(place)?
+                    .map(|value| hash(value.as_text().as_bytes())),
+            ),
             Place::Join(pieces) => text(self.join(pieces)?.map(|parts| parts.concat().into())),
         }
     }
@@ -366,6 +368,10 @@ impl<'v> View<'v> {
             .ok_or(Unreadable::NoScalar)?;
         Ok(Some(Scalar::Text(number.to_string().into())))
     }
+}
+
+fn hash(bytes: &[u8]) -> Cow<'static, str> {
+    format!("sha256:{}", hex::encode(Sha256::digest(bytes))).into()
 }
 
 /// Reads the nonce of a request whose signature was proven, whichever of its signatures that was.

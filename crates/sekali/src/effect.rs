@@ -12,8 +12,9 @@ use crate::db::{Cell, Checked, Routine, Value};
 use crate::error::Failure;
 use crate::event::Claimed;
 use crate::handler::Run;
-use crate::mapping::Lookup;
+use crate::mapping::{Lookup, Rules};
 use crate::order::EffectOrder;
+use crate::pattern::patterns_overlap;
 use crate::reason::Reason;
 
 mod compat;
@@ -149,6 +150,25 @@ impl Effect {
             timeout: None,
             act: Act::Handler(handler),
         }
+    }
+
+    /// Lets a name in `when` stand for all its actions, if the preset says that types have them.
+    pub(crate) fn under(mut self, rules: &Rules) -> Self {
+        if rules.types_have_actions {
+            let names = self.when.iter().filter(|pattern| !pattern.contains('.'));
+            self.when
+                .extend(names.map(|name| format!("{name}.*")).collect::<Vec<_>>());
+        }
+        self
+    }
+
+    /// Returns whether it applies to any of the types that a pattern stands for.
+    pub(crate) fn may_match(&self, types: &str) -> bool {
+        self.when.is_empty()
+            || self
+                .when
+                .iter()
+                .any(|pattern| patterns_overlap(pattern, types))
     }
 
     /// Returns what it is called in decisions and logs.

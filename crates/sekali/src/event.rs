@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sekali_verify::MapRule;
+use sha2::{Digest as _, Sha256};
 
+use crate::limits::MAX_KEY_BYTES;
 use crate::order::Position;
 use crate::private::Private;
 use crate::reason::{Outcome, Reason, Status};
@@ -95,6 +98,25 @@ pub struct Sender {
     pub answers: Answers,
     /// How the fingerprint of its events is made.
     pub(crate) fingerprinter: Fingerprinter,
+    /// The rules of its preset that change ids or relax the replay guard.
+    pub(crate) id_rules: Vec<MapRule>,
+}
+
+/// Appends what tells apart the events that share an id. The id stays in front, since stored events are known by it.
+pub(crate) fn with_suffix(id: String, suffix: &str) -> String {
+    let room = MAX_KEY_BYTES.saturating_sub(id.len() + 1).min(64);
+    if suffix.len() <= room
+        && !suffix.contains(|character: char| character == '@' || character.is_control())
+    {
+        format!("{id}@{suffix}")
+    } else if room > 0 {
+        format!(
+            "{id}@{}",
+            &hex::encode(Sha256::digest(suffix))[..room.min(16)]
+        )
+    } else {
+        id
+    }
 }
 
 /// One verified delivery on its way into the inbox.
@@ -115,6 +137,22 @@ pub struct Delivery {
 }
 
 impl Delivery {
+    /// Returns the id that an earlier release gave its event, if that may be another one.
+    pub(crate) fn former_id(&self) -> Option<&str> {
+        let has_suffixes = self
+            .source
+            .id_rules
+            .iter()
+            .any(|rule| rule.event_id_suffix.is_some());
+        Some(
+            self.event
+                .event_id
+                .rsplit_once('@')
+                .filter(|_| has_suffixes)?
+                .0,
+        )
+    }
+
     /// Returns the entity that its event is about, where it has one.
     pub(crate) fn entity(&self) -> Option<EntityKey> {
         let event = &self.event;

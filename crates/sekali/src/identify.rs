@@ -9,14 +9,15 @@ use std::time::Instant;
 use bytes::Bytes;
 use http::HeaderMap;
 use sekali_verify::{
-    Element, EventIds, Json, JsonError, Place, Request, Stale, Verified, View, all_hold, elements,
+    Element, EventIds, Json, JsonError, Place, Repeats, Request, Revision, Stale, Verified, View,
+    all_hold, elements,
 };
 use sha2::{Digest as _, Sha256};
 
 use crate::clock::Clock;
 use crate::error::{Error, Result};
-use crate::event::{Delivery, Entry, Hash, NewEvent};
-use crate::mapping::{Ids, Lookup, Mapping, traceparent};
+use crate::event::{Delivery, Entry, Hash, NewEvent, with_suffix};
+use crate::mapping::{Found, Ids, Lookup, Mapping, Matched, traceparent};
 use crate::order::Position;
 use crate::reason::Reason;
 use crate::source::Source;
@@ -190,18 +191,14 @@ fn one(
     known: Known<'_>,
 ) -> Result<NewEvent, Refusal> {
     let (mapping, body) = (&source.mapping, known.body);
-    let event_id = event_id(mapping, &lookup, known.problem)?;
+    let rules = mapping.rules.matched(&lookup, mapping.rules.revision);
+    let event_id = event_id(mapping, &rules, &lookup, known.problem)?;
     let refusal = |reason| Refusal {
         reason,
         event_id: Some(event_id.clone()),
     };
-    let mut found = mapping.find(lookup);
-    found.problem = known.problem.or(found.problem);
-    found.has_escapes = body.windows(2).any(|pair| pair == b"\\u");
-    let entry = match (
-        entry(source, &found, arrival.now_ms).map_err(refusal)?,
-        source.held_for,
-    ) {
+    let (mut found, entry) = place(source, lookup, &rules, &known, arrival.now_ms);
+    let entry = match (entry.map_err(refusal)?, source.held_for) {
         (Entry::Due, Some(lease)) => {
             Entry::Held(i64::try_from(lease.as_millis()).unwrap_or(i64::MAX))
         }
@@ -240,12 +237,51 @@ fn one(
     })
 }
 
+/// Finds an event's entity and position, and decides where it goes first.
+fn place<'l>(
+    source: &Source,
+    lookup: Lookup<'l>,
+    rules: &Matched<'_>,
+    known: &Known<'_>,
+    now_ms: i64,
+) -> (Found<'l>, Result<Entry, Reason>) {
+    let mapping = &source.mapping;
+    let find = |rules: &Matched<'_>| {
+        let found = mapping.find(lookup, rules);
+        Found {
+            problem: known.problem.or(found.problem),
+            has_escapes: known.body.windows(2).any(|pair| pair == b"\\u"),
+            ..found
+        }
+    };
+    let is_usable =
+        |entry: &Result<Entry, Reason>| !matches!(entry, Err(_) | Ok(Entry::Settled(..)));
+    let found = find(rules);
+    let first = entry(source, &found, now_ms);
+    // An event that the source's revision cannot apply has no key to protect, so the newest revision may place it.
+    if !is_usable(&first) && mapping.rules.revision < Revision::NEWEST {
+        let rescued = Found {
+            event_type: found.event_type.clone(),
+            ..find(&mapping.rules.matched(&lookup, Revision::NEWEST))
+        };
+        let second = entry(source, &rescued, now_ms);
+        if is_usable(&second) {
+            return (rescued, second);
+        }
+    }
+    (found, first)
+}
+
 fn event_id(
     mapping: &Mapping,
+    rules: &Matched<'_>,
     lookup: &Lookup<'_>,
     problem: Option<Reason>,
 ) -> Result<String, Refusal> {
-    let EventIds::From(places) = &mapping.event_id else {
+    let has_no_id = rules
+        .iter()
+        .any(|rule| rule.repeats == Some(Repeats::WithoutId));
+    let (EventIds::From(places), false) = (&mapping.event_id, has_no_id) else {
         return Ok(Ids::mint());
     };
     let reads_body = |place: &Place| matches!(place, Place::Body(_));
@@ -262,7 +298,12 @@ fn event_id(
             return Err(Refusal::of(Reason::IdMismatch));
         }
     }
-    Ok(id)
+    Ok(
+        match lookup.scalar(rules.places(|rule| &rule.event_id_suffix, &[])) {
+            Ok(Some(suffix)) => with_suffix(id, suffix.as_text()),
+            _ => id,
+        },
+    )
 }
 
 fn json_reason(error: &JsonError) -> Reason {

@@ -11,8 +11,12 @@ use crate::limits::{MAX_KEY_BYTES, MAX_TEXT_BYTES, MAX_URL_BYTES};
 use crate::pattern::matches_pattern;
 use crate::reason::Reason;
 
+mod rules;
+mod stored;
 mod values;
 
+pub(crate) use rules::{Matched, Rules};
+pub(crate) use stored::Reading;
 pub(crate) use values::{Ids, Lookup, Times, traceparent};
 
 /// How a source's payload is read.
@@ -37,6 +41,7 @@ pub struct Mapping {
     pub(crate) batch_when: Vec<Condition>,
     pub(crate) rank: Vec<String>,
     pub(crate) max_future_ms: i64,
+    pub(crate) rules: Rules,
 }
 
 /// What was found before the rules about usable events are applied.
@@ -47,6 +52,8 @@ pub(crate) struct Found<'a> {
     pub(crate) scope: Option<String>,
     pub(crate) version: Option<i64>,
     pub(crate) occurred_at: Option<i64>,
+    /// Whether it may lack both version and time.
+    pub(crate) is_untimed: bool,
     pub(crate) provenance: Provenance,
     pub(crate) lookup: Lookup<'a>,
     /// Whether the body holds `\u…`: only so can a text have half a character or a NUL.
@@ -98,6 +105,7 @@ impl Mapping {
             &self.delivered_at,
             &self.producer,
             self.rising(),
+            &self.rules.places(),
         ];
         let places = Places(lists.concat());
         let names = places.all().filter_map(|place| match place {
@@ -142,7 +150,13 @@ impl Mapping {
 
     pub(crate) fn rank_of(&self, event_type: &str) -> i64 {
         // The pattern that says most about the type: `a.deleted` more than `*.deleted`, and that more than `*`.
-        let fits = |(_, ranked): &(usize, &String)| matches_pattern(ranked, event_type);
+        let name = event_type
+            .split('.')
+            .next()
+            .filter(|_| self.rules.types_have_actions);
+        let fits = |(_, ranked): &(usize, &String)| {
+            matches_pattern(ranked, event_type) || name == Some(ranked)
+        };
         let said = |ranked: &str| (!ranked.contains('*'), ranked.len());
         let fitting = self.rank.iter().enumerate().filter(fits);
         let place = fitting.max_by_key(|(_, ranked)| said(ranked));
@@ -177,7 +191,7 @@ impl Mapping {
         .flatten()
     }
 
-    pub(crate) fn find<'a>(&self, lookup: Lookup<'a>) -> Found<'a> {
+    pub(crate) fn find<'a>(&self, lookup: Lookup<'a>, rules: &Matched<'_>) -> Found<'a> {
         let mut problem = None;
         let mut text = |refs: &[Place], max: usize| {
             lookup.text(refs, max).unwrap_or_else(|reason| {
@@ -187,11 +201,20 @@ impl Mapping {
         };
         let (scope, event_type) = (
             text(&self.scope, MAX_KEY_BYTES),
-            text(&self.event_type, MAX_KEY_BYTES),
+            text(
+                rules.places(|rule| &rule.event_type, &self.event_type),
+                MAX_KEY_BYTES,
+            ),
         );
         let (entity_type, entity_id) = (
-            text(&self.entity_type, MAX_KEY_BYTES),
-            text(&self.entity_id, MAX_KEY_BYTES),
+            text(
+                rules.places(|rule| &rule.entity_type, &self.entity_type),
+                MAX_KEY_BYTES,
+            ),
+            text(
+                rules.places(|rule| &rule.entity_id, &self.entity_id),
+                MAX_KEY_BYTES,
+            ),
         );
         let provenance = Provenance {
             source_url: text(&self.source_url, MAX_URL_BYTES),
@@ -199,14 +222,18 @@ impl Mapping {
             producer: text(&self.producer, MAX_TEXT_BYTES),
             delivered_at: text(&self.delivered_at, MAX_TEXT_BYTES),
         };
-        let version = lookup.version(&self.version).unwrap_or_else(|reason| {
-            problem.get_or_insert(reason);
-            None
-        });
-        let occurred_at = lookup.time(&self.occurred_at).unwrap_or_else(|reason| {
-            problem.get_or_insert(reason);
-            None
-        });
+        let version = lookup
+            .version(rules.places(|rule| &rule.version, &self.version))
+            .unwrap_or_else(|reason| {
+                problem.get_or_insert(reason);
+                None
+            });
+        let occurred_at = lookup
+            .time(rules.places(|rule| &rule.occurred_at, &self.occurred_at))
+            .unwrap_or_else(|reason| {
+                problem.get_or_insert(reason);
+                None
+            });
         Found {
             entity_type,
             entity_id,
@@ -217,6 +244,7 @@ impl Mapping {
             provenance,
             lookup,
             has_escapes: false,
+            is_untimed: rules.iter().any(|rule| rule.untimed),
             problem,
         }
     }

@@ -31,6 +31,22 @@ pub struct Position {
     pub event_id: String,
 }
 
+impl Position {
+    /// Returns whether it has a version or a time.
+    pub(crate) fn is_placed(&self) -> bool {
+        self.version.or(self.occurred_at).is_some()
+    }
+
+    /// Returns the position of this event if it goes right behind another one.
+    pub(crate) fn behind(&self, last: &Self) -> Self {
+        Self {
+            rank: self.rank.max(last.rank),
+            event_id: self.event_id.clone(),
+            ..*last
+        }
+    }
+}
+
 /// What an event does whose version its entity already has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -166,8 +182,7 @@ pub fn stand(
         return Standing::Newer;
     };
     // Events that say nothing about their order have none but that of their arrival.
-    let is_mute = |position: &Position| position.version.or(position.occurred_at).is_none();
-    if is_mute(event) && is_mute(entity) && event.event_id != entity.event_id {
+    if !event.is_placed() && !entity.is_placed() && event.event_id != entity.event_id {
         return Standing::Newer;
     }
     let again = Standing::Stale(Reason::AlreadyApplied);
@@ -183,9 +198,8 @@ pub fn stand(
 
 /// Tells whether two different events are at the same place, so that [`Rule::EventId`] would decide.
 pub fn is_tied(rules: &[Rule], event: &Position, entity: &Position, equal: EqualVersion) -> bool {
-    let is_placed = event.version.or(event.occurred_at).is_some();
     let mut others = rules.iter().filter(|rule| **rule != Rule::EventId);
-    is_placed
+    event.is_placed()
         && rules.contains(&Rule::EventId)
         && event.event_id != entity.event_id
         && others.all(|rule| rule.decide(event, entity, equal).is_none())

@@ -20,6 +20,20 @@ pub fn matches_pattern(pattern: &str, text: &str) -> bool {
     rest.ends_with(last)
 }
 
+/// Returns whether some text matches both patterns.
+pub(crate) fn patterns_overlap(one: &str, other: &str) -> bool {
+    fn ends(pattern: &str) -> Option<(&str, &str)> {
+        Some((pattern.split_once('*')?.0, pattern.rsplit_once('*')?.1))
+    }
+    match ends(one).zip(ends(other)) {
+        Some(((head, tail), (other_head, other_tail))) => {
+            (head.starts_with(other_head) || other_head.starts_with(head))
+                && (tail.ends_with(other_tail) || other_tail.ends_with(tail))
+        }
+        None => matches_pattern(one, other) || matches_pattern(other, one),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -20,7 +20,7 @@ use crate::event::Sender;
 use crate::forward::Forward;
 use crate::handler::Handler;
 use crate::headers::KeptHeaders;
-use crate::mapping::Mapping;
+use crate::mapping::{Mapping, Rules};
 use crate::order::{EqualVersion, RULES, Rule, Tie};
 use crate::reason::Outcome;
 use crate::retry::Retry;
@@ -129,6 +129,7 @@ impl Source {
     pub fn new(config: SourceSettings, resolve: Resolve<'_>) -> Result<Self> {
         config.check_names()?;
         let preset = config.preset()?;
+        let rules = config.rules(preset)?;
         let config = match preset {
             Some(preset) => config.with_preset(preset),
             None => config,
@@ -136,15 +137,22 @@ impl Source {
         let (schemes, window) = (config.schemes()?, config.window()?);
         let prover = prover(&config, preset, &schemes, window, resolve)?;
         config.check_handshakes(!schemes.is_empty())?;
-        let effects = effects(&config)?;
-        config.check_order(&effects)?;
-        let mapping = config.mapping();
+        let effects = effects(&config, &rules)?;
+        config.check_order(&effects, &rules)?;
+        let mapping = config.mapping(rules);
         let id: Arc<str> = config.id.as_str().into();
         let held_for = config.held_for(mapping.has_batches())?;
         let sender = Arc::new(Sender {
             id: id.clone(),
             answers: config.answers(preset)?,
             fingerprinter: config.fingerprinter(),
+            id_rules: mapping
+                .rules
+                .all
+                .iter()
+                .filter(|rule| rule.event_id_suffix.is_some() || rule.repeats.is_some())
+                .cloned()
+                .collect(),
         });
         let covers_body = !schemes.is_empty() && schemes.iter().all(Scheme::covers_whole_body);
         let can_guard =
@@ -257,7 +265,8 @@ impl Source {
     #[must_use]
     pub fn handled_by(mut self, when: &[&str], handler: impl Handler) -> Self {
         let when = when.iter().map(|pattern| (*pattern).to_owned()).collect();
-        self.effects.push(Effect::handled(when, Arc::new(handler)));
+        self.effects
+            .push(Effect::handled(when, Arc::new(handler)).under(&self.mapping.rules));
         self
     }
 
@@ -309,6 +318,19 @@ impl Source {
     /// Tells whether the replay guard is on: the signature covers the whole body, and the id stands outside of it.
     pub fn has_replay_guard(&self) -> bool {
         self.replay_guard
+    }
+
+    /// Lists the types, of one effect or all, whose deliveries can be replayed, because the preset lets their bodies repeat.
+    pub fn repeating_types(&self, effect: Option<&Effect>) -> Vec<&str> {
+        self.sender
+            .id_rules
+            .iter()
+            .filter(|rule| rule.repeats.is_some())
+            .flat_map(|rule| &rule.types)
+            .map(String::as_str)
+            .chain((self.preset.is_some() && self.mapping.id_places().is_empty()).then_some("*"))
+            .filter(|types| effect.is_none_or(|effect| effect.may_match(types)))
+            .collect()
     }
 
     /// Returns the application that its events are forwarded to.
@@ -396,11 +418,13 @@ impl Source {
     }
 }
 
-fn effects(config: &SourceSettings) -> Result<Vec<Effect>> {
+fn effects(config: &SourceSettings, rules: &Rules) -> Result<Vec<Effect>> {
     let build = |(index, effect): (usize, &EffectSettings)| {
-        Effect::new(effect).map_err(|problem| {
-            Error::config(format!("source.{}.effect[{index}]", config.id), problem)
-        })
+        Effect::new(effect)
+            .map(|effect| effect.under(rules))
+            .map_err(|problem| {
+                Error::config(format!("source.{}.effect[{index}]", config.id), problem)
+            })
     };
     config.effect.iter().enumerate().map(build).collect()
 }

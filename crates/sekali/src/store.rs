@@ -47,7 +47,7 @@ pub(crate) use deliveries::WriteRejected;
 pub use depth::{Depth, LineDepth, PendingSources, Ping, ReadClock, ReadDepth};
 pub(crate) use destinations::PendingDestinations;
 pub use destinations::{PauseDestination, PausedDestinations, PausedRow, ResumeDestination};
-pub(crate) use entities::{EntityState, lock_entities, save_entities};
+pub(crate) use entities::{EntityState, lock_entities, read_entity, save_entities};
 pub use handshakes::{HandshakeOutcome, HandshakeRow, ListHandshakes, NoteHandshake};
 pub use history::{
     AttemptRow, CountStatuses, DeliveryRow, EntityHistory, EntityRow, EntityTypes, EventFilter,
@@ -63,9 +63,7 @@ pub(crate) use outbox::{
     Again, Before, HeldMessage, NewMessage, ReadMessages, SettleMessages, SettledMessage,
     write_messages,
 };
-pub(crate) use past::{
-    AppliedEffects, PastEvent, ReadHad, ReadPast, find_event, last_before, number_of,
-};
+pub(crate) use past::{AppliedEffects, PastEvent, ReadHad, ReadPast, find_event, number_of};
 pub use people::{
     Act, ActRow, AddToken, CloseSession, FindPerson, ListActs, ListTokens, OpenSession, Person,
     Proves, Recorded, RevokeToken, SecretHash, TokenRow,
@@ -77,7 +75,7 @@ pub(crate) use positions::{
 pub use prune::{Cursor, Prune, Pruned, Retention};
 pub(crate) use queue::{EVENTS, MESSAGES, Queue};
 pub use rebuild::SwapTables;
-pub(crate) use rebuild::{Known, NextEntities, history, read_event};
+pub(crate) use rebuild::{Known, NextEntities, history, read_event, recent_until};
 pub use rejected::{FindRejected, KeepRejected, ListRejected, RejectedRow};
 pub use replays::{ChangeReplay, ListReplays, ReplayRow, StartReplay};
 pub(crate) use replays::{Moved, count_replayed, hand_on_again, move_replay};

@@ -65,6 +65,10 @@ pub enum WarningCode {
     ImplicitFinal,
     /// An optional column has no `missing`, so an event without the field erases its value.
     ImplicitMissing,
+    /// A source names no revision, and its preset has a newer one.
+    OldRevision,
+    /// An effect that must not run twice has a type whose deliveries can be replayed.
+    RepeatingType,
     /// A type in `when` has a blank at its edge, or an invisible or typographic character.
     OddEventType,
     /// No source is configured.

@@ -24,6 +24,7 @@ use crate::wake::Wake;
 
 mod apply;
 mod batch;
+mod chain;
 mod changes;
 mod columns;
 mod decide;
@@ -32,6 +33,7 @@ mod forward;
 mod gate;
 mod handed;
 mod held;
+mod inherit;
 mod null_columns;
 mod prepare;
 mod rebuild;

@@ -100,6 +100,7 @@ fn describe(preset: &Preset) -> Value {
         "success": preset.answer.status.unwrap_or(202),
         "retries": { "schedule": preset.retries.schedule, "window": preset.retries.window, "timestamp": preset.retries.timestamp.word() },
         "can_send": preset.can_sign(),
+        "revision_2": preset.rules().revision_2,
         "limits": preset.limits,
         "confirmed": preset.confirmed,
         "unconfirmed": preset.unconfirmed,
@@ -163,7 +164,8 @@ fn page() -> String {
         "This page is made from the preset files by `sekali providers --markdown`; a test keeps it current. What stands under\n",
         "*unconfirmed* rests on general knowledge and was not seen in a source: check it before you depend on it.\n\n",
         "`preset = \"NAME\"` in a `[[source]]` takes everything below; what the source says itself replaces it. The language is\n",
-        "described in [Describe a provider](guide/own-provider.md).\n\n",
+        "described in [Describe a provider](guide/own-provider.md). Some types have other entities and times than those\n",
+        "listed here; the `[[rule]]` tables in [the preset's file](../crates/sekali-verify/src/presets) name them.\n\n",
         "| preset | provider | signed | replay guard | success | retries |\n| --- | --- | --- | --- | --- | --- |\n",
     ));
     for preset in Preset::all() {
@@ -231,7 +233,7 @@ fn proof(preset: &Preset) -> Vec<Line> {
     lines
 }
 
-fn mapping(preset: &Preset) -> [Line; 8] {
+fn mapping(preset: &Preset) -> [Line; 10] {
     let signed = if preset.id_signed {
         "signed"
     } else {
@@ -253,6 +255,20 @@ fn mapping(preset: &Preset) -> [Line; 8] {
         ),
         ("entity".to_owned(), code(&places(&preset.map.entity_id))),
         ("order".to_owned(), code(&order(preset))),
+        (
+            "appended to some or all ids".to_owned(),
+            preset
+                .rules()
+                .rules
+                .iter()
+                .filter_map(|rule| Some(code(&list_of(&rule.event_id_suffix.as_ref()?.0))))
+                .collect::<Vec<_>>()
+                .join(", "),
+        ),
+        (
+            "with `revision = 2`".to_owned(),
+            preset.rules().revision_2.clone().unwrap_or_default(),
+        ),
         ("times count".to_owned(), preset.clock.word().to_owned()),
         ("at equal times".to_owned(), ties(preset)),
         ("batch".to_owned(), patterns.collect::<Vec<_>>().join(", ")),

@@ -51,7 +51,8 @@ impl Rebuild {
                 "keep old values and may lack something new"
             };
             let problem = format!(
-                "events of {incomplete} entities are not kept any more or lack what the effects need, so that their rows {result}"
+                "events of {incomplete} entities are not kept any more, lack what the effects need or no longer match any effect, \
+                 so that their rows {result}"
             );
             if self.swap && !self.force {
                 bail!("{problem}; --force swaps the tables all the same");
@@ -100,6 +101,12 @@ impl Rebuild {
             progress.tick();
         };
         let mut all = fresh.pass(None, told).await?;
+        if let copied @ 1.. = fresh.copied_rows() {
+            output::note(&format!(
+                "{copied} rows that no stored event writes were copied from {}; if you changed the key, use an empty table and --events-only",
+                self.table
+            ));
+        }
         if into == self.table {
             // Under their locks nothing moved that was not met.
             return Ok(all);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use sekali::effect::{Effect, EffectKind};
 use sekali::machine::Machine;
 use sekali::order::EffectOrder;
-use sekali::{Sources, Warning, WarningCode};
+use sekali::{Source, Sources, Warning, WarningCode};
 use sekali_verify::Preset;
 use serde::Deserialize;
 
@@ -30,6 +30,7 @@ impl Config {
             .missing_event_ids()
             .chain(self.implicit_finals())
             .chain(self.implicit_missing())
+            .chain(self.old_revisions())
             .chain(self.odd_event_types())
             .collect();
         if sources.received().next().is_none() {
@@ -39,6 +40,7 @@ impl Config {
             ));
         }
         for source in sources.iter() {
+            warnings.extend(repeating_types(source));
             let own = source.effects.iter().filter_map(Effect::timeout).max();
             let longest = own.unwrap_or_default().max(limits.effect_timeout);
             // A lease is renewed after a third of it, and once more if that fails.
@@ -119,6 +121,18 @@ impl Config {
                 source.id
             );
             Warning::new(WarningCode::ImplicitFinal, message)
+        })
+    }
+
+    fn old_revisions(&self) -> impl Iterator<Item = Warning> {
+        self.source.iter().filter(|source| source.revision.is_none()).filter_map(|source| {
+            let changes = Preset::find(source.preset.as_deref()?)?.rules().revision_2.as_ref()?;
+            let message = format!(
+                "source {}: revision = 2 of its preset is recommended: {changes}. Check the keys and routes that use \
+                 event:entity_id or types before you switch, or write revision = 1 to keep them",
+                source.id
+            );
+            Some(Warning::new(WarningCode::OldRevision, message))
         })
     }
 
@@ -207,6 +221,25 @@ impl Config {
         };
         Some(format!("note: no source {id} is configured; {there_are}"))
     }
+}
+
+/// Warns of what a replayed delivery would do a second time. Writing a row or reaching a state again changes nothing.
+fn repeating_types(source: &Source) -> impl Iterator<Item = Warning> {
+    source
+        .effects
+        .iter()
+        .filter(|effect| matches!(effect.kind(), EffectKind::Sql | EffectKind::Message))
+        .map(Some)
+        .chain(source.forward().map(|_| None))
+        .filter_map(|effect| {
+            let types = source.repeating_types(effect);
+            let message = format!(
+                "source {}: {} may run twice for {}, because different events of these types have equal bodies, so a repeated or \
+                 replayed delivery can count as new; make it safe to repeat, or leave these types out of `when`",
+                source.id, effect.map_or("the forward", Effect::name), types.join(", ")
+            );
+            (!types.is_empty()).then(|| Warning::new(WarningCode::RepeatingType, message))
+        })
 }
 
 /// Tells of each pair of steps whose order of arrival decides how a thing ends.

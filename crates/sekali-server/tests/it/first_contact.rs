@@ -29,7 +29,7 @@ fn send(server: &Server, source: &str, body: impl AsRef<[u8]>, arguments: &[&str
 
 fn with_preset(preset: &str, more: &str) -> Start {
     Start::new(&format!(
-        "[[source]]\nid = '{preset}'\npreset = '{preset}'\nsecrets = ['env:SECRET']\n{more}"
+        "[[source]]\nid = '{preset}'\npreset = '{preset}'\nrevision = 2\nsecrets = ['env:SECRET']\n{more}"
     ))
     .env("SECRET", SECRET)
 }

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use crate::json::{Ambiguous, Json, Pointer};
 
-/// A JSON pointer whose steps may also be `*` or `{/pointer}`.
+/// A JSON pointer whose steps may also be `*`, `-1` or `{/pointer}`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Path {
     /// Has only plain steps.
@@ -61,7 +61,10 @@ fn walk<'j, 'a>(
         return Ok(Some(at));
     };
     let key = match step {
-        PathStep::Key(key) => key.clone(),
+        PathStep::Key(key) => match at.1 {
+            Json::Array(items) if key == "-1" => items.len().saturating_sub(1).to_string(),
+            _ => key.clone(),
+        },
         PathStep::At(pointer) => match document.get(pointer)?.and_then(Json::as_str) {
             Some(key) => key.to_owned(),
             None => return Ok(None),
@@ -100,7 +103,8 @@ impl FromStr for Path {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let has_free = text.split('/').any(|step| step == "*") || text.contains("{/");
+        let has_free =
+            text.split('/').any(|step| step == "*" || step == "-1") || text.contains("{/");
         if !has_free {
             let pointer: Result<Pointer, _> = text.parse();
             return pointer

@@ -51,6 +51,7 @@ impl FromStr for Place {
                 let (levels, path) = above(name)?;
                 Self::Count(levels, path)
             }
+            "hash-without" => Self::HashFormWithout(name.to_owned()),
             "hash" if name == "body" => Self::HashBody,
             "hash" => Self::Hash(Box::new(name.parse()?)),
             _ => return Err(unknown(text)),
@@ -81,6 +82,7 @@ impl fmt::Display for Place {
             Self::Literal(text) => write!(f, "literal:{text}"),
             Self::Count(levels, path) => write!(f, "count:{}{}", above(levels), rest(path)),
             Self::HashBody => f.write_str("hash:body"),
+            Self::HashFormWithout(name) => write!(f, "hash-without:{name}"),
             Self::Hash(place) => write!(f, "hash:{place}"),
             Self::Join(pieces) => pieces.iter().try_for_each(|piece| match piece {
                 Piece::Text(text) => f.write_str(text),

@@ -2,13 +2,13 @@
 
 use std::sync::OnceLock;
 
-use super::Preset;
+use super::{Preset, PresetRules};
 
 /// One file.
 pub(super) struct File {
     pub(super) name: &'static str,
     text: &'static str,
-    read: OnceLock<Preset>,
+    read: OnceLock<(Preset, PresetRules)>,
 }
 
 impl File {
@@ -21,13 +21,31 @@ impl File {
     }
 
     pub(super) fn read(&'static self) -> &'static Preset {
+        &self.parts().0
+    }
+
+    pub(super) fn parts(&'static self) -> &'static (Preset, PresetRules) {
         self.read.get_or_init(|| {
-            let mut preset: Preset = toml::from_str(self.text).unwrap_or_else(|problem| {
+            self.parse().unwrap_or_else(|problem| {
                 panic!("the preset {} cannot be read: {problem}", self.name)
-            });
-            preset.name = self.name;
-            preset
+            })
         })
+    }
+
+    /// Reads two structs from the one file, because `Preset` is released and cannot get another field.
+    fn parse(&self) -> Result<(Preset, PresetRules), toml::de::Error> {
+        let (rules, preset): (toml::Table, toml::Table) = self
+            .text
+            .parse::<toml::Table>()?
+            .into_iter()
+            .partition(|(key, _)| PresetRules::KEYS.contains(&&**key));
+        Ok((
+            Preset {
+                name: self.name,
+                ..preset.try_into()?
+            },
+            rules.try_into()?,
+        ))
     }
 }
 

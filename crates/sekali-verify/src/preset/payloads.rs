@@ -32,10 +32,12 @@ static FILES: &[(&str, &str)] = files![
     "gitlab",
     "gocardless",
     "gumroad",
+    "hubspot",
     "intercom",
     "jira",
     "lemon-squeezy",
     "linear",
+    "mailgun",
     "midtrans",
     "paddle",
     "pagerduty",
@@ -47,6 +49,7 @@ static FILES: &[(&str, &str)] = files![
     "sentry",
     "shippo",
     "shopify",
+    "slack",
     "square",
     "stripe",
     "telegram",
@@ -104,6 +107,8 @@ pub struct PayloadObject {
     pub at: String,
     /// The field that the preset reads as the entity id.
     pub id: String,
+    /// Whether the entity is another object, such as the payment of a refund. `id` then identifies the row, and no order applies.
+    pub is_part: bool,
     /// The event types that carry it. Empty if all do.
     pub changed: Vec<String>,
     /// The event types that delete it. A state, such as cancelled, is a change.

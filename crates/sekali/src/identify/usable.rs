@@ -14,8 +14,13 @@ pub(super) fn entry(source: &Source, found: &Found<'_>, now_ms: i64) -> Result<E
     let needs_order = source
         .effects_for(event_type)
         .any(|effect| effect.order() == EffectOrder::LatestWins);
+    // A preset may learn of another time, which must not stop the events whose effects never needed one.
+    let matters = |reason: &Reason| {
+        *reason != Reason::OccurredAtInvalid || needs_order || source.preset.is_none()
+    };
     let problem = found
         .problem
+        .filter(matters)
         .or_else(|| missing(source, found, needs_order))
         .or_else(|| unwritable(source, found, event_type));
     // Where nothing is to be done with it, nothing is missing: the worker will say `no_effect`.
@@ -81,6 +86,7 @@ fn missing(source: &Source, found: &Found<'_>, needs_order: bool) -> Option<Reas
     if mapping.has_entity() && (found.entity_id.is_none() || lacks_type) {
         return Some(Reason::EntityMissing);
     }
-    let lacks_position = found.version.is_none() && found.occurred_at.is_none();
+    let lacks_position =
+        found.version.is_none() && found.occurred_at.is_none() && !found.is_untimed;
     (needs_order && lacks_position && !source.require_version).then_some(Reason::PositionMissing)
 }

@@ -1,6 +1,6 @@
 //! Inside one tick of a sender's clock: what he says about the order of two events that happened at one time. Pure.
 
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
 
 use sekali_verify::Json;
 
@@ -90,22 +90,59 @@ impl Changed<'_> {
             _ => false,
         }
     }
+}
 
-    /// Tells whether an event came after another one, or before it; `base` is what was before both, where that is known.
-    pub(crate) fn compare(self, other: Self, base: Option<Self>) -> Option<Ordering> {
-        match (self.follows(other), other.follows(self)) {
-            (true, false) => return Some(Ordering::Greater),
-            (false, true) => return Some(Ordering::Less),
-            _ => {}
-        }
-        // Whichever changed what was before both is the first.
-        let base = base?;
-        match (self.follows(base), other.follows(base)) {
-            (true, false) => Some(Ordering::Less),
-            (false, true) => Some(Ordering::Greater),
-            _ => None,
-        }
+/// How many events of one moment are linked. The work doubles with each.
+pub(crate) const MAX_CHAIN: usize = 10;
+
+/// Finds the order in which most events follow the one before them. `base` is the event before all of them, if that is known.
+///
+/// Of equally good orders it takes the one that is closest to the given one. Returns `None` if the events say nothing.
+pub(crate) fn link(events: &[Changed<'_>], base: Option<Changed<'_>>) -> Option<Vec<usize>> {
+    let len = events.len();
+    // `weights[before][next]`. The last row is the base, which counts less: an event between it and these may be missing.
+    let row = |before: Option<Changed<'_>>, weight: u8| -> Vec<u8> {
+        events
+            .iter()
+            .map(|next| weight * u8::from(before.is_some_and(|before| next.follows(before))))
+            .collect()
+    };
+    let weights: Vec<_> = events
+        .iter()
+        .map(|before| row(Some(*before), 2))
+        .chain([row(base, 1)])
+        .collect();
+    // `best[left][before]` is the weight that a set of events can add behind an event, and the one to take first for that.
+    let mut best = vec![vec![(0, Reverse(0)); len + 1]; 1 << len];
+    for left in 1..1_usize << len {
+        best[left] = weights
+            .iter()
+            .map(|weights| {
+                (0..len)
+                    .filter(|next| left & 1 << next != 0)
+                    .map(|next| {
+                        (
+                            weights[next] + best[left ^ 1 << next][next].0,
+                            Reverse(next),
+                        )
+                    })
+                    .max()
+                    .unwrap_or_default()
+            })
+            .collect();
     }
+    let (mut order, mut left) = (Vec::new(), (1 << len) - 1);
+    while left != 0 {
+        let (_, Reverse(next)) = best[left][order.last().copied().unwrap_or(len)];
+        order.push(next);
+        left ^= 1 << next;
+    }
+    let is_symmetric = (0..len).all(|one| {
+        (0..len).all(|other| {
+            weights[one][other] == weights[other][one] && weights[len][one] == weights[len][other]
+        })
+    });
+    (!is_symmetric || (len > 2 && best[(1 << len) - 1][len].0 > 1)).then_some(order)
 }
 
 /// Tells whether values are those that stood there; of an object only what is named counts, and null stands for nothing.
@@ -181,7 +218,8 @@ mod tests {
             current: Some(current),
         };
         let base = base.map(|text| changed(None, read(text)));
-        changed(one, one_now).compare(changed(other, other_now), base)
+        link(&[changed(one, one_now), changed(other, other_now)], base)
+            .map(|order| order[0].cmp(&order[1]))
     }
 
     #[test]

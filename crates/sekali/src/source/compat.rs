@@ -15,7 +15,7 @@ use crate::order::{EqualVersion, Tie};
 use crate::predecessor::predecessor;
 
 predecessor! {
-    SourceConfig of SourceSettings, without [wait_for_row] {
+    SourceConfig of SourceSettings, without [wait_for_row, revision] {
         id: String,
         path: Option<String>,
         preset: Option<String>,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use http::{HeaderName, Method};
 use sekali_verify::{
-    AnswerRules, Condition, Handshake, Map, Pattern, Places, Pointer, Preset, Span, Unusable, Verb,
-    VersionIs,
+    AnswerRules, Condition, Handshake, Map, Pattern, Places, Pointer, Preset, Revision, Span,
+    Unusable, Verb, VersionIs,
 };
 use serde::Deserialize;
 
@@ -17,7 +17,7 @@ use crate::fingerprint::FingerprintRule;
 use crate::forward::{Forward, ForwardSettings};
 use crate::headers::KeptHeaders;
 use crate::limits::MAX_KEY_BYTES;
-use crate::mapping::Mapping;
+use crate::mapping::{Mapping, Rules};
 use crate::order::{EffectOrder, EqualVersion, Tie};
 use crate::retry::Retry;
 
@@ -35,6 +35,8 @@ pub struct SourceSettings {
     pub path: Option<String>,
     /// The provider, from which everything is taken that is not set here.
     pub preset: Option<String>,
+    /// Which corrections of the preset apply, of those that change types or entity ids (1).
+    pub revision: Option<Revision>,
     /// How the sender signs.
     pub scheme: Option<SchemeRef>,
     /// The values that the preset or the scheme needs beside the secrets.
@@ -250,7 +252,7 @@ impl SourceSettings {
         }
     }
 
-    pub(super) fn check_order(&self, effects: &[Effect]) -> Result<()> {
+    pub(super) fn check_order(&self, effects: &[Effect], rules: &Rules) -> Result<()> {
         let map = &self.map;
         let is_mapped =
             |places: &Option<Places>| places.as_ref().is_some_and(|places| !places.0.is_empty());
@@ -264,7 +266,11 @@ impl SourceSettings {
                 "an effect with order = \"latest_wins\" needs an entity",
             ));
         }
-        if needs_order && !is_mapped(&map.version) && !is_mapped(&map.occurred_at) {
+        if needs_order
+            && !is_mapped(&map.version)
+            && !is_mapped(&map.occurred_at)
+            && !rules.give_order()
+        {
             return Err(self.error(
                 "map",
                 "order = \"latest_wins\" needs a version or an occurred_at to decide by",

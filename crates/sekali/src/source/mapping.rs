@@ -1,20 +1,33 @@
 //! The mapping of a source, out of its settings.
 
-use sekali_verify::Places;
+use sekali_verify::{Places, Preset};
 
 use super::SourceSettings;
+use crate::error::Result;
 use crate::fingerprint::Fingerprinter;
-use crate::mapping::{Mapping, Times};
+use crate::mapping::{Mapping, Rules, Times};
 
 impl SourceSettings {
+    /// Returns the preset's rules. It has to be asked before the preset's map is merged into the source's.
+    pub(super) fn rules(&self, preset: Option<&Preset>) -> Result<Rules> {
+        match (preset, self.revision) {
+            (Some(preset), revision) => {
+                Ok(Rules::new(preset, &self.map, revision.unwrap_or_default()))
+            }
+            (None, None) => Ok(Rules::default()),
+            (None, Some(_)) => Err(self.error("revision", "only a source with a preset has one")),
+        }
+    }
+
     /// Makes what reads the payload.
-    pub(super) fn mapping(&self) -> Mapping {
+    pub(super) fn mapping(&self, rules: Rules) -> Mapping {
         let map = self.map.clone();
         let places = |places: Option<Places>| places.unwrap_or_default().0;
         let max_future = self
             .max_future
             .map_or(std::time::Duration::from_secs(300), Into::into);
         Mapping {
+            rules,
             decode: map.decode(),
             event_id: map.event_id.unwrap_or_default(),
             event_id_same_as: places(map.event_id_same_as),

@@ -39,13 +39,16 @@ static MISSING: Insert = Insert::new(
     Known::Stays,
 );
 
-static LOCK: Select = Select::new(
-    "version, occurred_at, type_rank, last_event_id, deleted, reset_at, state, origins",
-    "webhook_entities",
-    "source = {0} and scope = {1} and entity_type = {2} and entity_id = {3}",
-    KEY,
-)
-.locking();
+static LOCK: Select = by_key().locking();
+
+const fn by_key() -> Select {
+    Select::new(
+        "version, occurred_at, type_rank, last_event_id, deleted, reset_at, state, origins",
+        "webhook_entities",
+        "source = {0} and scope = {1} and entity_type = {2} and entity_id = {3}",
+        KEY,
+    )
+}
 
 /// Locks the rows of entities in the order of their keys and reads them; an entity without a row gets one first.
 ///
@@ -58,7 +61,7 @@ pub(crate) async fn lock_entities(
     let mut keys: Vec<EntityKey> = keys.collect();
     keys.sort_unstable();
     keys.dedup();
-    let mut found = lock(conn, &keys).await?;
+    let mut found = select(conn, &LOCK, &keys).await?;
     let is_missing = |index: &usize| !found.contains_key(index);
     let missing: Vec<usize> = (0..keys.len()).filter(is_missing).collect();
     if !missing.is_empty() {
@@ -70,16 +73,29 @@ pub(crate) async fn lock_entities(
         let inserted = conn.change(Change::insert(&MISSING, rows)).await;
         inserted.step("create entities")?;
         // All of them again: those that another worker made in the meantime are locked and read as it left them.
-        found = lock(conn, &keys).await?;
+        found = select(conn, &LOCK, &keys).await?;
     }
     let mut state = |(index, key)| (key, found.remove(&index).unwrap_or_default());
     Ok(keys.into_iter().enumerate().map(&mut state).collect())
 }
 
-async fn lock(conn: &mut Conn<'_>, keys: &[EntityKey]) -> Result<HashMap<usize, EntityState>> {
+/// Reads an entity without locking or creating it.
+pub(crate) async fn read_entity(conn: &mut Conn<'_>, key: &EntityKey) -> Result<EntityState> {
+    static READ: Select = by_key();
+    Ok(select(conn, &READ, std::slice::from_ref(key))
+        .await?
+        .remove(&0)
+        .unwrap_or_default())
+}
+
+async fn select(
+    conn: &mut Conn<'_>,
+    query: &'static Select,
+    keys: &[EntityKey],
+) -> Result<HashMap<usize, EntityState>> {
     let mut rows = Rows::with_capacity(4, keys.len());
     keys.iter().for_each(|key| rows.push(columns(key)));
-    let states = conn.select_all(&LOCK, &rows, |index, row| {
+    let states = conn.select_all(query, &rows, |index, row| {
         let position = match row.opt_text(3)? {
             Some(event_id) => Some(Position {
                 version: row.opt_int(0)?,

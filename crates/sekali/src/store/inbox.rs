@@ -19,6 +19,7 @@ use crate::limits::NEVER_MS;
 use crate::reason::{Outcome, Reason, Status};
 
 mod at_once;
+mod exceptions;
 mod known;
 
 pub(crate) use at_once::AdmitAtOnce;
@@ -48,14 +49,24 @@ impl Transaction for Admit {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<Receipt>> {
         // By the database's clock, since a node whose own is ahead would hold its events back.
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let all = &self.deliveries[..];
+        let all = &exceptions::under_former_ids(conn, &self.deliveries).await?[..];
         let mut order: Vec<usize> = (0..all.len()).collect();
         order.sort_by_key(|index| key(&all[*index]));
         let mut firsts = order.clone();
         firsts.retain(|index| all[*index].only_if_known.is_none());
         firsts.dedup_by_key(|index| key(&all[*index]));
         let events: Vec<&Delivery> = firsts.iter().map(|index| &all[*index]).collect();
-        let seqs = insert_events(conn, &events, now).await?;
+        let mut seqs = insert_events(conn, &events, now).await?;
+        for (seq, delivery) in seqs.iter_mut().zip(&events) {
+            if seq.is_none()
+                && let Some(repeated) = exceptions::past_replay_guard(conn, delivery).await?
+            {
+                *seq = insert_events(conn, &[&repeated], now)
+                    .await?
+                    .pop()
+                    .flatten();
+            }
+        }
         let new = seqs.into_iter().zip(firsts);
         let new: Vec<(i64, usize)> = new.filter_map(|(seq, index)| Some((seq?, index))).collect();
         let receipts = receipts(conn, all, order, (&new, now)).await?;

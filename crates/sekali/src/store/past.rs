@@ -25,21 +25,6 @@ pub(crate) async fn number_of(
     found.step("find an event by its id")
 }
 
-/// Finds which event of an entity was received last of those that happened before a time.
-pub(crate) async fn last_before(
-    conn: &mut Conn<'_>,
-    key: &EntityKey,
-    occurred_at: i64,
-) -> Result<Option<i64>> {
-    const BEFORE: &str = "select p.seq from webhook_positions p join webhook_inbox i on i.seq = p.seq \
-        where p.source = ? and p.scope = ? and p.entity_type = ? and p.entity_id = ? and i.occurred_at < ? \
-        order by p.source_version desc, p.seq desc limit 1";
-    let mut values = columns(key).to_vec();
-    values.push(occurred_at.into());
-    let found = conn.fetch_one(BEFORE, &values, |row| row.int(0)).await;
-    found.step("find what was before an event")
-}
-
 /// Reads an event with its body, wherever it stands; `None` where it is not kept any more.
 pub(crate) async fn find_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<Claimed>> {
     Ok(event(conn, seq).await?.map(|(_, event)| event))

@@ -67,6 +67,7 @@ impl Transaction for NextEntities {
 }
 
 /// An event, as far as it is told without its body.
+#[derive(Clone)]
 pub(crate) struct Known {
     pub(crate) seq: i64,
     pub(crate) event_type: String,
@@ -80,12 +81,28 @@ pub(crate) struct Known {
 const HISTORY: &str = "select i.seq, i.event_type, i.source_version, i.occurred_at, i.type_rank, i.event_id, i.processing_status, \
     i.bypass_equal, (select count(*) from webhook_attempts a where a.inbox_seq = i.seq and a.reason = 'entity_reset') \
     from webhook_positions p join webhook_inbox i on i.seq = p.seq \
-    where p.source = ? and p.scope = ? and p.entity_type = ? and p.entity_id = ? order by i.seq";
+    where p.source = ? and p.scope = ? and p.entity_type = ? and p.entity_id = ?";
 
 /// Reads the events of an entity, as they arrived.
 pub(crate) async fn history(conn: &mut Conn<'_>, key: &EntityKey) -> Result<Vec<Known>> {
-    let key = columns(key);
-    let known = conn.fetch(HISTORY, &key, |row| {
+    select(conn, "order by i.seq", &columns(key)).await
+}
+
+/// Reads an entity's last events that happened no later than a position, the last to arrive first.
+pub(crate) async fn recent_until(
+    conn: &mut Conn<'_>,
+    key: &EntityKey,
+    position: &Position,
+) -> Result<Vec<Known>> {
+    const RECENT: &str = "and p.source_version <= ? and coalesce(i.occurred_at, 0) <= ? order by p.source_version desc, p.seq desc limit 32";
+    let bounds =
+        [position.version, position.occurred_at].map(|bound| Value::Int(bound.unwrap_or(i64::MAX)));
+    select(conn, RECENT, &[&columns(key)[..], &bounds].concat()).await
+}
+
+async fn select(conn: &mut Conn<'_>, rest: &str, values: &[Value<'_>]) -> Result<Vec<Known>> {
+    let sql = format!("{HISTORY} {rest}");
+    let known = conn.fetch(&sql, values, |row| {
         Ok(Known {
             seq: row.int(0)?,
             event_type: row.text(1)?,

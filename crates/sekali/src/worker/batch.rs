@@ -8,6 +8,7 @@ use super::columns::EntityUpdate;
 use super::decide::{Decision, attempt_rows, decide, given_up, settlement, waiting};
 use super::gate::{Gate, Verdict, gate};
 use super::handed::Handed;
+use super::inherit::inherit;
 use super::prepare::Prepared;
 use super::steps::{Turn, judge};
 use super::tie::Placed;
@@ -17,6 +18,7 @@ use crate::effect::{Act, Effect, Plan};
 use crate::error::Result;
 use crate::event::{Claimed, EntityKey, StoredAnswer};
 use crate::handler::Event;
+use crate::order::TieRule;
 use crate::reason::{Reason, Status};
 use crate::store::{
     Attempt, EntityState, Noted, Settlement, conflicting, note_positions, settle, wake_followers,
@@ -27,6 +29,7 @@ mod answers;
 mod overtaken;
 mod parts;
 mod rows;
+mod successors;
 
 pub(super) use answers::kept;
 pub(super) use parts::Undone;
@@ -234,8 +237,11 @@ impl<'e> Batch<'e> {
         &mut self,
         conn: &mut Conn<'_>,
         (index, prepared): (usize, &'e Prepared),
-        entity: Option<(&'e EntityKey, &mut EntityState)>,
+        mut entity: Option<(&'e EntityKey, &mut EntityState)>,
     ) -> Result<Judged<'e>> {
+        if let Some((key, state)) = &mut entity {
+            inherit(conn, prepared, key, state).await?;
+        }
         let known = entity.as_ref().map(|(key, state)| (*key, &**state));
         let has_conflict = self.has_conflict(prepared);
         let verdict = match gate(conn, prepared, known, has_conflict, self.now).await? {
@@ -295,11 +301,15 @@ impl<'e> Batch<'e> {
         if self.is_careful {
             self.writes.flush_alone(conn).await?;
         }
-        let settlement = settlement(prepared, &decisions, verdict);
+        let mut settlement = settlement(prepared, &decisions, verdict);
         if let (Some((_, state)), Some(update), Status::Processed) =
-            (entity, update, settlement.status)
+            (&mut entity, update, settlement.status)
         {
             update.finish(&decisions, state);
+        }
+        if let (Some((key, state)), Some(TieRule::Sequence)) = (entity, verdict.tie) {
+            let note = self.write_successors(conn, index, key, state).await?;
+            settlement.message = settlement.message.or(note);
         }
         Ok(Judged {
             settlement,

@@ -37,7 +37,7 @@ impl<'e> EntityUpdate<'e> {
                     || (index > 0 && placed.stand(conn, Some(other)).await?.0 == Standing::Newer),
             );
         }
-        let event = origins.add(placed.position.clone(), is_newer);
+        let event = origins.add(placed.position_after(state.position.as_ref()), is_newer);
         Ok(Self {
             prepared,
             standing,

@@ -6,7 +6,9 @@ use crate::event::EntityKey;
 use crate::order::{Standing, TieRule, is_regressed};
 use crate::reason::Reason;
 use crate::source::gap_wait_ms;
-use crate::store::{EntityState, is_any_waiting, missing_versions, waiting_since};
+use crate::store::{
+    EntityState, find_event, is_any_waiting, missing_versions, number_of, waiting_since,
+};
 
 use super::prepare::Prepared;
 use super::tie::Placed;
@@ -38,13 +40,7 @@ pub(super) async fn gate(
     has_version_conflict: bool,
     now_ms: i64,
 ) -> Result<Gate> {
-    let mut verdict = Verdict {
-        standing: Standing::Newer,
-        has_version_conflict: false,
-        is_version_regressed: false,
-        gap_timed_out: false,
-        tie: None,
-    };
+    let mut verdict = Verdict::NEWER;
     let Some((key, state)) = entity else {
         return Ok(Gate::Open(verdict));
     };
@@ -52,6 +48,9 @@ pub(super) async fn gate(
     (verdict.standing, verdict.tie) = Placed::of(prepared, key)
         .stand(conn, state.position.as_ref())
         .await?;
+    if let Some(standing) = against_untimed(conn, prepared, key, state).await? {
+        verdict.standing = standing;
+    }
     verdict.is_version_regressed = state
         .position
         .as_ref()
@@ -65,6 +64,40 @@ pub(super) async fn gate(
     }
     verdict.has_version_conflict = has_version_conflict;
     Ok(Gate::Open(verdict))
+}
+
+/// Decides the standing if the entity's last event has no time, and so its position is only a guess.
+///
+/// An update that happened before such a deletion arrived was overtaken by it, and must not bring the row back. A restore does.
+async fn against_untimed(
+    conn: &mut Conn<'_>,
+    prepared: &Prepared,
+    key: &EntityKey,
+    state: &EntityState,
+) -> Result<Option<Standing>> {
+    let Prepared {
+        event,
+        reading,
+        source,
+        ..
+    } = prepared;
+    if (state.is_deleted || reading.restores)
+        && source.mapping.rules.have_untimed()
+        && !reading.is_untimed
+        && let (Some(position), Some(at)) = (&state.position, event.position.occurred_at)
+        && let Some(seq) = number_of(conn, key, &position.event_id).await?
+        && let Some(last) = find_event(conn, seq).await?
+        && !last.position.is_placed()
+        && at / 1_000_000 <= last.received_at
+    {
+        let is_restored = reading.restores && event.seq > seq;
+        return Ok(Some(if is_restored {
+            Standing::Newer
+        } else {
+            Standing::Stale(Reason::OlderTime)
+        }));
+    }
+    Ok(None)
 }
 
 /// What an event's turn depends on, where the source's versions follow each other.
@@ -118,6 +151,14 @@ async fn gap(
 }
 
 impl Verdict {
+    pub(super) const NEWER: Self = Self {
+        standing: Standing::Newer,
+        has_version_conflict: false,
+        is_version_regressed: false,
+        gap_timed_out: false,
+        tie: None,
+    };
+
     /// Returns the code that stands beside the event's status: what is remarkable, or why it is stale.
     pub(super) fn reason(&self) -> Option<Reason> {
         match self.standing {

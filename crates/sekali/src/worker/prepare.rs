@@ -7,20 +7,27 @@ use bytes::Bytes;
 use http::HeaderMap;
 use sha2::{Digest as _, Sha256};
 
+use crate::db::Conn;
 use crate::effect::{Effect, Plan};
 use crate::error::Failure;
 use crate::event::{Claimed, StoredAnswer};
 use crate::headers;
+use crate::mapping::Reading;
+use crate::order::EffectOrder;
 use crate::private::Private;
 use crate::reason::Reason;
 use crate::source::{Entrance, Source, Sources};
+use crate::store::find_event;
+
+/// The index of each effect in the source, and its plan or why there is none.
+type Plans = Vec<(usize, Result<Plan, Failure>)>;
 
 /// An event with its source and the plans of the effects that match it.
 pub(super) struct Prepared {
     pub(super) event: Claimed,
     pub(super) source: Arc<Source>,
-    /// The index of each effect in the source, and its plan or why there is none.
-    pub(super) plans: Vec<(usize, Result<Plan, Failure>)>,
+    pub(super) plans: Plans,
+    pub(super) reading: Reading,
     /// What an application gets that does a part of the work.
     pub(super) payload: Option<(HeaderMap, Bytes)>,
     /// How long its body is.
@@ -34,6 +41,31 @@ pub(super) struct Prepared {
 /// Prepares a claimed event; the error carries the event back with the reason why it is given up.
 pub(super) fn prepare(
     sources: &Sources,
+    event: Claimed,
+    is_answered: bool,
+) -> Result<Prepared, Box<(Claimed, Failure)>> {
+    prepare_for(sources.get(&event.source), event, is_answered)
+}
+
+/// Reads a stored event and prepares it, with the type that it would get today. `None` if it or its body is gone.
+pub(super) async fn prepare_stored(
+    conn: &mut Conn<'_>,
+    source: &Arc<Source>,
+    seq: i64,
+) -> crate::Result<Option<Prepared>> {
+    Ok(find_event(conn, seq).await?.and_then(|mut event| {
+        let body = Bytes::from(event.body.clone()?);
+        event.event_type = source
+            .mapping
+            .look(&headers::read(&event.headers), &body, |lookup| {
+                source.mapping.stored_type(&event, &lookup)
+            });
+        prepare_for(Some(source), event, true).ok()
+    }))
+}
+
+fn prepare_for(
+    source: Option<&Arc<Source>>,
     mut event: Claimed,
     is_answered: bool,
 ) -> Result<Prepared, Box<(Claimed, Failure)>> {
@@ -50,7 +82,7 @@ pub(super) fn prepare(
             },
         )))
     };
-    let Some(source) = sources.get(&event.source) else {
+    let Some(source) = source else {
         return give_up(event, Reason::SourceRetired);
     };
     if source.entrance == Entrance::Route && !is_answered {
@@ -69,7 +101,7 @@ pub(super) fn prepare(
     let (kept, body) = (headers::read(&event.headers), Bytes::from(body));
     let len = body.len();
     event.private = Private::of(&body, &source.private);
-    let mut plans = plans(source, &event, (&kept, &body));
+    let (mut plans, reading) = plans(source, &mut event, (&kept, &body));
     for (_, plan) in &mut plans {
         hide(plan, &event.private);
     }
@@ -80,6 +112,7 @@ pub(super) fn prepare(
         took: Duration::ZERO,
         source: source.clone(),
         plans,
+        reading,
         event,
     })
 }
@@ -99,10 +132,18 @@ fn hide(plan: &mut Result<Plan, Failure>, private: &Private) {
 /// Plans what the effects that an event has would do, by their places in the source.
 pub(super) fn plans(
     source: &Source,
-    event: &Claimed,
+    event: &mut Claimed,
     (kept, body): (&HeaderMap, &Bytes),
-) -> Vec<(usize, Result<Plan, Failure>)> {
+) -> (Plans, Reading) {
     source.mapping.look(kept, body, |lookup| {
+        let mut reading = source.mapping.read_stored(event, &lookup);
+        reading.is_untimed &= source
+            .effects_for(&event.event_type)
+            .any(|effect| effect.order() == EffectOrder::LatestWins);
+        if reading.is_untimed {
+            // For `event:occurred_at`, and for an entity that has no event yet.
+            event.position.occurred_at = Some(event.received_at.saturating_mul(1_000_000));
+        }
         let effects = source.effects.iter().enumerate();
         let matching = effects.filter(|(_, effect)| effect.matches(&event.event_type));
         let plan = |(index, effect): (usize, &Effect)| match effect.is_meant(lookup.view.document())
@@ -111,6 +152,6 @@ pub(super) fn plans(
             Ok(false) => None,
             Err(failure) => Some((index, Err(failure))),
         };
-        matching.filter_map(plan).collect()
+        (matching.filter_map(plan).collect(), reading)
     })
 }

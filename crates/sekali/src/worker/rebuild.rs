@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::db::{Check, Checked, Conn, CopyRows, Store, TableCopy, Transaction, Write};
 use crate::effect::{Act, Effect, check_name};
@@ -28,10 +29,10 @@ const MARGIN_MS: i64 = 120_000;
 #[derive(Clone)]
 pub struct Rebuild {
     store: Store,
-    sources: Sources,
     writers: Vec<Arc<SourceWriter>>,
     /// Set if another table is filled, and takes from the old one what no event says.
     copy: Option<Arc<TableCopy>>,
+    copied_rows: Arc<AtomicU64>,
     is_in_place: bool,
 }
 
@@ -55,7 +56,7 @@ struct EffectWrites {
 pub struct Rebuilt {
     /// How many entities were looked at.
     pub entities: u64,
-    /// How many of them have events whose bodies are gone or lack what an effect needs, so that their rows may lack something.
+    /// How many of them have events that lost their bodies, lack a value or match no effect any more, so that their rows may lack something.
     pub incomplete: u64,
     /// When it began, in milliseconds UTC: the next pass need not look further back.
     pub began_ms: i64,
@@ -109,10 +110,10 @@ impl Rebuild {
         };
         Ok(Self {
             store: store.clone(),
-            sources: sources.clone(),
             writers,
             copy,
             is_in_place,
+            copied_rows: Arc::default(),
         })
     }
 
@@ -120,6 +121,11 @@ impl Rebuild {
     #[must_use]
     pub fn events_only(self) -> Self {
         Self { copy: None, ..self }
+    }
+
+    /// Returns how many rows the last full pass took from the old table, because no event wrote them.
+    pub fn copied_rows(&self) -> u64 {
+        self.copied_rows.load(Ordering::Relaxed)
     }
 
     /// Writes the rows of all entities that moved since then; `told` hears how many there were so far.
@@ -132,7 +138,9 @@ impl Rebuild {
         let first = self
             .write_entities(None, !copy.has_counter(), &mut told)
             .await?;
-        if self.store.write(CopyRows::Absent(copy.clone())).await? == 0 && !copy.has_counter() {
+        let copied = self.store.write(CopyRows::Absent(copy.clone())).await?;
+        self.copied_rows.store(copied, Ordering::Relaxed);
+        if copied == 0 && !copy.has_counter() {
             return Ok(first);
         }
         // Events may delete rows that were just copied, and new rows can have their numbers now.

@@ -7,19 +7,19 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
-use sekali_verify::{Change, Json, Sequence};
+use sekali_verify::Sequence;
 
+use super::chain::chain;
 use super::prepare::Prepared;
 use crate::db::Conn;
 use crate::error::Result;
-use crate::event::{Claimed, EntityKey};
+use crate::event::EntityKey;
 use crate::headers;
-use crate::mapping::Lookup;
-use crate::order::tick::{Changed, Rising};
+use crate::order::tick::Rising;
 use crate::order::{EqualVersion, Position, Standing, Tie, TieRule, is_tied, stand};
 use crate::reason::Reason;
 use crate::source::Source;
-use crate::store::{find_event, last_before, number_of};
+use crate::store::{find_event, number_of};
 
 /// An event that is held against where its entity stands.
 pub(super) struct Placed<'p> {
@@ -29,6 +29,8 @@ pub(super) struct Placed<'p> {
     pub(super) position: &'p Position,
     /// Whether it is a variant that an operator accepted. Such an event is never ignored for its equal version.
     pub(super) is_accepted_variant: bool,
+    /// Whether it has no place of its own, and so is tied with every event.
+    pub(super) is_untimed: bool,
 }
 
 impl<'p> Placed<'p> {
@@ -40,6 +42,15 @@ impl<'p> Placed<'p> {
             seq: event.seq,
             position: &event.position,
             is_accepted_variant: event.bypasses_equal_version,
+            is_untimed: prepared.reading.is_untimed,
+        }
+    }
+
+    /// Returns the position that it gives an entity whose last event is `last`.
+    pub(super) fn position_after(&self, last: Option<&Position>) -> Position {
+        match last {
+            Some(last) if self.is_untimed && last.is_placed() => self.position.behind(last),
+            _ => self.position.clone(),
         }
     }
 
@@ -55,7 +66,10 @@ impl<'p> Placed<'p> {
             self.source.equal_version
         };
         let rules = self.source.rules;
-        match last.filter(|last| is_tied(rules, self.position, last, equal)) {
+        match last.filter(|last| self.is_untimed || is_tied(rules, self.position, last, equal)) {
+            Some(last) if last.event_id == self.position.event_id => {
+                Ok((Standing::Stale(Reason::AlreadyApplied), None))
+            }
             None => Ok((stand(rules, self.position, last, equal), None)),
             Some(last) => {
                 let (standing, rule) = self.decide(conn, &last.event_id).await?;
@@ -73,15 +87,30 @@ impl<'p> Placed<'p> {
                     .zip(last)
                     .and_then(|(event, last)| event.compare(last))
             }
-            Some(sequence) => self.sender_says(conn, sequence, last).await?,
+            Some(Sequence::Rises(_)) => {
+                let last = number_of(conn, self.key, last).await?;
+                let (event, last) = (
+                    self.rising(conn, Some(self.seq)).await?,
+                    self.rising(conn, last).await?,
+                );
+                event
+                    .zip(last)
+                    .and_then(|(event, last)| event.compare(last))
+            }
+            Some(Sequence::Follows(_)) => {
+                let chain = chain(conn, self.source, self.key, self.position).await?;
+                let [event, last] = [&self.position.event_id, last]
+                    .map(|id| chain.iter().position(|event| event.position.event_id == id));
+                event.zip(last).map(|(event, last)| event.cmp(&last))
+            }
         };
         let (ordering, reason, rule) = match (said, self.source.tie) {
             (Some(said), _) => (said, Reason::EarlierInSequence, TieRule::Sequence),
-            (None, Tie::Id) => {
+            (None, Tie::Id) if !self.is_untimed => {
                 let ordering = self.position.event_id.as_bytes().cmp(last.as_bytes());
                 (ordering, Reason::LowerEventId, TieRule::Id)
             }
-            (None, Tie::Arrival) => {
+            (None, _) => {
                 // One that is not kept any more came long ago.
                 let last = number_of(conn, self.key, last).await?.unwrap_or(0);
                 (
@@ -105,77 +134,16 @@ impl<'p> Placed<'p> {
             .is_some_and(|place| ids.first() == Some(place))
     }
 
-    /// Reads both events, and what was before them if that is needed, for what their sender says about their order.
-    async fn sender_says(
-        &self,
-        conn: &mut Conn<'_>,
-        sequence: &Sequence,
-        last: &str,
-    ) -> Result<Option<Ordering>> {
-        let last = match number_of(conn, self.key, last).await? {
-            Some(last) => find_event(conn, last).await?,
-            None => None,
-        };
-        let Some((event, last)) = find_event(conn, self.seq).await?.zip(last) else {
-            return Ok(None);
-        };
-        let change = match sequence {
-            Sequence::Rises(_) => {
-                let (event, last) = (self.rising(event), self.rising(last));
-                return Ok(event
-                    .zip(last)
-                    .and_then(|(event, last)| event.compare(last)));
-            }
-            Sequence::Follows(change) => change,
-        };
-        let said = self.compare(change, (&event, &last), None);
-        let (None, Some(at)) = (said, self.position.occurred_at) else {
-            return Ok(said);
-        };
-        let base = match last_before(conn, self.key, at).await? {
-            Some(base) => find_event(conn, base).await?,
-            None => None,
-        };
-        Ok(base.and_then(|base| self.compare(change, (&event, &last), Some(&base))))
-    }
-
-    fn rising(&self, event: Claimed) -> Option<Rising> {
-        self.look(&event, |lookup| {
-            let value = lookup.scalar(self.source.mapping.rising()).ok().flatten()?;
-            Rising::read(value.as_text())
-        })
-    }
-
-    fn compare(
-        &self,
-        change: &Change,
-        (event, last): (&Claimed, &Claimed),
-        base: Option<&Claimed>,
-    ) -> Option<Ordering> {
-        self.look(event, |event| {
-            self.look(last, |last| {
-                let (event, last) = (changed(&event, change), changed(&last, change));
-                match base {
-                    None => event.compare(last, None),
-                    Some(base) => self.look(base, |base| {
-                        event.compare(last, Some(changed(&base, change)))
-                    }),
-                }
-            })
-        })
-    }
-
-    fn look<T>(&self, event: &Claimed, read: impl FnOnce(Lookup<'_>) -> T) -> T {
-        let body = Bytes::from(event.body.clone().unwrap_or_default());
+    /// Reads the value that rises from a stored event.
+    async fn rising(&self, conn: &mut Conn<'_>, seq: Option<i64>) -> Result<Option<Rising>> {
+        let Some(seq) = seq else { return Ok(None) };
         let mapping = &self.source.mapping;
-        mapping.look(&headers::read(&event.headers), &body, read)
-    }
-}
-
-fn changed<'v>(lookup: &Lookup<'v>, change: &Change) -> Changed<'v> {
-    let at = |pointer| -> Option<&'v Json<'v>> { lookup.view.json()?.get(pointer).ok()? };
-    Changed {
-        previous: at(&change.previous),
-        current: at(&change.current),
+        Ok(find_event(conn, seq).await?.and_then(|event| {
+            mapping.look(
+                &headers::read(&event.headers),
+                &Bytes::from(event.body?),
+                |lookup| Rising::read(lookup.scalar(mapping.rising()).ok()??.as_text()),
+            )
+        }))
     }
 }

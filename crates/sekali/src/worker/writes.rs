@@ -108,6 +108,11 @@ impl<'e> Writes<'e> {
         }
     }
 
+    /// Creates an empty one with the same limits.
+    pub(super) fn another<'o>(&self) -> Writes<'o> {
+        Writes::new(self.timeout, self.gives_way_after)
+    }
+
     /// Tells how long the writes took so far.
     pub(super) fn took(&self) -> Duration {
         self.took

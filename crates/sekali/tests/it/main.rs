@@ -24,6 +24,7 @@ mod partial;
 mod payments;
 mod people;
 mod permutations;
+mod presets;
 mod providers;
 mod rebuild;
 mod replays;

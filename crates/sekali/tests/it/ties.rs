@@ -72,6 +72,42 @@ async fn c39_events_that_are_applied_together_are_compared_as_well() {
 }
 
 #[tokio::test]
+async fn linked_updates_of_one_second_end_right_in_every_order_of_arrival() {
+    let logs = "[[source.effect]]\nkind = 'sql'\nstatements = [\"insert into writes (entity) values ('once')\"]";
+    let rig = Rig::start(&(subscriptions("") + logs)).await;
+    let mut sent = 0;
+    for len in [3_usize, 4] {
+        for number in 0..(1..=len).product() {
+            let (mut steps, mut digits, entity): (Vec<_>, usize, _) =
+                ((0..len).collect(), number, format!("sub_{len}_{number}"));
+            for left in (1..=len).rev() {
+                let step = steps.remove(digits % left);
+                (digits, sent) = (digits / left, sent + 1);
+                let body = stripe(
+                    &sent.to_string(),
+                    "updated",
+                    &(step + 1).to_string(),
+                    Some(&step.to_string()),
+                    AT,
+                );
+                end(&rig, &[&body.replace("sub_1", &entity)]).await;
+            }
+            assert_eq!(
+                rig.column(&format!("select title from docs where entity = '{entity}'"))
+                    .await,
+                len.to_string(),
+                "{entity}"
+            );
+        }
+    }
+    assert_eq!(
+        rig.column("select count(*) from writes where entity = 'once'")
+            .await,
+        sent.to_string()
+    );
+}
+
+#[tokio::test]
 async fn where_the_sender_says_nothing_the_arrival_decides_and_is_marked() {
     for ids in [["a", "b"], ["b", "a"]] {
         let [first, second] = ids.map(|id| stripe(id, "updated", id, None, AT));

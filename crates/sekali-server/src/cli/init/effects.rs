@@ -14,6 +14,11 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
         .key
         .as_ref()
         .map_or(("COLUMN", ENTITY_ID), |key| (&key.column, &key.from));
+    let place = if place == ENTITY_ID {
+        object.key_place()
+    } else {
+        place
+    };
     let head = |kind: &str, when: &[String]| {
         let mut text = format!("[[source.effect]]\nkind = \"{kind}\"\ntable = \"{table}\"\n");
         if !when.is_empty() {
@@ -50,7 +55,7 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
     let order = if object.has_order {
         "An older event never overwrites a newer one"
     } else {
-        "The events carry no time, so the last to arrive counts"
+        "Its events have no order, so the last to arrive counts"
     };
     format!("\n# Keeps {table} current. {order}.\n{text}")
 }

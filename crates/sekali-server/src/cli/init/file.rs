@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use anyhow::Context as _;
-use sekali_verify::{Preset, Scheme};
+use sekali_verify::{Preset, Revision, Scheme};
 
 use super::effects::effects;
 use super::plan::Plan;
@@ -105,8 +105,9 @@ fn own_source(id: &str, secret: &str) -> String {
 fn source(preset: &Preset, secret: &str) -> String {
     let name = preset.name;
     let mut text = format!(
-        "\n# {}: POST /hooks/{name}\n[[source]]\nid = \"{name}\"\npreset = \"{name}\"\n",
-        preset.title
+        "\n# {}: POST /hooks/{name}\n[[source]]\nid = \"{name}\"\npreset = \"{name}\"\nrevision = {}\n",
+        preset.title,
+        Revision::NEWEST as u8
     );
     if !preset.schemes.iter().all(Scheme::has_outside_keys) {
         let _ = writeln!(text, "secrets = [\"env:{secret}\"]     # {}", preset.secret);

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use sekali::effect::matches_pattern;
 use sekali_verify::{FieldKind, Missing, PayloadObject, Place, Places, Preset};
+
+use super::columns::ENTITY_ID;
 
 /// A value that events really carry.
 #[derive(Clone, Debug)]
@@ -31,6 +34,8 @@ pub(super) struct Object {
     /// Whether its events say which of them is newer.
     pub(super) has_order: bool,
     pub(super) missing: Missing,
+    /// Whether the entity of its events is another object.
+    pub(super) is_part: bool,
 }
 
 /// Drops case and separators, so that `customerId`, `customer_id` and `customer/id` are one name.
@@ -58,19 +63,28 @@ impl Object {
             })
             // Every event carries this one.
             .or_else(|| objects.iter().find(|(_, object)| object.changed.is_empty()));
-        let map = &preset.map;
+        let object = described.map_or_else(
+            || Self::undescribed(preset, name),
+            |(name, object)| Self::described(name, object),
+        );
+        let has_places = preset
+            .map
+            .version
+            .iter()
+            .chain(&preset.map.occurred_at)
+            .any(|places| !places.0.is_empty());
         Self {
             missing: preset.payloads().missing,
-            has_order: map
-                .version
-                .iter()
-                .chain(&map.occurred_at)
-                .any(|places| !places.0.is_empty()),
-            ..described.map_or_else(
-                || Self::undescribed(preset, name),
-                |(name, object)| Self::described(name, object),
-            )
+            has_order: has_places && !object.is_part,
+            ..object
         }
+    }
+
+    /// Returns where the key of its row comes from.
+    pub(super) fn key_place(&self) -> &str {
+        self.field(&self.id)
+            .filter(|_| self.is_part)
+            .map_or(ENTITY_ID, |field| &field.place)
     }
 
     fn described(name: &str, object: &PayloadObject) -> Self {
@@ -83,6 +97,7 @@ impl Object {
             name: name.to_owned(),
             at: object.at.clone(),
             id: object.id.clone(),
+            is_part: object.is_part,
             fields: object.fields().map(field).collect(),
             aliases: object.aliases.clone(),
             changed: object.changed.clone(),
@@ -130,10 +145,18 @@ impl Object {
 
 /// Lists the places in the body where a preset looks for the entity id. Those that name the object come first.
 pub(super) fn id_places(preset: &Preset, object: &str) -> Vec<String> {
-    let mut places: Vec<String> = preset
-        .map
-        .entity_id
+    let changing = preset.things.changing(object);
+    let is_about = |pattern: &String| changing.iter().any(|own| matches_pattern(pattern, own));
+    let ruled = preset
+        .rules()
+        .rules
         .iter()
+        .filter(|rule| rule.types.iter().any(is_about))
+        .filter_map(|rule| rule.entity_id.as_ref())
+        .next_back();
+    let mut places: Vec<String> = ruled
+        .or(preset.map.entity_id.as_ref())
+        .into_iter()
         .flat_map(Places::all)
         .filter(|place| matches!(place, Place::Body(_) | Place::Form(_) | Place::Xml(_)))
         .map(ToString::to_string)

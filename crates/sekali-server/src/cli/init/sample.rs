@@ -207,6 +207,7 @@ impl Sample {
                 .collect(),
             ended: Vec::new(),
             missing: Missing::Keep,
+            is_part: false,
             has_order: self.time(&id.parent).is_some(),
         })
     }

@@ -190,9 +190,18 @@ fn notion_s_token_is_shown_to_the_operator_and_nobody_else() {
         &format!("{{\"verification_token\":\"{token}\"}}"),
     );
     assert_eq!(
-        send_as_is(&server, &asked).status,
+        send_as_is(
+            &server,
+            &with(asked.clone(), "x-notion-signature", "sha256=00")
+        )
+        .status,
         401,
         "not signed with its own token"
+    );
+    assert_eq!(
+        send_as_is(&server, &asked).status,
+        200,
+        "it may come unsigned"
     );
     let signed = sender.unwrap().sign_request(asked, 0).unwrap();
     assert_eq!(send_as_is(&server, &signed).status, 200);
@@ -273,4 +282,18 @@ fn what_a_challenge_is_answered_with_signs_no_payload() {
     forged.headers.insert("content-type", kind.parse().unwrap());
     assert_eq!(send_as_is(&server, &forged).status, 401);
     assert!(stored(&server).is_empty());
+}
+
+#[test]
+fn event_grid_is_allowed_to_send_cloudevents() {
+    let server = serve(&[preset("azure-event-grid")], "");
+    for (origin, status) in [("eventgrid.azure.net", 200), ("example.com", 405)] {
+        let mut asked = with(
+            request(&server, "azure-event-grid", ""),
+            "webhook-request-origin",
+            origin,
+        );
+        asked.method = Method::OPTIONS;
+        assert_eq!(send_as_is(&server, &asked).status, status);
+    }
 }

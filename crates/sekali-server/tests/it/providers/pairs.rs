@@ -2,7 +2,53 @@
 
 use sekali_verify::CannotSign;
 
+use super::fixture::{Case, Fixture};
 use super::{now_ms, preset, prover, request, send, send_as_is, serve, stored};
+
+#[test]
+fn after_each_pair_the_row_shows_what_the_provider_shows() {
+    let mut wrong = Vec::new();
+    for fixture in Fixture::all() {
+        let has = |name: &str| fixture.events.contains_key(name);
+        let pairs = [
+            ("same_second", &["first", "second"][..], 2),
+            (
+                "twice",
+                &["first", if has("retry") { "retry" } else { "first" }],
+                1,
+            ),
+            ("equal_bodies", &["first", "second", "again"], 3),
+            ("late", &["first", "older"], 2),
+        ]
+        .map(|(name, send, events)| Case {
+            name: name.into(),
+            revision: Some(2),
+            send: send.iter().map(ToString::to_string).collect(),
+            events,
+            ..fixture.pairs.clone()
+        });
+        let server = fixture.start(&fixture.config(&pairs), &pairs).serve();
+        for pair in pairs {
+            let rows = if pair.send.iter().all(|name| has(name)) {
+                fixture.play(&server, &pair)
+            } else {
+                Err("it has no events".into())
+            };
+            let holds = rows.as_ref().is_ok_and(|rows| {
+                rows.values()
+                    .eq([&pair.shows[usize::from(pair.name == "same_second")]])
+            });
+            let limit = pair.limits.get(&pair.name);
+            if holds == limit.is_some() {
+                wrong.push(format!(
+                    "{}: {}: {rows:?}, with the limit {limit:?}",
+                    fixture.name, pair.name
+                ));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
 
 #[test]
 fn equal_credentials_are_no_replay() {
@@ -174,4 +220,25 @@ fn changes_in_one_second_are_told_apart_by_their_ids() {
         server.wait_applied();
     }
     assert_eq!(server.column("select status from orders", &[]), ["n-2"]);
+}
+
+#[test]
+fn either_of_mollie_s_two_signature_lines_counts() {
+    let server = serve(&[preset("mollie")], "");
+    for turn in 0..2 {
+        let body = format!(r#"{{"id":"event_{turn}"}}"#);
+        let mut signed = prover(preset("mollie"))
+            .sign_request(request(&server, "mollie", &body), now_ms())
+            .unwrap();
+        let mut lines = [
+            signed.headers.remove("x-mollie-signature").unwrap(),
+            format!("sha256={}", "0".repeat(64)).parse().unwrap(),
+        ];
+        lines.rotate_left(turn);
+        for line in lines {
+            signed.headers.append("x-mollie-signature", line);
+        }
+        send_as_is(&server, &signed);
+    }
+    assert_eq!(stored(&server), ["event_0", "event_1"]);
 }

@@ -72,7 +72,7 @@ fn what_send_signs_is_taken_with_the_provider_s_own_answer() {
             "select count(*) from webhook_inbox where source = ?",
             &[&preset.name],
         );
-        let minted = ["orcid", "dropbox", "microsoft-graph"].contains(&preset.name);
+        let minted = ["orcid", "dropbox", "microsoft-graph", "websub"].contains(&preset.name);
         assert!(
             count == 1 || minted && count == 2,
             "{} stored {count}",

@@ -108,8 +108,8 @@ const WITHOUT_JSON: [&str; 6] = [
     "twilio",
 ];
 
-/// Whose vector cannot become a row: pushes without a time, a session without a target, a feed in XML.
-const WITHOUT_ROW: [&str; 4] = ["bitbucket", "gitlab", "okta", "websub"];
+/// Whose vector cannot become a row: a push without a project, a session without a target, a feed in XML.
+const WITHOUT_ROW: [&str; 3] = ["gitlab", "okta", "websub"];
 
 fn table_of(name: &str) -> String {
     let known = TABLES.iter().find(|(provider, _)| *provider == name);
@@ -201,9 +201,10 @@ fn a_table_of_every_provider_is_kept_current_by_what_init_writes() {
 fn the_types_of_a_provider_fit_its_things() {
     let named = |preset: &&Preset| !preset.things.changed.is_empty();
     // All that is known of Square's are test notifications, and Braintree's are about another thing.
+    // Vectors have the types of revision 1, which lack the action for Linear and Sentry.
     for preset in Preset::all()
         .filter(named)
-        .filter(|preset| !["square", "braintree"].contains(&preset.name))
+        .filter(|preset| !["square", "braintree", "linear", "sentry"].contains(&preset.name))
     {
         let changing = preset.things.changing(&singular(&table_of(preset.name)));
         let own = VECTORS

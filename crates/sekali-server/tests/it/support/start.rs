@@ -11,8 +11,10 @@ use super::{ORDERS_SECRET, PATIENCE, RESEARCH_SECRET, SCHEMA, Server};
 
 /// What a server is started with.
 pub(crate) struct Start {
-    pub(super) folder: TempDir,
+    pub(crate) folder: TempDir,
     env: Vec<(String, String)>,
+    /// The binary that is run.
+    pub(crate) program: std::ffi::OsString,
 }
 
 impl Start {
@@ -21,6 +23,7 @@ impl Start {
         let folder = tempfile::tempdir().unwrap();
         let start = Self {
             folder,
+            program: env!("CARGO_BIN_EXE_sekali").into(),
             env: vec![
                 ("ORDERS_SECRET".into(), ORDERS_SECRET.into()),
                 ("RESEARCH_WEBHOOK_SECRET".into(), RESEARCH_SECRET.into()),
@@ -89,7 +92,7 @@ impl Start {
 
     /// Prepares a command of the binary in this folder.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_sekali"));
+        let mut command = Command::new(&self.program);
         command
             .args(arguments)
             .current_dir(self.folder.path())

@@ -131,7 +131,7 @@ impl AdmitAtOnce {
         let mut plain = Vec::with_capacity(all.len());
         for (index, delivery) in all.iter().enumerate() {
             let is_usual = delivery.event.entry == Entry::Due || is_held(delivery);
-            if delivery.only_if_known.is_some() || !is_usual {
+            if delivery.only_if_known.is_some() || delivery.former_id().is_some() || !is_usual {
                 continue;
             }
             match firsts.get(&key(delivery)) {

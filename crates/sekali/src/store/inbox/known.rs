@@ -13,6 +13,7 @@ use crate::store::variants::keep_variant;
 /// What the inbox knows about an event id.
 pub(super) struct Known {
     seq: i64,
+    pub(super) event_type: String,
     payload_hash: Option<Vec<u8>>,
     fingerprint: Option<Vec<u8>>,
     /// Where it stands; `None` where it came in the same batch.
@@ -33,6 +34,7 @@ impl Known {
         let event = &delivery.event;
         Self {
             seq,
+            event_type: event.event_type.clone(),
             payload_hash: Some(event.payload_hash.to_vec()),
             fingerprint: Some(event.fingerprint.to_bytes().to_vec()),
             standing: None,
@@ -143,8 +145,9 @@ async fn take_up(
 
 async fn admit_replay(conn: &mut Conn<'_>, delivery: &Delivery) -> Result<Receipt> {
     // What was met a moment ago and is gone now was pruned: whoever sends again finds the place free.
-    let seq = find_by_replay_key(conn, delivery).await?;
-    let seq = seq.ok_or(Error::Busy { queue: "database" })?;
+    let (seq, _) = find_by_replay_key(conn, delivery)
+        .await?
+        .ok_or(Error::Busy { queue: "database" })?;
     keep_variant(conn, seq, delivery).await?;
     Ok(Receipt::new(Outcome::Replay, None, Some(seq)))
 }
@@ -167,7 +170,11 @@ async fn late_retry(
     }
 }
 
-async fn is_same_content(conn: &mut Conn<'_>, delivery: &Delivery, known: &Known) -> Result<bool> {
+pub(super) async fn is_same_content(
+    conn: &mut Conn<'_>,
+    delivery: &Delivery,
+    known: &Known,
+) -> Result<bool> {
     let event = &delivery.event;
     if known.payload_hash.as_deref() == Some(&event.payload_hash[..]) {
         return Ok(true);
@@ -198,7 +205,7 @@ async fn is_same_content(conn: &mut Conn<'_>, delivery: &Delivery, known: &Known
 }
 
 static BY_ID: Select = Select::new(
-    "seq, payload_hash, fingerprint, processing_status, next_attempt_at, response, status_reason",
+    "seq, payload_hash, fingerprint, processing_status, next_attempt_at, response, status_reason, event_type",
     "webhook_inbox",
     "source = {0} and scope = {1} and event_id = {2}",
     &[Kind::Key, Kind::Key, Kind::Key],
@@ -218,6 +225,7 @@ pub(super) async fn find_known<'d>(
     let found = conn.select_all(&BY_ID, &rows, |index, row| {
         let known = Known {
             seq: row.int(0)?,
+            event_type: row.text(7)?,
             payload_hash: row.opt_bytes(1)?,
             fingerprint: row.opt_bytes(2)?,
             standing: Some(Standing {
@@ -237,14 +245,20 @@ pub(super) async fn find_known<'d>(
 }
 
 const FIND_BY_REPLAY_KEY: &str =
-    "select seq from webhook_inbox where source = ? and replay_key = ?";
+    "select seq, event_type from webhook_inbox where source = ? and replay_key = ?";
 
-async fn find_by_replay_key(conn: &mut Conn<'_>, delivery: &Delivery) -> Result<Option<i64>> {
+/// Returns the number and the type of the first event with these signed bytes.
+pub(super) async fn find_by_replay_key(
+    conn: &mut Conn<'_>,
+    delivery: &Delivery,
+) -> Result<Option<(i64, String)>> {
     let key = delivery.event.replay_key.as_ref().map(|key| &key[..]);
     let values = [Value::Text(&delivery.source.id), key.into()];
-    conn.fetch_one(FIND_BY_REPLAY_KEY, &values, |row| row.int(0))
-        .await
-        .step("find an event by its signed bytes")
+    conn.fetch_one(FIND_BY_REPLAY_KEY, &values, |row| {
+        Ok((row.int(0)?, row.text(1)?))
+    })
+    .await
+    .step("find an event by its signed bytes")
 }
 
 const READ_BODY: &str = "select body from webhook_payloads where seq = ?";

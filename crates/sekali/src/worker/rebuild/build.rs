@@ -11,8 +11,10 @@ use crate::error::{DbError, Error, Result, Step as _};
 use crate::event::EntityKey;
 use crate::order::origins::Origins;
 use crate::order::{EqualVersion, Position, Standing, stand};
-use crate::store::{EntityState, history, lock_entities, read_event, save_entities};
-use crate::worker::prepare::prepare;
+use crate::reason::Status;
+use crate::store::{EntityState, Known, ReadHad, history, lock_entities, save_entities};
+use crate::worker::inherit::is_superseded;
+use crate::worker::prepare::prepare_stored;
 
 /// After how long a transaction begins no further entity, since workers wait for its locks.
 const BUDGET: Duration = Duration::from_millis(500);
@@ -34,13 +36,13 @@ pub(super) struct Built {
 }
 
 /// Why no older event was merged. What an older one says may be out of date if a newer one is unknown.
-#[derive(PartialEq, Eq)]
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum End {
     /// None has anything to add.
     Complete,
-    /// An event that gave a value is no longer stored at all.
-    Pruned,
-    /// An event's body is gone, or lacks what an effect needs.
+    /// A value may come from an event that is pruned, is stored under another entity, or ran the user's own SQL.
+    Unknown,
+    /// An event's body is gone, it lacks what an effect needs, or no effect matches it any more.
     Unusable,
 }
 
@@ -128,17 +130,16 @@ impl Build {
             .filter(is_pruned)
             .collect();
         let mut merge = Merge::new(&self.writer);
+        let mut end = if pruned.is_empty() {
+            End::Complete
+        } else {
+            End::Unknown
+        };
         for event in sort(conn, source, key, events, origins.events().first())
             .await?
             .iter()
             .rev()
         {
-            if !writes
-                .keys()
-                .any(|index| source.effects[*index].matches(&event.event_type))
-            {
-                continue;
-            }
             if pruned.iter().any(|gone| {
                 stand(
                     source.rules,
@@ -149,24 +150,81 @@ impl Build {
             }) {
                 break;
             }
-            let stored = read_event(conn, event.seq).await?;
-            if !prepare(&self.rebuild.sources, stored, true)
-                .is_ok_and(|prepared| merge.add(&prepared, &event.position))
+            let stored = prepare_stored(conn, source, event.seq).await?;
+            let has_effect = match &stored {
+                Some(stored) => stored
+                    .plans
+                    .iter()
+                    .any(|(index, _)| writes.contains_key(index)),
+                None => writes
+                    .keys()
+                    .any(|index| source.effects[*index].matches(&event.event_type)),
+            };
+            if !has_effect {
+                // Its own SQL may have erased what older events wrote.
+                let is_opaque = |index: &usize| {
+                    source
+                        .kept_table(table)
+                        .is_some_and(|table| table.opaque.contains(index))
+                };
+                if !merge.rows.is_empty()
+                    && stored
+                        .iter()
+                        .flat_map(|stored| &stored.plans)
+                        .any(|(index, _)| is_opaque(index))
+                {
+                    return Ok((merge, end.max(End::Unknown)));
+                }
+                if event.status == Some(Status::Processed) && self.wrote_table(conn, event).await? {
+                    end = End::Unusable;
+                }
+                continue;
+            }
+            if let Some(stored) = &stored
+                && is_superseded(conn, stored).await?
             {
+                return Ok((merge, end.max(End::Unknown)));
+            }
+            if !stored.is_some_and(|stored| merge.add(&stored, &event.position)) {
                 return Ok((merge, End::Unusable));
             }
             if merge.is_complete() {
                 break;
             }
         }
-        Ok((
-            merge,
-            if pruned.is_empty() {
-                End::Complete
-            } else {
-                End::Pruned
-            },
-        ))
+        Ok((merge, end))
+    }
+
+    /// Returns whether an event that has no effect on the table today had one when it was applied.
+    async fn wrote_table(&self, conn: &mut Conn<'_>, event: &Known) -> Result<bool> {
+        let SourceWriter {
+            source,
+            table,
+            writes,
+        } = &*self.writer;
+        let had = ReadHad {
+            seqs: vec![event.seq],
+        }
+        .run(conn)
+        .await?
+        .remove(&event.seq)
+        .unwrap_or_default();
+        // If its attempts are pruned, or its effect had a name of its own, all that is known is that it did something.
+        let does_nothing =
+            source.forward.is_none() && source.effects_for(&event.event_type).next().is_none();
+        let is_of_table = |name: &String| match name.split_once(' ') {
+            _ if writes
+                .keys()
+                .any(|index| source.effects[*index].name() == name) =>
+            {
+                true
+            }
+            _ if source.effects.iter().any(|effect| effect.name() == name) => false,
+            Some(("upsert" | "delete", other)) => other == table,
+            Some(("insert" | "update" | "message", _)) => false,
+            _ => does_nothing,
+        };
+        Ok(had.keys().any(is_of_table) || (had.is_empty() && does_nothing))
     }
 
     /// Returns `false` if the row is absent, and lacks a value that a new one needs.

@@ -23,7 +23,8 @@ pub(super) async fn sort(
     let mut sorted: Vec<Known> = Vec::with_capacity(events.len());
     // The events before this index came before a reset, and are older than all others.
     let mut reset_at = 0;
-    for event in events {
+    let is_last = |event: &Known| last.is_some_and(|last| last.event_id == event.position.event_id);
+    for mut event in events {
         let precedes_reset = event.precedes_reset;
         if matches!(
             event.status,
@@ -35,22 +36,34 @@ pub(super) async fn sort(
                 seq: event.seq,
                 position: &event.position,
                 is_accepted_variant: event.is_accepted_variant,
+                is_untimed: !event.position.is_placed() && source.mapping.rules.have_untimed(),
             };
             let mut index = sorted.len();
             while index > reset_at {
                 let other = &sorted[index - 1];
-                let (standing, _) = placed.stand(conn, Some(&other.position)).await?;
-                // Workers do not apply events strictly as they arrived, so what they decided counts too.
-                let has_won = (last == Some(&event.position)
-                    && other.status != Some(Status::IgnoredUnmatched))
-                    || (standing == Standing::Stale(Reason::EqualVersion)
-                        && event.status == Some(Status::Processed)
-                        && other.status == Some(Status::IgnoredOutOfOrder));
-                if standing == Standing::Newer || has_won {
+                // Workers do not apply events strictly as they arrived, so what they decided comes first.
+                let were_compared =
+                    ![event.status, other.status].contains(&Some(Status::IgnoredUnmatched));
+                let is_newer = if were_compared && (is_last(&event) || is_last(other)) {
+                    is_last(&event)
+                } else {
+                    match placed.stand(conn, Some(&other.position)).await?.0 {
+                        Standing::Stale(Reason::EqualVersion) => {
+                            (event.status, other.status)
+                                == (Some(Status::Processed), Some(Status::IgnoredOutOfOrder))
+                        }
+                        standing => standing == Standing::Newer,
+                    }
+                };
+                if is_newer {
                     break;
                 }
                 index -= 1;
             }
+            event.position = match last {
+                Some(last) if is_last(&event) => last.clone(),
+                _ => placed.position_after(sorted[..index].last().map(|before| &before.position)),
+            };
             sorted.insert(index, event);
         }
         if precedes_reset {

@@ -108,3 +108,27 @@ async fn an_accepted_variant_counts_although_equal_versions_are_ignored() {
     .unwrap();
     assert_eq!(rebuild(&rig, "contacts").await, 1);
 }
+
+#[tokio::test]
+async fn an_older_value_does_not_return_after_a_statement_or_another_key_replaced_it() {
+    for effect in [
+        "kind = 'sql'\nstatements = [\"update contacts set email = 'new'\"]",
+        "kind = 'upsert'\ntable = 'contacts'\nkey.name = 'literal:A'\ncolumns.email = 'literal:new'",
+    ] {
+        let config = format!(
+            "{}[[source.effect]]\nwhen = ['doc.other']\n{effect}",
+            config("")
+        );
+        let rig = start(&config, Some(["name text", "name varchar(20) unique"])).await;
+        apply(&rig, 1, "updated", json!({ "name": "A", "email": "old" })).await;
+        apply(&rig, 2, "other", json!({})).await;
+        apply(&rig, 3, "updated", json!({ "plan": "pro" })).await;
+        contacts::rebuild(
+            rig.engine.store(),
+            &Sources::new(sources(&config)).unwrap(),
+            "contacts",
+        )
+        .await;
+        assert_eq!(rig.column(ROW).await, "3 new A pro nowhere", "{effect}");
+    }
+}

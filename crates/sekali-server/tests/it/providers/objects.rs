@@ -1,0 +1,119 @@
+//! Each main object of the most used providers, sent into a table with all its fields, by the effects that `init` writes.
+
+use rusqlite::Connection;
+use sekali_verify::{FieldKind, PayloadObject};
+
+use super::fixture::{Fixture, Object};
+use crate::support::{Server, Start};
+
+fn column(field: &str) -> String {
+    field.replace(|character: char| !character.is_ascii_alphanumeric(), "_")
+}
+
+fn create_table(name: &str, object: &PayloadObject) -> String {
+    let define = |(field, kind): (&str, FieldKind)| {
+        let kind = match kind {
+            _ if field == object.id => "text primary key",
+            FieldKind::Integer => "bigint",
+            FieldKind::Decimal => "numeric",
+            FieldKind::Boolean => "boolean",
+            FieldKind::Time => "datetime",
+            _ => "text",
+        };
+        format!("\"{}\" {kind}", column(field))
+    };
+    format!(
+        "create table if not exists \"{name}\" ({});",
+        object.fields().map(define).collect::<Vec<_>>().join(", ")
+    )
+}
+
+#[test]
+fn no_field_is_lost_without_a_reason() {
+    let fixtures: Vec<_> = Fixture::all()
+        .filter(|fixture| !fixture.objects.is_empty())
+        .collect();
+    assert!(fixtures.len() >= 30, "{}", fixtures.len());
+    let mut wrong = Vec::new();
+    for fixture in fixtures {
+        let described = fixture.preset().payloads().objects;
+        assert!(
+            described.keys().eq(fixture.objects.keys()),
+            "{}",
+            fixture.name
+        );
+        let schema: String = described
+            .iter()
+            .map(|(name, object)| create_table(name, object))
+            .collect();
+        let folder = Start::new("");
+        Connection::open(folder.folder.path().join("sekali.db"))
+            .unwrap()
+            .execute_batch(&schema)
+            .unwrap();
+        let mut config = String::new();
+        for name in described.keys() {
+            let file = format!("{name}.toml");
+            folder.succeeds(&[
+                "init",
+                &file,
+                "--preset",
+                fixture.name,
+                "--store",
+                "sqlite:sekali.db",
+                "--table",
+                name,
+            ]);
+            let written = folder.read(&file);
+            assert!(written.contains("\nrevision = 2\n"));
+            config += &fixture.source(name, Some(2));
+            config += &written[written.find("\n[[source.effect]]").unwrap_or(written.len())..]
+                .replace('\n', "\n ");
+        }
+        let server = fixture
+            .start(&config, &[])
+            .file("schema.sql", schema)
+            .serve();
+        for (name, object) in &fixture.objects {
+            wrong.extend(
+                fault(&fixture, &server, name, object, &described[name])
+                    .map(|fault| format!("{} {name}: {fault}", fixture.name)),
+            );
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+fn fault(
+    fixture: &Fixture,
+    server: &Server,
+    name: &str,
+    object: &Object,
+    described: &PayloadObject,
+) -> Option<String> {
+    let count = |what: &str| server.count(&format!("select count({what}) from \"{name}\""), &[]);
+    let events = || {
+        server.column("select concat_ws(' ', event_type, status_reason, error_message) from webhook_inbox where source = ?", &[&name])
+    };
+    fixture.deliver(server, name, &fixture.event(&object.send), None);
+    if count("*") != 1 {
+        return Some(format!("no row: {:?}", events()));
+    }
+    let is_unexpected = |field: &&str| {
+        (count(&format!("\"{}\"", column(field))) == 0) != object.null.contains_key(*field)
+    };
+    let unexpected: Vec<_> = described
+        .fields()
+        .map(|(field, _)| field)
+        .filter(is_unexpected)
+        .collect();
+    if !unexpected.is_empty() {
+        return Some(format!(
+            "null without a reason, or the reverse: {unexpected:?}"
+        ));
+    }
+    if let Some(ended) = &object.ended {
+        fixture.deliver(server, name, &fixture.event(ended), None);
+    }
+    (!described.ended.is_empty() && count("*") > 0).then(|| format!("not deleted: {:?}", events()))
+}

@@ -1,0 +1,112 @@
+//! Types and entities that changed between releases. A map of the source's own stands in for the earlier preset.
+
+use super::fixture::{Case, Fixture};
+use crate::support::{Server, assert_has};
+
+/// Applies the fixture's `first` event under an earlier map, and restarts without that.
+fn upgraded(fixture: &Fixture, earlier_map: &str, when: &[&str]) -> (Server, Case) {
+    let case = Case {
+        name: "kept".into(),
+        when: when.iter().map(ToString::to_string).collect(),
+        ..fixture.pairs.clone()
+    };
+    let mut server = fixture
+        .start(
+            &format!(
+                "{}{earlier_map}\n{}",
+                fixture.source("kept", None),
+                case.effects()
+            ),
+            std::slice::from_ref(&case),
+        )
+        .serve();
+    fixture.deliver(&server, "kept", &fixture.event("first"), None);
+    server.reconfigure(&fixture.config([&case]));
+    server.restart();
+    (server, case)
+}
+
+#[test]
+fn a_name_matches_all_its_actions_only_if_the_preset_says_so() {
+    for (preset, map, name, matches) in [
+        (
+            "github",
+            "map.event_type = 'header:X-GitHub-Event'",
+            "issues",
+            true,
+        ),
+        (
+            "gitlab",
+            "map.event_type = 'header:X-Gitlab-Event'",
+            "Issue Hook",
+            true,
+        ),
+        (
+            "stripe",
+            "map.event_type = 'literal:customer'",
+            "customer",
+            false,
+        ),
+    ] {
+        let fixture = Fixture::of(preset);
+        let (server, case) = upgraded(&fixture, map, &[name]);
+        fixture.deliver(&server, "kept", &fixture.event("second"), None);
+        assert!(
+            case.table(&server)
+                .values()
+                .eq([&case.shows[usize::from(matches)]]),
+            "{preset}"
+        );
+    }
+}
+
+#[test]
+fn a_renamed_entity_starts_at_its_former_position() {
+    let fixture = Fixture::of("discord");
+    let (server, case) = upgraded(&fixture, "map.entity_type = 'literal:user'", &[]);
+    for (event, shown) in ["older", "second"].into_iter().zip(&case.shows) {
+        fixture.deliver(&server, "kept", &fixture.event(event), None);
+        assert!(case.table(&server).values().eq([shown]), "{event}");
+        server.start.succeeds(&["rebuild", "kept"]);
+        assert!(case.table(&server).values().eq([shown]), "{event}, rebuilt");
+    }
+}
+
+#[test]
+fn rebuild_reads_types_anew_and_does_not_swap_if_they_match_no_effect() {
+    let fixture = Fixture::of("github");
+    let (server, mut case) = upgraded(
+        &fixture,
+        "map.event_type = 'header:X-GitHub-Event'",
+        &["issues"],
+    );
+    server.edit("create table fresh (id text primary key, value text)");
+    let swap = [
+        "rebuild",
+        "kept",
+        "--into",
+        "fresh",
+        "--swap",
+        "--events-only",
+    ];
+    case.when = vec!["issues.locked".into()];
+    server.reconfigure(&fixture.config([&case]));
+    assert_has(&server.start.fails(&swap), "no longer match any effect");
+    case.when = vec!["issues.*".into()];
+    server.reconfigure(&fixture.config([&case]));
+    server.start.succeeds(&swap);
+    assert!(case.table(&server).values().eq([&case.shows[0]]));
+}
+
+#[test]
+fn check_recommends_the_revision_and_says_what_changes() {
+    let fixture = Fixture::of("jira");
+    let with = |revision| fixture.start(&fixture.source("jira", revision), &[]);
+    assert_has(
+        &with(None).succeeds(&["check"]),
+        "revision = 2 of its preset is recommended: comments are entities",
+    );
+    with(Some(1)).succeeds(&["check", "--strict"]);
+    with(Some(2)).succeeds(&["check", "--strict"]);
+    assert_has(&with(Some(3)).fails(&["check"]), "there is no revision 3");
+}

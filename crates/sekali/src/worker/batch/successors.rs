@@ -1,0 +1,88 @@
+//! Corrects a row once an event links two others of the same second that were applied in the wrong order.
+
+use super::Batch;
+use super::rows::convert_rows;
+use crate::db::Conn;
+use crate::error::Result;
+use crate::event::EntityKey;
+use crate::order::{EffectOrder, Standing};
+use crate::reason::Status;
+use crate::store::EntityState;
+use crate::worker::chain::chain;
+use crate::worker::columns::EntityUpdate;
+use crate::worker::decide::decide;
+use crate::worker::gate::Verdict;
+use crate::worker::prepare::prepare_stored;
+use crate::worker::tie::Placed;
+
+impl Batch<'_> {
+    /// Writes the rows of the finished events that now turn out to follow the entity's last one. Their other effects are not
+    /// repeated. Returns a note for the attempt of the event at `index`.
+    pub(super) async fn write_successors(
+        &mut self,
+        conn: &mut Conn<'_>,
+        index: usize,
+        key: &EntityKey,
+        state: &mut EntityState,
+    ) -> Result<Option<String>> {
+        let source = &self.events[index].source;
+        let Some(last) = state.position.clone() else {
+            return Ok(None);
+        };
+        let chain = chain(conn, source, key, &last).await?;
+        let after = chain
+            .iter()
+            .position(|event| event.position == last)
+            .map_or(chain.len(), |last| last + 1);
+        let mut note = None;
+        for event in &chain[after..] {
+            let in_this_batch = self
+                .done
+                .iter()
+                .find(|done| done.settlement.seq == event.seq)
+                .map(|done| done.settlement.status);
+            if !matches!(
+                in_this_batch.or(event.status),
+                Some(Status::Processed | Status::IgnoredOutOfOrder)
+            ) {
+                continue;
+            }
+            let Some(mut later) = prepare_stored(conn, source, event.seq).await? else {
+                continue;
+            };
+            later.plans.retain(|(effect, _)| {
+                source.effects[*effect].row().is_some()
+                    && source.effects[*effect].order() == EffectOrder::LatestWins
+            });
+            let mut decisions = decide(&later, &Verdict::NEWER);
+            let mut update = EntityUpdate::begin(
+                conn,
+                &later,
+                &Placed::of(&later, key),
+                state,
+                Standing::Newer,
+            )
+            .await?;
+            update.limit(&mut decisions);
+            let Ok(rows) = convert_rows(conn, &later, &decisions, Some(&update)).await? else {
+                continue;
+            };
+            self.writes.flush(conn).await?;
+            let mut writes = self.writes.another();
+            for ((effect, _), row) in later.plans.iter().zip(rows) {
+                if let Some(row) = row {
+                    writes
+                        .add(conn, (index, &source.effects[*effect]), row, true)
+                        .await?;
+                }
+            }
+            writes.flush(conn).await?;
+            update.finish(&decisions, state);
+            note = Some(format!(
+                "it shows that {} is newer, so the rows of that event were written again",
+                event.position.event_id
+            ));
+        }
+        Ok(note)
+    }
+}
