@@ -67,7 +67,7 @@ impl ConfigArgs {
             .config
             .clone()
             .or_else(|| environment("SEKALI_CONFIG").map(PathBuf::from));
-        Config::load(path.as_deref())
+        Config::load(path.as_deref()).inspect(|config| config.worker.filter_sandbox().enable())
     }
 
     /// Loads it for a question about a source, and says so where it has none of that name: a slip must not look like a
@@ -199,7 +199,7 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
 async fn serve(file: ConfigArgs, role: Role) -> anyhow::Result<u8> {
     let config = file.load()?;
     role.check(&config)?;
-    crate::telemetry::start_logs(&config.log)?;
+    let _log = crate::telemetry::start_logs(&config.log)?;
     let asked_to_stop = run::asked_to_stop()?;
     let reload = Some(run::Reload::new(move || file.load())?);
     // The database first: that it is served already says more than that the address is taken.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use sekali::effect::FilterSandbox;
 use sekali::lock::Lock;
 use sekali::receiver::{KeyOptions, PublicUrl, ReceiverOptions};
 use sekali::source::{Addresses, RateLimit, Span};
@@ -68,9 +69,11 @@ pub(crate) struct ServerConfig {
     pub(crate) body_timeout: Span,
     /// How long the head of a request may take to arrive.
     pub(crate) header_timeout: Span,
+    /// The largest head of a request: its first line and all headers.
+    pub(crate) max_head: Size,
     /// How many connections are open at once; one more waits.
     pub(crate) max_connections: usize,
-    /// How many bytes of bodies are held at once.
+    /// How many bytes of bodies and large heads are held at once.
     pub(crate) max_in_flight: Size,
     /// How long a delivery may wait for the store before it is answered 503.
     pub(crate) answer_within: Span,
@@ -90,6 +93,7 @@ impl Default for ServerConfig {
             max_body: None,
             body_timeout: Span(Duration::from_secs(10)),
             header_timeout: Span(Duration::from_secs(10)),
+            max_head: Size(32 << 10),
             max_connections: 4096,
             max_in_flight: Size(64 << 20),
             answer_within: Span(Duration::from_secs(10)),
@@ -114,6 +118,19 @@ pub(crate) struct WorkerConfig {
     pub(crate) apply_budget: Option<Span>,
     /// After how long the statements of one event are interrupted (1s).
     pub(crate) effect_timeout: Option<Span>,
+    /// How long one jq filter may take for one event (2s).
+    filter_timeout: Option<Span>,
+    /// How much memory it may take (512MiB).
+    filter_memory: Option<Size>,
+}
+
+impl WorkerConfig {
+    pub(crate) fn filter_sandbox(&self) -> FilterSandbox {
+        let mut sandbox = FilterSandbox::default();
+        sandbox.timeout = self.filter_timeout.map_or(sandbox.timeout, Into::into);
+        sandbox.memory = self.filter_memory.map_or(sandbox.memory, |size| size.0);
+        sandbox
+    }
 }
 
 /// How log lines look.
@@ -247,6 +264,16 @@ impl Config {
 
     fn check(&self) -> anyhow::Result<()> {
         self.check_retention()?;
+        if self.server.max_head.0 < 8 << 10 {
+            bail!("server.max_head: write 8KiB or more");
+        }
+        let sandbox = self.worker.filter_sandbox();
+        if sandbox.timeout.is_zero() {
+            bail!("worker.filter_timeout: 0 would end every filter");
+        }
+        if sandbox.memory < 128 << 20 {
+            bail!("worker.filter_memory: write 128MiB or more");
+        }
         if self.server.max_connections == 0 {
             bail!("server.max_connections: at least one connection is needed");
         }

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::config::Config;
-use crate::http::{self, Routes};
+use crate::http::{ConnectionLimits, Listener, Routes};
 use crate::role::Role;
 use crate::telemetry;
 
@@ -169,21 +169,37 @@ pub(crate) async fn run(
     let [public, internal, admin] = base.routes.clone();
     let mut serving = Serving::start(&base, &config).await?;
     let ((close, closing), (end, ended)) = (watch::channel(false), watch::channel(false));
-    let (addresses, server) = (listeners.addresses(), config.server.clone());
+    let (limits, supervisor) = (
+        ConnectionLimits::of_process(config.server.max_connections),
+        base.store.supervisor(),
+    );
+    serving.announce(listeners.addresses(), role);
+    let listen = |socket: Option<TcpListener>, routes, tls, max_connections, stop| {
+        let listener = Listener {
+            routes,
+            tls,
+            max_connections,
+            config: config.server.clone(),
+            supervisor: supervisor.vital(),
+        };
+        socket.map(|socket| tokio::spawn(listener.serve(socket, stop)))
+    };
     let inside = [
-        (listeners.internal, (internal, None)),
-        (listeners.admin, (admin, tls.clone())),
+        listen(
+            listeners.internal,
+            internal,
+            None,
+            limits.inside,
+            ended.clone(),
+        ),
+        listen(listeners.admin, admin, tls.clone(), limits.inside, ended),
     ];
-    let inside = inside.map(|(listener, served)| {
-        let (server, ended) = (server.clone(), ended.clone());
-        let serve = |listener| async move { http::serve(listener, served, &server, ended).await };
-        listener.map(|listener| tokio::spawn(serve(listener)))
-    });
-    serving.announce(addresses, role);
-    let floods = tokio::spawn(telemetry::tell_of_floods());
-    let public = listeners.public.map(|listener| {
-        tokio::spawn(async move { http::serve(listener, (public, tls), &server, closing).await })
-    });
+    let public = listen(listeners.public, public, tls, limits.public, closing);
+    let floods = tokio::spawn(
+        supervisor
+            .clone()
+            .keep("log summaries", telemetry::tell_of_floods),
+    );
     let Orders { stop, mut reload } = orders;
     tokio::pin!(stop);
     let mut former = JoinSet::new();
@@ -227,6 +243,10 @@ pub(crate) fn asked_to_stop() -> anyhow::Result<impl Future<Output = ()>> {
     let listen = |kind| signal(kind).context("could not listen for signals");
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut terminate = listen(SignalKind::terminate())?;
+    // At a limit on the size of files, a write should fail as on a full disk. The signal would end the process.
+    drop(listen(SignalKind::from_raw(
+        rustix::process::Signal::XFSZ.as_raw(),
+    ))?);
     Ok(async move {
         tokio::select! {
             _ = interrupt.recv() => {}

@@ -5,6 +5,7 @@ mod lock;
 mod logs;
 mod metrics;
 mod recent;
+mod stderr;
 mod traces;
 mod types;
 mod waiting;

@@ -85,12 +85,26 @@ impl Admission {
             wake,
             under_way: UnderWay::default(),
         };
+        let supervisor = store.supervisor().clone();
         let rows = rejected::Rows::new(store, limits.rejected_rows_per_minute, overflow.clone());
         let line = Arc::new(Mutex::new(batch::Queue::new(waiting)));
         let mut tasks: Vec<_> = (0..batches_at_once)
-            .map(|_| tokio::spawn(batches.clone().run(line.clone())))
+            .map(|_| {
+                supervisor.vital().spawn(
+                    "admission",
+                    (batches.clone(), line.clone()),
+                    |(batches, line)| batches.run(line),
+                )
+            })
             .collect();
-        tasks.push(tokio::spawn(rows.run(refused)));
+        tasks.push(supervisor.spawn(
+            "refusals",
+            Arc::new(Mutex::new((rows, refused))),
+            |state| async move {
+                let (rows, refused) = &mut *state.lock().await;
+                rows.run(refused).await;
+            },
+        ));
         (
             Self {
                 queue,

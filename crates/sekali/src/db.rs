@@ -17,6 +17,7 @@ use std::time::Duration;
 use sqlx::ConnectOptions as _;
 
 use crate::error::{Error, Result};
+use crate::supervisor::Supervisor;
 use crate::warning::Warning;
 
 /// The mark at the beginning of a transaction on MySQL, without which it is not the same one any more.
@@ -163,6 +164,7 @@ struct Inner {
     options: StoreSettings,
     /// Whether an engine works on it already.
     is_used: AtomicBool,
+    supervisor: Supervisor,
 }
 
 enum Backend {
@@ -201,8 +203,14 @@ impl Store {
                 backend,
                 options,
                 is_used: AtomicBool::new(false),
+                supervisor: Supervisor::default(),
             }),
         })
+    }
+
+    /// Returns the supervisor of the tasks that work on it.
+    pub fn supervisor(&self) -> &Supervisor {
+        &self.inner.supervisor
     }
 
     /// Runs a transaction that writes.

@@ -34,7 +34,8 @@ pub use crate::pattern::matches_pattern;
 pub use compat::EffectConfig;
 pub use config::{ColumnConfig, ColumnSettings, EffectKind, EffectSettings, ParameterConfig};
 pub use field::{EventField, FieldRef, FieldRefs};
-pub use filter::Filter;
+use filter::FilterError;
+pub use filter::{Filter, FilterSandbox};
 pub(crate) use message::{Handing, PlannedMessage};
 pub(crate) use row::Row;
 pub use sekali_verify::Missing;
@@ -272,12 +273,29 @@ impl Effect {
         let Some(condition) = &self.condition else {
             return Ok(true);
         };
-        condition.holds(body).map_err(|problem| Failure {
-            reason: Reason::ConditionFailed,
-            message: format!("{}: {problem}", self.name),
-            is_permanent: true,
+        condition
+            .test(body)
+            .map_err(|error| self.filter_failed(&error))
+    }
+
+    fn filter_failed(&self, error: &FilterError) -> Failure {
+        let is_permanent = matches!(error, FilterError::Failed(_));
+        Failure {
+            reason: if is_permanent {
+                Reason::ConditionFailed
+            } else {
+                Reason::EffectTimeout
+            },
+            message: format!("{}: {error}", self.name),
+            is_permanent,
             retry_after: None,
-        })
+        }
+    }
+
+    /// Returns whether planning it runs a filter of jq.
+    pub(crate) fn has_filter(&self) -> bool {
+        self.condition.is_some()
+            || matches!(&self.act, Act::Message(handing) if handing.transform.is_some())
     }
 
     /// Tells whether a column would get a text that no database holds: with half a character or a NUL.
@@ -306,7 +324,10 @@ impl Effect {
             Act::Row(row) => row.plan(event, lookup).map(Plan::Row),
             Act::Statements(statements) => statements.plan(event, lookup).map(Plan::Statements),
             Act::Step(transition) => transition.plan(event, lookup).map(Plan::Step),
-            Act::Message(handing) => Ok(Plan::Message(handing.plan(event, lookup))),
+            Act::Message(handing) => handing
+                .plan(event, lookup)
+                .map(Plan::Message)
+                .map_err(|error| self.filter_failed(&error)),
             Act::Handler(_) => Ok(Plan::Handler),
         }
     }

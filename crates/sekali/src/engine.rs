@@ -114,17 +114,21 @@ impl Engine {
         let worker = worker(&store, &options, (&wake, &handing), stopped);
         let (applier, applying) = Applier::start(&worker);
         let worker = worker.until(rested);
+        let supervisor = store.supervisor();
         let mut workers: Vec<_> = (0..options.workers)
-            .map(|_| tokio::spawn(worker.clone().run()))
+            .map(|_| supervisor.spawn("worker", worker.clone(), Worker::run))
             .collect();
-        workers.extend((options.workers > 0).then(|| tokio::spawn(worker.clone().replay())));
+        workers.extend(
+            (options.workers > 0)
+                .then(|| supervisor.spawn("replays", worker.clone(), Worker::replay)),
+        );
         let watchdog = Watchdog::new(worker.claims.clone(), options.clock.clone());
-        workers.push(tokio::spawn(watchdog.run()));
+        workers.push(supervisor.spawn("watchdog", watchdog, Watchdog::run));
         let mut pull = None;
         if options.relays {
             let (relay, is_needed) = handing.relay(&worker, &options);
             pull = Some(Pull::new(&relay, handing.fetched));
-            workers.extend(is_needed.then(|| tokio::spawn(relay.run())));
+            workers.extend(is_needed.then(|| supervisor.spawn("relay", relay, Relay::run)));
         }
         let EngineOptions {
             sources,

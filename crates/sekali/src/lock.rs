@@ -15,6 +15,7 @@ use std::time::Duration;
 use sha2::{Digest as _, Sha256};
 
 use crate::error::{Error, Result};
+use crate::supervisor::Supervisor;
 
 mod guard;
 mod keeper;
@@ -138,7 +139,7 @@ impl Lock {
             Error::config("lock.url", problem)
         })?;
         let keeper = Arc::new(Keeper::new(client, options));
-        tokio::spawn(Keeper::run(Arc::downgrade(&keeper)));
+        Supervisor::default().spawn("lock", Arc::downgrade(&keeper), Keeper::run);
         Ok(Self { keeper })
     }
 

@@ -56,11 +56,11 @@ mod throttle;
 mod trouble;
 
 pub use applications::Applications;
+pub use body::{MemoryBudget, MemoryShare};
 pub use fetch::tls_connector;
 pub use once::{Idempotent, Once};
 pub use public_url::PublicUrl;
 
-use body::Budget;
 use keys::Keys;
 use throttle::Throttle;
 use trouble::Trouble;
@@ -155,7 +155,7 @@ struct App {
     observer: Arc<dyn Observer>,
     config: ReceiverOptions,
     keys: Keys,
-    budget: Budget,
+    budget: MemoryBudget,
     throttle: Throttle,
     trouble: Trouble,
     stopping: AtomicBool,
@@ -180,7 +180,7 @@ impl Receiver {
             clock: engine.clock().clone(),
             observer: engine.observer().clone(),
             keys: Keys::new(&options.keys, engine.sources())?,
-            budget: Budget::new(
+            budget: MemoryBudget::new(
                 options.max_in_flight,
                 engine
                     .sources()
@@ -245,6 +245,11 @@ impl Receiver {
         Ok(Idempotent::new(self.clone(), source, Arc::new(client)))
     }
 
+    /// Returns the budget of `max_in_flight`, so that a server can count the heads of requests against it.
+    pub fn memory(&self) -> &MemoryBudget {
+        &self.app.budget
+    }
+
     /// Answers a request that leads nowhere, and counts it.
     pub fn unknown(&self) -> Response {
         hooks::unknown_source(&self.app)
@@ -257,6 +262,9 @@ impl Receiver {
     pub async fn ready(&self) -> std::result::Result<(), &'static str> {
         if self.app.is_stopping() {
             return Err("stopping");
+        }
+        if self.app.store.supervisor().is_restarting() {
+            return Err("a task that takes deliveries is being restarted");
         }
         if self.app.trouble.is_recent() {
             return Err("a delivery could not be stored a moment ago");

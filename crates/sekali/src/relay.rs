@@ -124,7 +124,12 @@ impl Relay {
             }
         }
         let relay = self.clone();
-        served.spawn(async move { relay.keep_looking_at_pauses().await });
+        served.spawn(async move {
+            let supervisor = relay.claims.store.supervisor().clone();
+            supervisor
+                .keep("pauses", || relay.keep_looking_at_pauses())
+                .await;
+        });
         while let Some((taken, mut holding)) = self.claims.next().await {
             while served.try_join_next().is_some() {}
             let (taken, blocking) = (Mutex::new(taken), &self.blocking);

@@ -58,12 +58,20 @@ impl Wake {
         if !store.carries_hints() {
             return Vec::new();
         }
-        let mut tasks = vec![tokio::spawn(give(store.clone(), self.elsewhere.clone()))];
+        let supervisor = store.supervisor();
+        let mut tasks = vec![supervisor.spawn(
+            "sending hints",
+            (store.clone(), self.elsewhere.clone()),
+            |(store, asked)| give(store, asked),
+        )];
         if !woken.is_empty() {
-            let store = store.clone();
-            tasks.push(tokio::spawn(async move {
-                store.hear_hints(|| woken.iter().for_each(Self::also)).await;
-            }));
+            tasks.push(supervisor.spawn(
+                "receiving hints",
+                (store.clone(), woken),
+                |(store, woken)| async move {
+                    store.hear_hints(|| woken.iter().for_each(Self::also)).await;
+                },
+            ));
         }
         tasks
     }

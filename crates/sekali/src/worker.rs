@@ -9,9 +9,11 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use tokio::sync::watch;
+use futures_util::FutureExt as _;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
 
-use crate::claims::{Claims, Holding, Line, REST};
+use crate::claims::{Claims, Line, REST};
 use crate::clock::Clock;
 use crate::event::Claimed;
 use crate::forward::Forwarder;
@@ -29,6 +31,7 @@ mod changes;
 mod columns;
 mod decide;
 mod fail;
+mod filtering;
 mod forward;
 mod gate;
 mod handed;
@@ -47,9 +50,10 @@ mod writes;
 
 pub use changes::{ColumnChange, changes};
 use fail::Failed;
+use filtering::{Filtering, Planned, Turn};
 pub use held::{Applier, Held};
 pub use null_columns::null_columns;
-use prepare::{Prepared, prepare};
+use prepare::Prepared;
 pub use rebuild::{Rebuild, Rebuilt};
 pub(crate) use watchdog::Watchdog;
 
@@ -101,21 +105,42 @@ impl Worker {
 
     /// Works until it is told to stop; what it holds then is finished or given back.
     pub(crate) async fn run(self) {
-        while let Some((taken, holding)) = self.claims.next().await {
-            let taken = Mutex::new(taken);
+        let (worker, mut detached) = (Arc::new(self), JoinSet::new());
+        while let Some((taken, holding)) = worker.claims.next().await {
+            while detached.try_join_next().is_some() {}
+            let is_slow = Arc::new(Notify::new());
+            let mut work = Box::pin(worker.clone().work(
+                taken,
+                Turn {
+                    holding,
+                    is_slow: is_slow.clone(),
+                },
+            ));
             tokio::select! {
-                () = self.apply_taken(&taken, Some(holding)) => {}
-                () = self.claims.renew(&taken) => {}
+                () = &mut work => {}
+                () = is_slow.notified() => {
+                    let wake = worker.claims.wake.clone();
+                    detached.spawn(work.map(move |()| wake.also()));
+                }
             }
-            let left = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
-            self.claims.give_back(left).await;
         }
+        while detached.join_next().await.is_some() {}
+    }
+
+    async fn work(self: Arc<Self>, taken: Taken, turn: Turn) {
+        let taken = Mutex::new(taken);
+        tokio::select! {
+            () = self.apply_taken(&taken, Some(turn)) => {}
+            () = self.claims.renew(&taken) => {}
+        }
+        let left = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
+        self.claims.give_back(left).await;
     }
 
     /// Applies what is held, as far as it can be read.
-    async fn apply_taken(&self, taken: &Mutex<Taken>, holding: Option<Holding>) {
+    async fn apply_taken(&self, taken: &Mutex<Taken>, turn: Option<Turn>) {
         match self.claims.read(taken, |taken| ReadTaken { taken }).await {
-            Ok(events) => self.apply_events(events, taken, holding).await,
+            Ok(events) => self.apply_events(events, taken, turn).await,
             Err(error) => {
                 self.claims.store_failed("read what was claimed", &error);
                 tokio::time::sleep(REST).await;
@@ -127,36 +152,23 @@ impl Worker {
         &self,
         events: Seen<Claimed>,
         taken: &Mutex<Taken>,
-        holding: Option<Holding>,
+        mut turn: Option<Turn>,
     ) {
-        let began = Instant::now();
-        let (mut usable, mut unusable) = (Vec::new(), Vec::new());
-        for event in events.held {
-            let waited_seconds = event.waited_ms as f64 / 1000.0;
-            self.claims.observer.claimed(&event.source, waited_seconds);
-            match prepare(&self.sources, event, false) {
-                Ok(prepared) => usable.push(prepared),
-                Err(refused) => unusable.push(*refused),
-            }
+        for event in &events.held {
+            self.claims
+                .observer
+                .claimed(&event.source, event.waited_ms as f64 / 1000.0);
         }
-        for (event, failure) in &unusable {
-            let took = began.elapsed();
-            self.fail(event, taken, Failed { failure, took }).await;
+        if let Some(turn) = &mut turn {
+            let sources: BTreeSet<&str> = events.held.iter().map(|event| &*event.source).collect();
+            turn.holding.keep(|source| sources.contains(source));
         }
-        let sources: BTreeSet<&str> = usable.iter().map(source_of).collect();
-        // Until all of it is done.
-        let _holding = holding.map(|mut holding| {
-            holding.keep(|source| sources.contains(source));
-            holding
-        });
-        let calls = |prepared: &Prepared| {
-            prepared.source.forward.is_some() || prepared.event.stored_answer.is_some()
-        };
-        let (calling, others) = usable.into_iter().partition(calls);
-        // They do not wait for somebody else's application.
-        self.apply_usable(others, taken).await;
-        let answered = self.forward_all(calling, taken).await;
-        self.apply_usable(answered, taken).await;
+        let (plain, mut filtering) = Filtering::start(self, events.held);
+        self.apply_planned(Planned::of(&self.sources, plain, Duration::MAX), taken)
+            .await;
+        while let Some(planned) = filtering.next(turn.as_mut()).await {
+            self.apply_planned(planned, taken).await;
+        }
         if !events.unseen.is_empty() {
             tracing::warn!(
                 events = events.unseen.len(),
@@ -164,6 +176,28 @@ impl Worker {
             );
             tokio::time::sleep(REST).await;
         }
+    }
+
+    async fn apply_planned(&self, planned: Planned, taken: &Mutex<Taken>) {
+        for (event, failure) in &planned.unusable {
+            self.fail(
+                event,
+                taken,
+                Failed {
+                    failure,
+                    took: planned.took,
+                },
+            )
+            .await;
+        }
+        let calls = |prepared: &Prepared| {
+            prepared.source.forward.is_some() || prepared.event.stored_answer.is_some()
+        };
+        let (calling, others) = planned.usable.into_iter().partition(calls);
+        // They do not wait for somebody else's application.
+        self.apply_usable(others, taken).await;
+        let answered = self.forward_all(calling, taken).await;
+        self.apply_usable(answered, taken).await;
     }
 
     /// Applies events, first those that are quickly done.

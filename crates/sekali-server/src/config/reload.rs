@@ -7,6 +7,7 @@ const AT_START: &[&str] = &[
     "server.listen",
     "server.internal_listen",
     "server.header_timeout",
+    "server.max_head",
     "server.max_connections",
     "server.drain",
     "admin.listen",

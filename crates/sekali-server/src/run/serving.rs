@@ -105,20 +105,19 @@ impl Serving {
         if base.role.applies() {
             let (store, config) = (base.store.clone(), config.clone());
             let alerts = config.alerts.clone().zip(engine.teller(ALERTS));
-            let watched = alerts.map(|(settings, teller)| {
-                tokio::spawn(alerts::watch(
-                    store.clone(),
-                    teller,
-                    config.clone(),
-                    settings,
-                ))
-            });
-            beside.extend(watched);
-            beside.push(tokio::spawn(prune::prune(store, config, prune::FIRST)));
+            let (supervisor, state) = (base.store.supervisor(), (store, config));
+            beside.extend(alerts.map(|(settings, teller)| {
+                supervisor.spawn("alerts", state.clone(), move |(store, config)| {
+                    alerts::watch(store, teller.clone(), config, settings.clone())
+                })
+            }));
+            beside.push(supervisor.spawn("pruning", state, |(store, config)| {
+                prune::prune(store, config, prune::FIRST)
+            }));
         }
         let routers = [http::public(app.clone()), http::internal(app), admin];
         for (routes, router) in base.routes.iter().zip(routers) {
-            routes.become_these(router);
+            routes.become_these(router, Some(receiver.memory().clone()));
         }
         Ok(Self {
             engine,

@@ -1,5 +1,6 @@
 //! Log lines: what is normal is for `debug`, what somebody should look at is louder.
 
+use std::backtrace::Backtrace;
 use std::io::IsTerminal as _;
 
 use anyhow::Context as _;
@@ -8,6 +9,7 @@ use sekali::{Outcome, Status};
 use tracing_subscriber::EnvFilter;
 
 use super::floods::is_written;
+use super::stderr::{Flush, LogQueue};
 use crate::config::{LogConfig, LogFormat};
 
 /// Reads which lines are written.
@@ -16,18 +18,24 @@ pub(crate) fn log_filter(config: &LogConfig) -> anyhow::Result<EnvFilter> {
     EnvFilter::try_new(level).with_context(|| format!("log.level: {level} cannot be used"))
 }
 
-/// Starts writing log lines to standard error.
-pub(crate) fn start_logs(config: &LogConfig) -> anyhow::Result<()> {
+/// Starts writing log lines to standard error. Dropping the result waits a moment for the last ones.
+pub(crate) fn start_logs(config: &LogConfig) -> anyhow::Result<Flush> {
+    let queue = LogQueue::start(config.format).context("could not start the log")?;
     let lines = tracing_subscriber::fmt()
         .with_env_filter(log_filter(config)?)
         .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(std::io::stderr);
+        .log_internal_errors(false)
+        .with_writer(queue.clone());
     // A second start in one process (a test) keeps the first.
     let _ = match config.format {
         LogFormat::Human => lines.with_target(false).try_init(),
         LogFormat::Json => lines.json().flatten_event(true).try_init(),
     };
-    Ok(())
+    // The usual hook would wait for standard error.
+    std::panic::set_hook(Box::new(
+        |panic| tracing::error!(%panic, backtrace = %Backtrace::capture(), "a thread panicked"),
+    ));
+    Ok(Flush(queue))
 }
 
 /// Writes a line about a delivery; what is normal is for `debug`, what somebody should look at is louder.

@@ -26,6 +26,7 @@ mod graceful;
 mod guide;
 mod handing;
 mod kill;
+mod limits;
 mod lists;
 mod lock;
 mod mixed;

@@ -68,7 +68,7 @@ impl Rows {
         }
     }
 
-    pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Rejected>) {
+    pub(super) async fn run(&mut self, queue: &mut mpsc::Receiver<Rejected>) {
         let mut batch = Vec::with_capacity(BATCH_LEN);
         while queue.recv_many(&mut batch, BATCH_LEN).await > 0 {
             let rows: Vec<_> = batch

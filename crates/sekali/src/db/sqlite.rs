@@ -4,7 +4,7 @@
 //! other line has its turn, so that a flood of deliveries does not keep the worker from applying them.
 
 use std::collections::VecDeque;
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rusqlite::{Connection, OpenFlags};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::conn::Conn;
 use super::guard::Guard;
@@ -23,8 +23,10 @@ use crate::error::DbError;
 use crate::error::{Error, Result, Step as _};
 
 mod checkpoint;
+mod file;
 
 use checkpoint::Progress;
+use file::{OpenFiles, lock, refuse_other_link};
 
 const MIGRATIONS: &[&str] = &[
     include_str!("../../migrations/sqlite/0001_inbox.sql"),
@@ -40,6 +42,8 @@ const MIGRATIONS: &[&str] = &[
 ];
 /// Transactions that may wait in one line.
 const MAX_WAITING: usize = 64;
+/// Connections that read at once. Each takes two file descriptors and a thread.
+const MAX_READERS: usize = 16;
 /// How long a statement waits for another process that writes, such as `sekali prune`.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many steps of a statement pass between two questions to the guard.
@@ -54,6 +58,7 @@ type Job = Box<dyn FnOnce(&mut Conn<'_>) + Send>;
 pub(super) struct SqliteStore {
     // Closed before the writer: the last connection removes the log, and a reader cannot.
     readers: Arc<Mutex<Vec<Connection>>>,
+    free_readers: Arc<Semaphore>,
     writer: Writer,
     path: PathBuf,
     clock: Clock,
@@ -64,9 +69,11 @@ pub(super) struct SqliteStore {
 impl SqliteStore {
     pub(super) fn open(path: &Path, options: &StoreSettings) -> Result<Self> {
         let lock = options.exclusive.then(|| lock(path)).transpose()?;
+        refuse_other_link(path, options.exclusive)?;
         Ok(Self {
             writer: Writer::start(path, options)?,
             readers: Arc::default(),
+            free_readers: Arc::new(Semaphore::new(MAX_READERS)),
             path: path.to_owned(),
             clock: options.clock.clone(),
             _lock: lock,
@@ -84,7 +91,13 @@ impl SqliteStore {
     /// Runs a transaction that only reads, beside the writer.
     pub(super) async fn read<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
         let (readers, path, clock) = (self.readers.clone(), self.path.clone(), self.clock.clone());
+        let (files, turn) = (
+            self.writer.files.clone(),
+            self.free_readers.clone().acquire_owned().await,
+        );
         let task = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            files.check().step(T::STEP)?;
             let all = || readers.lock().unwrap_or_else(PoisonError::into_inner);
             let idle = all().pop();
             let mut db = match idle {
@@ -99,26 +112,10 @@ impl SqliteStore {
     }
 }
 
-/// Takes the lock of the serving process.
-fn lock(path: &Path) -> Result<File> {
-    let mut name = path.as_os_str().to_owned();
-    name.push("-serve.lock");
-    let problem = |what: String| Error::Conflict { problem: what };
-    let file =
-        File::create(&name).map_err(|error| problem(format!("{}: {error}", name.display())))?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(problem(format!(
-            "{} is already served by another process; SQLite is for one node, more of them need PostgreSQL or MySQL",
-            path.display()
-        ))),
-        Err(TryLockError::Error(error)) => Err(problem(format!("{}: {error}", name.display()))),
-    }
-}
-
 /// The thread that owns the writing connection.
 struct Writer {
     lines: Arc<Lines>,
+    files: Arc<OpenFiles>,
     checkpoints: Arc<Progress>,
     threads: Vec<std::thread::JoinHandle<()>>,
 }
@@ -157,7 +154,8 @@ impl Writer {
             db.pragma_update(None, "wal_autocheckpoint", 0)
                 .map_err(DbError::from)
                 .step("set up the database")?;
-            threads.push(checkpoint::start(path, &checkpoints).map_err(no_thread)?);
+            let own = open_writer(path).step("open the database")?;
+            threads.push(checkpoint::start(own, &checkpoints).map_err(no_thread)?);
         }
         let (shared, options, progress) = (lines.clone(), options.clone(), checkpoints.clone());
         let writer = std::thread::Builder::new().name("sekali-sqlite".into());
@@ -165,6 +163,7 @@ impl Writer {
         threads.push(writer.map_err(no_thread)?);
         Ok(Self {
             lines,
+            files: Arc::new(OpenFiles::at(path)),
             checkpoints,
             threads,
         })
@@ -172,9 +171,13 @@ impl Writer {
 
     async fn run<T: Transaction>(&self, transaction: T, turn: Turn) -> Result<T::Output> {
         let (answer, waiting) = oneshot::channel();
+        let files = self.files.clone();
         let job: Job = Box::new(move |conn| {
+            // Before, too: the log would otherwise carry the changes into a file that took the database's place.
+            let check = || files.check().step(T::STEP);
+            let output = check().and_then(|()| transact(conn, &transaction));
             // A caller that went away does not undo what was committed.
-            let _ = answer.send(transact(conn, &transaction));
+            let _ = answer.send(output.and_then(|output| check().map(|()| output)));
         });
         self.lines.push(job, turn)?;
         waiting.await.map_err(|_| Error::Closed)?
@@ -335,8 +338,21 @@ fn open_writer(path: &Path) -> Result<Connection, DbError> {
     let db = Connection::open(path)?;
     db.busy_timeout(BUSY_TIMEOUT)?;
     db.set_prepared_statement_cache_capacity(128);
-    checkpoint::log_ahead(&db, BUSY_TIMEOUT)?;
-    db.pragma_update(None, "synchronous", "full")?;
+    let journal = checkpoint::log_ahead(&db, BUSY_TIMEOUT)?;
+    if journal != "wal" {
+        tracing::warn!(
+            journal,
+            "SQLite cannot use a write-ahead log here, so readers and deliveries wait for each other"
+        );
+    }
+    // Without that log, a commit is only durable once the removal of its journal is.
+    db.pragma_update(
+        None,
+        "synchronous",
+        if journal == "wal" { "full" } else { "extra" },
+    )?;
+    // On macOS, a plain fsync leaves the data in the drive's cache.
+    db.pragma_update(None, "fullfsync", "on")?;
     db.pragma_update(None, "cache_size", CACHE_KIB)?;
     db.pragma_update(None, "temp_store", "memory")?;
     db.pragma_update(None, "foreign_keys", "on")?;

@@ -1,5 +1,6 @@
-//! Filters of jq: conditions on the payload, and what is made of it. They stand in the configuration, so whoever writes them
-//! is trusted: a filter that never ends keeps its worker.
+//! Filters of jq: conditions on the payload, and what is made of it.
+//!
+//! The operator writes a filter, but the sender chooses its input, and so its cost. [`FilterSandbox`] bounds that.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,6 +9,13 @@ use jaq_core::load::{Arena, File, Loader};
 use jaq_core::{Compiler, Ctx, Native, ValT as _, Vars, data};
 use jaq_json::{Val, read};
 
+mod sandbox;
+
+pub use sandbox::FilterSandbox;
+
+/// The largest body that a filter may make, in bytes.
+pub(super) const MAX_OUTPUT_BYTES: usize = 4 << 20;
+
 type Compiled = jaq_core::compile::Filter<Native<data::JustLut<Val>>>;
 
 /// A filter, of which the first output counts.
@@ -15,6 +23,25 @@ type Compiled = jaq_core::compile::Filter<Native<data::JustLut<Val>>>;
 pub struct Filter {
     text: String,
     filter: Arc<Compiled>,
+}
+
+/// What is wanted of a filter's first output.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wanted {
+    /// One byte if it is neither null nor false, and none otherwise.
+    Truth,
+    Json,
+}
+
+/// Why a filter has no result.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FilterError {
+    /// It would fail again for this payload.
+    #[error("{0}")]
+    Failed(String),
+    /// It did not get to its end, which may be the machine's fault.
+    #[error("{0}")]
+    Unfinished(String),
 }
 
 impl fmt::Debug for Filter {
@@ -53,19 +80,48 @@ impl Filter {
 
     /// Tells whether it holds for a payload: null and false say no, and so does nothing.
     pub fn holds(&self, body: &[u8]) -> Result<bool, String> {
-        Ok(self.output(body)?.is_some_and(|output| output.as_bool()))
+        self.test(body).map_err(|error| error.to_string())
     }
 
     /// Tells whether it chooses an event by its payload: one that it fails for is not what it describes.
     pub fn chooses(&self, body: Option<&[u8]>) -> bool {
-        body.is_some_and(|body| self.holds(body).unwrap_or(false))
+        self.try_choose(body).unwrap_or(false)
+    }
+
+    /// Like [`Self::chooses`], but fails if the filter runs out of time twice.
+    pub fn try_choose(&self, body: Option<&[u8]>) -> Result<bool, String> {
+        let once = || match body.map(|body| self.test(body)) {
+            Some(Err(FilterError::Unfinished(problem))) => Err(problem),
+            result => Ok(matches!(result, Some(Ok(true)))),
+        };
+        once().or_else(|_| once())
     }
 
     /// Writes what it makes of a payload.
     pub fn write(&self, body: &[u8]) -> Result<Vec<u8>, String> {
-        let output = self.output(body)?;
-        let output = output.ok_or_else(|| format!("{}: it has no output", self.text))?;
-        Ok(output.to_string().into_bytes())
+        self.transform(body).map_err(|error| error.to_string())
+    }
+
+    pub(crate) fn test(&self, body: &[u8]) -> Result<bool, FilterError> {
+        Ok(!sandbox::run(self, Wanted::Truth, body)?.is_empty())
+    }
+
+    pub(crate) fn transform(&self, body: &[u8]) -> Result<Vec<u8>, FilterError> {
+        sandbox::run(self, Wanted::Json, body)
+    }
+
+    /// Runs it in this process, without any bound.
+    fn evaluate(&self, wanted: Wanted, body: &[u8]) -> Result<Vec<u8>, String> {
+        match (wanted, self.output(body)?) {
+            (Wanted::Truth, output) => Ok(vec![
+                1;
+                usize::from(
+                    output.is_some_and(|output| output.as_bool())
+                )
+            ]),
+            (Wanted::Json, Some(output)) => Ok(output.to_string().into_bytes()),
+            (Wanted::Json, None) => Err(format!("{}: it has no output", self.text)),
+        }
     }
 
     fn output(&self, body: &[u8]) -> Result<Option<Val>, String> {

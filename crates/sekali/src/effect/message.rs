@@ -3,15 +3,12 @@
 use std::sync::Arc;
 
 use super::field::FieldRef;
-use super::filter::Filter;
+use super::filter::{Filter, FilterError, MAX_OUTPUT_BYTES};
 use super::{ColumnConfig, EffectSettings, FieldRefs, value};
 use crate::error::storable;
 use crate::event::Claimed;
 use crate::limits::MAX_KEY_BYTES;
 use crate::mapping::Lookup;
-
-/// The largest body that a filter may make, in bytes.
-const MAX_BODY_BYTES: usize = 4 << 20;
 
 /// Where an event is handed on to, and as what.
 #[derive(Clone, Debug)]
@@ -67,25 +64,29 @@ impl Handing {
         self.transform.is_some() || topic.is_some_and(|topic| topic.0.iter().any(copies))
     }
 
-    pub(super) fn plan(&self, event: &Claimed, lookup: &Lookup<'_>) -> PlannedMessage {
+    /// Fails only if the transform did not finish. Any other problem is the message's own.
+    pub(super) fn plan(
+        &self,
+        event: &Claimed,
+        lookup: &Lookup<'_>,
+    ) -> Result<PlannedMessage, FilterError> {
         let topic = self.topic.as_ref().map(|topic| topic.fill(event, lookup));
-        let transform = self.transform.as_ref();
-        let body = transform.map(|filter| filter.write(lookup.view.document()));
-        let (topic, body) = match (topic.transpose(), body.transpose()) {
-            (Ok(topic), Ok(body)) => (topic, body),
-            (Err(problem), _) | (_, Err(problem)) => return Self::problem(problem),
-        };
-        if body
+        let body = self
+            .transform
             .as_ref()
-            .is_some_and(|body| body.len() > MAX_BODY_BYTES)
-        {
-            return Self::problem("transform: what it makes is longer than 4 MiB".to_owned());
-        }
-        PlannedMessage {
-            topic,
-            body,
-            problem: None,
-        }
+            .map(|filter| filter.transform(lookup.view.document()));
+        Ok(match (topic.transpose(), body.transpose()) {
+            (_, Ok(Some(body))) if body.len() > MAX_OUTPUT_BYTES => {
+                Self::problem("transform: what it makes is longer than 4 MiB".to_owned())
+            }
+            (Ok(topic), Ok(body)) => PlannedMessage {
+                topic,
+                body,
+                problem: None,
+            },
+            (Err(problem), _) | (_, Err(FilterError::Failed(problem))) => Self::problem(problem),
+            (_, Err(unfinished)) => return Err(unfinished),
+        })
     }
 
     fn problem(problem: String) -> PlannedMessage {

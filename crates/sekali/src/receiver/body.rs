@@ -21,7 +21,7 @@ const SMALL: usize = 64 << 10;
 /// How many bytes of bodies are held at once. A quarter is for small ones alone: whoever sends large ones that never end keeps out
 /// only those who do so, too.
 #[derive(Clone)]
-pub(crate) struct Budget {
+pub struct MemoryBudget {
     all: Purse,
     small: Purse,
 }
@@ -30,13 +30,13 @@ pub(crate) struct Budget {
 type Purse = Arc<AtomicUsize>;
 
 /// Bytes that were taken out of the budget; dropping gives them back.
-pub(crate) struct Held {
-    budget: Budget,
+pub struct MemoryShare {
+    budget: MemoryBudget,
     of_all: usize,
     of_small: usize,
 }
 
-impl Budget {
+impl MemoryBudget {
     pub(crate) fn new(bytes: usize, largest: usize) -> Self {
         // The largest body has to fit beside them.
         let small = (bytes / 4).min(bytes.saturating_sub(largest));
@@ -46,8 +46,9 @@ impl Budget {
         }
     }
 
-    fn hold(&self) -> Held {
-        Held {
+    /// Returns an empty share.
+    pub fn hold(&self) -> MemoryShare {
+        MemoryShare {
             budget: self.clone(),
             of_all: 0,
             of_small: 0,
@@ -55,26 +56,36 @@ impl Budget {
     }
 }
 
-impl Held {
-    /// Takes more; tells whether there was as much.
+impl MemoryShare {
+    /// Grows to this many bytes, without touching what is kept for small bodies. Returns whether there was room.
+    pub fn grow_to(&mut self, bytes: usize) -> bool {
+        let more = bytes.saturating_sub(self.of_all);
+        let is_taken = withdraw(&self.budget.all, more);
+        self.of_all += if is_taken { more } else { 0 };
+        is_taken
+    }
+
+    /// Takes more for a body; tells whether there was as much.
     fn take(&mut self, bytes: usize) -> bool {
-        let take = |purse: &Purse| {
-            let take = |free: usize| free.checked_sub(bytes);
-            let taken = purse.fetch_update(Ordering::AcqRel, Ordering::Acquire, take);
-            taken.is_ok()
-        };
-        if take(&self.budget.all) {
-            self.of_all += bytes;
+        if self.grow_to(self.of_all + bytes) {
             return true;
         }
         let is_small = self.of_all + self.of_small + bytes <= SMALL;
-        let is_taken = is_small && take(&self.budget.small);
+        let is_taken = is_small && withdraw(&self.budget.small, bytes);
         self.of_small += if is_taken { bytes } else { 0 };
         is_taken
     }
 }
 
-impl Drop for Held {
+fn withdraw(purse: &Purse, bytes: usize) -> bool {
+    purse
+        .fetch_update(Ordering::AcqRel, Ordering::Acquire, |free| {
+            free.checked_sub(bytes)
+        })
+        .is_ok()
+}
+
+impl Drop for MemoryShare {
     fn drop(&mut self) {
         self.budget.all.fetch_add(self.of_all, Ordering::AcqRel);
         self.budget.small.fetch_add(self.of_small, Ordering::AcqRel);
@@ -84,7 +95,7 @@ impl Drop for Held {
 /// A body that arrived whole, and its share of the budget.
 pub(crate) struct Received {
     pub(crate) bytes: Bytes,
-    _held: Held,
+    _held: MemoryShare,
 }
 
 /// Why a body was not taken.
@@ -94,7 +105,7 @@ pub(crate) type Refused = (Outcome, Reason);
 pub(crate) struct Limits<'a> {
     pub(crate) max_bytes: usize,
     pub(crate) within: Duration,
-    pub(crate) budget: &'a Budget,
+    pub(crate) budget: &'a MemoryBudget,
 }
 
 /// Reads a body to its end, exactly as it was sent.
@@ -175,8 +186,8 @@ mod tests {
 
     #[test]
     fn large_bodies_leave_room_for_small_ones() {
-        let budget = Budget::new(8 << 20, 1 << 20);
-        let mut large: Vec<Held> = Vec::new();
+        let budget = MemoryBudget::new(8 << 20, 1 << 20);
+        let mut large: Vec<MemoryShare> = Vec::new();
         loop {
             let mut held = budget.hold();
             if !held.take(1 << 20) {
@@ -190,7 +201,7 @@ mod tests {
         assert!(!small.take(1), "it is not small any more");
         drop((large, small));
         assert!(budget.hold().take(6 << 20), "all of it came back");
-        let narrow = Budget::new(8 << 20, 8 << 20);
+        let narrow = MemoryBudget::new(8 << 20, 8 << 20);
         assert!(narrow.hold().take(8 << 20), "the largest body fits");
     }
 }

@@ -81,7 +81,12 @@ fn written<'s, 'h>(
     (bodies, had): ([&Bytes; 2], &'h AppliedEffects),
 ) -> impl Iterator<Item = (&'s Row, Option<&'h [String]>, [Vec<Cell>; 2])> {
     let kept = headers::read(&event.headers);
-    let [all, shown] = bodies.map(|body| plans(source, &mut event.clone(), (&kept, body)).0);
+    let [all, shown] = bodies.map(|body| {
+        plans(source, &mut event.clone(), (&kept, body), |effect| {
+            effect.row().is_some()
+        })
+        .0
+    });
     all.into_iter().filter_map(move |(index, plan)| {
         let effect = &source.effects[index];
         let (Act::Row(row), Ok(Plan::Row(cells)), Some(only)) =

@@ -96,11 +96,19 @@ impl Applier {
             let stop = std::mem::replace(&mut worker.claims.stop, watch::channel(false).1);
             let (queue, waiting) = mpsc::channel(worker.claims.limits.admission_queue_len);
             let worker = Arc::new(worker);
-            tasks.push(tokio::spawn(worker.clone().serve(
+            let state = (
+                worker.clone(),
                 source.clone(),
-                waiting,
+                Arc::new(tokio::sync::Mutex::new(waiting)),
                 stop,
-            )));
+            );
+            tasks.push(worker.claims.store.supervisor().vital().spawn(
+                "synchronous source",
+                state,
+                |(worker, source, waiting, stop)| async move {
+                    worker.serve(source, &mut *waiting.lock().await, stop).await;
+                },
+            ));
             let line = Line {
                 worker,
                 queue,
@@ -148,7 +156,7 @@ impl Worker {
     async fn serve(
         self: Arc<Self>,
         source: Arc<Source>,
-        mut waiting: mpsc::Receiver<Waiting>,
+        waiting: &mut mpsc::Receiver<Waiting>,
         stop: watch::Receiver<bool>,
     ) {
         let calls = source.forward.is_some();
@@ -167,7 +175,7 @@ impl Worker {
                 true => 1,
                 false => self.claims.shares.step(std::iter::repeat(&*source.id)),
             };
-            let batch = gather(first, &mut waiting, (most, &under_way)).await;
+            let batch = gather(first, waiting, (most, &under_way)).await;
             let going = under_way.enter(batch.len());
             let (worker, is_stopped) = (self.clone(), *stop.borrow());
             tokio::spawn(async move {

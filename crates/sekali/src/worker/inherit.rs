@@ -89,7 +89,7 @@ async fn is_about(
     seq: Option<i64>,
 ) -> Result<Option<bool>> {
     let Some(seq) = seq else { return Ok(None) };
-    let stored = prepare_stored(conn, &prepared.source, seq).await?;
+    let stored = prepare_stored(conn, &prepared.source, seq, |_| false).await?;
     Ok(stored.map(|stored| stored.reading.new_entity.as_ref() == Some(key)))
 }
 

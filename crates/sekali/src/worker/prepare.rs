@@ -22,6 +22,12 @@ use crate::store::find_event;
 /// The index of each effect in the source, and its plan or why there is none.
 type Plans = Vec<(usize, Result<Plan, Failure>)>;
 
+/// Chooses the effects that are planned, so that no filter runs in vain.
+type Wanted = fn(&Effect) -> bool;
+
+/// How often a filter may run out of time. The machine may be busy, but each attempt takes all of that time again.
+const FILTER_ATTEMPTS: i64 = 3;
+
 /// An event with its source and the plans of the effects that match it.
 pub(super) struct Prepared {
     pub(super) event: Claimed,
@@ -44,7 +50,7 @@ pub(super) fn prepare(
     event: Claimed,
     is_answered: bool,
 ) -> Result<Prepared, Box<(Claimed, Failure)>> {
-    prepare_for(sources.get(&event.source), event, is_answered)
+    prepare_for(sources.get(&event.source), event, is_answered, |_| true)
 }
 
 /// Reads a stored event and prepares it, with the type that it would get today. `None` if it or its body is gone.
@@ -52,6 +58,7 @@ pub(super) async fn prepare_stored(
     conn: &mut Conn<'_>,
     source: &Arc<Source>,
     seq: i64,
+    is_wanted: Wanted,
 ) -> crate::Result<Option<Prepared>> {
     Ok(find_event(conn, seq).await?.and_then(|mut event| {
         let body = Bytes::from(event.body.clone()?);
@@ -60,7 +67,7 @@ pub(super) async fn prepare_stored(
             .look(&headers::read(&event.headers), &body, |lookup| {
                 source.mapping.stored_type(&event, &lookup)
             });
-        prepare_for(Some(source), event, true).ok()
+        prepare_for(Some(source), event, true, is_wanted).ok()
     }))
 }
 
@@ -68,6 +75,7 @@ fn prepare_for(
     source: Option<&Arc<Source>>,
     mut event: Claimed,
     is_answered: bool,
+    is_wanted: Wanted,
 ) -> Result<Prepared, Box<(Claimed, Failure)>> {
     let give_up = |event, reason: Reason| {
         let message = reason.sentence().to_owned();
@@ -101,7 +109,11 @@ fn prepare_for(
     let (kept, body) = (headers::read(&event.headers), Bytes::from(body));
     let len = body.len();
     event.private = Private::of(&body, &source.private);
-    let (mut plans, reading) = plans(source, &mut event, (&kept, &body));
+    let (mut plans, reading) = plans(source, &mut event, (&kept, &body), is_wanted);
+    if let Some((_, Err(mut failure))) = plans.pop_if(|(_, plan)| is_unfinished(plan)) {
+        failure.is_permanent = event.attempt >= FILTER_ATTEMPTS;
+        return Err(Box::new((event, failure)));
+    }
     for (_, plan) in &mut plans {
         hide(plan, &event.private);
     }
@@ -115,6 +127,10 @@ fn prepare_for(
         reading,
         event,
     })
+}
+
+fn is_unfinished(plan: &Result<Plan, Failure>) -> bool {
+    plan.as_ref().is_err_and(|failure| !failure.is_permanent)
 }
 
 /// Leaves private values out of what is wrong with a plan: it may quote the payload.
@@ -134,6 +150,7 @@ pub(super) fn plans(
     source: &Source,
     event: &mut Claimed,
     (kept, body): (&HeaderMap, &Bytes),
+    is_wanted: Wanted,
 ) -> (Plans, Reading) {
     source.mapping.look(kept, body, |lookup| {
         let mut reading = source.mapping.read_stored(event, &lookup);
@@ -145,13 +162,22 @@ pub(super) fn plans(
             event.position.occurred_at = Some(event.received_at.saturating_mul(1_000_000));
         }
         let effects = source.effects.iter().enumerate();
-        let matching = effects.filter(|(_, effect)| effect.matches(&event.event_type));
+        let matching =
+            effects.filter(|(_, effect)| is_wanted(effect) && effect.matches(&event.event_type));
         let plan = |(index, effect): (usize, &Effect)| match effect.is_meant(lookup.view.document())
         {
             Ok(true) => Some((index, effect.plan(event, &lookup))),
             Ok(false) => None,
             Err(failure) => Some((index, Err(failure))),
         };
-        (matching.filter_map(plan).collect(), reading)
+        let mut plans = Plans::new();
+        for (index, plan) in matching.filter_map(plan) {
+            let is_last = is_unfinished(&plan);
+            plans.push((index, plan));
+            if is_last {
+                break;
+            }
+        }
+        (plans, reading)
     })
 }

@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::Worker;
 use super::handed::Handed;
@@ -25,6 +25,8 @@ use crate::wake::Wake;
 const REST: Duration = Duration::from_millis(100);
 /// How many events a step takes at most.
 const STEP_LEN: i64 = 200;
+/// After how long a step looks at no further event.
+const STEP_WITHIN: Duration = Duration::from_secs(1);
 /// How many replays go on beside each other; the others wait.
 const AT_ONCE: i64 = 16;
 
@@ -96,6 +98,7 @@ impl Worker {
             limit: usize::try_from(replay.per_second.clamp(1, STEP_LEN)).unwrap_or(1),
         };
         let (seqs, mut to) = self.claims.store.read(next).await?;
+        let mut passed_over = 0;
         let again = if replay.destination.is_none() && replay.payload_filter.is_none() {
             Again::Apply(seqs)
         } else {
@@ -103,7 +106,13 @@ impl Worker {
             let (events, looked_at) = self.claims.store.read(read).await?;
             // The others had no room.
             to = seqs.get(looked_at).copied().unwrap_or(to);
-            self.choose(replay, events)?
+            // Filters may be slow, and other replays wait.
+            let (mut events, began) = (events.into_iter(), Instant::now());
+            let in_time =
+                std::iter::from_fn(|| (began.elapsed() < STEP_WITHIN).then(|| events.next())?);
+            let again = self.choose(replay, in_time, &mut passed_over)?;
+            to = events.next().map_or(to, |next| next.event.seq);
+            again
         };
         let chosen = i64::try_from(again.len()).unwrap_or(i64::MAX);
         let rest_ms = chosen.saturating_mul(1000) / replay.per_second.max(1);
@@ -117,6 +126,7 @@ impl Worker {
         let step = Step {
             moved: moved.clone(),
             again,
+            passed_over,
             force: replay.force,
             note: replay.note(),
             in_order: self.in_order.clone(),
@@ -139,38 +149,58 @@ impl Worker {
     }
 
     /// Chooses the events whose bodies are meant, and plans what they are handed on as.
-    fn choose(&self, replay: &ReplayRow, events: Vec<PastEvent>) -> Result<Again> {
+    fn choose(
+        &self,
+        replay: &ReplayRow,
+        events: impl Iterator<Item = PastEvent>,
+        passed_over: &mut usize,
+    ) -> Result<Again> {
         let filter = replay.payload_filter.as_deref().map(Filter::parse);
         let filter = filter
             .transpose()
             .map_err(|problem| Error::Conflict { problem })?;
-        let is_meant = |past: &PastEvent| {
-            let mut filters = filter.iter();
-            filters.all(|filter| filter.chooses(past.event.body.as_deref()))
-        };
-        let meant = events.into_iter().filter(is_meant);
-        let Some(to) = &replay.destination else {
-            let seqs = meant.map(|past| past.event.seq);
-            return Ok(Again::Apply(seqs.collect()));
-        };
-        let (mut planned, mut passed_over) = (Vec::new(), 0);
-        for past in meant {
-            let (status, is_passed) = (past.status, past.is_passed);
+        let (mut seqs, mut planned) = (Vec::new(), Vec::new());
+        for PastEvent {
+            event,
+            status,
+            is_passed,
+        } in events
+        {
+            let is_meant = filter
+                .as_ref()
+                .map_or(Ok(true), |filter| filter.try_choose(event.body.as_deref()));
             // What is on its way is handed on by itself, and what is not applied never is.
             let is_done = !status.is_pending() && status != Status::DeadLetter;
-            match prepare(&self.sources, past.event, true) {
-                Ok(prepared) if is_done && hands_on(&prepared, to) => planned.push(Planned {
-                    prepared,
-                    status,
-                    is_passed,
-                }),
-                _ => passed_over += 1,
+            match (is_meant, &replay.destination) {
+                (Ok(false), _) => {}
+                (Ok(true), None) => seqs.push(event.seq),
+                (Ok(true), Some(to)) => {
+                    match is_done.then(|| prepare(&self.sources, event, true)) {
+                        Some(Ok(prepared)) if hands_on(&prepared, to) => planned.push(Planned {
+                            prepared,
+                            status,
+                            is_passed,
+                        }),
+                        _ => *passed_over += 1,
+                    }
+                }
+                (Err(error), _) => {
+                    tracing::warn!(
+                        replay = replay.id,
+                        event_id = event.position.event_id,
+                        error,
+                        "a replay passed over an event"
+                    );
+                    *passed_over += 1;
+                }
             }
         }
-        Ok(Again::HandOn {
-            to: to.as_str().into(),
-            events: planned,
-            passed_over,
+        Ok(match &replay.destination {
+            None => Again::Apply(seqs),
+            Some(to) => Again::HandOn {
+                to: to.as_str().into(),
+                events: planned,
+            },
         })
     }
 }
@@ -180,11 +210,7 @@ enum Again {
     /// It has the inbox apply events.
     Apply(Vec<i64>),
     /// It hands events on to one destination.
-    HandOn {
-        to: Arc<str>,
-        events: Vec<Planned>,
-        passed_over: usize,
-    },
+    HandOn { to: Arc<str>, events: Vec<Planned> },
 }
 
 /// An event that is handed on anew.
@@ -232,6 +258,8 @@ fn hands_on(prepared: &Prepared, to: &str) -> bool {
 struct Step {
     moved: Moved,
     again: Again,
+    /// How many events were left out while they were chosen.
+    passed_over: usize,
     force: bool,
     note: String,
     in_order: Arc<HashSet<Arc<str>>>,
@@ -247,13 +275,9 @@ impl Transaction for Step {
         if !move_replay(conn, &self.moved, now).await? {
             return Ok(false);
         }
-        let counts = match &self.again {
+        let (replayed, refused) = match &self.again {
             Again::Apply(seqs) => self.apply(conn, seqs).await?,
-            Again::HandOn {
-                to,
-                events,
-                passed_over,
-            } => {
+            Again::HandOn { to, events } => {
                 let handed = events.iter().flat_map(|event| handed(event, to));
                 let messages: Vec<_> = handed.map(|one| one.message(&self.in_order)).collect();
                 let stand = events
@@ -261,10 +285,10 @@ impl Transaction for Step {
                     .map(|event| (event.prepared.event.seq, event.status));
                 let stand: Vec<_> = stand.collect();
                 hand_on_again(conn, &messages, &stand, (&self.note, now)).await?;
-                (events.len(), *passed_over)
+                (events.len(), 0)
             }
         };
-        count_replayed(conn, &self.moved.id, counts).await?;
+        count_replayed(conn, &self.moved.id, (replayed, refused + self.passed_over)).await?;
         Ok(true)
     }
 }

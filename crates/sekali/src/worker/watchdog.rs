@@ -17,6 +17,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(5);
 const STUCK_AFTER_MS: i64 = 15_000;
 
 /// Watches the queue of events.
+#[derive(Clone)]
 pub(crate) struct Watchdog {
     claims: Claims,
     clock: Clock,

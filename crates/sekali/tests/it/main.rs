@@ -19,6 +19,7 @@ mod names;
 mod operators;
 mod order;
 mod outbox;
+mod panics;
 mod parents;
 mod partial;
 mod payments;

@@ -148,6 +148,10 @@ impl Server {
         kib.expect("the line of the peak").parse::<usize>().unwrap() * 1024
     }
 
+    pub(crate) fn pid(&self) -> u32 {
+        self.process.child.id()
+    }
+
     /// Asks the process to end.
     pub(crate) fn terminate(&self) {
         self.signal("TERM");

@@ -4,15 +4,12 @@
 //! anew once everything in it was copied, which under steady load never happens by itself; past a limit the writer
 //! copies the little that the last pass left, between two of its transactions.
 
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rusqlite::Connection;
-
-use super::open_writer;
 
 /// How long the log gathers before a pass that finds the writer idle. A long log is a long queue at the disk: at half load,
 /// passes every 10, 100 and 300 ms left 99 % of the answers at 9.5, 12 and 21 ms.
@@ -63,17 +60,11 @@ impl Progress {
 }
 
 /// Starts the thread that makes the passes.
-pub(super) fn start(path: &Path, progress: &Arc<Progress>) -> std::io::Result<JoinHandle<()>> {
-    let (path, progress) = (path.to_owned(), progress.clone());
+pub(super) fn start(db: Connection, progress: &Arc<Progress>) -> std::io::Result<JoinHandle<()>> {
+    let progress = progress.clone();
     std::thread::Builder::new()
         .name("sekali-checkpoint".into())
         .spawn(move || {
-            let Ok(db) = open_writer(&path) else {
-                tracing::warn!(
-                    "no connection for checkpoints; the log grows until the writer makes one"
-                );
-                return;
-            };
             let (mut seen, mut last) = (0, Instant::now());
             while progress.waits() {
                 let is_due =
@@ -98,11 +89,14 @@ fn pass(db: &Connection) -> rusqlite::Result<i64> {
 }
 
 /// Has changes written to a log first. Of several processes that begin with a new file at once, SQLite refuses some instead of
-/// having them wait.
-pub(super) fn log_ahead(db: &Connection, within: Duration) -> Result<(), crate::error::DbError> {
+/// having them wait. Returns the mode that is in force.
+pub(super) fn log_ahead(
+    db: &Connection,
+    within: Duration,
+) -> Result<String, crate::error::DbError> {
     let end = Instant::now() + within;
     loop {
-        match db.pragma_update(None, "journal_mode", "wal") {
+        match db.pragma_update_and_check(None, "journal_mode", "wal", |row| row.get(0)) {
             Err(error)
                 if error.sqlite_error_code() == Some(rusqlite::ErrorCode::DatabaseBusy)
                     && Instant::now() < end =>

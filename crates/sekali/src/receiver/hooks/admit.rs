@@ -102,7 +102,7 @@ impl Hook<'_> {
                 }
                 let reason = match failed {
                     Ok(Err(Error::Busy { .. })) => Reason::QueueFull,
-                    Ok(Err(Error::Closed)) => Reason::ShuttingDown,
+                    Ok(Err(Error::Closed)) if self.app.is_stopping() => Reason::ShuttingDown,
                     _ => Reason::StoreUnavailable,
                 };
                 let first = labels.into_iter().next();

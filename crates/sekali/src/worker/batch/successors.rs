@@ -3,6 +3,7 @@
 use super::Batch;
 use super::rows::convert_rows;
 use crate::db::Conn;
+use crate::effect::Effect;
 use crate::error::Result;
 use crate::event::EntityKey;
 use crate::order::{EffectOrder, Standing};
@@ -34,6 +35,8 @@ impl Batch<'_> {
             .iter()
             .position(|event| event.position == last)
             .map_or(chain.len(), |last| last + 1);
+        let is_ordered_row =
+            |effect: &Effect| effect.row().is_some() && effect.order() == EffectOrder::LatestWins;
         let mut note = None;
         for event in &chain[after..] {
             let in_this_batch = self
@@ -47,13 +50,9 @@ impl Batch<'_> {
             ) {
                 continue;
             }
-            let Some(mut later) = prepare_stored(conn, source, event.seq).await? else {
+            let Some(later) = prepare_stored(conn, source, event.seq, is_ordered_row).await? else {
                 continue;
             };
-            later.plans.retain(|(effect, _)| {
-                source.effects[*effect].row().is_some()
-                    && source.effects[*effect].order() == EffectOrder::LatestWins
-            });
             let mut decisions = decide(&later, &Verdict::NEWER);
             let mut update = EntityUpdate::begin(
                 conn,

@@ -150,7 +150,10 @@ impl Build {
             }) {
                 break;
             }
-            let stored = prepare_stored(conn, source, event.seq).await?;
+            let stored = prepare_stored(conn, source, event.seq, |effect| {
+                effect.destination().is_none()
+            })
+            .await?;
             let has_effect = match &stored {
                 Some(stored) => stored
                     .plans

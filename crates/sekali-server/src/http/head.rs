@@ -1,0 +1,116 @@
+//! Counts the heads of requests against the memory budget.
+//!
+//! The HTTP library does not say how much of a head it holds. But what it reads between an answer and the next request is a
+//! head, and it only asks for more if that is unfinished.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+
+use sekali::receiver::{MemoryBudget, MemoryShare};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// Every connection has a buffer of this size. Providers' heads fit into it, so they pass even if the budget is used up.
+const FREE_BYTES: usize = 8 << 10;
+
+/// Measures the heads of one connection. Its share is kept until the connection ends, as the buffer is.
+#[derive(Clone)]
+pub(super) struct HeadMeter(Arc<Mutex<State>>);
+
+struct State {
+    /// How much of a head was read. `None` while a request is being answered.
+    read: Option<usize>,
+    share: Option<MemoryShare>,
+}
+
+impl HeadMeter {
+    pub(super) fn new(budget: Option<&MemoryBudget>) -> Self {
+        Self(Arc::new(Mutex::new(State {
+            read: Some(0),
+            share: budget.map(MemoryBudget::hold),
+        })))
+    }
+
+    pub(super) fn around<S>(&self, stream: S) -> Metered<S> {
+        Metered {
+            stream,
+            meter: self.clone(),
+        }
+    }
+
+    /// Stops counting until the result is dropped.
+    pub(super) fn pause(&self) -> Paused {
+        self.state().read = None;
+        Paused(self.clone())
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) struct Paused(HeadMeter);
+
+impl Drop for Paused {
+    fn drop(&mut self) {
+        self.0.state().read = Some(0);
+    }
+}
+
+/// A stream that fails if the budget has no room for its head.
+pub(super) struct Metered<S> {
+    stream: S,
+    meter: HeadMeter,
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Self { stream, meter } = self.get_mut();
+        let State { read, share } = &mut *meter.state();
+        // The free part of the buffer is allocated, too.
+        if let (Some(read @ FREE_BYTES..), Some(share)) = (*read, share)
+            && !share.grow_to(read + buffer.remaining())
+        {
+            return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
+        }
+        let before = buffer.filled().len();
+        let polled = Pin::new(stream).poll_read(cx, buffer);
+        *read = read.map(|read| read + buffer.filled().len() - before);
+        polled
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,155 @@
+//! Accepts connections and speaks HTTP over them.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use http::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use sekali::Supervisor;
+use sekali::receiver::MemoryBudget;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, watch};
+use tokio_io_timeout::TimeoutStream;
+
+use super::Tls;
+use super::head::HeadMeter;
+use crate::config::ServerConfig;
+
+/// Failures to accept that are closer together than this are one outage, and are logged once.
+const ONE_OUTAGE: Duration = Duration::from_secs(60);
+
+/// What answers requests, and the budget that their heads count against. It can change while connections are open.
+#[derive(Clone, Default)]
+pub(crate) struct Routes(Arc<RwLock<(Router, Option<MemoryBudget>)>>);
+
+impl Routes {
+    /// Has every further request answered by other routes.
+    pub(crate) fn become_these(&self, router: Router, memory: Option<MemoryBudget>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = (router, memory);
+    }
+
+    /// Lets go of what answered until now.
+    pub(crate) fn lead_nowhere(&self) {
+        self.become_these(Router::new(), None);
+    }
+
+    fn now(&self) -> RwLockReadGuard<'_, (Router, Option<MemoryBudget>)> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// How one address is served.
+pub(crate) struct Listener {
+    pub(crate) routes: Routes,
+    pub(crate) tls: Option<Arc<Tls>>,
+    pub(crate) config: ServerConfig,
+    pub(crate) max_connections: usize,
+    pub(crate) supervisor: Supervisor,
+}
+
+impl Listener {
+    /// Serves connections until it is told to stop, then lets the open ones finish within `drain`.
+    pub(crate) async fn serve(self, socket: TcpListener, mut stop: watch::Receiver<bool>) {
+        let (slots, graceful) = (
+            Arc::new(Semaphore::new(self.max_connections)),
+            GracefulShutdown::new(),
+        );
+        let listener = Arc::new(self);
+        tokio::select! {
+            () = listener.supervisor.clone().keep("listener", || listener.accept(&socket, &slots, &graceful)) => {}
+            _ = stop.wait_for(|stop| *stop) => {}
+        }
+        drop(socket);
+        let drain = Duration::from(listener.config.drain);
+        if tokio::time::timeout(drain, graceful.shutdown())
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                ?drain,
+                "connections were still open when their time was over"
+            );
+        }
+    }
+
+    async fn accept(
+        self: &Arc<Self>,
+        socket: &TcpListener,
+        slots: &Arc<Semaphore>,
+        graceful: &GracefulShutdown,
+    ) {
+        let mut failed_at = None::<Instant>;
+        while let Ok(slot) = slots.clone().acquire_owned().await {
+            match socket.accept().await {
+                Ok((stream, remote)) => {
+                    let (listener, watcher) = (self.clone(), graceful.watcher());
+                    tokio::spawn(async move {
+                        listener.open(stream, remote, watcher).await;
+                        drop(slot);
+                    });
+                }
+                // Out of file descriptors, or a connection that was gone before it was taken.
+                Err(error) => {
+                    if failed_at
+                        .replace(Instant::now())
+                        .is_none_or(|last| last.elapsed() > ONE_OUTAGE)
+                    {
+                        tracing::warn!(%error, "a connection could not be accepted");
+                    }
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+            }
+        }
+    }
+
+    async fn open(&self, stream: TcpStream, remote: SocketAddr, watcher: Watcher) {
+        let within = self.config.header_timeout.into();
+        // Small answers must not wait for the acknowledgement of the one before.
+        let _ = stream.set_nodelay(true);
+        // A client that never reads its answers loses its connection.
+        let mut stream = TimeoutStream::new(stream);
+        stream.set_write_timeout(Some(within));
+        let stream = Box::pin(stream);
+        let Some(tls) = &self.tls else {
+            return self.talk(stream, remote, watcher).await;
+        };
+        if let Ok(Ok(stream)) = tokio::time::timeout(within, tls.acceptor().accept(stream)).await {
+            self.talk(stream, remote, watcher).await;
+        }
+    }
+
+    /// Speaks HTTP until the connection ends. An error is the client's doing, and its request, if any, has its own record.
+    async fn talk(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+        remote: SocketAddr,
+        watcher: Watcher,
+    ) {
+        let (routes, meter) = (
+            self.routes.clone(),
+            HeadMeter::new(self.routes.now().1.as_ref()),
+        );
+        let stream = TokioIo::new(meter.around(stream));
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(remote);
+            let (paused, mut router) = (meter.pause(), routes.now().0.clone());
+            async move {
+                let _paused = paused;
+                tower::Service::call(&mut router, request).await
+            }
+        });
+        let connection = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(Duration::from(self.config.header_timeout))
+            .max_buf_size(self.config.max_head.0)
+            .serve_connection(stream, service);
+        let _ = watcher.watch(connection).await;
+    }
+}

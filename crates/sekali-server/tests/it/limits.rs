@@ -1,0 +1,78 @@
+//! Nothing that is sent, and nothing around the process, silences or ends it.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+
+use crate::support::{Connection, Server, Start};
+
+mod connections;
+mod database_file;
+mod filters;
+mod log;
+mod together;
+
+/// A source whose events choose what its filters do.
+const FILTERED: &str = r#"
+[[source]]
+id = "filtered"
+scheme = "timestamped"
+secrets = ["env:ORDERS_SECRET"]
+map.event_id = "header:X-Webhook-Id"
+replay_guard = false
+retry = { base = "10ms", cap = "10ms" }
+[[source.effect]]
+kind = "sql"
+condition = 'def deep: 1 + deep; if .slow then any(range(1e15); false) elif .deep then deep else "x" * (.times // 1) end'
+statements = ["delete from orders where 1 = 0"]
+"#;
+
+/// Runs the binary behind a line of the shell, in which `"$@"` is the command.
+fn wrapped(start: Start, line: &str) -> Start {
+    let script = format!(
+        "#!/bin/sh\nset -- '{}' \"$@\"\n{line}\n",
+        start.program.display()
+    );
+    let mut start = start.file("wrapper.txt", script);
+    let [text, path] = ["wrapper.txt", "wrapper"].map(|name| start.folder.path().join(name));
+    // If this process wrote the program, a child of another test could still have it open when it is run.
+    sekali_testkit::run(Command::new("cp").arg(text).arg(&path));
+    std::fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
+    start.program = path.into();
+    start
+}
+
+/// Has every write to a file fail, as on a full disk, or ends that.
+fn fill_disk(pid: u32, is_full: bool) {
+    let limit = if is_full {
+        "--fsize=1:"
+    } else {
+        "--fsize=unlimited:"
+    };
+    sekali_testkit::run(Command::new("prlimit").args(["--pid", &pid.to_string(), limit]));
+}
+
+fn unfinished_head(server: &Server, bytes: usize) -> Connection {
+    let mut connection = Connection::open(server.address());
+    connection.write(
+        format!(
+            "POST /hooks/orders HTTP/1.1\r\nX-Big: {}",
+            "a".repeat(bytes)
+        )
+        .as_bytes(),
+    );
+    connection
+}
+
+/// Lists the processes that run a server's filters.
+fn helpers(server: &Server) -> Vec<String> {
+    let parent = format!("\nPPid:\t{}\n", server.pid());
+    let all = std::fs::read_dir("/proc")
+        .unwrap()
+        .map(|entry| entry.unwrap().path().display().to_string());
+    all.filter(|process| {
+        std::fs::read_to_string(format!("{process}/status"))
+            .is_ok_and(|status| status.contains(&parent))
+    })
+    .collect()
+}

@@ -1,0 +1,89 @@
+//! Filters of jq are bounded in time, memory and depth.
+
+use super::{FILTERED, helpers};
+use crate::support::{ORDERS, Server, assert_has, assert_lives, eventually, hook};
+
+fn ending(server: &Server, id: &str, body: &str) -> String {
+    assert_eq!(hook(id, body).to("filtered").send(server).status, 202);
+    server.wait_applied();
+    server.column("select concat_ws(' ', processing_status, status_reason, attempts, error_message) from webhook_inbox where event_id = ?", &[&id]).remove(0)
+}
+
+#[test]
+fn a_filter_that_takes_too_much_memory_fails_only_its_event() {
+    let server = Server::start(&format!(
+        "[worker]\nfilter_timeout = '30s'\nfilter_memory = '128MiB'\n{FILTERED}"
+    ));
+    for body in [
+        r#"{"times":300000000}"#,
+        r#"{"times":900000000000000}"#,
+        r#"{"deep":true}"#,
+    ] {
+        let ending = ending(&server, body, body);
+        assert_has(&ending, "dead_letter condition_failed 1");
+        assert_has(&ending, "more than 128 MiB");
+    }
+    assert_eq!(
+        ending(&server, "small", r#"{"times":10000000}"#),
+        "processed 1"
+    );
+}
+
+#[test]
+fn a_filter_that_runs_out_of_time_is_tried_again_and_then_fails_its_event() {
+    const ENDLESS: &str = "any(range(1e15); false)";
+    let transform = format!(
+        "[[source.effect]]\nkind = 'message'\nto = 'out'\ntransform = '{ENDLESS}'\n[[destination]]\nid = 'out'\nkind = 'file'\npath = 'out.jsonl'"
+    );
+    let head = &FILTERED[..FILTERED.find("[[source.effect]]").unwrap()];
+    for source in [FILTERED, &format!("{head}{transform}")] {
+        let server = Server::start(&format!("[worker]\nfilter_timeout = '200ms'\n{source}"));
+        let ending = ending(&server, "slow", r#"{"slow":true}"#);
+        assert_has(&ending, "dead_letter effect_timeout 3");
+        assert_has(&ending, "worker.filter_timeout");
+        assert_has(
+            &server
+                .start
+                .succeeds(&["events", "export", "--where", ENDLESS]),
+            "slow is left out",
+        );
+        server.start.succeeds(&[
+            "events",
+            "replay",
+            "--where",
+            ENDLESS,
+            "--because",
+            "a test",
+        ]);
+        eventually("the replay passes it over", || {
+            server.count("select passed_over from webhook_replays", &[]) == 1
+        });
+    }
+}
+
+#[test]
+fn a_filter_that_never_ends_holds_up_no_other_source_and_dies_with_the_server() {
+    let other = ORDERS.replacen("kind =", "condition = '.status'\nkind =", 1);
+    let mut server = Server::start(&format!(
+        "[worker]\ncount = 1\nfilter_timeout = '1h'\n{FILTERED}{other}"
+    ));
+    for number in 0..4 {
+        hook(&format!("slow-{number}"), r#"{"slow":true}"#)
+            .to("filtered")
+            .send(&server);
+        let id = format!("other-{number}");
+        assert_lives(&server, &id);
+        eventually("the other source goes on", || {
+            server.status(&id) == "processed"
+        });
+    }
+    assert_eq!(server.internal("/metrics").status, 200);
+    let helpers = helpers(&server);
+    assert!(!helpers.is_empty());
+    server.kill9();
+    eventually("the helpers end", || {
+        helpers
+            .iter()
+            .all(|process| std::fs::read_link(format!("{process}/exe")).is_err())
+    });
+}

@@ -1,0 +1,51 @@
+//! A panic ends no task for good.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use sekali::{Engine, EngineOptions, Observer, Sources};
+
+use crate::support::{Options, Rig, docs, sources, update};
+
+/// Panics once in admission, and once in a worker.
+#[derive(Default)]
+struct Faulty([AtomicBool; 2]);
+
+impl Observer for Faulty {
+    fn admitted_batch(&self, _: usize) {
+        assert!(self.0[0].swap(true, Ordering::Relaxed));
+    }
+
+    fn applied_batch(&self, _: usize) {
+        assert!(self.0[1].swap(true, Ordering::Relaxed));
+    }
+}
+
+#[tokio::test]
+async fn admission_and_workers_go_on_after_a_panic() {
+    let mut rig = Rig::with(
+        sources(&docs("")),
+        Options {
+            workers: 0,
+            ..Options::default()
+        },
+    )
+    .await;
+    let options = EngineOptions {
+        observer: Arc::new(Faulty::default()),
+        workers: 1,
+        clock: rig.clock.clone(),
+        limits: Options::default().limits,
+        ..EngineOptions::new(Sources::new(sources(&docs(""))).unwrap())
+    };
+    rig.engine = Engine::start(rig.engine.store().clone(), options)
+        .await
+        .unwrap();
+    let first = rig
+        .delivery("docs", rig.sign("docs", update("a", "d", 1)))
+        .unwrap();
+    assert!(rig.engine.admission().admit(first).await.is_err());
+    rig.settled("a", "processed").await;
+    rig.accept("docs", update("b", "d", 2)).await;
+    rig.settled("b", "processed").await;
+}
