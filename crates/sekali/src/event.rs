@@ -102,6 +102,11 @@ pub struct Sender {
     pub(crate) id_rules: Vec<MapRule>,
 }
 
+/// Returns the id of a variant that an operator accepted.
+pub(crate) fn variant_id(id: &str, payload_hash: &Hash) -> String {
+    format!("{id}#{}", hex::encode(&payload_hash[..8]))
+}
+
 /// Appends what tells apart the events that share an id. The id stays in front, since stored events are known by it.
 pub(crate) fn with_suffix(id: String, suffix: &str) -> String {
     let room = MAX_KEY_BYTES.saturating_sub(id.len() + 1).min(64);

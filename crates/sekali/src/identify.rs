@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::clock::Clock;
 use crate::error::{Error, Result};
-use crate::event::{Delivery, Entry, Hash, NewEvent, with_suffix};
+use crate::event::{Delivery, Entry, Hash, NewEvent, variant_id, with_suffix};
 use crate::mapping::{Found, Ids, Lookup, Mapping, Matched, traceparent};
 use crate::order::Position;
 use crate::reason::Reason;
@@ -107,9 +107,15 @@ pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Res
         // Nobody waits for it.
         event.entry = Entry::Due;
     }
-    let hash = hex::encode(&event.payload_hash[..8]);
-    event.event_id = format!("{}#{hash}", variant.event_id);
-    event.position.event_id.clone_from(&event.event_id);
+    // If it has an id of its own by now, it keeps that, because the provider may have sent it again.
+    if event
+        .event_id
+        .rsplit_once('@')
+        .is_none_or(|(former, _)| former != variant.event_id)
+    {
+        event.event_id = variant_id(&variant.event_id, &event.payload_hash);
+        event.position.event_id.clone_from(&event.event_id);
+    }
     Ok(Delivery {
         source: source.sender.clone(),
         event,

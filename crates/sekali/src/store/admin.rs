@@ -291,7 +291,7 @@ impl Transaction for DismissVariant {
     }
 }
 
-const BYPASS: &str = "update webhook_inbox set bypass_equal = 1, replay_key = null where seq = ?";
+const BYPASS: &str = "update webhook_inbox set bypass_equal = 1 where seq = ?";
 
 impl Transaction for AcceptVariant {
     /// The new event's number.
@@ -310,8 +310,10 @@ impl Transaction for AcceptVariant {
             });
         }
         let name = self.event.event.event_id.clone();
+        let mut delivery = Delivery::clone(&self.event);
+        delivery.event.replay_key = None;
         let receipts = super::Admit {
-            deliveries: [Delivery::clone(&self.event)].into(),
+            deliveries: [delivery].into(),
         }
         .run(conn)
         .await?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::HeaderMap;
+use sekali_verify::Revision;
 use sha2::{Digest as _, Sha256};
 
 use crate::db::Conn;
@@ -53,7 +54,7 @@ pub(super) fn prepare(
     prepare_for(sources.get(&event.source), event, is_answered, |_| true)
 }
 
-/// Reads a stored event and prepares it, with the type that it would get today. `None` if it or its body is gone.
+/// Reads a stored event and prepares it, with the type and entity that it would get today. `None` if it or its body is gone.
 pub(super) async fn prepare_stored(
     conn: &mut Conn<'_>,
     source: &Arc<Source>,
@@ -62,12 +63,24 @@ pub(super) async fn prepare_stored(
 ) -> crate::Result<Option<Prepared>> {
     Ok(find_event(conn, seq).await?.and_then(|mut event| {
         let body = Bytes::from(event.body.clone()?);
-        event.event_type = source
-            .mapping
-            .look(&headers::read(&event.headers), &body, |lookup| {
-                source.mapping.stored_type(&event, &lookup)
+        let mapping = &source.mapping;
+        let (event_type, new_entity) =
+            mapping.look(&headers::read(&event.headers), &body, |lookup| {
+                (
+                    mapping.stored_type(&event, &lookup),
+                    mapping.read_stored(&event, &lookup).new_entity,
+                )
             });
-        prepare_for(Some(source), event, true, is_wanted).ok()
+        event.event_type = event_type;
+        if let Some(entity) = new_entity
+            .clone()
+            .filter(|_| mapping.rules.revision == Revision::NEWEST)
+        {
+            (event.entity_type, event.entity_id) = (entity.entity_type, entity.entity_id);
+        }
+        let mut prepared = prepare_for(Some(source), event, true, is_wanted).ok()?;
+        prepared.reading.new_entity = new_entity;
+        Some(prepared)
     }))
 }
 

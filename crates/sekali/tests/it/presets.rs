@@ -1,6 +1,8 @@
 //! What presets ask of admission and of the workers, on every store.
 
 use sekali::Outcome::{self, Accepted, Duplicate, Replay};
+use sekali::identify::restore;
+use sekali::store::AcceptVariant;
 
 use crate::support::{Rig, sources};
 
@@ -70,6 +72,59 @@ async fn only_a_restore_undoes_a_deletion_that_has_no_time() {
             rig.column("select title from docs").await,
             if exists { &*topic } else { "" },
             "{second}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_variant_of_a_former_id_counts_once_if_it_is_both_accepted_and_sent_again() {
+    let config = "[[source]]\nid = 'shop'\npreset = 'shopify'\nsecrets = ['test']\n";
+    let send = async |rig: &Rig, topic: &str| {
+        let request = rig
+            .sign("shop", format!(r#"{{"id":7,"note":"{topic}"}}"#))
+            .with("x-shopify-event-id", "a")
+            .with("x-shopify-topic", topic);
+        rig.receive("shop", request).await.unwrap();
+    };
+    for steps in [
+        ["accept", "upgrade", "resend"],
+        ["upgrade", "accept", "resend"],
+        ["upgrade", "resend", "accept"],
+    ] {
+        let mut rig = Rig::start(&format!(
+            "{config}map.event_id = 'header:X-Shopify-Event-Id'"
+        ))
+        .await;
+        send(&rig, "orders/create").await;
+        send(&rig, "orders/paid").await;
+        let variant = rig.story("a").await.variants.remove(0);
+        for step in steps {
+            match step {
+                "upgrade" => rig = rig.restart(sources(config), &[]).await.unwrap(),
+                "resend" => send(&rig, "orders/paid").await,
+                _ => {
+                    let event = restore(
+                        rig.engine.sources().get("shop").unwrap(),
+                        &variant,
+                        &rig.clock,
+                    )
+                    .unwrap()
+                    .into();
+                    rig.engine
+                        .store()
+                        .write(AcceptVariant {
+                            id: variant.id,
+                            event,
+                        })
+                        .await
+                        .unwrap();
+                }
+            }
+        }
+        assert_eq!(
+            rig.column("select count(*) from webhook_inbox").await,
+            "2",
+            "{steps:?}"
         );
     }
 }

@@ -202,7 +202,10 @@ impl Fixture {
         }
         let stored = server.column("select concat_ws(' ', event_id, processing_status, status_reason) from webhook_inbox where source = ?", &[&id]);
         if stored.len() as i64 != case.events
-            || stored.iter().any(|event| event.contains("dead_letter"))
+            || stored.iter().any(|event| {
+                event.contains("dead_letter")
+                    || (case.rows.is_empty() && event.contains("ignored_unmatched"))
+            })
         {
             return Err(format!("stored are {stored:?}"));
         }

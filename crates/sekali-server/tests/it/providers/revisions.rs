@@ -110,3 +110,23 @@ fn check_recommends_the_revision_and_says_what_changes() {
     with(Some(2)).succeeds(&["check", "--strict"]);
     assert_has(&with(Some(3)).fails(&["check"]), "there is no revision 3");
 }
+
+#[test]
+fn after_the_switch_rebuild_writes_what_was_dropped_as_overtaken() {
+    let fixture = Fixture::of("jira");
+    let revised = fixture
+        .cases
+        .iter()
+        .find(|case| case.revision.is_some() && case.before.is_empty() && case.rows.len() == 2)
+        .unwrap();
+    let released = [Case {
+        revision: None,
+        ..revised.clone()
+    }];
+    let server = fixture.start(&fixture.config(&released), &released).serve();
+    assert_eq!(fixture.play(&server, &released[0]).unwrap().len(), 1);
+    server.edit(&format!("delete from {}", revised.id()));
+    server.reconfigure(&fixture.config([revised]));
+    server.start.succeeds(&["rebuild", &revised.id()]);
+    assert_eq!(revised.table(&server), revised.rows);
+}

@@ -9,7 +9,7 @@ use super::Key;
 use super::known::{find_by_replay_key, find_known, is_same_content};
 use crate::db::Conn;
 use crate::error::Result;
-use crate::event::Delivery;
+use crate::event::{Delivery, variant_id};
 use crate::pattern::matches_pattern;
 
 /// Gives a delivery its former id if an event of the same type and content is stored under that, so that it stays a duplicate.
@@ -18,27 +18,37 @@ pub(super) async fn under_former_ids<'d>(
     deliveries: &'d [Delivery],
 ) -> Result<Cow<'d, [Delivery]>> {
     let mut all = Cow::Borrowed(deliveries);
-    let keys: Vec<Key<'d>> = deliveries.iter().filter_map(former_key).collect();
-    let known = find_known(conn, keys.into_iter()).await?;
+    let mut candidates = Vec::new();
     for (index, delivery) in deliveries.iter().enumerate() {
-        if let Some(key @ (_, _, id)) = former_key(delivery)
-            && let Some(known) = known.get(&key)
+        if let Some(id) = delivery.former_id() {
+            // Under the shared id it may have been a variant, which an operator accepted.
+            candidates.extend(
+                [id.to_owned(), variant_id(id, &delivery.event.payload_hash)].map(|id| (index, id)),
+            );
+        }
+    }
+    let keys: Vec<Key<'_>> = candidates
+        .iter()
+        .map(|(index, id)| {
+            (
+                &*deliveries[*index].source.id,
+                &*deliveries[*index].event.scope,
+                &**id,
+            )
+        })
+        .collect();
+    let known = find_known(conn, keys.iter().copied()).await?;
+    for ((index, id), key) in candidates.iter().zip(&keys) {
+        let delivery = &deliveries[*index];
+        if let Some(known) = known.get(key)
             // A revision may have found a type for it since.
             && [&delivery.event.event_type, "unknown"].contains(&&*known.event_type)
             && is_same_content(conn, delivery, known).await?
         {
-            id.clone_into(&mut all.to_mut()[index].event.event_id);
+            all.to_mut()[*index].event.event_id.clone_from(id);
         }
     }
     Ok(all)
-}
-
-fn former_key(delivery: &Delivery) -> Option<Key<'_>> {
-    Some((
-        &delivery.source.id,
-        &delivery.event.scope,
-        delivery.former_id()?,
-    ))
 }
 
 /// Returns the delivery with another replay key, if it may repeat the body of the event that holds its own.

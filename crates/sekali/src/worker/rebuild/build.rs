@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sekali_verify::Revision;
+
 use super::merge::Merge;
 use super::sort::sort;
 use super::{Rebuild, SourceWriter};
@@ -129,6 +131,8 @@ impl Build {
             .flatten()
             .filter(is_pruned)
             .collect();
+        // Set if a revision divides the entity. Older events may then be about other rows.
+        let mut is_split = false;
         let mut merge = Merge::new(&self.writer);
         let mut end = if pruned.is_empty() {
             End::Complete
@@ -183,15 +187,20 @@ impl Build {
                 }
                 continue;
             }
-            if let Some(stored) = &stored
-                && is_superseded(conn, stored).await?
+            if let Some(stored) = stored
+                .as_ref()
+                .filter(|stored| stored.reading.new_entity.is_some())
             {
-                return Ok((merge, end.max(End::Unknown)));
+                is_split = source.mapping.rules.revision == Revision::NEWEST;
+                if is_superseded(conn, stored).await? {
+                    end = end.max(End::Unknown);
+                    continue;
+                }
             }
             if !stored.is_some_and(|stored| merge.add(&stored, &event.position)) {
                 return Ok((merge, End::Unusable));
             }
-            if merge.is_complete() {
+            if merge.is_complete() && !is_split {
                 break;
             }
         }
