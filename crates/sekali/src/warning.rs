@@ -71,6 +71,8 @@ pub enum WarningCode {
     RepeatingType,
     /// A type in `when` has a blank at its edge, or an invisible or typographic character.
     OddEventType,
+    /// Every user of the machine can change a file that holds a secret.
+    WritableSecret,
     /// No source is configured.
     NoSource,
     /// An effect may take more than half of a lease.
