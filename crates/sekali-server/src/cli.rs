@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use anyhow::Context as _;
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 
 use crate::config::{Config, environment};
@@ -68,6 +69,16 @@ impl ConfigArgs {
             .clone()
             .or_else(|| environment("SEKALI_CONFIG").map(PathBuf::from));
         Config::load(path.as_deref()).inspect(|config| config.worker.filter_sandbox().enable())
+    }
+
+    /// Loads it for a running server. A pipe is empty the second time, which must not remove every source.
+    fn reload(&self) -> anyhow::Result<Config> {
+        let config = self.load()?;
+        anyhow::ensure!(
+            !config.is_empty(),
+            "the config file is empty; if it is a pipe, restart to change the configuration"
+        );
+        Ok(config)
     }
 
     /// Loads it for a question about a source, and says so where it has none of that name: a slip must not look like a
@@ -154,21 +165,29 @@ enum Command {
 
 /// Parses the command line and runs the command.
 pub(crate) fn main() -> ExitCode {
-    let cli = Cli::parse();
-    let runtime = match tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-    {
-        Ok(runtime) => runtime,
-        Err(error) => return failed(&anyhow::Error::new(error).context("could not start")),
+    let done = match Cli::try_parse() {
+        Ok(cli) => execute(cli.command),
+        Err(usage) if usage.use_stderr() => usage.exit(),
+        Err(help) => {
+            output::write(|_| help.print());
+            Ok(DONE)
+        }
     };
-    let done = runtime.block_on(dispatch(cli.command));
-    // Nobody waits for a disk or a reader that hangs.
-    runtime.shutdown_background();
-    match done {
+    match done.and_then(|code| output::check().map(|()| code)) {
         Ok(code) => ExitCode::from(code),
         Err(error) => failed(&error),
     }
+}
+
+fn execute(command: Command) -> anyhow::Result<u8> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .context("could not start")?;
+    let done = runtime.block_on(dispatch(command));
+    // Nobody waits for a disk or a reader that hangs.
+    runtime.shutdown_background();
+    done
 }
 
 async fn dispatch(command: Command) -> anyhow::Result<u8> {
@@ -201,7 +220,7 @@ async fn serve(file: ConfigArgs, role: Role) -> anyhow::Result<u8> {
     role.check(&config)?;
     let _log = crate::telemetry::start_logs(&config.log)?;
     let asked_to_stop = run::asked_to_stop()?;
-    let reload = Some(run::Reload::new(move || file.load())?);
+    let reload = Some(run::Reload::new(move || file.reload())?);
     // The database first: that it is served already says more than that the address is taken.
     let mut asked_to_stop = std::pin::pin!(asked_to_stop);
     let store = tokio::select! {

@@ -20,6 +20,7 @@ mod admin;
 mod alerts;
 mod destination;
 mod explain;
+pub(crate) mod files;
 mod keys;
 mod lock;
 mod place;
@@ -203,7 +204,7 @@ impl Config {
     /// Reads a config file; without one it says how to get one.
     pub(crate) fn load(path: Option<&Path>) -> anyhow::Result<Self> {
         let path = path.unwrap_or(Path::new(DEFAULT_FILE));
-        let text = match std::fs::read_to_string(path) {
+        let text = match files::read_to_string(path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => bail!(
                 "there is no config file {}\n  `sekali init` writes one with comments, `--config FILE` names another, \
@@ -232,6 +233,11 @@ impl Config {
         config.file = (name.to_owned(), text.to_owned());
         config.check()?;
         Ok(config)
+    }
+
+    /// Returns whether the file had no bytes at all.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.file.1.is_empty()
     }
 
     /// Makes this the configuration of a process that has another one, and lists what can only change with its next start.
@@ -336,7 +342,7 @@ impl Config {
             return Ok(None);
         };
         let path = self.folder.join(path);
-        let pem = std::fs::read(&path)
+        let pem = files::read(&path)
             .with_context(|| format!("keys.ca_file: could not read {}", path.display()));
         pem.map(Some)
     }
@@ -364,7 +370,7 @@ pub(crate) fn resolve_secret(reference: &str, folder: &Path) -> Result<Vec<u8>, 
     }
     if let Some(path) = reference.strip_prefix("file:") {
         let path = folder.join(path);
-        let secret = std::fs::read(&path);
+        let secret = files::read(&path);
         let mut secret =
             secret.map_err(|error| format!("could not read {}: {error}", path.display()))?;
         // Editors and most commands end a file with a line end, which is no part of what it holds.

@@ -16,6 +16,7 @@ mod redrive;
 mod role;
 mod run;
 mod telemetry;
+mod unsafe_text;
 
 /// A tenth of the time of a delivery went into the system's allocator.
 #[global_allocator]

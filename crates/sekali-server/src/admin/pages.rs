@@ -11,7 +11,7 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use http::request::Parts;
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
 use maud::{Markup, html};
 use sekali::store::RequestKey;
 use sha2::{Digest as _, Sha256};
@@ -20,9 +20,10 @@ use subtle::ConstantTimeEq as _;
 use super::Admin;
 use super::acts::By;
 use super::input::fields;
-use super::people::Visitor;
+use super::people::{Visitor, login_key};
 use super::problem::Problem;
 use crate::http::whole;
+use crate::unsafe_text::escape;
 
 mod entities;
 mod events;
@@ -115,7 +116,19 @@ impl IntoResponse for Away {
 
 fn written(page: &Markup) -> Response {
     let headers = [(header::CONTENT_TYPE, "text/html; charset=utf-8")];
-    (headers, page.0.clone()).into_response()
+    (headers, escape_text(page)).into_response()
+}
+
+/// Escapes unsafe characters between a page's tags. Attributes stay as they are, so that forms send back the real values.
+fn escape_text(page: &Markup) -> String {
+    let mut html = String::with_capacity(page.0.len());
+    // maud writes angle brackets only around tags.
+    for piece in page.0.split_inclusive('>') {
+        let (text, tag) = piece.split_at(piece.find('<').unwrap_or(piece.len()));
+        html.push_str(&escape(&text.replace("\r\n", "\n")));
+        html.push_str(tag);
+    }
+    html
 }
 
 /// Makes a page for whoever has a session.
@@ -227,17 +240,55 @@ async fn body(request: Request) -> Result<Vec<(String, String)>, Problem> {
     Ok(fields(&body))
 }
 
-async fn ask_for_token() -> Response {
-    written(&login_page(None))
+/// Reads the form of a login or logout, unless a browser sent it from another origin. Scripts send no `Origin` and need no key.
+///
+/// Browsers send `Sec-Fetch-Site` only over HTTPS and to localhost, and a proxy may rewrite `Host`. If neither header shows
+/// that the form is the console's own, it has to carry `key`.
+async fn same_origin_form(
+    request: Request,
+    key: Option<&str>,
+) -> Result<Vec<(String, String)>, Problem> {
+    let headers = request.headers().clone();
+    let sent = body(request).await?;
+    let get = |name: &str| Some(headers.get(name)?.to_str().unwrap_or_default());
+    let is_own = match (get("sec-fetch-site"), get("origin")) {
+        (Some(site), _) => matches!(site, "same-origin" | "none"),
+        (None, Some(origin)) => {
+            let is_same_host = origin
+                .split_once("://")
+                .is_some_and(|(_, host)| get("host") == Some(host));
+            let has_key = |key: &str| {
+                sent.iter().any(|(name, value)| {
+                    name == "origin_key" && bool::from(value.as_bytes().ct_eq(key.as_bytes()))
+                })
+            };
+            is_same_host || key.is_some_and(has_key)
+        }
+        (None, None) => true,
+    };
+    if !is_own {
+        let detail = "This form was sent from another site. Open the console and try again.";
+        return Err(Problem::new(StatusCode::FORBIDDEN, "form_foreign", detail));
+    }
+    Ok(sent)
 }
 
-fn login_page(problem: Option<&str>) -> Markup {
+async fn ask_for_token(
+    State(admin): State<Arc<Admin>>,
+    headers: HeaderMap,
+) -> Result<Response, Away> {
+    let (key, cookie) = admin.issue_login_key(&headers)?;
+    Ok(with_cookie(written(&login_page(Some(&key), None)), &cookie))
+}
+
+fn login_page(key: Option<&str>, problem: Option<&str>) -> Markup {
     page(
         None,
         "Log in",
         html! {
             h1 { "Sekali" }
             form.login method="post" action="/login" {
+                input type="hidden" name="origin_key" value=[key];
                 label for="token" { "Token" }
                 input #token name="token" type="password" autocomplete="current-password" required autofocus;
                 button { "Log in" }
@@ -251,8 +302,9 @@ fn login_page(problem: Option<&str>) -> Markup {
 }
 
 async fn log_in(State(admin): State<Arc<Admin>>, request: Request) -> Response {
+    let key = login_key(request.headers()).map(str::to_owned);
     let logged_in = async {
-        let sent = body(request).await?;
+        let sent = same_origin_form(request, key.as_deref()).await?;
         let token = sent.into_iter().find(|(name, _)| name == "token");
         admin.log_in(&token.unwrap_or_default().1).await
     };
@@ -262,16 +314,22 @@ async fn log_in(State(admin): State<Arc<Admin>>, request: Request) -> Response {
             StatusCode::UNAUTHORIZED,
             "This token is not known.".to_owned(),
         ),
+        Err(problem) if problem.status == StatusCode::FORBIDDEN => {
+            return Away::Problem(problem).into_response();
+        }
         Err(problem) => (problem.status, problem.detail),
     };
-    (status, written(&login_page(Some(&problem)))).into_response()
+    (status, written(&login_page(key.as_deref(), Some(&problem)))).into_response()
 }
 
-async fn log_out(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+async fn log_out(State(admin): State<Arc<Admin>>, request: Request) -> Response {
     let logged_out = async {
-        let visitor = admin.visitor(&request.headers).await?;
+        let visitor = admin.visitor(request.headers()).await?;
         match visitor {
-            Some(visitor) => admin.log_out(&visitor).await.map(Some),
+            Some(visitor) => {
+                same_origin_form(request, Some(&visitor.form_key())).await?;
+                admin.log_out(&visitor).await.map(Some)
+            }
             None => Ok::<_, Problem>(None),
         }
     };

@@ -19,6 +19,8 @@ const SESSION: Duration = Duration::from_secs(12 * 3600);
 const WRONG_TAKES: Duration = Duration::from_secs(1);
 
 const COOKIE: &str = "sekali_session";
+/// Holds the key of the login form, which is shown before there is a session.
+const LOGIN_COOKIE: &str = "sekali_login";
 
 /// Makes a token, and returns what it is known as and its secret, which nothing tells again.
 pub(crate) async fn make_token(
@@ -52,6 +54,20 @@ fn new_secret() -> anyhow::Result<String> {
 /// Returns what a secret is known by.
 fn secret_hash(secret: &str) -> SecretHash {
     Sha256::digest(secret).into()
+}
+
+fn read_cookie<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+    headers
+        .get_all(header::COOKIE)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split("; "))
+        .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+}
+
+/// Returns the key of this browser's login form, if it has loaded one.
+pub(super) fn login_key(headers: &HeaderMap) -> Option<&str> {
+    read_cookie(headers, LOGIN_COOKIE)
 }
 
 /// Somebody with a session.
@@ -90,12 +106,7 @@ impl Admin {
 
     /// Finds out who has the session of a request; nobody where it is over.
     pub(super) async fn visitor(&self, headers: &HeaderMap) -> Result<Option<Visitor>, Problem> {
-        let cookies = headers.get_all(header::COOKIE).iter();
-        let mut pairs = cookies
-            .filter_map(|value| value.to_str().ok())
-            .flat_map(|value| value.split("; "));
-        let secret = pairs.find_map(|pair| pair.strip_prefix(COOKIE)?.strip_prefix('='));
-        let Some(secret) = secret.map(str::to_owned) else {
+        let Some(secret) = read_cookie(headers, COOKIE).map(str::to_owned) else {
             return Ok(None);
         };
         let proves = Proves::Session(secret_hash(&secret));
@@ -121,20 +132,32 @@ impl Admin {
             good_for: SESSION,
         };
         self.store.write(open).await?;
-        Ok(Some(self.cookie(&secret, SESSION)))
+        Ok(Some(self.cookie(COOKIE, &secret, SESSION)))
     }
 
     /// Ends a session, and returns the cookie that takes it out of the browser.
     pub(super) async fn log_out(&self, visitor: &Visitor) -> Result<String, Problem> {
         let hash = secret_hash(&visitor.secret);
         self.store.write(CloseSession(hash)).await?;
-        Ok(self.cookie("", Duration::ZERO))
+        Ok(self.cookie(COOKIE, "", Duration::ZERO))
     }
 
-    fn cookie(&self, secret: &str, good_for: Duration) -> String {
+    /// Returns a key for the login form, and its cookie. A browser keeps its key, so that forms in other tabs stay valid.
+    pub(super) fn issue_login_key(&self, headers: &HeaderMap) -> Result<(String, String), Problem> {
+        let key = match login_key(headers) {
+            Some(key) => key.to_owned(),
+            None => new_secret()
+                .map(|secret| hex::encode(secret_hash(&secret)))
+                .map_err(|error| Problem::failed(&error.to_string()))?,
+        };
+        let cookie = self.cookie(LOGIN_COOKIE, &key, SESSION);
+        Ok((key, cookie))
+    }
+
+    fn cookie(&self, name: &str, secret: &str, good_for: Duration) -> String {
         let is_https = self.settings.https || self.config.tls.is_some();
         let secure = if is_https { "; Secure" } else { "" };
         let seconds = good_for.as_secs();
-        format!("{COOKIE}={secret}; Path=/; HttpOnly; SameSite=Strict; Max-Age={seconds}{secure}")
+        format!("{name}={secret}; Path=/; HttpOnly; SameSite=Strict; Max-Age={seconds}{secure}")
     }
 }

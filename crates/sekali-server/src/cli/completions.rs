@@ -1,10 +1,12 @@
 //! `sekali completions`: what a shell needs to complete commands, with the sources and destinations of the configuration.
 
+use std::io::Write as _;
+
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Command};
 use clap_complete::Shell;
 
-use super::ConfigArgs;
+use super::{ConfigArgs, output};
 
 /// Which shell the completions are for.
 #[derive(Debug, Args)]
@@ -24,7 +26,10 @@ impl Completions {
             command = knowing(command, "source", &sources.collect::<Vec<_>>());
             command = knowing(command, "destination", &destinations.collect::<Vec<_>>());
         }
-        clap_complete::generate(self.shell, &mut command, "sekali", &mut std::io::stdout());
+        // The generator panics if a write fails.
+        let mut script = Vec::new();
+        clap_complete::generate(self.shell, &mut command, "sekali", &mut script);
+        output::write(|out| out.write_all(&script));
         Ok(super::DONE)
     }
 }

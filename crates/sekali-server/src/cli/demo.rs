@@ -4,6 +4,7 @@
 //! duplicates, parallel twins, late, replayed, forged, tampered and expired requests and with other bodies under known
 //! ids, all in a random order. In the end the user's table must hold exactly the expected documents.
 
+use std::convert::identity;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -76,26 +77,19 @@ impl Demo {
         ));
         let target = Target::parse(&running.url)?;
         let requests = trouble.requests();
-        let bar = progress(requests.len());
-        let (len, make) = (
-            requests.len(),
-            std::sync::Arc::new(move |index: usize| requests[index].clone()),
-        );
-        let replies = send(
-            &target,
-            (len, make),
-            Pace {
-                concurrency: 8,
-                per_second: None,
-            },
-            &bar,
-        )
-        .await?;
+        let bar = progress(Some(requests.len()));
+        let pace = Pace {
+            concurrency: 8,
+            per_second: None,
+        };
+        let (requests, mut replies) = (requests.into_iter().map(Ok), Vec::new());
+        send(&target, requests, identity, pace, &bar, &mut replies).await?;
         bar.finish_and_clear();
         applied(&running.store).await?;
         let agrees = report(&running.store, &replies).await?;
         if self.keep {
             keep(&folder, &running, &trouble).await?;
+            output::check()?;
             run::asked_to_stop()?.await;
         }
         let _ = running.stop.send(());

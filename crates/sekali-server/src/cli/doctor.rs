@@ -3,9 +3,9 @@
 //! `check` tells whether a configuration can be used. This asks others: the database for its time and for a write, the disk
 //! for room, destinations and Redis for a connection, and the public address for an answer of this very receiver.
 
+use std::convert::identity;
 use std::net::ToSocketAddrs as _;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use sekali::store::{
 use sekali::{Clock, Database, Source, Sources, Store, WarningCode, chain, null_columns};
 use sekali_verify::NoDocuments;
 
-use super::traffic::{Outgoing, Pace, Target, progress, send};
+use super::traffic::{Outgoing, Pace, Reply, Target, progress, send};
 use super::{DONE, FAILED, output};
 use crate::config::{Config, LockConfig};
 use crate::run;
@@ -60,7 +60,7 @@ pub(crate) async fn doctor(config: Config) -> anyhow::Result<u8> {
     for source in sources.received() {
         tell(signature(source));
     }
-    for warning in config.missing_event_ids() {
+    for warning in config.missing_event_ids().chain(config.writable_secrets()) {
         tell(Doubt(warning.to_string(), "see docs/guide/warnings.md"));
     }
     secrets(&config).into_iter().for_each(&mut tell);
@@ -319,24 +319,21 @@ async fn public(source: &Source, url: &str) -> Finding {
         Ok(target) => target,
         Err(error) => return Bad(format!("{url}: {error:#}"), REMEDY),
     };
-    let make = Arc::new(|_: usize| Outgoing {
+    let requests = std::iter::once(Ok(Outgoing {
         headers: HeaderMap::new(),
         body: Bytes::from_static(b"{}"),
         path: None,
         kind: "asked",
-    });
+    }));
     let pace = Pace {
         concurrency: 1,
         per_second: None,
     };
-    let bar = progress(0);
-    let asked = send(&target, (1, make), pace, &bar);
-    let replies = tokio::time::timeout(ASKS_FOR, asked).await;
-    let reply = replies
-        .ok()
-        .and_then(Result::ok)
-        .and_then(|mut replies| replies.pop());
-    match reply {
+    let (bar, mut replies) = (progress(Some(0)), Vec::<Reply>::new());
+    let asked = send(&target, requests, identity, pace, &bar, &mut replies);
+    // Any failure leaves `replies` empty.
+    let _ = tokio::time::timeout(ASKS_FOR, asked).await;
+    match replies.pop() {
         Some(reply) if reply.status.is_some() && reply.outcome != "-" => {
             Good(format!("source {} is reached at {url}", source.id))
         }

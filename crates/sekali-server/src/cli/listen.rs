@@ -147,6 +147,7 @@ impl Listener {
                 .with_context(|| format!("{} is no place to fetch events", self.options.from))?;
             for message in fetched.messages {
                 self.hand_on(&message).await?;
+                output::check()?;
             }
         }
     }

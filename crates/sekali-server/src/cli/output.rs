@@ -1,47 +1,77 @@
 //! What commands print: tables and sentences for a person, JSON for a script.
+//!
+//! A failed write does not interrupt a command in the middle of a change. It is recorded, and fails the command at its end.
+//! A command that has no end calls [`check`] or [`is_closed`] as it goes.
 
-use std::borrow::Cow;
-use std::io::Write as _;
+use std::io::{self, ErrorKind, Write as _};
+use std::os::fd::AsFd as _;
+use std::sync::OnceLock;
 
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
+use tokio::io::Interest;
+use tokio::net::unix::pipe;
 
-/// Writes a line to standard output; a reader that went away, such as `head`, is no error.
-pub(crate) fn line(text: &str) {
-    let _ = writeln!(std::io::stdout(), "{}", shown(text));
+use crate::unsafe_text::{escape, escape_json};
+
+/// The first failed write to standard output.
+static FAILURE: OnceLock<io::Error> = OnceLock::new();
+
+/// Runs a write to standard output and records its failure. Nothing is written after one, so the output has no gaps.
+pub(super) fn write(write: impl FnOnce(&mut io::Stdout) -> io::Result<()>) {
+    let mut out = io::stdout();
+    if !is_closed()
+        && let Err(error) = write(&mut out).and_then(|()| out.flush())
+    {
+        let _ = FAILURE.set(error);
+    }
 }
 
-/// Writes a value as JSON.
+/// Returns whether a write to standard output has failed, for any reason.
+pub(super) fn is_closed() -> bool {
+    FAILURE.get().is_some()
+}
+
+/// Fails if output was lost. A reader that went away, such as `head`, is no error.
+pub(super) fn check() -> anyhow::Result<()> {
+    match FAILURE.get() {
+        Some(error) if error.kind() != ErrorKind::BrokenPipe => {
+            Err(anyhow::Error::new(error).context("could not write to standard output"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Waits until standard output is a pipe without a reader. Never returns if the system cannot report that.
+pub(super) async fn reader_gone() {
+    let out = io::stdout().as_fd().try_clone_to_owned();
+    // The checked constructor would make standard output non-blocking.
+    match out.and_then(pipe::Sender::from_owned_fd_unchecked) {
+        Ok(out) if out.ready(Interest::ERROR).await.is_ok() => {}
+        _ => std::future::pending().await,
+    }
+}
+
+/// Writes a line to standard output.
+pub(crate) fn line(text: &str) {
+    write(|out| writeln!(out, "{}", escape(text)));
+}
+
+/// Writes a value as indented JSON.
 pub(crate) fn json(value: &impl Serialize) -> anyhow::Result<()> {
-    // JSON itself escapes the other control characters. These can only stand inside of its strings.
-    let text = serde_json::to_string_pretty(value)?;
-    let text = escaped(&text, |character| {
-        format!("\\u{:04x}", u32::from(character))
-    });
-    let _ = writeln!(std::io::stdout(), "{text}");
+    line(&escape_json(&serde_json::to_string_pretty(value)?));
     Ok(())
 }
 
-/// Escapes control characters: a text of a stranger must not command the operator's terminal.
-pub(crate) fn shown(text: &str) -> Cow<'_, str> {
-    escaped(text, |character| character.escape_default().to_string())
-}
-
-fn escaped(text: &str, escape: impl Fn(char) -> String) -> Cow<'_, str> {
-    let is_command = |character: char| character.is_control() && !matches!(character, '\n' | '\t');
-    if !text.contains(is_command) {
-        return Cow::Borrowed(text);
-    }
-    let shown = |character: char| match is_command(character) {
-        true => escape(character),
-        false => character.to_string(),
-    };
-    text.chars().map(shown).collect()
+/// Writes a value as one line of JSON.
+pub(super) fn json_line(value: &impl Serialize) -> anyhow::Result<()> {
+    line(&escape_json(&serde_json::to_string(value)?));
+    Ok(())
 }
 
 /// Writes a note to standard error.
 pub(crate) fn note(text: &str) {
-    let _ = writeln!(std::io::stderr(), "{text}");
+    let _ = writeln!(io::stderr(), "{}", escape(text));
 }
 
 /// Writes an error and its causes, one a line.
@@ -63,7 +93,7 @@ pub(crate) fn table(head: &[&str], rows: Vec<Vec<String>>) {
         .set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(head.iter().map(|name| name.to_uppercase()));
     for row in rows {
-        table.add_row(row.iter().map(|cell| shown(cell)));
+        table.add_row(row.iter().map(|cell| escape(cell)));
     }
     line(&table.trim_fmt());
 }
@@ -82,18 +112,4 @@ pub(crate) fn time_ns(at_ns: i64) -> String {
 /// Writes a value, or a dash where there is none.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nothing_commands_the_terminal() {
-        assert_eq!(shown("a\tb\nc ü"), "a\tb\nc ü");
-        assert_eq!(
-            shown("\u{1b}]0;x\u{7}\r\u{9b}2J\0"),
-            "\\u{1b}]0;x\\u{7}\\r\\u{9b}2J\\u{0}"
-        );
-    }
 }

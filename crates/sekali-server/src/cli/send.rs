@@ -1,11 +1,11 @@
 //! `sekali send`: signs events like their provider and sends them, also as a provider in trouble does.
 
-use std::io::Read as _;
+use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -15,21 +15,23 @@ use sekali_verify::{
 };
 
 use super::output;
-use super::traffic::{Figures, Make, Outgoing, Pace, Target, progress, send};
+use super::traffic::{Figures, Outgoing, Pace, Target, progress, send};
 use super::{ConfigArgs, DONE, FAILED};
-use crate::config::resolve_secret;
+use crate::config::{files, resolve_secret};
 
 mod ids;
+mod input;
 
 use ids::Ids;
 pub(super) use ids::event_id;
+use input::Input;
 
 /// Sign events and send them, as a provider would.
 #[derive(Debug, Args)]
 pub(crate) struct Send {
     #[command(flatten)]
     config: ConfigArgs,
-    /// A file of events, one a line (.jsonl) or one in all; `-` reads lines from standard input
+    /// A file of events, one a line (.jsonl) or one in all; `-` sends the lines of standard input as they arrive
     #[arg(default_value = "-")]
     file: PathBuf,
     /// Take address, scheme, secret and the place of the id from this source of the config file
@@ -68,7 +70,7 @@ pub(crate) struct Send {
     /// Send each event this many times more
     #[arg(long, default_value_t = 0, value_name = "TIMES")]
     duplicates: usize,
-    /// Send in a random order; the seed makes it the same again
+    /// Send in a random order, once the input has ended; the seed makes it the same again
     #[arg(long, value_name = "SEED", num_args = 0..=1, default_missing_value = "0")]
     shuffle: Option<u64>,
     /// How many events a second; as fast as possible without
@@ -110,6 +112,9 @@ fn header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
     ))
 }
 
+/// Unsigned requests in the order in which they are sent. Each is read when it is asked for.
+type Requests = Box<dyn Iterator<Item = anyhow::Result<Request>> + std::marker::Send>;
+
 /// What signs the events.
 struct Signer {
     prover: Prover,
@@ -121,33 +126,41 @@ struct Signer {
 impl Send {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let (target, signer) = self.signer()?;
-        let bodies = read_bodies(&self.file)?;
-        if bodies.is_empty() {
-            bail!("{} holds no events", self.file.display());
-        }
-        let requests = self.requests(&signer, bodies)?;
+        let (requests, len) = self.requests(&signer)?;
         if self.print {
             return print_requests(&signer, requests);
         }
-        let len = requests.len();
-        let path = target.path().to_owned();
-        let make: Make = Arc::new(move |index: usize| outgoing(&signer, &path, &requests[index]));
+        let mut requests = requests.peekable();
+        if let Some(Ok(first)) = requests.peek() {
+            signer
+                .prover
+                .sign_request(first.clone(), Clock::System.now_ms())?;
+        }
+        let (signer, path) = (Arc::new(signer), target.path().to_owned());
+        let sign = move |request: Request| outgoing(&signer, &path, &request);
         let bar = progress(len);
         let started = Instant::now();
         let pace = Pace {
             concurrency: usize::from(self.concurrency),
             per_second: self.rate,
         };
-        let replies = send(&target, (len, make), pace, &bar).await?;
+        let mut figures = Figures::default();
+        let sent = send(&target, requests, sign, pace, &bar, &mut figures).await;
         bar.finish_and_clear();
-        let per_second = replies.len() as f64 / started.elapsed().as_secs_f64();
-        let figures = Figures::of(&replies);
-        self.print(&figures, replies.len(), per_second)?;
-        let all_taken = replies.iter().all(|reply| {
-            reply
-                .status
-                .is_some_and(|status| (200..300).contains(&status))
-        });
+        // After a faulty line, too, the user needs to know what was sent before it.
+        let count = figures.count();
+        if count > 0 {
+            self.print(
+                &figures,
+                count,
+                count as f64 / started.elapsed().as_secs_f64(),
+            )?;
+        }
+        sent?;
+        let all_taken = figures
+            .answers
+            .keys()
+            .all(|(status, _)| matches!(status, Some(200..300)));
         Ok(if all_taken { DONE } else { FAILED })
     }
 
@@ -171,7 +184,7 @@ impl Send {
                 }
             };
             let roots = self.ca_file.as_deref().map(|path| {
-                std::fs::read(path).with_context(|| format!("could not read {}", path.display()))
+                files::read(path).with_context(|| format!("could not read {}", path.display()))
             });
             let target = Target::trusting(&url, roots.transpose()?.as_deref())?;
             let url = self.public_url.clone().unwrap_or(url);
@@ -202,13 +215,13 @@ impl Send {
         Ok((target, signer))
     }
 
-    /// Makes what is signed and sent, in its order.
-    fn requests(&self, signer: &Signer, bodies: Vec<Bytes>) -> anyhow::Result<Vec<Request>> {
+    /// Opens the input. Returns its requests, and their number if that is known in advance.
+    fn requests(&self, signer: &Signer) -> anyhow::Result<(Requests, Option<usize>)> {
         let ids = signer
             .ids
             .unless(self.id_header.as_deref(), self.id.as_ref())?;
-        let mut events = Vec::with_capacity(bodies.len() * (1 + self.duplicates));
-        for body in bodies {
+        let (url, extra_headers) = (signer.url.clone(), self.headers.clone());
+        let prepare = move |body: Bytes| {
             let mut headers = HeaderMap::new();
             headers.insert(
                 header::CONTENT_TYPE,
@@ -217,25 +230,37 @@ impl Send {
             if let Some(name) = &ids.header {
                 headers.insert(name, HeaderValue::from_str(&ids.of(&body)?)?);
             }
-            for (name, value) in &self.headers {
+            for (name, value) in &extra_headers {
                 headers.insert(name, value.clone());
             }
-            let event = Request::post(&signer.url, headers, body);
-            events.extend(std::iter::repeat_n(event, 1 + self.duplicates));
-        }
-        if let Some(first) = events.first() {
-            signer
-                .prover
-                .sign_request(first.clone(), Clock::System.now_ms())?;
-        }
+            anyhow::Ok(Request::post(&url, headers, body))
+        };
+        let mut input = Input::open(&self.file)?;
+        let copies = self.duplicates.saturating_add(1);
         if let Some(seed) = self.shuffle {
-            fastrand::Rng::with_seed(seed).shuffle(&mut events);
+            let requests = input.shuffled(seed, copies, prepare)?;
+            let len = requests.len();
+            return Ok((Box::new(requests), Some(len)));
         }
-        Ok(events)
+        let len = input.check(&prepare)?.map(|len| len.saturating_mul(copies));
+        let mut repeats = None::<iter::RepeatN<Request>>;
+        let requests = iter::from_fn(move || {
+            if let Some(copy) = repeats.as_mut().and_then(Iterator::next) {
+                return Some(Ok(copy));
+            }
+            let request = input.next(&prepare).transpose()?;
+            if copies > 1
+                && let Ok(request) = &request
+            {
+                repeats = Some(iter::repeat_n(request.clone(), copies - 1));
+            }
+            Some(request)
+        });
+        Ok((Box::new(requests), len))
     }
 
     fn print(&self, figures: &Figures, count: usize, per_second: f64) -> anyhow::Result<()> {
-        let [median, p99, longest] = figures.times.map(|time| time.as_secs_f64() * 1000.0);
+        let [median, p99, longest] = figures.times().map(|time| time.as_secs_f64() * 1000.0);
         let answers = figures.answers.iter();
         if self.json {
             let answers: Vec<_> = answers
@@ -319,11 +344,11 @@ fn outgoing(signer: &Signer, path: &str, request: &Request) -> Outgoing {
     }
 }
 
-fn print_requests(signer: &Signer, requests: Vec<Request>) -> anyhow::Result<u8> {
+fn print_requests(signer: &Signer, requests: Requests) -> anyhow::Result<u8> {
     for request in requests {
         let signed = signer
             .prover
-            .sign_request(request, Clock::System.now_ms())?;
+            .sign_request(request?, Clock::System.now_ms())?;
         let headers: serde_json::Map<String, serde_json::Value> = signed
             .headers
             .iter()
@@ -338,7 +363,10 @@ fn print_requests(signer: &Signer, requests: Vec<Request>) -> anyhow::Result<u8>
             "method": signed.method.as_str(), "url": signed.url, "headers": headers,
             "body": String::from_utf8_lossy(&signed.body),
         });
-        output::line(&line.to_string());
+        output::json_line(&line)?;
+        if output::is_closed() {
+            break;
+        }
     }
     Ok(DONE)
 }
@@ -352,35 +380,4 @@ fn read_secret(reference: &str) -> anyhow::Result<Secret> {
     let bytes =
         resolve_secret(reference, Path::new("")).map_err(|problem| anyhow::anyhow!(problem))?;
     Secret::new(bytes).map_err(|problem| anyhow::anyhow!("{reference} {problem}"))
-}
-
-fn read_bodies(file: &Path) -> anyhow::Result<Vec<Bytes>> {
-    let mut text = Vec::new();
-    let is_stdin = file.as_os_str() == "-";
-    if is_stdin {
-        std::io::stdin()
-            .read_to_end(&mut text)
-            .context("could not read standard input")?;
-    } else {
-        text = std::fs::read(file).with_context(|| format!("could not read {}", file.display()))?;
-    }
-    if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
-        output::note(
-            "warning: the input is UTF-16, which no receiver reads as JSON; save it as UTF-8",
-        );
-    }
-    let has_lines = is_stdin
-        || file
-            .extension()
-            .is_some_and(|extension| extension == "jsonl" || extension == "ndjson");
-    if !has_lines {
-        return Ok(vec![text.into()]);
-    }
-    let lines = text
-        .split(|byte| *byte == b'\n')
-        .map(|line| line.strip_suffix(b"\r").unwrap_or(line));
-    Ok(lines
-        .filter(|line| !line.trim_ascii().is_empty())
-        .map(Bytes::copy_from_slice)
-        .collect())
 }

@@ -63,6 +63,7 @@ pub(crate) async fn check(mut config: Config, is_strict: bool) -> anyhow::Result
         ));
     }
     report.warn(config.warnings(&sources));
+    report.warn(config.writable_secrets());
     if let Some(max_packet) = store.max_packet() {
         report.warn(config.oversized_bodies(&sources, max_packet));
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
@@ -15,6 +14,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use sekali::receiver::tls_connector;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::{Mutex, mpsc};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
@@ -22,6 +22,10 @@ use tokio_rustls::rustls::pki_types::ServerName;
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 /// How much of an answer is read.
 const MAX_ANSWER: usize = 64 * 1024;
+/// If the next request takes longer than this to read, the input has paused.
+const INPUT_PAUSE: Duration = Duration::from_millis(2);
+/// How many leading bits of an answer time are kept. Percentiles are then right within 0.1 %.
+const TIME_BITS: u32 = 11;
 
 /// Where webhooks are sent.
 #[derive(Clone)]
@@ -109,42 +113,71 @@ pub(crate) struct Pace {
     pub(crate) per_second: Option<f64>,
 }
 
-/// Makes the request at a place of the order, at the time when it is sent: a signed time must be fresh.
-pub(crate) type Make = Arc<dyn Fn(usize) -> Outgoing + Send + Sync>;
-
-/// Sends `len` requests in their order over some connections, and returns what came back.
-pub(crate) async fn send(
+/// Sends requests in their order over some connections, and adds what came back to `replies`.
+///
+/// `requests` may block, and is read ahead by one request per connection. Its first error is returned once all earlier
+/// requests are answered. `sign` runs right before a request is sent, because a signed time must be fresh.
+pub(crate) async fn send<T: Send + 'static>(
     target: &Target,
-    (len, make): (usize, Make),
+    requests: impl Iterator<Item = anyhow::Result<T>> + Send + 'static,
+    sign: impl Fn(T) -> Outgoing + Clone + Send + 'static,
     pace: Pace,
     progress: &ProgressBar,
-) -> anyhow::Result<Vec<Reply>> {
-    let (next, started) = (Arc::new(AtomicUsize::new(0)), Instant::now());
+    replies: &mut (impl Extend<Reply> + Default + Send + 'static),
+) -> anyhow::Result<()> {
+    let concurrency = pace.concurrency.max(1);
+    let (sender, queue) = mpsc::channel(concurrency);
+    let reader = tokio::task::spawn_blocking(move || feed(requests, pace.per_second, &sender));
+    let queue = Arc::new(Mutex::new(queue));
+    let collected = Arc::new(Mutex::new(std::mem::take(replies)));
     let mut lanes = tokio::task::JoinSet::new();
-    for _ in 0..pace.concurrency.max(1) {
-        let (target, make, next, progress) =
-            (target.clone(), make.clone(), next.clone(), progress.clone());
+    for _ in 0..concurrency {
+        let (target, sign, progress) = (target.clone(), sign.clone(), progress.clone());
+        let (queue, collected) = (queue.clone(), collected.clone());
         lanes.spawn(async move {
-            let (mut connection, mut replies) = (None, Vec::new());
+            let mut connection = None;
             loop {
-                let index = next.fetch_add(1, Ordering::Relaxed);
-                if index >= len {
-                    return replies;
-                }
-                if let Some(per_second) = pace.per_second {
-                    let due = started + Duration::from_secs_f64(index as f64 / per_second);
-                    tokio::time::sleep_until(due.into()).await;
-                }
-                replies.push(send_one(&mut connection, &target, &make(index)).await);
+                let Some(request) = queue.lock().await.recv().await else {
+                    return;
+                };
+                let request = sign(request);
+                let reply = send_one(&mut connection, &target, &request).await;
+                collected.lock().await.extend([reply]);
                 progress.inc(1);
             }
         });
     }
-    let mut replies = Vec::with_capacity(len);
     while let Some(lane) = lanes.join_next().await {
-        replies.extend(lane.context("a connection's task failed")?);
+        lane.context("a connection's task failed")?;
     }
-    Ok(replies)
+    *replies = std::mem::take(&mut *collected.lock().await);
+    reader.await.context("the task that reads events failed")?
+}
+
+/// Queues each request when it is due. The rate catches up after slow answers, but not after a pause of the input.
+fn feed<T>(
+    requests: impl Iterator<Item = anyhow::Result<T>>,
+    per_second: Option<f64>,
+    queue: &mpsc::Sender<T>,
+) -> anyhow::Result<()> {
+    let mut due = Instant::now();
+    let mut asked_at = due;
+    for request in requests {
+        let request = request?;
+        if let Some(per_second) = per_second {
+            let now = Instant::now();
+            if now - asked_at > INPUT_PAUSE {
+                due = due.max(now);
+            }
+            std::thread::sleep(due.saturating_duration_since(now));
+            due += Duration::from_secs_f64(1.0 / per_second);
+        }
+        if queue.blocking_send(request).is_err() {
+            break;
+        }
+        asked_at = Instant::now();
+    }
+    Ok(())
 }
 
 type Connection = Option<SendRequest<Full<Bytes>>>;
@@ -232,37 +265,95 @@ async fn open(
 }
 
 /// Draws progress on a terminal, and nothing elsewhere.
-pub(crate) fn progress(len: usize) -> ProgressBar {
-    let bar = ProgressBar::new(len as u64);
-    if let Ok(style) = ProgressStyle::with_template("{msg:12} {bar:40} {pos}/{len} {per_sec} {eta}")
-    {
+pub(crate) fn progress(len: Option<usize>) -> ProgressBar {
+    let (bar, template) = match len {
+        Some(len) => (
+            ProgressBar::new(len as u64),
+            "{msg:12} {bar:40} {pos}/{len} {per_sec} {eta}",
+        ),
+        None => (ProgressBar::new_spinner(), "{pos} sent, {per_sec}"),
+    };
+    if let Ok(style) = ProgressStyle::with_template(template) {
         bar.set_style(style);
     }
     bar
 }
 
-/// Figures over what came back.
+/// Figures over what came back. Their size does not grow with the number of replies.
+#[derive(Default)]
 pub(crate) struct Figures {
     /// How often each status and outcome came.
     pub(crate) answers: BTreeMap<(Option<u16>, String), usize>,
-    /// The median, the 99th percentile and the longest answer time.
-    pub(crate) times: [Duration; 3],
+    /// How many answers took each time, in microseconds rounded down to [`TIME_BITS`].
+    histogram: BTreeMap<u64, usize>,
+    longest: Duration,
 }
 
 impl Figures {
-    pub(crate) fn of(replies: &[Reply]) -> Self {
-        let mut answers = BTreeMap::new();
-        for reply in replies {
-            *answers
-                .entry((reply.status, reply.outcome.clone()))
-                .or_default() += 1;
-        }
-        let mut times: Vec<Duration> = replies.iter().map(|reply| reply.took).collect();
-        times.sort_unstable();
-        let at = |share: f64| {
-            times.get(((times.len() as f64 * share) as usize).min(times.len().saturating_sub(1)))
+    /// Returns how many requests were sent.
+    pub(crate) fn count(&self) -> usize {
+        self.answers.values().sum()
+    }
+
+    /// Returns the median, the 99th percentile and the longest answer time.
+    pub(crate) fn times(&self) -> [Duration; 3] {
+        let percentile = |percent: usize| {
+            let rank = self.count() * percent / 100;
+            let mut seen = 0;
+            let bucket = self.histogram.iter().find(|(_, count)| {
+                seen += **count;
+                seen > rank
+            });
+            Duration::from_micros(bucket.map_or(0, |(micros, _)| *micros))
         };
-        let times = [0.5, 0.99, 1.0].map(|share| at(share).copied().unwrap_or_default());
-        Self { answers, times }
+        [percentile(50), percentile(99), self.longest]
+    }
+}
+
+impl Extend<Reply> for Figures {
+    fn extend<I: IntoIterator<Item = Reply>>(&mut self, replies: I) {
+        for reply in replies {
+            let micros = reply.took.as_micros() as u64;
+            let dropped = (u64::BITS - micros.leading_zeros()).saturating_sub(TIME_BITS);
+            *self
+                .histogram
+                .entry(micros >> dropped << dropped)
+                .or_default() += 1;
+            *self
+                .answers
+                .entry((reply.status, reply.outcome))
+                .or_default() += 1;
+            self.longest = self.longest.max(reply.took);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_do_not_need_every_time() {
+        let mut figures = Figures::default();
+        figures.extend((0..=100_000).map(|micros| Reply {
+            kind: "sent",
+            status: Some(202),
+            outcome: String::new(),
+            took: Duration::from_micros(micros),
+        }));
+        assert!(figures.histogram.len() < 10_000);
+        for (time, exact) in figures.times().iter().zip([50_000, 99_000, 100_000]) {
+            assert!(time.as_micros().abs_diff(exact) <= exact / 1000, "{time:?}");
+        }
+    }
+
+    #[test]
+    fn a_pause_of_the_input_causes_no_burst() {
+        let pause = Duration::from_millis(100);
+        let late = std::iter::once_with(|| std::thread::sleep(pause));
+        let (sender, _queue) = mpsc::channel(11);
+        let started = Instant::now();
+        feed(late.chain([(); 10]).map(Ok), Some(100.0), &sender).unwrap();
+        assert!(started.elapsed() >= 2 * pause);
     }
 }

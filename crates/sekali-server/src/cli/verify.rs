@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::capture::{self, Captured};
 use super::{ConfigArgs, DONE, FAILED, output};
-use crate::config::{Config, resolve_secret};
+use crate::config::{Config, files, resolve_secret};
 use crate::run;
 
 /// Tell whether a captured request verifies, and if not, why.
@@ -311,7 +311,7 @@ fn tail(url: &str) -> &str {
 fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
     use std::io::Read as _;
     if file.as_os_str() != "-" {
-        return std::fs::read(file).with_context(|| format!("could not read {}", file.display()));
+        return files::read(file).with_context(|| format!("could not read {}", file.display()));
     }
     let mut text = Vec::new();
     std::io::stdin()

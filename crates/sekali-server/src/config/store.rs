@@ -8,7 +8,7 @@ use sekali::source::Span;
 use sekali::{Database, Error, StoreSettings};
 use serde::Deserialize;
 
-use super::{Config, environment};
+use super::{Config, environment, files};
 
 /// Where events are stored.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -88,7 +88,7 @@ impl Config {
             return Ok(None);
         };
         let path = self.folder.join(path);
-        let sql = std::fs::read_to_string(&path)
+        let sql = files::read_to_string(&path)
             .with_context(|| format!("store.setup: could not read {}", path.display()));
         // Windows editors begin a file with a byte order mark, which databases take for SQL.
         Ok(Some(sql?.trim_start_matches('\u{feff}').to_owned()))

@@ -14,7 +14,7 @@ pub(crate) struct TlsConfig {
     /// The chain of certificates, in PEM.
     certificate: PathBuf,
     /// The key, in PEM.
-    key: PathBuf,
+    pub(super) key: PathBuf,
 }
 
 impl Config {

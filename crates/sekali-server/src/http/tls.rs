@@ -11,8 +11,10 @@ use anyhow::Context as _;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use crate::config::files;
 
 /// How often the files are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -52,7 +54,9 @@ impl Tls {
         if current.looked_at.elapsed() >= LOOK_EVERY {
             current.looked_at = Instant::now();
             let written = [written(&self.certificate), written(&self.key)];
-            if written != current.written {
+            // Waiting for a pipe's writer here would hold up every connection.
+            let has_pipe = files::is_pipe(&self.certificate) || files::is_pipe(&self.key);
+            if written != current.written && !has_pipe {
                 match read(&self.certificate, &self.key) {
                     Ok(acceptor) => {
                         (current.acceptor, current.written) = (acceptor, written);
@@ -72,11 +76,14 @@ fn written(path: &Path) -> Option<SystemTime> {
 }
 
 fn read(certificate: &Path, key: &Path) -> anyhow::Result<TlsAcceptor> {
-    let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
-    let chain: Vec<_> =
-        chain.with_context(|| format!("tls.certificate: {}", certificate.display()))?;
-    let key_der = PrivateKeyDer::from_pem_file(key);
-    let key_der = key_der.with_context(|| format!("tls.key: {}", key.display()))?;
+    let chain: Vec<_> = files::read(certificate)
+        .map_err(pem::Error::Io)
+        .and_then(|pem| CertificateDer::pem_slice_iter(&pem).collect())
+        .with_context(|| format!("tls.certificate: {}", certificate.display()))?;
+    let key_der = files::read(key)
+        .map_err(pem::Error::Io)
+        .and_then(|pem| PrivateKeyDer::from_pem_slice(&pem))
+        .with_context(|| format!("tls.key: {}", key.display()))?;
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()

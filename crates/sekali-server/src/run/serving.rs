@@ -91,7 +91,7 @@ impl Serving {
         let receiver = Receiver::new(&engine, receiver)?;
         // Nothing can go wrong any more.
         base.know(config, &destinations);
-        for warning in config.missing_event_ids() {
+        for warning in config.missing_event_ids().chain(config.writable_secrets()) {
             tracing::warn!("{warning}");
         }
         let counter = Counter::new(engine.pull().cloned(), tokens);

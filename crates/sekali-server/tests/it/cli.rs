@@ -1,17 +1,21 @@
 //! The command line: what each command prints, its JSON, and its exit codes, most of them beside a running server.
 
-use std::process::Output;
+use std::io::read_to_string;
+use std::process::{Command, Output};
 
-use super::support::{Server, Start};
+use super::support::{Background, Server, Start, eventually};
 
 mod check;
 mod config;
 mod entities;
 mod events;
+mod files;
 mod listen;
+mod output;
 mod rebuild;
 mod replays;
 mod send;
+mod streams;
 
 /// What a command printed and how it ended.
 struct Ran {
@@ -54,4 +58,23 @@ fn beside(server: &Server, arguments: &[&str]) -> Ran {
 /// Runs a command in a folder without a server.
 fn alone(start: &Start, arguments: &[&str]) -> Ran {
     start.command(arguments).output().unwrap().into()
+}
+
+/// Waits for a command that prints little, and fails if it hangs.
+fn ended(mut command: Background) -> Ran {
+    let child = &mut command.0;
+    eventually("the command ends", || child.try_wait().unwrap().is_some());
+    Ran {
+        code: child.wait().unwrap().code(),
+        out: child
+            .stdout
+            .take()
+            .map(|out| read_to_string(out).unwrap())
+            .unwrap_or_default(),
+        err: read_to_string(child.stderr.take().unwrap()).unwrap(),
+    }
+}
+
+fn spawn(command: &mut Command) -> Background {
+    Background(command.spawn().unwrap())
 }

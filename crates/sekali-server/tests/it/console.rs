@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Connection, Group, ORDERS, Reply, Server, Start, eventually, hook, order};
 
+mod foreign;
 mod hidden;
 mod scripts;
 mod secrets;

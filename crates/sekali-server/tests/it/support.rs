@@ -28,7 +28,7 @@ pub(crate) use database::{Database, Hold, Kind, on_each_server};
 pub(crate) use group::Group;
 pub(crate) use hook::{Hook, hook, research_hook};
 pub(crate) use pair::Pair;
-pub(crate) use server::Server;
+pub(crate) use server::{Background, Server};
 pub(crate) use shared::{TestStore, on_each_store};
 pub(crate) use start::Start;
 pub(crate) use tls::{CA, TlsServer};

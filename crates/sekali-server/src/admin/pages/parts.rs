@@ -55,6 +55,7 @@ pub(super) fn page(visitor: Option<&Visitor>, title: &str, main: Markup) -> Mark
                             }
                         }
                         form method="post" action="/logout" {
+                            input type="hidden" name="origin_key" value=(visitor.form_key());
                             span.about { (visitor.person.name) " (" (visitor.person.role) ") " }
                             button.plain { "Log out" }
                         }

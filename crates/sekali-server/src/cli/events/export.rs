@@ -16,6 +16,7 @@ use crate::cli::output::{time, time_ns};
 use crate::cli::{ConfigArgs, DONE, output};
 use crate::destination::embed;
 use crate::run;
+use crate::unsafe_text::escape_json;
 
 /// What a line looks like.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -97,11 +98,10 @@ impl Export {
                 *body = without_private(body, private).into_owned();
             }
             let line = match self.format {
-                Format::Sekali => serde_json::to_vec(&line(&event)),
-                Format::Cloudevents => serde_json::to_vec(&cloud_event(&event)),
+                Format::Sekali => serde_json::to_string(&line(&event)),
+                Format::Cloudevents => serde_json::to_string(&cloud_event(&event)),
             };
-            out.write_all(&line?)?;
-            out.write_all(b"\n")?;
+            writeln!(out, "{}", escape_json(&line?))?;
             count += 1;
             Ok(())
         });

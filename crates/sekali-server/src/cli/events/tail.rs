@@ -1,7 +1,6 @@
 //! `sekali events tail`: events as they come, and again when they stand elsewhere.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::time::Duration;
 
 use clap::Args;
@@ -49,15 +48,20 @@ impl Tail {
         loop {
             for event in events {
                 let known = seen.insert(event.seq, event.status.clone());
-                if known.as_ref() != Some(&event.status) && self.show(&event).is_err() {
-                    // Whoever read it went away.
-                    return Ok(DONE);
+                if known.as_ref() != Some(&event.status) {
+                    self.show(&event)?;
                 }
+            }
+            if output::is_closed() {
+                return Ok(DONE);
             }
             while seen.len() > 2 * NEWEST as usize {
                 seen.pop_first();
             }
-            tokio::time::sleep(LOOKS_EVERY).await;
+            tokio::select! {
+                () = tokio::time::sleep(LOOKS_EVERY) => {}
+                () = output::reader_gone() => return Ok(DONE),
+            }
             events = self.newest(&store, &config).await?;
             let is_flood = events.len() as i64 == NEWEST
                 && !seen.is_empty()
@@ -79,10 +83,8 @@ impl Tail {
     }
 
     fn show(&self, event: &EventRow) -> anyhow::Result<()> {
-        let mut out = std::io::stdout().lock();
         if self.json {
-            serde_json::to_writer(&mut out, event)?;
-            writeln!(out)?;
+            output::json_line(event)?;
         } else {
             let line = format!(
                 "{}  {:<24} {:<28} {:<24} {} {}",
@@ -93,8 +95,8 @@ impl Tail {
                 or_dash(Some(&event.entity_id).filter(|id| !id.is_empty())),
                 event.reason.as_deref().unwrap_or_default()
             );
-            writeln!(out, "{}", output::shown(line.trim_end()))?;
+            output::line(line.trim_end());
         }
-        Ok(out.flush()?)
+        Ok(())
     }
 }

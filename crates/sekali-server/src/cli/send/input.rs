@@ -1,0 +1,150 @@
+//! Reads the events of `sekali send` one at a time, from a file or a pipe.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom, Write as _};
+use std::os::fd::AsFd as _;
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use tempfile::SpooledTempFile;
+
+use crate::cli::output;
+
+/// The size at which an event from a pipe or a device counts as endless. It is ten times what GitHub sends at most.
+const MAX_EVENT_BYTES: u64 = 256 << 20;
+
+/// A file or standard input, with one event per line or one in all.
+pub(super) struct Input {
+    reader: BufReader<File>,
+    name: String,
+    has_lines: bool,
+    /// Whether it is a regular file, which has an end and can be read twice.
+    is_file: bool,
+    /// The number of the line that was read last.
+    line: usize,
+    has_events: bool,
+}
+
+impl Input {
+    /// Opens a path; `-` is standard input.
+    pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
+        let is_stdin = path.as_os_str() == "-";
+        let (name, file) = if is_stdin {
+            let stdin = io::stdin().as_fd().try_clone_to_owned();
+            ("standard input".to_owned(), stdin.map(File::from))
+        } else {
+            (path.display().to_string(), File::open(path))
+        };
+        let file = file.with_context(|| format!("could not read {name}"))?;
+        let extension = path.extension().unwrap_or_default();
+        let mut input = Self {
+            is_file: file.metadata()?.is_file(),
+            reader: BufReader::new(file),
+            name,
+            has_lines: is_stdin || extension == "jsonl" || extension == "ndjson",
+            line: 0,
+            has_events: false,
+        };
+        if let Ok([0xff, 0xfe, ..] | [0xfe, 0xff, ..]) = input.reader.fill_buf() {
+            output::note(
+                "warning: the input is UTF-16, which no receiver reads as JSON; save it as UTF-8",
+            );
+        }
+        Ok(input)
+    }
+
+    /// Reads the next event and passes it to `prepare`, whose errors get the line number.
+    pub(super) fn next<T>(
+        &mut self,
+        prepare: impl Fn(Bytes) -> anyhow::Result<T>,
+    ) -> anyhow::Result<Option<T>> {
+        let body = self
+            .read_body()
+            .with_context(|| format!("could not read {}", self.name))?;
+        self.has_events |= body.is_some();
+        ensure!(self.has_events, "{} holds no events", self.name);
+        body.map(prepare)
+            .transpose()
+            .with_context(|| format!("could not send line {} of {}", self.line, self.name))
+    }
+
+    /// Checks and counts the events of a regular file, so that a faulty one is not sent in part. Returns `None` for a pipe.
+    pub(super) fn check<T>(
+        &mut self,
+        prepare: impl Fn(Bytes) -> anyhow::Result<T>,
+    ) -> anyhow::Result<Option<usize>> {
+        if !self.is_file {
+            return Ok(None);
+        }
+        let start = self.reader.stream_position()?;
+        let mut count = 0;
+        while self.next(&prepare)?.is_some() {
+            count += 1;
+        }
+        self.reader.seek(SeekFrom::Start(start))?;
+        self.line = 0;
+        Ok(Some(count))
+    }
+
+    /// Reads to the end, and returns each event `copies` times in a random order. The bodies wait in a temporary file.
+    pub(super) fn shuffled<T>(
+        mut self,
+        seed: u64,
+        copies: usize,
+        prepare: impl Fn(Bytes) -> anyhow::Result<T>,
+    ) -> anyhow::Result<impl ExactSizeIterator<Item = anyhow::Result<T>>> {
+        const FAILED: &str = "could not use a temporary file for --shuffle; TMPDIR sets its folder";
+        let mut spool = SpooledTempFile::new(usize::MAX);
+        // A container may have no temporary folder. The bodies then stay in memory.
+        let _ = spool.roll();
+        let (mut spans, mut offset) = (Vec::new(), 0);
+        while let Some(body) = self.next(|body| prepare(body.clone()).map(|_| body))? {
+            spool.write_all(&body).context(FAILED)?;
+            spans.extend(std::iter::repeat_n((offset, body.len()), copies));
+            offset += body.len() as u64;
+        }
+        fastrand::Rng::with_seed(seed).shuffle(&mut spans);
+        Ok(spans.into_iter().map(move |(offset, len)| {
+            let mut body = vec![0; len];
+            spool.seek(SeekFrom::Start(offset)).context(FAILED)?;
+            spool.read_exact(&mut body).context(FAILED)?;
+            prepare(body.into())
+        }))
+    }
+
+    fn read_body(&mut self) -> anyhow::Result<Option<Bytes>> {
+        let limit = if self.is_file {
+            u64::MAX
+        } else {
+            MAX_EVENT_BYTES
+        };
+        while self.has_lines || self.line == 0 {
+            self.line += 1;
+            let mut body = Vec::new();
+            let mut reader = self.reader.by_ref().take(limit);
+            let len = if self.has_lines {
+                reader.read_until(b'\n', &mut body)?
+            } else {
+                reader.read_to_end(&mut body)?
+            };
+            ensure!(
+                reader.limit() > 0,
+                "an event does not end within {} MiB",
+                limit >> 20
+            );
+            if !self.has_lines {
+                return Ok(Some(body.into()));
+            }
+            if len == 0 {
+                break;
+            }
+            body.pop_if(|byte| *byte == b'\n');
+            body.pop_if(|byte| *byte == b'\r');
+            if !body.trim_ascii().is_empty() {
+                return Ok(Some(body.into()));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,67 @@
+//! Output that cannot be written, and output that a terminal must not obey.
+
+use std::fs::File;
+use std::io::Read as _;
+
+use super::{beside, ended, spawn};
+use crate::support::{ORDERS, Server, Start, hook, order};
+
+const PRINT: &str = "send --source orders --print one.json";
+
+fn words(command: &str) -> Vec<&str> {
+    command.split(' ').collect()
+}
+
+fn server_with_event(entity: &str) -> Server {
+    let event = order(entity, 1, "paid");
+    let server = Start::new(ORDERS).file("one.json", &event).serve();
+    assert_eq!(hook("e", event).send(&server).status, 202);
+    server.wait_applied();
+    server
+}
+
+#[test]
+fn a_full_disk_fails_a_command_and_a_closed_pipe_does_not() {
+    let server = server_with_event("o-1");
+    for line in [
+        "events list",
+        "events list --json",
+        "events tail",
+        "events tail --json",
+        "events export",
+        "token create ada",
+        "completions bash",
+        "check",
+        "--help",
+        "--version",
+        PRINT,
+    ] {
+        println!("sekali {line}");
+        let mut command = server.start.command(&words(line));
+        let full = File::options().write(true).open("/dev/full").unwrap();
+        ended(spawn(command.stdout(full))).assert(1, "could not write");
+        let (_, closed) = std::io::pipe().unwrap();
+        ended(spawn(command.stdout(closed))).assert(0, "");
+    }
+    // No further event is needed for `tail` to notice.
+    let mut tail = spawn(&mut server.start.command(&["events", "tail"]));
+    tail.0.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+    ended(tail).assert(0, "");
+}
+
+#[test]
+fn bidi_marks_and_line_separators_are_escaped() {
+    let server = server_with_event("a\u{202e}\u{2028}b");
+    for line in [
+        "events list",
+        "events show e --body",
+        "events list --source a\u{202e}\u{2028}b",
+    ] {
+        beside(&server, &words(line)).assert(0, r"a\u{202e}\u{2028}b");
+    }
+    for line in ["events list --json", "events export", PRINT] {
+        let ran = beside(&server, &words(line));
+        ran.assert(0, r"a\u202e\u2028b");
+        assert!(ran.json().to_string().contains("a\u{202e}\u{2028}b"));
+    }
+}
