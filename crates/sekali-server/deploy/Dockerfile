@@ -1,9 +1,11 @@
-# An image with the binary alone. Put the static `sekali` of a release beside this file.
-FROM busybox AS folder
+# An image with the binary and root certificates. Put the static `sekali` of a release beside this file.
+FROM alpine:3 AS base
 RUN mkdir /data
 
 FROM scratch
-COPY --from=folder --chown=65532:65532 /data /data
+# The clients for NATS, Redis and SQS trust the system's certificates.
+COPY --from=base /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=base --chown=65532:65532 /data /data
 COPY sekali /sekali
 USER 65532:65532
 WORKDIR /data

@@ -23,6 +23,7 @@ mod explain;
 pub(crate) mod files;
 mod keys;
 mod lock;
+mod metrics;
 mod place;
 mod reload;
 mod retention;
@@ -38,6 +39,7 @@ pub(crate) use destination::DestinationConfig;
 use explain::explain;
 pub(crate) use keys::KeysConfig;
 pub(crate) use lock::LockConfig;
+use metrics::MetricsConfig;
 use place::line_of;
 pub(crate) use retention::RetentionConfig;
 pub(crate) use store::StoreConfig;
@@ -181,6 +183,8 @@ pub(crate) struct Config {
     pub(crate) check: CheckConfig,
     /// What is logged.
     pub(crate) log: LogConfig,
+    /// What `/metrics` shows.
+    pub(crate) metrics: MetricsConfig,
     /// Where traces are sent; without it there are none.
     pub(crate) trace: Option<TraceConfig>,
     /// Sources that are not configured any more, although events of theirs may be pending.

@@ -1,8 +1,11 @@
 //! What sends messages to places that are no application behind an address.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
+use percent_encoding::percent_decode_str;
 use sekali::outbox::{Answer, Message};
+use sekali::receiver::tls_connector;
 
 mod json;
 mod lines;
@@ -21,6 +24,29 @@ pub(crate) use redis::Redis;
 #[cfg(feature = "sqs")]
 pub(crate) use sqs::Sqs;
 pub(crate) use trial::{Trial, try_out};
+
+/// The certificates of a private authority. Some clients take the path, others the content.
+pub(crate) struct CaFile {
+    path: PathBuf,
+    pub(crate) pem: Vec<u8>,
+}
+
+impl CaFile {
+    /// Reads and checks the file, since some clients panic on a certificate that they cannot use.
+    pub(crate) fn read(path: PathBuf) -> Result<Self, String> {
+        if !path.is_file() {
+            return Err(format!("there is no file {}", path.display()));
+        }
+        let pem = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+        tls_connector(Some(&pem))?;
+        Ok(Self { path, pem })
+    }
+}
+
+/// Percent-decodes a part of a URL.
+fn decoded(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
+}
 
 /// Gives an attempt an end, whatever it waits for.
 async fn within(timeout: Duration, sending: impl Future<Output = Answer>) -> Answer {

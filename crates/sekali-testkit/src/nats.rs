@@ -24,16 +24,33 @@ impl Nats {
         Self::resume(folder(USER), crate::free_port())
     }
 
+    /// Starts a server with settings of its own, such as `--auth`.
+    ///
+    /// # Panics
+    ///
+    /// A server that cannot be started fails the test.
+    pub fn start_with(settings: &[&str]) -> Self {
+        Self::run(folder(USER), crate::free_port(), settings)
+    }
+
     /// Starts a server in the place of an earlier one, with the streams of that.
     ///
     /// # Panics
     ///
     /// A server that cannot be started fails the test.
     pub fn resume(folder: TempDir, port: u16) -> Self {
+        Self::run(folder, port, &[])
+    }
+
+    fn run(folder: TempDir, port: u16, settings: &[&str]) -> Self {
         let streams = folder.path().join("streams").display().to_string();
         let port_text = port.to_string();
         let arguments = ["-a", "127.0.0.1", "-p", &port_text, "-js", "-sd", &streams];
-        let arguments: Vec<String> = arguments.map(str::to_owned).into();
+        let arguments: Vec<String> = arguments
+            .iter()
+            .chain(settings)
+            .map(|text| (*text).to_owned())
+            .collect();
         let program = crate::program("nats-server", "nats-server", &[]);
         let is_ready = || TcpStream::connect(("127.0.0.1", port)).is_ok();
         let process = Process::start(folder, USER, &program, &arguments, is_ready);

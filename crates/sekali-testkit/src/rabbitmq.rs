@@ -17,6 +17,8 @@ pub struct RabbitMq {
     /// Knows where the broker's node is; without one of our own the node would leave a daemon behind.
     _names: Process,
     port: u16,
+    /// The variables by which its tools find it.
+    environment: Vec<String>,
 }
 
 impl RabbitMq {
@@ -72,7 +74,21 @@ impl RabbitMq {
             process,
             _names: names,
             port,
+            environment: environment[..4].to_vec(),
         }
+    }
+
+    /// Evaluates Erlang expressions in the broker. Each call takes about a second.
+    ///
+    /// # Panics
+    ///
+    /// An expression that fails fails the test.
+    pub fn eval(&self, expressions: &str) {
+        crate::run(
+            as_user(USER, &crate::program("env", "coreutils", &[]))
+                .args(&self.environment)
+                .args([&format!("{PROGRAMS}/rabbitmqctl"), "eval", expressions]),
+        );
     }
 
     /// Returns the URL of the broker.

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use http::{HeaderMap, HeaderName};
+use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use sfv::ListEntry;
 use sha2::{Digest, Sha256};
@@ -136,6 +137,7 @@ pub struct View<'v> {
     lineage: &'v [&'v Json<'v>],
     index: usize,
     inner: Option<&'v Json<'v>>,
+    unquotes: bool,
 }
 
 /// A text or a number, as written.
@@ -188,6 +190,7 @@ impl<'v> View<'v> {
             lineage: &[],
             index: 0,
             inner: None,
+            unquotes: false,
         }
     }
 
@@ -260,8 +263,13 @@ impl<'v> View<'v> {
                 .map(|key| key.map(|key| Scalar::Text(key.into()))),
             Place::Header(name) => text(self.header(name)?.map(Cow::Borrowed)),
             Place::DecodedHeader(name) => {
-                let decode =
-                    |value: &'v str| percent_encoding::percent_decode_str(value).decode_utf8();
+                let decode = |value: &'v str| match self.unquotes.then(|| unquote(value)).flatten()
+                {
+                    Some(inner) => percent_decode_str(&inner)
+                        .decode_utf8()
+                        .map(|text| Cow::Owned(text.into_owned())),
+                    None => percent_decode_str(value).decode_utf8(),
+                };
                 let decoded = self.header(name)?.map(decode).transpose();
                 text(decoded.map_err(|_| Unreadable::NoScalar)?)
             }
@@ -329,6 +337,12 @@ impl<'v> View<'v> {
         Ok(found.map(|(name, _)| name).filter(|name| !name.is_empty()))
     }
 
+    /// Sets whether decoded headers may be quoted strings.
+    #[must_use]
+    pub fn unquoting(self, unquotes: bool) -> Self {
+        Self { unquotes, ..self }
+    }
+
     fn header(&self, name: &HeaderName) -> Result<Option<&'v str>, Unreadable> {
         let mut values = self.headers.get_all(name).iter();
         // Two values under one name could be read differently by somebody on the way.
@@ -391,4 +405,18 @@ fn nonce(headers: &HeaderMap) -> Result<Option<String>, Unreadable> {
         true => Ok(first.map(str::to_owned)),
         false => Err(Unreadable::Repeated),
     }
+}
+
+/// Returns the content of an HTTP quoted string, or `None` if the value is not one.
+fn unquote(value: &str) -> Option<String> {
+    let mut characters = value.strip_prefix('"')?.strip_suffix('"')?.chars();
+    let mut text = String::new();
+    while let Some(character) = characters.next() {
+        text.push(match character {
+            '\\' => characters.next()?,
+            '"' => return None,
+            other => other,
+        });
+    }
+    Some(text)
 }

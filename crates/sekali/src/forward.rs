@@ -19,6 +19,10 @@ use crate::error::Failure;
 use crate::event::{Claimed, StoredAnswer};
 use crate::reason::Reason;
 
+mod key;
+
+pub use key::{HeaderEncoding, IdempotencyKey};
+
 /// The largest body of an answer that is kept.
 const MAX_KEPT_BYTES: usize = 64 * 1024;
 /// The headers of an answer that are kept.
@@ -26,7 +30,7 @@ const KEPT: [&str; 3] = ["content-type", "content-language", "location"];
 /// Client errors that say nothing about the event: another try may be answered otherwise.
 const NOT_FINAL: [u16; 9] = [401, 403, 404, 407, 408, 409, 423, 425, 429];
 
-/// The settings of an HTTP destination. A forward has these and one more: [`ForwardSettings`].
+/// The settings of an HTTP destination. A forward has these and more: [`ForwardSettings`].
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ForwardConfig {
@@ -59,6 +63,11 @@ pub struct ForwardSettings {
     /// answers are final.
     #[serde(rename = "final")]
     pub final_statuses: Option<Vec<u16>>,
+    /// What the `Idempotency-Key` of new events is made of.
+    #[serde(default)]
+    pub idempotency_key: IdempotencyKey,
+    /// How values are written into headers (as UTF-8).
+    pub header_encoding: Option<HeaderEncoding>,
 }
 
 impl From<ForwardConfig> for ForwardSettings {
@@ -69,6 +78,8 @@ impl From<ForwardConfig> for ForwardSettings {
             timeout: config.timeout,
             allow_private: config.allow_private,
             final_statuses: None,
+            idempotency_key: IdempotencyKey::default(),
+            header_encoding: None,
         }
     }
 }
@@ -108,6 +119,7 @@ pub struct Forward {
     /// Whether the name in the address may lead to a private network.
     pub allow_private: bool,
     pub(crate) final_answers: FinalAnswers,
+    pub(crate) header_encoding: HeaderEncoding,
     signer: Prover,
 }
 
@@ -187,6 +199,7 @@ impl Forward {
                 .final_statuses
                 .clone()
                 .map_or(FinalAnswers::ClientErrors, FinalAnswers::Listed),
+            header_encoding: config.header_encoding.unwrap_or_default(),
             signer,
         })
     }
@@ -202,27 +215,28 @@ impl Forward {
         let about = [
             ("x-sekali-source", event.source.as_str()),
             ("x-sekali-scope", &event.scope),
+            ("x-sekali-event-id", &event.position.event_id),
             ("x-sekali-event-type", &event.event_type),
             ("x-sekali-attempt", &attempt),
         ];
-        self.request(&event.position.event_id, about.into_iter(), payload, now_ms)
+        self.request(&key::of(event), about.into_iter(), payload, now_ms)
     }
 
     /// Makes a signed request, which the application knows by its id.
     pub(crate) fn request<'v>(
         &self,
-        id: &'v str,
+        id: &str,
         about: impl Iterator<Item = (&'static str, &'v str)>,
         (kept, body): (&HeaderMap, Bytes),
         now_ms: i64,
     ) -> Result<Call, String> {
         let mut headers = kept.clone();
-        for (name, value) in [("webhook-id", id), ("idempotency-key", id)]
+        for (name, value) in [("webhook-id", id.into()), ("idempotency-key", id.into())]
             .into_iter()
-            .chain(about)
+            .chain(about.map(|(name, value)| (name, self.header_encoding.encode(value))))
         {
             let value =
-                HeaderValue::from_str(value).map_err(|_| format!("{name} cannot be sent"))?;
+                HeaderValue::from_str(&value).map_err(|_| format!("{name} cannot be sent"))?;
             headers.insert(HeaderName::from_static(name), value);
         }
         let request = Outgoing::post(&self.url, headers, body);
@@ -241,17 +255,19 @@ impl Forward {
 /// How long an application may put its next try off.
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 
-/// Reads `Retry-After`: seconds, or a date, which counts from that of the answer itself. What is neither is passed over.
-pub(crate) fn retry_after(answer: &StoredAnswer) -> Option<Duration> {
+/// Reads `Retry-After`: seconds, or a date, which counts from the answer's `Date`, or from now if it has none.
+pub(crate) fn retry_after(answer: &StoredAnswer, now_ms: i64) -> Option<Duration> {
     let header = |name: &str| {
         let mut headers = answer.headers.iter();
         headers.find_map(|(key, value)| (key == name).then_some(value.trim()))
     };
     let wait = header("retry-after")?;
     let date = |text: &str| Some(rfc2822::parse(text).ok()?.timestamp().as_second());
-    let seconds = match !wait.is_empty() && wait.bytes().all(|byte| byte.is_ascii_digit()) {
-        true => wait.parse().unwrap_or(u64::MAX),
-        false => u64::try_from(date(wait)?.saturating_sub(date(header("date")?)?)).ok()?,
+    let seconds = if !wait.is_empty() && wait.bytes().all(|byte| byte.is_ascii_digit()) {
+        wait.parse().unwrap_or(u64::MAX)
+    } else {
+        let now = header("date").and_then(date).unwrap_or(now_ms / 1000);
+        u64::try_from(date(wait)?.saturating_sub(now)).ok()?
     };
     let wait = Duration::from_secs(seconds).min(LONGEST_WAIT);
     (!wait.is_zero()).then_some(wait)
@@ -261,6 +277,7 @@ pub(crate) fn retry_after(answer: &StoredAnswer) -> Option<Duration> {
 pub(crate) fn judge(
     answer: Result<StoredAnswer, String>,
     final_answers: &FinalAnswers,
+    now_ms: i64,
 ) -> Result<StoredAnswer, Failure> {
     let no_answer = |message: String| Failure {
         reason: Reason::ForwardFailed,
@@ -272,7 +289,7 @@ pub(crate) fn judge(
     if !answer.is_success() && !final_answers.contains(answer.status) {
         let status = answer.status;
         return Err(Failure {
-            retry_after: retry_after(&answer),
+            retry_after: retry_after(&answer, now_ms),
             ..no_answer(format!("the application answered {status}"))
         });
     }
@@ -322,7 +339,7 @@ mod tests {
                 headers,
                 ..answer(503, 0)
             };
-            let failure = judge(Ok(busy), &FinalAnswers::ClientErrors).unwrap_err();
+            let failure = judge(Ok(busy), &FinalAnswers::ClientErrors, 0).unwrap_err();
             assert_eq!(
                 failure.retry_after.map(|wait| wait.as_secs()),
                 expected,
@@ -334,19 +351,20 @@ mod tests {
     #[test]
     fn only_final_answers_are_kept() {
         for status in [200, 204, 299, 400, 410, 422] {
-            let kept = judge(Ok(answer(status, 3)), &FinalAnswers::ClientErrors).unwrap();
+            let kept = judge(Ok(answer(status, 3)), &FinalAnswers::ClientErrors, 0).unwrap();
             assert_eq!(
                 (kept.status, kept.body.len(), kept.headers.len()),
                 (status, 3, 1)
             );
         }
         for status in [301, 401, 404, 409, 429, 500, 503] {
-            let failure = judge(Ok(answer(status, 3)), &FinalAnswers::ClientErrors).unwrap_err();
+            let failure = judge(Ok(answer(status, 3)), &FinalAnswers::ClientErrors, 0).unwrap_err();
             assert!(!failure.is_permanent && failure.message.ends_with(&status.to_string()));
         }
         let large = judge(
             Ok(answer(200, MAX_KEPT_BYTES + 1)),
             &FinalAnswers::ClientErrors,
+            0,
         )
         .unwrap();
         assert_eq!((large.status, large.body.len()), (200, 0));

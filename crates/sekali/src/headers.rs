@@ -12,11 +12,13 @@ const MAX_VALUE_BYTES: usize = 4096;
 #[derive(Clone, Debug, Default)]
 pub struct KeptHeaders {
     names: Vec<(HeaderName, bool)>,
+    /// A member of the JSON object that is Sekali's own and no header.
+    own_entry: Option<&'static str>,
 }
 
 impl KeptHeaders {
     /// Collects the names; whether one is a credential is decided here, once.
-    pub(crate) fn new(mut names: Vec<HeaderName>) -> Self {
+    pub(crate) fn new(mut names: Vec<HeaderName>, own_entry: Option<&'static str>) -> Self {
         names.sort_by(|a, b| a.as_str().cmp(b.as_str()));
         names.dedup();
         let names = names.into_iter().map(|name| {
@@ -25,6 +27,7 @@ impl KeptHeaders {
         });
         Self {
             names: names.collect(),
+            own_entry,
         }
     }
 
@@ -32,6 +35,7 @@ impl KeptHeaders {
     pub(crate) fn write(&self, headers: &HeaderMap) -> String {
         let mut text = String::with_capacity(128);
         text.push('{');
+        text.extend(self.own_entry);
         for (name, is_credential) in &self.names {
             let Some(value) = headers.get(name) else {
                 continue;
@@ -113,7 +117,7 @@ mod tests {
         headers.insert("x-a", HeaderValue::from_static("quote \" and \\"));
         headers.insert("x-other", HeaderValue::from_static("not kept"));
         headers.insert("authorization", HeaderValue::from_static("Bearer fake"));
-        let text = KeptHeaders::new(names.into()).write(&headers);
+        let text = KeptHeaders::new(names.into(), Some(r#"":key":"scoped""#)).write(&headers);
         assert!(
             !text.contains("fake") && !text.contains("not kept"),
             "{text}"

@@ -192,6 +192,7 @@ impl Mapping {
     }
 
     pub(crate) fn find<'a>(&self, lookup: Lookup<'a>, rules: &Matched<'_>) -> Found<'a> {
+        let lookup = rules.reading(lookup);
         let mut problem = None;
         let mut text = |refs: &[Place], max: usize| {
             lookup.text(refs, max).unwrap_or_else(|reason| {

@@ -63,6 +63,10 @@ pub enum WarningCode {
     MissingEventId,
     /// A forward has no `final`, so most 4xx answers are kept for good.
     ImplicitFinal,
+    /// Events of several sources or tenants can reach one application under the same `Idempotency-Key`.
+    SharedIdempotencyKey,
+    /// A forward or an HTTP destination has no `header_encoding`, so ids outside of ASCII may arrive garbled.
+    ImplicitHeaderEncoding,
     /// An optional column has no `missing`, so an event without the field erases its value.
     ImplicitMissing,
     /// A source names no revision, and its preset has a newer one.

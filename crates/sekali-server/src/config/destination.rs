@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sekali::forward::{ForwardConfig, Forwarder};
+use sekali::forward::{ForwardConfig, Forwarder, HeaderEncoding};
 use sekali::outbox::{Edit, Endpoint, Outlet};
+use sekali::receiver::Applications;
 use sekali::retry::Retry;
 use sekali::source::{RetryConfig, Span};
 use sekali::{Clock, Destination, Error, Result};
@@ -14,7 +15,7 @@ use serde::Deserialize;
 
 use super::{Config, environment, resolve_secret};
 use crate::body::without_private;
-use crate::destination::{Lines, Nats, RabbitMq, Redis};
+use crate::destination::{CaFile, Lines, Nats, RabbitMq, Redis};
 
 /// The shortest secret that workers may show.
 const MIN_TOKEN_BYTES: usize = 16;
@@ -79,6 +80,12 @@ pub(crate) struct DestinationConfig {
     exchange: Option<String>,
     /// How many entries a stream of Redis keeps, about; all of them without.
     keep: Option<u64>,
+    /// How many replicas of Redis must have an entry before its message is done (0).
+    replicas: Option<u16>,
+    /// The certificates of a private authority, in PEM; relative to the config file.
+    ca_file: Option<PathBuf>,
+    /// How values are written into the headers of a request.
+    pub(super) header_encoding: Option<HeaderEncoding>,
     /// How long an attempt may take (10s).
     timeout: Option<Span>,
     /// Whether the name in the address may lead to a private network.
@@ -107,12 +114,7 @@ pub(crate) struct DestinationConfig {
 impl DestinationConfig {
     /// Returns the host and port that it is reached at, where it has any.
     pub(crate) fn address(&self) -> Option<String> {
-        let url = self.url.as_deref()?;
-        let url = match url.strip_prefix("env:") {
-            Some(name) => environment(name)?,
-            None => url.to_owned(),
-        };
-        let url: http::Uri = url.parse().ok()?;
+        let url: http::Uri = self.url().ok()?.parse().ok()?;
         let usual_port = match url.scheme_str()? {
             "https" => 443,
             "amqp" => 5672,
@@ -125,27 +127,68 @@ impl DestinationConfig {
         Some(format!("{}:{port}", url.host()?))
     }
 
+    fn url(&self) -> Result<String> {
+        let url = self
+            .url
+            .as_deref()
+            .ok_or_else(|| self.error("url", "the address is missing"))?;
+        match url.strip_prefix("env:") {
+            Some(name) => environment(name)
+                .ok_or_else(|| self.error("url", format!("the variable {name} is not set"))),
+            None => Ok(url.to_owned()),
+        }
+    }
+
+    fn ca_file(&self, config: &Config) -> Result<Option<CaFile>> {
+        let Some(path) = &self.ca_file else {
+            return Ok(None);
+        };
+        if !matches!(
+            self.url()?.split_once("://"),
+            Some(("https" | "amqps" | "tls" | "rediss", _))
+        ) {
+            let problem =
+                "the url does not ask for TLS; use https://, amqps://, tls:// or rediss://";
+            return Err(self.error("ca_file", problem));
+        }
+        CaFile::read(config.folder.join(path))
+            .map(Some)
+            .map_err(|problem| self.error("ca_file", problem))
+    }
+
     fn error(&self, setting: &str, problem: impl Into<String>) -> Error {
         Error::config(format!("destination.{}.{setting}", self.id), problem)
     }
 
     fn build(&self, config: &Config, forwarder: &Arc<dyn Forwarder>) -> Result<Destination> {
         self.check()?;
+        let ca = self.ca_file(config)?;
         let outlet: Arc<dyn Outlet> = match self.kind {
             DestinationKind::Pull => {
                 self.token(config)?;
                 return self.with_settings(Destination::fetched(&self.id), config);
             }
-            DestinationKind::Http => Arc::new(self.endpoint(config, forwarder)?),
+            DestinationKind::Http => {
+                let forwarder = match ca {
+                    Some(ca) => Arc::new(Applications::trusting(&ca.pem)?),
+                    None => forwarder.clone(),
+                };
+                let encoding = self.header_encoding.unwrap_or_default();
+                Arc::new(
+                    self.endpoint(config, &forwarder)?
+                        .with_header_encoding(encoding),
+                )
+            }
             DestinationKind::Rabbitmq => {
                 let exchange = self.exchange.as_deref().unwrap_or_default();
-                self.broker(|url, timeout| RabbitMq::new(url, exchange, timeout))?
+                self.broker(|url, timeout| RabbitMq::new(url, exchange, ca, timeout))?
             }
-            DestinationKind::Nats => self.broker(Nats::new)?,
+            DestinationKind::Nats => self.broker(|url, timeout| Nats::new(url, ca, timeout))?,
             DestinationKind::Redis => {
-                self.broker(|url, timeout| Redis::new(url, self.keep, timeout))?
+                let replicas = self.replicas.unwrap_or(0);
+                self.broker(|url, timeout| Redis::new(url, self.keep, replicas, ca, timeout))?
             }
-            DestinationKind::Sqs => self.sqs()?,
+            DestinationKind::Sqs => self.sqs(ca)?,
             DestinationKind::Stdout => Arc::new(Lines::to_stdout()),
             DestinationKind::File => {
                 let path = self.path.as_ref();
@@ -221,6 +264,17 @@ impl DestinationConfig {
                 self.keep.is_some(),
                 self.kind == DestinationKind::Redis,
             ),
+            (
+                "replicas",
+                self.replicas.is_some(),
+                self.kind == DestinationKind::Redis,
+            ),
+            (
+                "ca_file",
+                self.ca_file.is_some(),
+                is_http || self.is_broker(),
+            ),
+            ("header_encoding", self.header_encoding.is_some(), is_http),
             ("allow_private", self.allow_private, is_http),
             (
                 "path",
@@ -257,12 +311,12 @@ impl DestinationConfig {
     }
 
     #[cfg(feature = "sqs")]
-    fn sqs(&self) -> Result<Arc<dyn Outlet>> {
-        self.broker(crate::destination::Sqs::new)
+    fn sqs(&self, ca: Option<CaFile>) -> Result<Arc<dyn Outlet>> {
+        self.broker(|url, timeout| crate::destination::Sqs::new(url, ca, timeout))
     }
 
     #[cfg(not(feature = "sqs"))]
-    fn sqs(&self) -> Result<Arc<dyn Outlet>> {
+    fn sqs(&self, _: Option<CaFile>) -> Result<Arc<dyn Outlet>> {
         let problem = "this binary has no SQS; build it with: cargo install --locked --path crates/sekali-server --features sqs";
         Err(self.error("kind", problem))
     }
@@ -272,13 +326,7 @@ impl DestinationConfig {
         &self,
         make: impl FnOnce(&str, Duration) -> Result<O, String>,
     ) -> Result<Arc<dyn Outlet>> {
-        let url = self.url.clone();
-        let url = url.ok_or_else(|| self.error("url", "the address is missing"))?;
-        let url = match url.strip_prefix("env:") {
-            Some(name) => environment(name)
-                .ok_or_else(|| self.error("url", format!("the variable {name} is not set")))?,
-            None => url,
-        };
+        let url = self.url()?;
         let timeout = self.timeout.map_or(Duration::from_secs(10), Duration::from);
         let made = make(&url, timeout).map_err(|problem| self.error("url", problem))?;
         Ok(Arc::new(made))

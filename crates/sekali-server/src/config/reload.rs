@@ -16,6 +16,7 @@ const AT_START: &[&str] = &[
     "lock",
     "tls",
     "log",
+    "metrics",
     "trace",
 ];
 

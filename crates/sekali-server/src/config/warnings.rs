@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use sekali::effect::{Effect, EffectKind};
+use sekali::forward::IdempotencyKey;
 use sekali::machine::Machine;
 use sekali::order::EffectOrder;
 use sekali::{Source, Sources, Warning, WarningCode};
@@ -11,6 +12,7 @@ use serde::Deserialize;
 
 use super::Config;
 use super::alerts::ALERTS;
+use super::destination::DestinationKind;
 use super::explain::pasted;
 
 /// The `[check]` table.
@@ -29,6 +31,8 @@ impl Config {
         let mut warnings: Vec<_> = self
             .missing_event_ids()
             .chain(self.implicit_finals())
+            .chain(self.shared_keys())
+            .chain(self.implicit_header_encodings())
             .chain(self.implicit_missing())
             .chain(self.old_revisions())
             .chain(self.odd_event_types())
@@ -121,6 +125,63 @@ impl Config {
                 source.id
             );
             Warning::new(WarningCode::ImplicitFinal, message)
+        })
+    }
+
+    /// Warns of forwards whose keys can collide. URLs with the same host and port count as one application.
+    fn shared_keys(&self) -> impl Iterator<Item = Warning> {
+        let unscoped = self.source.iter().filter_map(|source| {
+            let forward = source.forward.as_ref()?;
+            let url: http::Uri = forward.url.parse().ok()?;
+            (forward.idempotency_key == IdempotencyKey::EventId)
+                .then(|| (source, url.into_parts().authority))
+        });
+        unscoped.clone().filter_map(move |(source, application)| {
+            let preset = source.preset.as_deref().and_then(Preset::find);
+            let scope = source
+                .map
+                .scope
+                .as_ref()
+                .or_else(|| preset?.map.scope.as_ref());
+            let rival = if scope.is_some_and(|places| !places.0.is_empty()) {
+                "another tenant".to_owned()
+            } else {
+                let (other, _) = unscoped
+                    .clone()
+                    .find(|(other, at)| other.id != source.id && *at == application)?;
+                format!("source {}", other.id)
+            };
+            let message = format!(
+                "source {}: if {rival} uses the same event id, the application gets the same \
+                 Idempotency-Key and drops an event; write forward.idempotency_key = \"scoped\"",
+                source.id
+            );
+            Some(Warning::new(WarningCode::SharedIdempotencyKey, message))
+        })
+    }
+
+    fn implicit_header_encodings(&self) -> impl Iterator<Item = Warning> {
+        let forwards = self
+            .source
+            .iter()
+            .filter(|source| {
+                source
+                    .forward
+                    .as_ref()
+                    .is_some_and(|forward| forward.header_encoding.is_none())
+            })
+            .map(|source| format!("source {}: forward.header_encoding", source.id));
+        let destinations = self
+            .destination
+            .iter()
+            .filter(|to| to.kind == DestinationKind::Http && to.header_encoding.is_none())
+            .map(|to| format!("destination {}: header_encoding", to.id));
+        forwards.chain(destinations).map(|setting| {
+            let message = format!(
+                "{setting} is not set, so ids outside of ASCII are sent as UTF-8, which many \
+                 servers garble; write header_encoding = \"percent\", or \"utf8\" to keep that"
+            );
+            Warning::new(WarningCode::ImplicitHeaderEncoding, message)
         })
     }
 

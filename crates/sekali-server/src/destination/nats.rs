@@ -7,33 +7,32 @@ use async_nats::jetstream::Context;
 use async_nats::jetstream::context::{PublishError, PublishErrorKind};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::{ConnectOptions, HeaderMap, ServerAddr};
-use percent_encoding::percent_decode_str;
 use sekali::chain;
 use sekali::outbox::{Answer, Message, Outlet, Sending};
 use tokio::sync::OnceCell;
 
-use super::{about, within};
+use super::{CaFile, about, decoded, within};
 
 /// Publishes to streams.
 pub(crate) struct Nats {
     servers: Vec<ServerAddr>,
-    /// Apart from the addresses, which the client writes into its log.
-    login: Option<(String, String)>,
+    /// A user and a password, or a token alone. Kept apart from the addresses, which the client writes into its log.
+    login: Option<(String, Option<String>)>,
+    ca: Option<CaFile>,
     timeout: Duration,
     context: OnceCell<Context>,
 }
 
 impl Nats {
     /// Reads where the servers are; the error says what can be written.
-    pub(crate) fn new(url: &str, timeout: Duration) -> Result<Self, String> {
+    pub(crate) fn new(url: &str, ca: Option<CaFile>, timeout: Duration) -> Result<Self, String> {
         let servers = url.split(',').map(str::parse::<ServerAddr>);
         let servers = servers.collect::<Result<Vec<_>, _>>();
         let mut servers =
             servers.map_err(|_| "write it like nats://user:password@host:4222".to_owned())?;
-        let login = servers.iter().find_map(|server| {
-            let text = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-            Some((text(server.username()?), text(server.password()?)))
-        });
+        let login = servers
+            .iter()
+            .find_map(|server| Some((decoded(server.username()?), server.password().map(decoded))));
         for server in &mut servers {
             let mut address = server.clone().into_inner();
             if address.set_username("").is_ok() && address.set_password(None).is_ok() {
@@ -43,6 +42,7 @@ impl Nats {
         Ok(Self {
             servers,
             login,
+            ca,
             timeout,
             context: OnceCell::new(),
         })
@@ -53,7 +53,14 @@ impl Nats {
             .name("sekali")
             .connection_timeout(self.timeout);
         let options = match self.login.clone() {
-            Some((user, password)) => options.user_and_password(user, password),
+            Some((user, Some(password))) => options.user_and_password(user, password),
+            Some((token, None)) => options.token(token),
+            None => options,
+        };
+        let options = match &self.ca {
+            Some(ca) => options
+                .add_root_certificates(ca.path.clone())
+                .require_tls(true),
             None => options,
         };
         let client = options.connect(&self.servers[..]).await?;

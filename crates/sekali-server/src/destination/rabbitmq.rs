@@ -2,31 +2,54 @@
 //!
 //! Confirmations come back with the number that a message had on its channel, and may stand for several at once. A broker that
 //! refuses something closes the channel with all that was under way on it: that is sent again over a new one.
+//!
+//! During a memory or disk alarm the broker stops reading, and queues everything that was sent once the alarm ends. So a retry
+//! waits for the copy that is unconfirmed and sends no other. Heartbeats tell such a broker from a dead connection. The broker
+//! sends `connection.blocked` only to clients that ask for it, which amqprs cannot do.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use amqprs::callbacks::ChannelCallback;
 use amqprs::channel::{BasicPublishArguments, Channel, ConfirmSelectArguments};
 use amqprs::connection::{Connection, OpenConnectionArguments};
 use amqprs::error::Error;
+use amqprs::security::SecurityCredentials;
+use amqprs::tls::TlsAdaptor;
 use amqprs::{Ack, BasicProperties, Cancel, CloseChannel, FieldTable, FieldValue, Nack, Return};
 use sekali::outbox::{Answer, Message, Outlet, Sending};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
-use super::about;
+use super::{CaFile, about, decoded};
 
 /// The longest routing key.
 const MAX_KEY_BYTES: usize = 255;
+/// RabbitMQ advises against shorter heartbeats, which end healthy connections under load.
+const MIN_HEARTBEAT_SECONDS: u16 = 5;
+/// A channel that owes a confirmation for this long is replaced, at the price of duplicates.
+const MAX_SILENCE: Duration = Duration::from_secs(3600);
+/// Nothing more is published while this many confirmations are overdue.
+const MAX_OVERDUE: usize = 1024;
+/// The same for the bytes of their messages, which the client may still hold.
+const MAX_OVERDUE_BYTES: usize = 16 << 20;
 
 /// Publishes to an exchange.
 pub(crate) struct RabbitMq {
     broker: OpenConnectionArguments,
+    /// The URL without percent-decoding, for a password or vhost that really contains something like `%41`.
+    literal: Option<OpenConnectionArguments>,
     exchange: String,
     timeout: Duration,
     open: tokio::sync::Mutex<Option<OpenChannel>>,
+    /// The confirmations that outlasted an attempt, by message id.
+    overdue: Mutex<HashMap<String, Overdue>>,
+}
+
+struct Overdue {
+    confirmation: oneshot::Receiver<Answer>,
+    len: usize,
 }
 
 /// An open channel.
@@ -37,6 +60,18 @@ struct OpenChannel {
     /// The number that the broker gives the next message.
     next: u64,
     under_way: Arc<UnderWay>,
+}
+
+impl OpenChannel {
+    fn is_usable(&self) -> bool {
+        self.channel.is_open()
+            && !self.watch.is_finished()
+            && self
+                .under_way
+                .all()
+                .first_key_value()
+                .is_none_or(|(_, oldest)| oldest.since.elapsed() < MAX_SILENCE)
+    }
 }
 
 impl Drop for OpenChannel {
@@ -56,6 +91,7 @@ struct UnderWay(Mutex<BTreeMap<u64, Waiting>>);
 
 struct Waiting {
     id: String,
+    since: Instant,
     len: usize,
     /// Why no queue got it: it is confirmed all the same.
     returned: Option<String>,
@@ -64,21 +100,54 @@ struct Waiting {
 
 impl RabbitMq {
     /// Reads where the broker is; the error says what can be written.
-    pub(crate) fn new(url: &str, exchange: &str, timeout: Duration) -> Result<Self, String> {
-        let broker = OpenConnectionArguments::try_from(url);
-        let mut broker =
-            broker.map_err(|_| "write it like amqp://user:password@host/vhost".to_owned())?;
-        broker.connection_name("sekali");
+    pub(crate) fn new(
+        url: &str,
+        exchange: &str,
+        ca: Option<CaFile>,
+        timeout: Duration,
+    ) -> Result<Self, String> {
+        const HINT: &str = "write it like amqp://user:password@host/vhost";
+        // amqprs panics on a parameter without a value.
+        let (url, query) = url.split_once('?').unwrap_or((url, ""));
+        let mut literal = OpenConnectionArguments::try_from(url).map_err(|_| HINT)?;
+        let (_, rest) = url.split_once("://").ok_or(HINT)?;
+        let (authority, vhost) = rest.split_once('/').unwrap_or((rest, ""));
+        let (login, address) = authority.split_once('@').unwrap_or(("guest", authority));
+        let (user, password) = login.split_once(':').unwrap_or((login, "guest"));
+        let seconds = u16::try_from(timeout.as_secs()).unwrap_or(u16::MAX);
+        let heartbeat = query
+            .split('&')
+            .find_map(|pair| pair.strip_prefix("heartbeat=")?.parse().ok())
+            .unwrap_or(seconds.max(MIN_HEARTBEAT_SECONDS));
+        literal.connection_name("sekali").heartbeat(heartbeat);
+        if let Some(ca) = ca {
+            let address: http::uri::Authority = address.parse().map_err(|_| HINT)?;
+            let tls = TlsAdaptor::without_client_auth(Some(&ca.path), address.host().to_owned());
+            literal.tls_adaptor(tls.map_err(|error| error.to_string())?);
+        }
+        let mut broker = literal.clone();
+        broker.credentials(SecurityCredentials::new_plain(
+            &decoded(user),
+            &decoded(password),
+        ));
+        if vhost.contains('%') {
+            broker.virtual_host(&decoded(vhost));
+        }
         Ok(Self {
             broker,
+            literal: url.contains('%').then_some(literal),
             exchange: exchange.to_owned(),
             timeout,
             open: tokio::sync::Mutex::default(),
+            overdue: Mutex::default(),
         })
     }
 
     async fn connect(&self) -> Result<OpenChannel, Error> {
-        let connection = Connection::open(&self.broker).await?;
+        let connection = match (Connection::open(&self.broker).await, &self.literal) {
+            (Err(error), Some(literal)) => Connection::open(literal).await.map_err(|_| error)?,
+            (opened, _) => opened?,
+        };
         let channel = connection.open_channel(None).await?;
         let under_way = Arc::new(UnderWay::default());
         channel.register_callback(Heard(under_way.clone())).await?;
@@ -98,22 +167,33 @@ impl RabbitMq {
         })
     }
 
-    /// Publishes a message, notes on which channel, and returns what tells of it.
-    async fn publish(
-        &self,
-        message: &Message,
-        used: &mut Option<Arc<UnderWay>>,
-    ) -> Result<oneshot::Receiver<Answer>, Error> {
+    fn overdue(&self) -> MutexGuard<'_, HashMap<String, Overdue>> {
+        self.overdue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether more may be published. Forgets late confirmations if they pile up because no retry collects them.
+    fn make_room(&self) -> bool {
+        let mut all = self.overdue();
+        let is_owed = |one: &Overdue| one.confirmation.is_empty();
+        if all.len() > 4 * MAX_OVERDUE {
+            all.retain(|_, one| is_owed(one));
+        }
+        let owed = all.values().filter(|one| is_owed(one));
+        owed.clone().count() < MAX_OVERDUE
+            && owed.map(|one| one.len).sum::<usize>() < MAX_OVERDUE_BYTES
+    }
+
+    /// Publishes a message, and returns where its confirmation arrives.
+    async fn publish(&self, message: &Message) -> Result<oneshot::Receiver<Answer>, Error> {
         let mut place = self.open.lock().await;
-        let open = place.take().filter(|open| open.channel.is_open());
-        let mut open = match open {
+        let mut open = match place.take().filter(OpenChannel::is_usable) {
             Some(open) => open,
             None => self.connect().await?,
         };
-        *used = Some(open.under_way.clone());
         let (tell, told) = oneshot::channel();
         let waiting = Waiting {
             id: message.id.clone(),
+            since: Instant::now(),
             len: message.body.len(),
             returned: None,
             tell,
@@ -136,28 +216,48 @@ impl RabbitMq {
         if key.len() > MAX_KEY_BYTES {
             return Answer::refused("the topic is longer than the 255 bytes of a routing key");
         }
-        let mut used = None;
+        let mut pending = self
+            .overdue()
+            .remove(&message.id)
+            .map(|overdue| overdue.confirmation);
         let sent = async {
-            match self.publish(message, &mut used).await {
-                Ok(told) => told.await.unwrap_or_else(|_| ended()),
+            self.open.lock().await.take_if(|open| !open.is_usable());
+            if let Some(earlier) = &mut pending
+                && let Ok(answer) = earlier.await
+                && answer.failure.is_none()
+            {
+                return answer;
+            }
+            pending = None;
+            if !self.make_room() {
+                return self.silence();
+            }
+            match self.publish(message).await {
+                Ok(told) => pending.insert(told).await.unwrap_or_else(|_| ended()),
                 Err(error) => Answer::unavailable(error.to_string()),
             }
         };
-        match tokio::time::timeout(self.timeout, sent).await {
-            Ok(answer) => answer,
-            Err(_) => {
-                // A channel that says nothing is not used again; another one may have taken its place.
-                let mut open = self.open.lock().await;
-                let is_same = |open: &OpenChannel| {
-                    used.is_some_and(|used| Arc::ptr_eq(&used, &open.under_way))
-                };
-                if open.as_ref().is_some_and(is_same) {
-                    *open = None;
-                }
-                let timeout = self.timeout;
-                Answer::unavailable(format!("the broker confirmed nothing within {timeout:?}"))
-            }
+        if let Ok(answer) = tokio::time::timeout(self.timeout, sent).await {
+            return answer;
         }
+        let Some(confirmation) = pending else {
+            return Answer::unavailable(format!(
+                "the broker was not reached within {:?}",
+                self.timeout
+            ));
+        };
+        let len = message.body.len();
+        self.overdue()
+            .insert(message.id.clone(), Overdue { confirmation, len });
+        self.silence()
+    }
+
+    fn silence(&self) -> Answer {
+        Answer::unavailable(format!(
+            "the broker confirmed nothing within {:?}; it may have a memory or disk alarm, \
+             which `rabbitmq-diagnostics alarms` shows",
+            self.timeout
+        ))
     }
 }
 

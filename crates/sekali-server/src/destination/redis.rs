@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, Cmd, ErrorKind, RedisError, ServerErrorKind};
+use redis::{
+    AsyncConnectionConfig, Client, Cmd, ErrorKind, RedisError, ServerErrorKind, TlsCertificates,
+};
 use sekali::outbox::{Answer, Message, Outlet, Sending};
 use tokio::sync::Mutex;
 
-use super::{about, within};
+use super::{CaFile, about, within};
 
 /// Adds to streams.
 pub(crate) struct Redis {
@@ -15,17 +17,37 @@ pub(crate) struct Redis {
     timeout: Duration,
     /// How many entries a stream keeps, about.
     keep: Option<u64>,
+    /// How many replicas must have an entry.
+    replicas: u16,
     connection: Mutex<Option<MultiplexedConnection>>,
 }
 
 impl Redis {
     /// Reads where the server is; the error says what can be written.
-    pub(crate) fn new(url: &str, keep: Option<u64>, timeout: Duration) -> Result<Self, String> {
-        let client = Client::open(url);
+    pub(crate) fn new(
+        url: &str,
+        keep: Option<u64>,
+        replicas: u16,
+        ca: Option<CaFile>,
+        timeout: Duration,
+    ) -> Result<Self, String> {
+        let client = match ca {
+            Some(ca) => Client::build_with_tls(
+                url,
+                TlsCertificates {
+                    client_tls: None,
+                    root_cert: Some(ca.pem),
+                },
+            ),
+            None => Client::open(url),
+        };
         Ok(Self {
-            client: client.map_err(|_| "write it like redis://:password@host:6379/0".to_owned())?,
+            client: client.map_err(|_| {
+                "write it like redis://:password@host:6379/0, or rediss:// for TLS".to_owned()
+            })?,
             timeout,
             keep,
+            replicas,
             connection: Mutex::default(),
         })
     }
@@ -44,6 +66,23 @@ impl Redis {
         Ok(place.insert(made.await?).clone())
     }
 
+    /// Returns how many replicas have everything that was written over this connection.
+    async fn wait_for_replicas(
+        &self,
+        connection: &mut MultiplexedConnection,
+    ) -> Result<u16, RedisError> {
+        if self.replicas == 0 {
+            return Ok(0);
+        }
+        // The count has to arrive before the attempt ends, and 0 would wait forever.
+        let ms = (self.timeout / 2).as_millis().max(1);
+        redis::cmd("WAIT")
+            .arg(self.replicas)
+            .arg(ms.to_string())
+            .query_async(connection)
+            .await
+    }
+
     async fn add(&self, message: &Message) -> Answer {
         let stream = message.topic.as_deref().unwrap_or(&message.event_type);
         let mut add = Cmd::new();
@@ -58,10 +97,23 @@ impl Redis {
         add.arg("body").arg(&message.body[..]);
         let added = async {
             let mut connection = self.connection().await?;
-            add.query_async::<String>(&mut connection).await
+            add.query_async::<String>(&mut connection).await?;
+            self.wait_for_replicas(&mut connection).await
         };
         match added.await {
-            Ok(_) => Answer::taken(None),
+            Ok(copies) if copies >= self.replicas => Answer::taken(None),
+            Ok(copies) => {
+                // The waits of other messages would block this connection, one after the other.
+                *self.connection.lock().await = None;
+                Answer::unavailable(format!(
+                    "only {copies} of {} replicas confirmed the entry",
+                    self.replicas
+                ))
+            }
+            Err(error) if error.redirect_node().is_some() => Answer::not_now(format!(
+                "another node of this Redis Cluster has the stream ({error}); Sekali does not \
+                 follow redirects, so write that node into url"
+            )),
             Err(error) => {
                 // The key holds something else than a stream.
                 if error.code() == Some("WRONGTYPE") {

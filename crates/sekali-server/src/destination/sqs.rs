@@ -14,8 +14,8 @@ use aws_sdk_sqs::error::{ProvideErrorMetadata as _, SdkError};
 use aws_sdk_sqs::operation::send_message::SendMessageError;
 use aws_sdk_sqs::types::MessageAttributeValue;
 use aws_smithy_http_client::Builder;
-use aws_smithy_http_client::tls::Provider;
 use aws_smithy_http_client::tls::rustls_provider::CryptoMode;
+use aws_smithy_http_client::tls::{Provider, TlsContext, TrustStore};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sekali::chain;
@@ -23,7 +23,7 @@ use sekali::outbox::{Answer, Message, Outlet, Sending};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::OnceCell;
 
-use super::{about, within};
+use super::{CaFile, about, within};
 
 /// The region where nothing says one: servers that stand in for SQS do not care.
 const USUAL_REGION: &str = "us-east-1";
@@ -40,13 +40,14 @@ pub(crate) struct Sqs {
     /// The queue's URL without its path.
     endpoint: String,
     region: Option<Region>,
+    tls: TlsContext,
     timeout: Duration,
     client: OnceCell<Client>,
 }
 
 impl Sqs {
     /// Reads which queue it is; the error says what can be written.
-    pub(crate) fn new(url: &str, timeout: Duration) -> Result<Self, String> {
+    pub(crate) fn new(url: &str, ca: Option<CaFile>, timeout: Duration) -> Result<Self, String> {
         let uri: Option<http::Uri> = url.parse().ok();
         let parts = uri.as_ref().and_then(|uri| {
             let names = uri.path().split('/').filter(|name| !name.is_empty());
@@ -58,10 +59,18 @@ impl Sqs {
             "write the queue's URL: https://sqs.eu-west-1.amazonaws.com/123456789012/orders"
                 .to_owned()
         })?;
+        let mut roots = TrustStore::default();
+        if let Some(ca) = ca {
+            roots.add_pem_certificate(ca.pem);
+        }
         Ok(Self {
             queue: url.to_owned(),
             endpoint: format!("{scheme}://{authority}"),
             region: region(authority.host()),
+            tls: TlsContext::builder()
+                .with_trust_store(roots)
+                .build()
+                .map_err(|error| chain(&error))?,
             timeout,
             client: OnceCell::new(),
         })
@@ -74,7 +83,12 @@ impl Sqs {
             .or_else(EnvironmentVariableRegionProvider::new())
             .or_else(USUAL_REGION);
         let config = aws_config::defaults(BehaviorVersion::v2026_12_14())
-            .http_client(Builder::new().tls_provider(tls).build_https())
+            .http_client(
+                Builder::new()
+                    .tls_provider(tls)
+                    .tls_context(self.tls.clone())
+                    .build_https(),
+            )
             // The relay tries again, and counts.
             .retry_config(RetryConfig::disabled())
             .region(region);
@@ -83,6 +97,9 @@ impl Sqs {
     }
 
     async fn put(&self, message: &Message) -> Answer {
+        if message.body.is_empty() {
+            return Answer::refused("the body is empty, and SQS takes no empty message");
+        }
         let client = self.client.get_or_init(|| self.connect()).await;
         let text = std::str::from_utf8(&message.body).ok();
         let text = text.filter(|text| text.chars().all(is_allowed));
@@ -122,9 +139,17 @@ impl Outlet for Sqs {
 
 /// Reads the region out of the host of a queue.
 fn region(host: &str) -> Option<Region> {
-    let (names, _) = host.split_once(".amazonaws.")?;
-    let mut names = names.split('.').skip_while(|name| *name != "sqs");
-    names.nth(1).map(|region| Region::new(region.to_owned()))
+    let (names, _) = [".amazonaws.", ".api.aws", ".api.amazonwebservices."]
+        .iter()
+        .find_map(|domain| host.split_once(domain))?;
+    let region = match names.split('.').collect::<Vec<_>>()[..] {
+        [.., "sqs" | "sqs-fips", region]
+        | [.., "sqs" | "sqs-fips", region, "vpce"]
+        | [region, "queue"] => region,
+        ["queue"] => USUAL_REGION,
+        _ => return None,
+    };
+    Some(Region::new(region.to_owned()))
 }
 
 /// Names the thing that a message is about; the queue keeps those of one name in their order.
@@ -169,9 +194,19 @@ mod tests {
 
     #[test]
     fn a_queue_tells_its_region() {
-        let region = |url| Sqs::new(url, Duration::ZERO).unwrap().region;
+        let region = |url| Sqs::new(url, None, Duration::ZERO).unwrap().region;
         let known = region("https://sqs.eu-west-1.amazonaws.com/123456789012/orders.fifo");
         assert_eq!(known, Some(Region::new("eu-west-1")));
+        for host in [
+            "sqs-fips.r-1.amazonaws.com",
+            "sqs.r-1.api.aws",
+            "sqs-fips.r-1.api.aws",
+            "sqs.r-1.amazonaws.com.cn",
+            "sqs.r-1.api.amazonwebservices.com.cn",
+            "r-1.queue.amazonaws.com",
+        ] {
+            assert_eq!(super::region(host), Some(Region::new("r-1")), "{host}");
+        }
         let inside =
             region("https://vpce-1-2.sqs.us-west-2.vpce.amazonaws.com/123456789012/orders");
         assert_eq!(inside, Some(Region::new("us-west-2")));
@@ -181,7 +216,7 @@ mod tests {
             "https://sqs.eu-west-1.amazonaws.com",
             "ftp://host/1/q",
         ] {
-            assert!(Sqs::new(url, Duration::ZERO).is_err(), "{url}");
+            assert!(Sqs::new(url, None, Duration::ZERO).is_err(), "{url}");
         }
     }
 

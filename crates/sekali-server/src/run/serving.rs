@@ -45,7 +45,7 @@ impl Base {
         Ok(Self {
             role,
             store,
-            metrics: Arc::new(Metrics::new(lock.as_ref())),
+            metrics: Arc::new(Metrics::new(config.metrics.negative_buckets, lock.as_ref())),
             lock,
             traces: Traces::start(config)?.map(Arc::new),
             routes: Default::default(),

@@ -20,6 +20,11 @@ use super::waiting::Waiting;
 
 mod told;
 
+/// The buckets of the timestamp drift, in seconds.
+const DRIFT: [f64; 14] = [
+    -300.0, -60.0, -10.0, -1.0, 0.0, 1.0, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0, 3600.0,
+];
+
 pub(super) type Labels<const N: usize> = [(&'static str, Arc<str>); N];
 
 /// The labels of a number, as name and value.
@@ -57,6 +62,8 @@ pub(crate) struct Metrics {
     occurred_to_processed: Histograms,
     received_to_answered: Histograms,
     drift: Histograms,
+    /// A lower drift counts as this one.
+    least_drift: f64,
     batch_len: Histogram,
     applied_len: Histogram,
     rolled_back: Counter,
@@ -86,18 +93,20 @@ struct Hot {
 
 impl Metrics {
     /// Creates all numbers at zero.
-    pub(crate) fn new(lock: Option<&Lock>) -> Self {
+    pub(crate) fn new(negative_buckets: bool, lock: Option<&Lock>) -> Self {
         let seconds: fn() -> Histogram = || Histogram::new(exponential_buckets(0.0005, 2.0, 16));
         let long: fn() -> Histogram = || {
             Histogram::new([
                 0.1, 0.5, 1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 3600.0, 21600.0, 86400.0,
             ])
         };
-        let signed: fn() -> Histogram = || {
-            Histogram::new([
-                -300.0, -60.0, -10.0, -1.0, 0.0, 1.0, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0,
-                3600.0,
-            ])
+        let signed: fn() -> Histogram = || Histogram::new(DRIFT);
+        let unsigned: fn() -> Histogram =
+            || Histogram::new(DRIFT.into_iter().filter(|bound| *bound >= 0.0));
+        let (drift, least_drift) = if negative_buckets {
+            (signed, f64::MIN)
+        } else {
+            (unsigned, 0.0)
         };
         let mut metrics = Self {
             registry: Registry::with_prefix("sekali"),
@@ -112,7 +121,8 @@ impl Metrics {
             unknown: Family::default(),
             occurred_to_processed: Family::new_with_constructor(long),
             received_to_answered: Family::new_with_constructor(seconds),
-            drift: Family::new_with_constructor(signed),
+            drift: Family::new_with_constructor(drift),
+            least_drift,
             batch_len: Histogram::new(exponential_buckets(1.0, 2.0, 9)),
             applied_len: Histogram::new(exponential_buckets(1.0, 2.0, 7)),
             rolled_back: Counter::default(),

@@ -27,6 +27,7 @@ use sekali::receiver::Applications;
 use sekali::{Clock, Status};
 use tokio::runtime::Handle;
 
+use super::floods::is_written;
 use crate::config::{Config, TraceFormat};
 
 /// How long a collector may take.
@@ -297,9 +298,22 @@ impl HttpClient for Client {
         };
         let client = self.client.clone();
         let answer = self.runtime.spawn(async move { client.call(call).await });
-        let answer = answer.await??;
+        let answer = answer.await?.inspect_err(|error| log_failure(error))?;
+        if !(200..300).contains(&answer.status) {
+            log_failure(&format!("the collector answered {}", answer.status));
+        }
         let response = Response::builder().status(answer.status);
         Ok(response.body(answer.body.into())?)
+    }
+}
+
+/// Logs a failed export, which the exporter itself does not report.
+fn log_failure(error: &str) {
+    if is_written("trace", "export_failed") {
+        tracing::warn!(
+            error,
+            "traces could not be sent; check trace.endpoint and trace.headers"
+        );
     }
 }
 

@@ -12,6 +12,7 @@ use crate::support::{Server, Start, at_once, eventually};
 
 const CACHING: &str = include_str!("../../../../examples/response-caching/sekali.toml");
 
+mod keys;
 mod refusals;
 
 /// The shipped application, on the web server that PHP brings.
@@ -112,7 +113,7 @@ fn an_application_answers_each_event_once() {
     let again = send(&server, event);
     assert_eq!((again.status, again.text().as_str()), (200, expected));
     assert_eq!(again.header("content-type"), first.header("content-type"));
-    assert_eq!(application.ledger(), ["evt_1"]);
+    assert_eq!(application.ledger(), [keys::scoped("", "evt_1")]);
 
     // An event that nobody answered is not lost, and its key not used up.
     let other = event.replace("evt_1", "evt_2");
@@ -121,7 +122,7 @@ fn an_application_answers_each_event_once() {
     eventually("the event is answered", || {
         send(&server, &other).text() == expected
     });
-    assert_eq!(application.ledger(), ["evt_2"]);
+    assert_eq!(application.ledger(), [keys::scoped("", "evt_2")]);
 }
 
 /// An application that gives these answers, one to each request, and says what it was asked.
@@ -182,10 +183,11 @@ fn only_final_answers_of_an_application_are_kept() {
         .map(|number| asked[number - 1].contains(&format!("x-sekali-attempt: {number}\r\n")))
         .collect();
     assert_eq!(attempts, [true; 3]);
+    let key = keys::scoped("", "evt_1");
     assert!(
         asked[..3]
             .iter()
-            .all(|asked| asked.contains("idempotency-key: evt_1\r\n"))
+            .all(|asked| asked.contains(&format!("idempotency-key: {key}\r\n")))
     );
 }
 
@@ -202,6 +204,21 @@ fn c27_an_application_is_asked_again_when_it_said() {
     let wait = "select next_attempt_at - received_at from webhook_inbox";
     let wait = server.count(wait, &[]);
     assert!((120_000..140_000).contains(&wait), "{wait} ms");
+}
+
+#[test]
+fn a_retry_after_date_counts_without_a_date_header() {
+    let later = "Retry-After: Fri, 01 Jan 2100 00:00:00 GMT";
+    let (port, _) = scripted(vec![
+        answer("503 Busy", "").replace("Set-Cookie: a=b", later),
+    ]);
+    let server = start_before(port, "");
+    send(&server, &event("e"));
+    let wait = server.count(
+        "select next_attempt_at - received_at from webhook_inbox",
+        &[],
+    );
+    assert!(wait >= 3_600_000, "{wait} ms");
 }
 
 #[test]

@@ -23,6 +23,7 @@ use crate::support::{
 };
 
 mod ordered;
+mod settings;
 #[cfg(feature = "sqs")]
 mod sqs;
 
@@ -32,14 +33,16 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Starts a receiver that hands every order on to a destination.
 fn start(destination: &str) -> Server {
+    receiver(destination).serve()
+}
+
+fn receiver(destination: &str) -> Start {
     let effect = "[[source.effect]]\nkind = \"message\"\nto = \"there\"\n";
     let config = format!(
         "{ORDERS}\n{effect}\n[[destination]]\nid = \"there\"\nretry = {{ base = \"200ms\", cap = \"500ms\", \
          max_attempts = 100 }}\n{destination}\n"
     );
-    Start::new(&config)
-        .env("APPLICATION_SECRET", SECRET)
-        .serve()
+    Start::new(&config).env("APPLICATION_SECRET", SECRET)
 }
 
 fn send(server: &Server, ids: impl Iterator<Item = usize>) {
@@ -224,6 +227,9 @@ fn rival_24_a_broker_that_forgets_its_connections_gets_new_ones() {
     let taken = runtime.block_on(take(&broker.url()));
     let events: BTreeSet<&String> = taken.iter().map(|(_, body)| body).collect();
     assert_eq!(events.len(), 30);
+    // A broker takes seconds to start, so these share it.
+    settings::an_alarm_makes_no_duplicates(&broker);
+    settings::rabbitmq_takes_encoded_logins_over_tls(&broker);
 }
 
 /// Makes a queue that stays, and gets everything.

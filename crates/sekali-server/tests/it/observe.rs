@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::support::{
-    Connection, ORDERS, Server, Start, eventually, hook, now, order, orders_with,
+    Application, Connection, ORDERS, Server, Start, eventually, hook, now, order, orders_with,
 };
 
 fn typed(kind: &str, entity_id: &str, version: i64) -> String {
@@ -318,4 +318,33 @@ fn the_demo_ends_in_the_expected_documents() {
         .unwrap();
     assert_eq!(again.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&again.stderr).contains("holds a demo already"));
+}
+
+#[test]
+fn drift_can_be_kept_from_going_negative() {
+    for (setting, is_negative) in [("", true), ("[metrics]\nnegative_buckets = false", false)] {
+        let server = Server::start(&format!("{ORDERS}\n{setting}"));
+        hook("e", order("o", 1, "paid"))
+            .timestamp(now() + 100)
+            .send(&server);
+        assert_eq!(
+            server.internal("/metrics").text().contains("le=\"-"),
+            is_negative
+        );
+        let sum = server.metric("sekali_timestamp_drift_seconds_sum{source=\"orders\"} ");
+        assert_eq!(sum < 0.0, is_negative);
+    }
+}
+
+#[test]
+fn traces_that_the_collector_refuses_are_logged() {
+    let port = Application::answering(0, |_| 404).port();
+    let server = Server::start(&format!(
+        "{ORDERS}\n[trace]\nendpoint = 'http://127.0.0.1:{port}/wrong'"
+    ));
+    hook("e", order("o", 1, "paid")).send(&server);
+    server.terminate();
+    eventually("the failure is logged", || {
+        server.log().contains("the collector answered 404")
+    });
 }

@@ -72,6 +72,8 @@ pub struct MapRule {
     pub entity_type: Option<Places>,
     /// Where the entity's id is.
     pub entity_id: Option<Places>,
+    /// Whether `decoded-header:` removes the quotes around a value, except in the event id.
+    pub quoted_headers: bool,
     /// Further types under which an entity with this id may be stored.
     pub former_entity_types: Vec<String>,
     /// Where the version is.
@@ -120,7 +122,8 @@ mod tests {
             for rule in &all.rules {
                 let changes_key = [&rule.event_type, &rule.entity_type, &rule.entity_id]
                     .iter()
-                    .any(|places| places.is_some());
+                    .any(|places| places.is_some())
+                    || rule.quoted_headers;
                 let changes_id = rule.event_id_suffix.is_some() || rule.repeats.is_some();
                 assert!(
                     !changes_key || rule.revision > Revision::First,

@@ -31,6 +31,8 @@ impl Rules {
             if own.event_type.is_some() {
                 rule.event_type = None;
             }
+            // The scope is part of an event's identity.
+            rule.quoted_headers &= own.scope.is_none();
             // A rule's time is that of its entity.
             let loses_entity = own.entity_id.is_some() && rule.entity_id.take().is_some();
             if loses_entity || own.version.is_some() || own.occurred_at.is_some() {
@@ -111,6 +113,16 @@ impl Rules {
 }
 
 impl<'r> Matched<'r> {
+    /// Returns a lookup that reads headers as these rules say.
+    pub(crate) fn reading<'a>(&self, lookup: Lookup<'a>) -> Lookup<'a> {
+        Lookup {
+            view: lookup
+                .view
+                .unquoting(self.iter().any(|rule| rule.quoted_headers)),
+            ..lookup
+        }
+    }
+
     /// Returns the places of the last rule that sets a key, or else those of the map.
     pub(crate) fn places(
         &self,

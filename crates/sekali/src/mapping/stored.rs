@@ -35,12 +35,12 @@ impl Mapping {
             .map(|revision| self.rules.matched_as(&event_type, lookup, revision));
         let entity = |rules: &Matched<'_>| EntityKey {
             entity_type: read_again(
-                lookup,
+                &rules.reading(*lookup),
                 rules.places(|rule| &rule.entity_type, &self.entity_type),
                 &stored.entity_type,
             ),
             entity_id: read_again(
-                lookup,
+                &rules.reading(*lookup),
                 rules.places(|rule| &rule.entity_id, &self.entity_id),
                 &stored.entity_id,
             ),
@@ -79,7 +79,7 @@ impl Mapping {
             .rules
             .matched_as(&event_type, lookup, self.rules.revision);
         read_again(
-            lookup,
+            &rules.reading(*lookup),
             rules.places(|rule| &rule.event_type, &self.event_type),
             &event.event_type,
         )

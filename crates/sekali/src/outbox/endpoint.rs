@@ -6,7 +6,7 @@ use super::{Answer, Message, Outlet, Sending};
 use crate::clock::Clock;
 use crate::error::{Error, Result};
 use crate::event::StoredAnswer;
-use crate::forward::{Forward, ForwardConfig, Forwarder, retry_after};
+use crate::forward::{Forward, ForwardConfig, Forwarder, HeaderEncoding, retry_after};
 
 /// What an answer says about its message for good: it is gone, or too large.
 const NEVER: [u16; 2] = [410, 413];
@@ -36,6 +36,13 @@ impl Endpoint {
         })
     }
 
+    /// Sets how values are written into headers.
+    #[must_use]
+    pub fn with_header_encoding(mut self, encoding: HeaderEncoding) -> Self {
+        self.forward.header_encoding = encoding;
+        self
+    }
+
     async fn post(&self, message: &Message) -> Answer {
         let attempt = message.attempt.to_string();
         let entity = (!message.entity_id.is_empty()).then_some(message.entity_id.as_str());
@@ -61,7 +68,7 @@ impl Endpoint {
             .forward
             .request(&message.id, about, payload, self.clock.now_ms());
         match call {
-            Ok(call) => judge(self.forwarder.call(call).await),
+            Ok(call) => judge(self.forwarder.call(call).await, self.clock.now_ms()),
             Err(problem) => Answer::refused(problem),
         }
     }
@@ -73,7 +80,7 @@ impl Outlet for Endpoint {
     }
 }
 
-fn judge(answer: Result<StoredAnswer, String>) -> Answer {
+fn judge(answer: Result<StoredAnswer, String>, now_ms: i64) -> Answer {
     let answer = match answer {
         Ok(answer) => answer,
         Err(problem) => return Answer::unavailable(problem),
@@ -89,7 +96,7 @@ fn judge(answer: Result<StoredAnswer, String>) -> Answer {
     };
     Answer {
         http_status: Some(status),
-        ..judged.again_after(retry_after(&answer))
+        ..judged.again_after(retry_after(&answer, now_ms))
     }
 }
 
@@ -101,11 +108,14 @@ mod tests {
     #[test]
     fn answers_say_whether_the_message_is_taken_and_whose_fault_it_is() {
         let judge = |status| {
-            let answer = judge(Ok(StoredAnswer {
-                status,
-                headers: vec![("retry-after".into(), "7".into())],
-                body: Vec::new(),
-            }));
+            let answer = judge(
+                Ok(StoredAnswer {
+                    status,
+                    headers: vec![("retry-after".into(), "7".into())],
+                    body: Vec::new(),
+                }),
+                0,
+            );
             assert_eq!(answer.http_status, Some(status));
             answer.failure
         };

@@ -28,8 +28,17 @@ impl Applications {
         Self::reading(MAX_ANSWER_BYTES)
     }
 
+    /// Creates a client that also trusts the certificate authorities of a PEM file.
+    pub fn trusting(pem: &[u8]) -> Result<Self> {
+        Self::build(MAX_ANSWER_BYTES, Some(pem))
+    }
+
     /// Makes what connects to them and reads so much of an answer.
     pub fn reading(max_body_bytes: usize) -> Result<Self> {
+        Self::build(max_body_bytes, None)
+    }
+
+    fn build(max_body_bytes: usize, further_roots: Option<&[u8]>) -> Result<Self> {
         let limits = Limits {
             within: Duration::MAX,
             max_body_bytes,
@@ -37,7 +46,7 @@ impl Applications {
             keeps_open: true,
         };
         Ok(Self {
-            client: Client::new(limits, None)?,
+            client: Client::new(limits, further_roots)?,
         })
     }
 

@@ -146,7 +146,11 @@ impl Idempotent {
                 let Ok(given) = run(request).await;
                 let (given, answer) = read(given).await;
                 response = Some(given);
-                judge(answer, &FinalAnswers::ClientErrorsAndRedirects)
+                judge(
+                    answer,
+                    &FinalAnswers::ClientErrorsAndRedirects,
+                    app.clock.now_ms(),
+                )
             };
             let kept = app.applier.answer(&source, held, work).await;
             kept.map(|()| response)

@@ -373,6 +373,7 @@ impl SourceSettings {
                 .map_err(|_| self.error("store_headers", format!("{name} is no header name")))?;
             names.push(name);
         }
-        Ok(KeptHeaders::new(names))
+        let key_entry = self.forward.as_ref().and_then(ForwardSettings::key_entry);
+        Ok(KeptHeaders::new(names, key_entry))
     }
 }

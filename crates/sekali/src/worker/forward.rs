@@ -93,7 +93,7 @@ impl Worker {
             (Ok(_), None) => Err("this process forwards nothing".to_owned()),
             (Err(problem), _) => Err(problem),
         };
-        match judge(answer, &forward.final_answers) {
+        match judge(answer, &forward.final_answers, self.clock.now_ms()) {
             Ok(answer) => {
                 prepared.answer = Some(answer);
                 prepared.took = began.elapsed();

@@ -37,6 +37,7 @@ impl Made {
 pub(super) async fn make(init: &Init, setup: &str) -> anyhow::Result<Made> {
     let mut config = format!(
         "# `sekali check --strict` tells whether this file can be used, `sekali init -` shows every key.\n\n\
+         [metrics]\nnegative_buckets = false     # strict OpenMetrics parsers refuse them\n\n\
          [store]\nurl = {}\n",
         quoted(init.store.as_deref().unwrap_or("sqlite:sekali.db"))
     );

@@ -32,7 +32,7 @@ impl Observer for Metrics {
             .inc();
         hot.answered.observe(received.seconds);
         if let Some(drift) = received.drift_seconds {
-            hot.drift.observe(drift);
+            hot.drift.observe(drift.max(self.least_drift));
         }
         if let (Outcome::Accepted, Some(event_type)) = (outcome, received.event_type) {
             let source: Arc<str> = received.source.into();

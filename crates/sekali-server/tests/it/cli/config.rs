@@ -199,6 +199,7 @@ fn init_writes_what_runs_a_configuration_that_is_there() {
     both.assert(0, "compose.yaml was written");
     both.assert(0, "server.listen = \"0.0.0.0:8686\"");
     assert!(start.read("Dockerfile").contains("ENTRYPOINT"));
+    assert!(start.read("Dockerfile").contains("ca-certificates.crt"));
     let mount = "./schema.sql:/data/schema.sql:ro";
     assert!(start.read("compose.yaml").contains(mount));
     assert_eq!(start.read("sekali.toml"), config);

@@ -8,6 +8,14 @@ use sekali_testkit::sqs::{LOGIN, Sqs, queue};
 use super::{ORDERS, count, send, wait_sent};
 use crate::support::{Server, Start, eventually, hook, order};
 
+/// A source that does not read its bodies, so that they may be empty.
+const PINGS: &str = "[[source]]
+id = 'pings'
+scheme = 'timestamped'
+secrets = ['env:ORDERS_SECRET']
+map.event_id = 'header:X-Webhook-Id'
+effect = [{ kind = 'message', to = 'there' }]";
+
 fn start(queue: &str, settings: &str) -> Server {
     let config = format!(
         "{ORDERS}\n[[source.effect]]\nkind = \"message\"\nto = \"there\"\n\n[[destination]]\nid = \"there\"\nkind = \"sqs\"\n \
@@ -18,13 +26,13 @@ fn start(queue: &str, settings: &str) -> Server {
         .fold(Start::new(&config), |start, (name, value)| {
             start.env(name, value)
         });
-    start.serve()
+    start.env("AWS_EC2_METADATA_DISABLED", "true").serve()
 }
 
 #[test]
 fn a_queue_gets_each_message_once_it_is_there() {
     let sqs = Sqs::start();
-    let server = start(&queue(sqs.port(), "orders"), "");
+    let server = start(&queue(sqs.port(), "orders"), PINGS);
     send(&server, 0..10);
     eventually("there is no queue", || count(&server, "failed") > 0);
     sqs.create("orders");
@@ -33,6 +41,13 @@ fn a_queue_gets_each_message_once_it_is_there() {
     let large = order("large", 1, &"x".repeat(1_200_000));
     assert_eq!(hook("large", large).send(&server).says(), "202 accepted");
     eventually("it is given up", || count(&server, "dead_letter") == 1);
+    assert_eq!(
+        hook("empty", "").to("pings").send(&server).says(),
+        "202 accepted"
+    );
+    eventually("the empty one is given up", || {
+        count(&server, "dead_letter") == 2
+    });
     let taken = sqs.take("orders");
     let ids: BTreeSet<&String> = taken.iter().map(|(id, _)| id).collect();
     assert_eq!((taken.len(), ids.len()), (10, 10));

@@ -64,3 +64,28 @@ impl TlsServer {
         server
     }
 }
+
+/// The certificates and the key as files that a broker can read, whichever user runs it.
+pub(crate) struct TlsFiles {
+    _folder: tempfile::TempDir,
+    pub(crate) ca: String,
+    pub(crate) certificate: String,
+    pub(crate) key: String,
+}
+
+impl TlsFiles {
+    pub(crate) fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let write = |name: &str, content: &[u8]| {
+            let path = folder.path().join(name);
+            std::fs::write(&path, content).unwrap();
+            path.display().to_string()
+        };
+        Self {
+            ca: write("ca.pem", CA.as_bytes()),
+            certificate: write("server.pem", CERTIFICATE),
+            key: write("key.pem", KEY),
+            _folder: folder,
+        }
+    }
+}
