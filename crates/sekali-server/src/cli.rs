@@ -251,3 +251,17 @@ fn failed(error: &anyhow::Error) -> ExitCode {
     };
     ExitCode::from(code)
 }
+
+/// Returns whether an event matches `--where`. Prints a note if the filter does not finish.
+fn matches_where(
+    filter: Option<&sekali::effect::Filter>,
+    event_id: &str,
+    body: Option<&[u8]>,
+) -> bool {
+    filter.is_none_or(|filter| {
+        filter.try_choose(body).unwrap_or_else(|problem| {
+            output::note(&format!("{event_id} is left out: {problem}"));
+            false
+        })
+    })
+}

@@ -192,7 +192,7 @@ impl Listener {
             .as_ref()
             .is_none_or(|source| *source == message.source)
             && (types.is_empty() || patterns.any(|one| matches_pattern(one, &message.event_type)))
-            && self.filter.iter().all(|filter| filter.chooses(Some(body)))
+            && super::matches_where(self.filter.as_ref(), &message.event_id, Some(body))
     }
 
     /// Gives an event to the application, once that is there.

@@ -4,8 +4,11 @@
 //! as before. No request is lost on the way: connections stay open, and each request is answered by whatever counts when it
 //! arrives.
 
+use std::sync::Arc;
+
 use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::oneshot;
 
 use super::serving::{Base, Serving};
 use crate::config::Config;
@@ -13,30 +16,42 @@ use crate::config::Config;
 /// How a process changes its configuration.
 pub(crate) struct Reload {
     asked: Signal,
-    read: Box<dyn Fn() -> anyhow::Result<Config> + Send>,
+    read: Arc<dyn Fn() -> anyhow::Result<Config> + Send + Sync>,
+    /// The result of a read that has begun. A pipe may take long, and must not delay a shutdown.
+    reading: Option<oneshot::Receiver<anyhow::Result<Config>>>,
 }
 
 impl Reload {
     /// Listens from now on for the signal that asks for it.
     pub(crate) fn new(
-        read: impl Fn() -> anyhow::Result<Config> + Send + 'static,
+        read: impl Fn() -> anyhow::Result<Config> + Send + Sync + 'static,
     ) -> anyhow::Result<Self> {
         let asked = signal(SignalKind::hangup()).context("could not listen for signals")?;
         Ok(Self {
             asked,
-            read: Box::new(read),
+            read: Arc::new(read),
+            reading: None,
         })
     }
 }
 
 /// Waits until the configuration is to be changed, and reads it.
 pub(super) async fn next(reload: &mut Option<Reload>) -> anyhow::Result<Config> {
-    if let Some(reload) = reload
-        && reload.asked.recv().await.is_some()
-    {
-        return (reload.read)();
-    }
-    std::future::pending().await
+    let Some(reload) = reload else {
+        return std::future::pending().await;
+    };
+    let reading = if let Some(reading) = &mut reload.reading {
+        reading
+    } else {
+        reload.asked.recv().await;
+        let (done, reading) = oneshot::channel();
+        let read = reload.read.clone();
+        std::thread::Builder::new().spawn(move || drop(done.send(read())))?;
+        reload.reading.insert(reading)
+    };
+    let config = reading.await;
+    reload.reading = None;
+    config.context("reading the configuration panicked")?
 }
 
 impl Serving {

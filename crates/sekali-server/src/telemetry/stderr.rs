@@ -1,13 +1,12 @@
 //! Writes the log on a thread of its own. If standard error fails or nobody reads it, lines are lost and nothing else is.
 
-use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _, Write};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use crate::config::LogFormat;
-use crate::unsafe_text::is_unsafe;
+use crate::unsafe_text::escape_json;
 
 /// How many bytes of lines may wait.
 const MAX_QUEUED: usize = 4 << 20;
@@ -94,15 +93,12 @@ impl Write for Tail {
 
 /// Escapes what terminals and log collectors would act on. In JSON that can only be inside a string, where this escape is valid.
 fn escaped(line: &[u8], has_colours: bool) -> String {
-    let mut text = String::with_capacity(line.len());
-    for character in String::from_utf8_lossy(line).chars() {
-        if is_unsafe(character) && !(has_colours && character == '\x1b') {
-            let _ = write!(text, "\\u{:04x}", u32::from(character));
-        } else {
-            text.push(character);
-        }
+    let text = String::from_utf8_lossy(line);
+    if has_colours {
+        Vec::from_iter(text.split('\x1b').map(escape_json)).join("\x1b")
+    } else {
+        escape_json(&text).into_owned()
     }
-    text
 }
 
 /// Waits a moment for the queued lines when it is dropped.

@@ -8,6 +8,7 @@ use sekali::effect::Filter as PayloadFilter;
 use sekali::store::{EventFilter, FindSpan, NextEvents, ReadEvents, StoredEvent};
 
 use super::filter::Filter;
+use crate::cli::matches_where;
 
 /// How many numbers are asked for at once.
 const LEN: usize = 5_000;
@@ -103,8 +104,11 @@ impl Walk<'_> {
                 let (events, looked_at) = self.store.read(read).await?;
                 seqs.drain(..looked_at);
                 for event in events {
-                    let mut filters = self.payload.iter();
-                    if filters.all(|filter| filter.chooses(event.body.as_deref())) {
+                    if matches_where(
+                        self.payload.as_ref(),
+                        &event.row.event_id,
+                        event.body.as_deref(),
+                    ) {
                         act(event)?;
                     }
                 }

@@ -28,7 +28,8 @@ struct Member {
 impl Sample {
     pub(super) fn read(path: &Path, preset: Option<&Preset>) -> anyhow::Result<Self> {
         let name = path.display();
-        let body = std::fs::read(path).with_context(|| format!("could not read {name}"))?;
+        let body =
+            crate::config::files::read(path).with_context(|| format!("could not read {name}"))?;
         let mut json = Json::parse(&body)
             .map_err(|error| syntax_error(&body, &error))
             .with_context(|| format!("{name} has to hold one event, as JSON in UTF-8"))?;
