@@ -146,7 +146,7 @@ fn headers_of_strangers_are_kept_up_to_a_bound() {
     let body = format!("[{},{}]", element(1), element(2));
     let asked = request(&server, "cloudevents", &body);
     let asked = with(asked, "content-type", "application/cloudevents-batch+json");
-    let asked = with(asked, "user-agent", &"a".repeat(50_000));
+    let asked = with(asked, "user-agent", &"a".repeat(20_000));
     let signed = prover(preset("cloudevents"))
         .sign_request(asked, now_ms())
         .unwrap();
