@@ -11,13 +11,10 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::db::Store;
+use crate::claims::Claims;
 use crate::error::{Error, Result};
 use crate::event::{Delivery, Receipt, Rejected};
-use crate::limits::Limits;
-use crate::observer::Observer;
 use crate::under_way::UnderWay;
-use crate::wake::Wake;
 
 mod batch;
 mod rejected;
@@ -59,12 +56,8 @@ pub struct AdmissionTasks {
 
 impl Admission {
     /// Starts admission into a store.
-    pub(crate) fn start(
-        store: Store,
-        limits: Limits,
-        observer: Arc<dyn Observer>,
-        wake: Wake,
-    ) -> (Self, AdmissionTasks) {
+    pub(crate) fn start(claims: Claims) -> (Self, AdmissionTasks) {
+        let (store, limits) = (claims.store.clone(), claims.limits);
         let (queue, waiting) = mpsc::channel(limits.admission_queue_len);
         let (rejected, refused) = mpsc::channel(limits.rejected_queue_len);
         let overflow = Arc::new(rejected::Overflow::default());
@@ -73,16 +66,10 @@ impl Admission {
             true => 1,
             false => limits.admission_batches_at_once,
         };
-        let returns = batch::Returns {
-            store: store.clone(),
-            wake: wake.clone(),
-        };
+        let returns = batch::Returns(Arc::new(claims.clone()));
         let batches = batch::Batches {
             returns: returns.clone(),
-            store: store.clone(),
-            limits,
-            observer,
-            wake,
+            claims,
             under_way: UnderWay::default(),
         };
         let supervisor = store.supervisor().clone();

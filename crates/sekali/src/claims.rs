@@ -11,16 +11,19 @@ use tokio::sync::watch;
 
 use crate::db::{Store, Transaction};
 use crate::error::{Error, Result, chain};
+use crate::event::Claimed;
 use crate::limits::Limits;
 use crate::observer::Observer;
 use crate::store::{Claim, GiveBack, LookAtEnds, Queue, Renew, Seen, Share, Taken};
 use crate::wake::Wake;
 
 mod ends;
+mod handover;
 mod holding;
 mod line;
 mod share;
 
+pub(crate) use handover::{IdleWorkers, Reservation};
 pub(crate) use holding::Holding;
 pub(crate) use line::Line;
 pub(crate) use share::Shares;
@@ -30,6 +33,14 @@ pub(crate) const REST: Duration = Duration::from_secs(1);
 /// How often what must be there is read again before it is left for later, and how long it rests between.
 const READS: u32 = 8;
 const READ_AGAIN: Duration = Duration::from_millis(5);
+
+/// Leased work for one worker.
+pub(crate) struct Job {
+    pub(crate) taken: Taken,
+    pub(crate) holding: Holding,
+    /// The events, if admission handed them over. Otherwise they have to be read.
+    pub(crate) events: Option<Vec<Claimed>>,
+}
 
 /// What those share who work on a queue; clones share it.
 #[derive(Clone)]
@@ -41,6 +52,7 @@ pub(crate) struct Claims {
     pub(crate) wake: Wake,
     pub(crate) stop: watch::Receiver<bool>,
     pub(crate) shares: Shares,
+    pub(crate) idle: IdleWorkers,
     /// Makes the tokens of this process's leases differ from those of every other.
     pub(crate) node: u64,
     pub(crate) count: Arc<AtomicU64>,
@@ -49,29 +61,35 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
-    /// Waits for something to work on; `None` once it is to stop.
-    pub(crate) async fn next(&self) -> Option<(Taken, Holding)> {
+    /// Waits for the next job. Returns `None` once the engine stops.
+    pub(crate) async fn next(&self) -> Option<Job> {
         let mut stop = self.stop.clone();
         while !*stop.borrow() {
+            if self.wake.take() {
+                self.shares.mark_all_pending();
+            }
+            if !self.shares.is_any_claimable() {
+                match self.idle().await {
+                    Some(job) => return Some(job),
+                    None => continue,
+                }
+            }
             self.look_at_ends().await;
             let (shares, holding) = self.shares.next();
             match self.claim(shares).await {
-                // Some gave way to others that had nothing after all.
-                Ok(taken) if taken.is_empty() && holding.is_part => {}
-                Ok(taken) if taken.is_empty() && !taken.is_more => {
-                    drop(holding);
-                    tokio::select! {
-                        () = self.wake.told() => {}
-                        () = tokio::time::sleep(self.limits.poll) => {}
-                        _ = stop.changed() => {}
-                    }
-                }
+                Ok(taken) if taken.is_empty() && !taken.is_more => {}
                 Ok(taken) => {
-                    // There may be enough for another one, too.
-                    self.wake.also();
-                    return Some((taken, holding));
+                    if taken.is_more || self.shares.is_any_claimable() {
+                        self.wake.one_local();
+                    }
+                    return Some(Job {
+                        taken,
+                        holding,
+                        events: None,
+                    });
                 }
                 Err(error) => {
+                    self.shares.mark_all_pending();
                     drop(holding);
                     self.store_failed(self.queue.claims, &error);
                     tokio::select! {
@@ -84,13 +102,20 @@ impl Claims {
         None
     }
 
+    fn new_token(&self) -> String {
+        format!(
+            "{:016x}-{}",
+            self.node,
+            self.count.fetch_add(1, Ordering::Relaxed)
+        )
+    }
+
     /// Takes what is due of some lines.
     pub(crate) async fn claim(&self, shares: Vec<Share>) -> Result<Taken> {
         if shares.is_empty() {
             // Everything there is rests, or has as many at work as it may.
             return Ok(Taken::default());
         }
-        let number = self.count.fetch_add(1, Ordering::Relaxed);
         let asked: Vec<_> = shares.iter().map(|share| share.source.clone()).collect();
         let claim = Claim {
             queue: self.queue,
@@ -98,12 +123,14 @@ impl Claims {
             max_len: self.limits.claim_len,
             max_bytes: i64::try_from(self.limits.claim_bytes).unwrap_or(i64::MAX),
             lease_ms: self.lease_ms(),
-            token: format!("{:016x}-{number}", self.node),
+            token: self.new_token(),
         };
         let began = Instant::now();
         let taken = self.store.write(claim).await?;
         taken.surely.holds(began, self.limits.lease);
         self.shares.left_waiting(&asked, &taken.waiting);
+        self.shares
+            .count_claimed(taken.parcels.len() + taken.parked.len());
         Ok(taken)
     }
 
@@ -178,6 +205,7 @@ impl Claims {
                 "leases could not be given back; they run out by themselves"
             );
         }
+        self.wake.announce();
     }
 
     /// Returns the latest failure of the store, if there was one since the last call.

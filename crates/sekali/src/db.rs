@@ -45,6 +45,7 @@ pub use conn::{Conn, Done, Row, Value};
 pub(crate) use convert::Cell;
 pub use guard::Interruption;
 use network::Frame;
+pub(crate) use network::Heard;
 pub(crate) use routine::Routine;
 pub use rows::Kind;
 pub use settings::{Pooler, Safeguard, Schema, StoreSettings};
@@ -262,15 +263,15 @@ impl Store {
     }
 
     /// Tells the other processes that there are events to work on.
-    pub(crate) async fn give_hint(&self) -> Result<()> {
+    pub(crate) async fn give_hint(&self, sender: &str) -> Result<()> {
         match &self.inner.backend {
-            Backend::Postgres(store) => store.give_hint().await,
+            Backend::Postgres(store) => store.give_hint(sender).await,
             Backend::Sqlite(_) | Backend::MySql(_) => Ok(()),
         }
     }
 
     /// Calls back for each hint; ends at once where the database carries none.
-    pub(crate) async fn hear_hints(&self, heard: impl FnMut() + Send) {
+    pub(crate) async fn hear_hints(&self, heard: impl FnMut(Heard<'_>) + Send) {
         if let Backend::Postgres(store) = &self.inner.backend {
             store.hear_hints(heard).await;
         }

@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::admission::{Admission, AdmissionTasks};
-use crate::claims::{Claims, Line, Shares};
+use crate::claims::{Claims, IdleWorkers, Line, Shares};
 use crate::clock::Clock;
 use crate::db::{Conn, Store, Transaction};
 use crate::error::{Error, Result};
@@ -17,9 +17,12 @@ use crate::forward::Forwarder;
 use crate::limits::Limits;
 use crate::observer::{Observer, Silent};
 use crate::outbox::Destination;
+use crate::poller::Poller;
 use crate::relay::{self, Pull, Relay};
 use crate::source::{Entrance, Sources};
-use crate::store::{EVENTS, MESSAGES, PendingDestinations, PendingSources, take_over_all};
+use crate::store::{
+    EVENTS, MESSAGES, PendingDestinations, PendingSources, WorkKind, take_over_all,
+};
 use crate::wake::Wake;
 use crate::worker::{Applier, Watchdog, Worker, lines, longest_lease};
 
@@ -99,37 +102,17 @@ impl Engine {
         if store.claim_first() && store.is_alone() {
             store.write(TakeOver).await?;
         }
-        let (wake, (stop, stopped), (rest, rested)) = (Wake::default(), End::new(), End::new());
+        let (wake, (stop, stopped), (rest, rested)) = (Wake::new(), End::new(), End::new());
         let handing = Handing::new(&options, &wake);
         let works = (options.workers > 0).then(|| wake.clone());
         let hands_on = handing.woken().into_iter().filter(|_| options.relays);
         let woken = works.into_iter().chain(hands_on);
-        let hints = wake.carry(&store, woken.collect());
-        let (admission, admission_tasks) = Admission::start(
-            store.clone(),
-            options.limits,
-            options.observer.clone(),
-            wake.clone(),
-        );
+        let hints = wake.start_hints(&store, woken.collect());
         let worker = worker(&store, &options, (&wake, &handing), stopped);
         let (applier, applying) = Applier::start(&worker);
         let worker = worker.until(rested);
-        let supervisor = store.supervisor();
-        let mut workers: Vec<_> = (0..options.workers)
-            .map(|_| supervisor.spawn("worker", worker.clone(), Worker::run))
-            .collect();
-        workers.extend(
-            (options.workers > 0)
-                .then(|| supervisor.spawn("replays", worker.clone(), Worker::replay)),
-        );
-        let watchdog = Watchdog::new(worker.claims.clone(), options.clock.clone());
-        workers.push(supervisor.spawn("watchdog", watchdog, Watchdog::run));
-        let mut pull = None;
-        if options.relays {
-            let (relay, is_needed) = handing.relay(&worker, &options);
-            pull = Some(Pull::new(&relay, handing.fetched));
-            workers.extend(is_needed.then(|| supervisor.spawn("relay", relay, Relay::run)));
-        }
+        let (admission, admission_tasks) = Admission::start(worker.claims.clone());
+        let (workers, pull) = start_tasks(&worker, handing, &options);
         let EngineOptions {
             sources,
             clock,
@@ -203,7 +186,7 @@ impl Engine {
 
     /// Has the workers look at once instead of at their next poll.
     pub fn wake(&self) {
-        self.wake.all_here();
+        self.wake.all_local();
     }
 
     /// Looks for no more work: what is under way is finished, and whoever fetches messages gets none. Deliveries are taken as before;
@@ -225,6 +208,10 @@ impl Engine {
         drop(self.applier);
         for worker in self.workers.into_iter().chain(self.applying) {
             let _ = tokio::time::timeout_at(end, worker).await;
+        }
+        if self.store.carries_hints() {
+            // Idle nodes take over what was admitted last or given back.
+            let _ = tokio::time::timeout_at(end, self.wake.send_hint(&self.store)).await;
         }
     }
 }
@@ -264,8 +251,8 @@ impl Handing {
         let fetched = fetched.filter(|of| of.outlet.is_none());
         Self {
             lines: relay::lines(&options.destinations, &options.retired),
-            relay: wake.beside(),
-            fetched: fetched.map(|of| (of.id.clone(), wake.beside())).collect(),
+            relay: wake.sibling(),
+            fetched: fetched.map(|of| (of.id.clone(), wake.sibling())).collect(),
         }
     }
 
@@ -285,12 +272,77 @@ impl Handing {
             shares: Shares::new(lines, options.limits, options.limits.lease),
             wake: self.relay.clone(),
             store_error: Arc::default(),
+            idle: IdleWorkers::default(),
             ..worker.claims.clone()
         };
         let ends = (options.sources.clone(), options.destinations.clone());
         let relay = Relay::new(claims, options.clock.clone(), ends);
         (relay, is_needed)
     }
+}
+
+/// Starts the tasks that look for work, and the poller that wakes them.
+fn start_tasks(
+    worker: &Worker,
+    handing: Handing,
+    options: &EngineOptions,
+) -> (Vec<JoinHandle<()>>, Option<Pull>) {
+    let Claims {
+        store,
+        wake,
+        limits,
+        stop,
+        ..
+    } = &worker.claims;
+    let supervisor = store.supervisor();
+    let mut poller = Poller {
+        store: store.clone(),
+        clock: options.clock.clone(),
+        wake: wake.clone(),
+        interval: limits.poll,
+        shortest_lease: options
+            .sources
+            .iter()
+            .filter_map(|source| source.held_for)
+            .fold(limits.lease, Duration::min),
+        subscribers: Vec::new(),
+        stop: stop.clone(),
+    };
+    let pending = poller.subscribe(
+        WorkKind::Events,
+        wake.sibling(),
+        longest_lease(&options.sources, limits),
+    );
+    let watchdog = Watchdog::new(worker.claims.clone(), options.clock.clone(), pending);
+    let mut tasks = vec![supervisor.spawn("watchdog", watchdog, Watchdog::run)];
+    if options.workers > 0 {
+        poller.subscribe(WorkKind::Events, wake.clone(), Duration::ZERO);
+        tasks.extend(
+            (0..options.workers).map(|_| supervisor.spawn("worker", worker.clone(), Worker::run)),
+        );
+        let due = poller.subscribe(WorkKind::Replays, wake.sibling(), Duration::MAX);
+        tasks.push(
+            supervisor.spawn("replays", (worker.clone(), due), |(worker, due)| {
+                worker.replay(due)
+            }),
+        );
+    }
+    let pull = options.relays.then(|| {
+        let (relay, is_needed) = handing.relay(worker, options);
+        let pull = Pull::new(&relay, handing.fetched);
+        if is_needed {
+            poller.subscribe(WorkKind::Messages, handing.relay, Duration::ZERO);
+            let paused = poller.subscribe(WorkKind::Pauses, wake.sibling(), Duration::MAX);
+            tasks.push(
+                supervisor.spawn("relay", (relay, paused), |(relay, paused)| {
+                    relay.run(paused)
+                }),
+            );
+        }
+        pull
+    });
+    tasks.push(supervisor.spawn("poller", poller, Poller::run));
+    (tasks, pull)
 }
 
 /// Makes what all workers of a process share.
@@ -319,6 +371,7 @@ fn worker(
             node: fastrand::u64(..),
             count: Arc::new(AtomicU64::new(0)),
             store_error: Arc::default(),
+            idle: IdleWorkers::default(),
         },
         sources: sources.clone(),
         clock: options.clock.clone(),

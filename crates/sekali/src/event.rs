@@ -211,7 +211,8 @@ impl Claimed {
     pub(crate) fn new(
         event: &NewEvent,
         source: &str,
-        (seq, token): (i64, &str),
+        seq: i64,
+        token: Option<&str>,
         received_at: i64,
     ) -> Self {
         Self {
@@ -231,7 +232,7 @@ impl Claimed {
             was_taken_over: false,
             waited_for: None,
             bypasses_equal_version: false,
-            token: Some(token.to_owned()),
+            token: token.map(str::to_owned),
             traceparent: event.traceparent.clone(),
             headers: event.headers.clone(),
             body: Some(event.body.to_vec()),

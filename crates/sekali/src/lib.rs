@@ -58,6 +58,7 @@ pub mod observer;
 pub mod order;
 pub mod outbox;
 mod pattern;
+mod poller;
 mod predecessor;
 pub mod private;
 pub mod reason;

@@ -46,7 +46,7 @@ pub struct Limits {
     pub apply_budget: Duration,
     /// After how long the statements of one event are interrupted.
     pub effect_timeout: Duration,
-    /// How long a worker sleeps when nothing is due and nobody wakes it.
+    /// How often the database is asked for work that was not announced. An idle node on PostgreSQL asks less often.
     pub poll: Duration,
 }
 

@@ -14,13 +14,14 @@ use futures_util::FutureExt as _;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 
-use crate::claims::{Claims, Line, REST, held};
+use crate::claims::{Claims, Job, Line, REST, held};
 use crate::clock::Clock;
 use crate::outbox::{Answer, Destination};
 use crate::source::Sources;
 use crate::store::{
     HeldMessage, PausedDestinations, ReadMessages, SettleMessages, SettledMessage, Surely, Taken,
 };
+use crate::wake::Wake;
 
 mod chains;
 mod health;
@@ -114,10 +115,10 @@ impl Relay {
     }
 
     /// Works until it is told to stop; what is on its way then is finished, and the rest given back.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(self, paused: Wake) {
         let (mut served, mut stop) = (JoinSet::new(), self.claims.stop.clone());
         // What an operator paused is not tried even once.
-        while !self.look_at_pauses().await && !*stop.borrow() {
+        while self.look_at_pauses().await.is_none() && !*stop.borrow() {
             tokio::select! {
                 () = tokio::time::sleep(REST) => {}
                 _ = stop.changed() => {}
@@ -127,10 +128,14 @@ impl Relay {
         served.spawn(async move {
             let supervisor = relay.claims.store.supervisor().clone();
             supervisor
-                .keep("pauses", || relay.keep_looking_at_pauses())
+                .keep("pauses", || relay.keep_looking_at_pauses(&paused))
                 .await;
         });
-        while let Some((taken, mut holding)) = self.claims.next().await {
+        self.claims.shares.mark_all_pending();
+        while let Some(Job {
+            taken, mut holding, ..
+        }) = self.claims.next().await
+        {
             while served.try_join_next().is_some() {}
             let (taken, blocking) = (Mutex::new(taken), &self.blocking);
             let read = |taken| ReadMessages {
@@ -153,7 +158,7 @@ impl Relay {
                     relay.serve(&destination, messages, part).await;
                     drop(holding);
                     // There may be more for it.
-                    relay.claims.wake.also();
+                    relay.claims.wake.one_local();
                 });
             }
             self.claims.give_back(taken).await;
@@ -165,30 +170,33 @@ impl Relay {
     }
 
     /// Leaves destinations alone for as long as an operator wants that.
-    async fn keep_looking_at_pauses(&self) {
+    async fn keep_looking_at_pauses(&self, paused: &Wake) {
         let mut stop = self.claims.stop.clone();
-        while !*stop.borrow() {
+        // The poller reports that a destination is paused, but not that the last one was resumed.
+        let mut may_be_paused = true;
+        loop {
             tokio::select! {
-                () = tokio::time::sleep(self.claims.limits.poll) => {}
-                _ = stop.changed() => {}
+                () = tokio::time::sleep(self.claims.limits.poll), if may_be_paused => {}
+                () = paused.wait(), if !may_be_paused => {}
+                _ = stop.wait_for(|stop| *stop) => return,
             }
-            // Where it fails, everything stays as it is.
-            self.look_at_pauses().await;
+            may_be_paused = self.look_at_pauses().await != Some(0);
         }
     }
 
-    async fn look_at_pauses(&self) -> bool {
+    /// Applies the operators' pauses and counts them. If they cannot be read, nothing changes.
+    async fn look_at_pauses(&self) -> Option<usize> {
         let paused = match self.claims.store.read(PausedDestinations).await {
             Ok(paused) => paused,
             Err(error) => {
                 self.claims
                     .store_failed("read which destinations are paused", &error);
-                return false;
+                return None;
             }
         };
         let is_paused = |id: &str| paused.iter().any(|row| row.id == id);
         self.claims.shares.pause(is_paused);
-        true
+        Some(paused.len())
     }
 
     /// Sends messages to one destination while their leases are renewed.
@@ -329,6 +337,9 @@ impl Relay {
             match self.claims.store.write(settle).await {
                 Ok(is_sure) => {
                     held(taken).finish(|seq| done.contains(&seq));
+                    if settled.iter().any(|settled| settled.status.is_pending()) {
+                        self.claims.wake.announce_scheduled();
+                    }
                     return is_sure;
                 }
                 Err(error) => self.claims.store_failed("settle messages", &error),

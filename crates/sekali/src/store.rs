@@ -19,6 +19,7 @@ mod inbox;
 mod latency;
 mod lent;
 mod messages;
+mod next_due;
 mod outbox;
 mod parcels;
 mod parked;
@@ -55,10 +56,11 @@ pub use history::{
     ListVariants, NextEvents, OpenVariant, ReadEvents, ReadLatest, ShowEntity, ShowEvent,
     StatusCounts, StoredEvent, Story, VariantRow, WaitingEntity,
 };
-pub(crate) use inbox::{Admit, AdmitAtOnce};
+pub(crate) use inbox::{Admit, AdmitAtOnce, Admitted, WorkerLease};
 pub use latency::{Answered, ReadLatency};
 pub(crate) use lent::{ExtendLease, Lend, LendMessages, ReadEnd};
 pub use messages::{ChangeMessages, ListMessages, MessageAct, MessageRow, SendRow};
+pub(crate) use next_due::{ReadNextDue, WorkKind};
 pub(crate) use outbox::{
     Again, Before, HeldMessage, NewMessage, ReadMessages, SettleMessages, SettledMessage,
     write_messages,

@@ -1,88 +1,150 @@
-//! Waking workers: those of this process at once, those of other processes by a hint through the database.
+//! Wakes idle tasks: those of this process directly, those of other nodes with a hint through PostgreSQL.
 //!
-//! A hint may be lost and nothing is: workers look by themselves every [`Limits::poll`](crate::Limits). At most twenty
-//! hints a second are given, however much is admitted.
+//! A lost hint only delays work, because the [poller](crate::poller) finds it later.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use crate::db::Store;
+use crate::db::{Heard, Store};
 use crate::error::chain;
 
-/// How long it rests between two hints.
-const REST: Duration = Duration::from_millis(50);
+/// The minimum time between two hints of one engine.
+const HINT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Wakes workers; clones share it.
-#[derive(Clone, Debug, Default)]
+/// Wakes the tasks that wait for one kind of work. Clones share it.
+#[derive(Clone, Debug)]
 pub(crate) struct Wake {
-    here: Arc<Notify>,
-    elsewhere: Arc<Notify>,
+    local: Arc<Notify>,
+    engine: Arc<EngineSignals>,
+}
+
+#[derive(Debug, Default)]
+struct EngineSignals {
+    /// Marks this engine's hints, so that it can ignore them.
+    id: String,
+    hint: Notify,
+    poller: Notify,
+    /// Whether hints that concern this engine reach it.
+    is_listening: AtomicBool,
 }
 
 impl Wake {
-    /// Makes one for those who work on another queue.
-    pub(crate) fn beside(&self) -> Self {
+    pub(crate) fn new() -> Self {
+        let id = format!("{:016x}", fastrand::u64(..));
         Self {
-            here: Arc::default(),
-            elsewhere: self.elsewhere.clone(),
+            local: Arc::default(),
+            engine: Arc::new(EngineSignals {
+                id,
+                ..EngineSignals::default()
+            }),
         }
     }
 
-    /// Says that there are events to work on.
-    pub(crate) fn tell(&self) {
-        self.here.notify_one();
-        self.elsewhere.notify_one();
+    /// Creates a `Wake` for another kind of work in the same engine.
+    pub(crate) fn sibling(&self) -> Self {
+        Self {
+            local: Arc::default(),
+            engine: self.engine.clone(),
+        }
     }
 
-    /// Says that there may be more to work on than one worker took.
-    pub(crate) fn also(&self) {
-        self.here.notify_one();
+    /// Announces work that is due now, here and to other nodes.
+    pub(crate) fn announce(&self) {
+        self.one_local();
+        self.announce_scheduled();
     }
 
-    /// Has every worker of this process look at once.
-    pub(crate) fn all_here(&self) {
-        self.here.notify_waiters();
-        self.here.notify_one();
+    /// Announces work that is due later, so that no poller sleeps past its time.
+    pub(crate) fn announce_scheduled(&self) {
+        self.engine.poller.notify_one();
+        self.engine.hint.notify_one();
     }
 
-    /// Waits until there is something to work on.
-    pub(crate) async fn told(&self) {
-        self.here.notified().await;
+    /// Wakes one task of this process, or the next one that waits.
+    pub(crate) fn one_local(&self) {
+        self.local.notify_one();
     }
 
-    /// Carries hints between processes, where the database can, and wakes those of this one; ends with the handles.
-    pub(crate) fn carry(&self, store: &Store, woken: Vec<Self>) -> Vec<JoinHandle<()>> {
+    /// Wakes all tasks of this process.
+    pub(crate) fn all_local(&self) {
+        self.local.notify_waiters();
+        self.local.notify_one();
+    }
+
+    /// Waits to be woken.
+    pub(crate) async fn wait(&self) {
+        self.local.notified().await;
+    }
+
+    /// Consumes a pending wake-up, and returns whether there was one.
+    pub(crate) fn take(&self) -> bool {
+        self.wait().now_or_never().is_some()
+    }
+
+    /// Waits until work of any kind is announced, or until hints stop arriving.
+    pub(crate) async fn any_announced(&self) {
+        self.engine.poller.notified().await;
+    }
+
+    /// Returns whether work that another process queues will be announced here.
+    pub(crate) fn is_listening(&self) -> bool {
+        self.engine.is_listening.load(Ordering::Relaxed)
+    }
+
+    /// Starts the tasks that send and receive hints, if the database has them. Each hint wakes `receivers`.
+    pub(crate) fn start_hints(&self, store: &Store, receivers: Vec<Self>) -> Vec<JoinHandle<()>> {
         if !store.carries_hints() {
             return Vec::new();
         }
         let supervisor = store.supervisor();
         let mut tasks = vec![supervisor.spawn(
             "sending hints",
-            (store.clone(), self.elsewhere.clone()),
-            |(store, asked)| give(store, asked),
+            (self.clone(), store.clone()),
+            |(wake, store)| async move {
+                loop {
+                    wake.engine.hint.notified().await;
+                    wake.send_hint(&store).await;
+                    tokio::time::sleep(HINT_INTERVAL).await;
+                }
+            },
         )];
-        if !woken.is_empty() {
+        if receivers.is_empty() {
+            self.engine.is_listening.store(true, Ordering::Relaxed);
+        } else {
             tasks.push(supervisor.spawn(
                 "receiving hints",
-                (store.clone(), woken),
-                |(store, woken)| async move {
-                    store.hear_hints(|| woken.iter().for_each(Self::also)).await;
+                (self.clone(), store.clone(), receivers),
+                |(wake, store, receivers)| async move {
+                    store
+                        .hear_hints(|heard| wake.receive(heard, &receivers))
+                        .await;
                 },
             ));
         }
         tasks
     }
-}
 
-async fn give(store: Store, asked: Arc<Notify>) {
-    loop {
-        asked.notified().await;
-        if let Err(error) = store.give_hint().await {
-            tracing::debug!(error = chain(&error), "a hint was not given");
+    /// Sends a hint now.
+    pub(crate) async fn send_hint(&self, store: &Store) {
+        if let Err(error) = store.give_hint(&self.engine.id).await {
+            tracing::debug!(error = chain(&error), "could not notify other nodes");
         }
-        tokio::time::sleep(REST).await;
+    }
+
+    fn receive(&self, heard: Heard<'_>, receivers: &[Self]) {
+        match heard {
+            Heard::Hint { sender } if sender == self.engine.id => return,
+            Heard::Hint { .. } | Heard::Connected => receivers.iter().for_each(Self::one_local),
+            Heard::Disconnected => {}
+        }
+        self.engine
+            .is_listening
+            .store(heard != Heard::Disconnected, Ordering::Relaxed);
+        self.engine.poller.notify_one();
     }
 }

@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use crate::claims::{Claims, Line, REST};
+use crate::claims::{Claims, Job, Line, REST};
 use crate::clock::Clock;
 use crate::event::Claimed;
 use crate::forward::Forwarder;
@@ -106,31 +106,39 @@ impl Worker {
     /// Works until it is told to stop; what it holds then is finished or given back.
     pub(crate) async fn run(self) {
         let (worker, mut detached) = (Arc::new(self), JoinSet::new());
-        while let Some((taken, holding)) = worker.claims.next().await {
+        worker.claims.shares.mark_all_pending();
+        while let Some(job) = worker.claims.next().await {
             while detached.try_join_next().is_some() {}
             let is_slow = Arc::new(Notify::new());
-            let mut work = Box::pin(worker.clone().work(
-                taken,
-                Turn {
-                    holding,
-                    is_slow: is_slow.clone(),
-                },
-            ));
+            let mut work = Box::pin(worker.clone().work(job, is_slow.clone()));
             tokio::select! {
                 () = &mut work => {}
                 () = is_slow.notified() => {
                     let wake = worker.claims.wake.clone();
-                    detached.spawn(work.map(move |()| wake.also()));
+                    detached.spawn(work.map(move |()| wake.one_local()));
                 }
             }
         }
         while detached.join_next().await.is_some() {}
     }
 
-    async fn work(self: Arc<Self>, taken: Taken, turn: Turn) {
-        let taken = Mutex::new(taken);
+    async fn work(self: Arc<Self>, job: Job, is_slow: Arc<Notify>) {
+        let taken = Mutex::new(job.taken);
+        let turn = Some(Turn {
+            holding: job.holding,
+            is_slow,
+        });
+        let apply = async {
+            if let Some(events) = job.events {
+                self.apply_events(events.into(), &taken, turn).await;
+            } else {
+                self.apply_taken(&taken, turn).await;
+                // If these came from another node, more may have come meanwhile, and hints are late or absent.
+                self.claims.shares.mark_all_pending();
+            }
+        };
         tokio::select! {
-            () = self.apply_taken(&taken, Some(turn)) => {}
+            () = apply => {}
             () = self.claims.renew(&taken) => {}
         }
         let left = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -161,7 +169,9 @@ impl Worker {
         }
         if let Some(turn) = &mut turn {
             let sources: BTreeSet<&str> = events.held.iter().map(|event| &*event.source).collect();
-            turn.holding.keep(|source| sources.contains(source));
+            if turn.holding.keep(|source| sources.contains(source)) {
+                self.claims.wake.one_local();
+            }
         }
         let (plain, mut filtering) = Filtering::start(self, events.held);
         self.apply_planned(Planned::of(&self.sources, plain, Duration::MAX), taken)

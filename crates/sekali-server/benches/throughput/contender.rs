@@ -122,7 +122,7 @@ impl Contender {
         }
     }
 
-    fn usage(&self) -> Usage {
+    pub(crate) fn usage(&self) -> Usage {
         match self {
             Self::Product(product) => product.usage(),
             Self::Peer(peer) => peer.usage(),

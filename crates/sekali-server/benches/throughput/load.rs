@@ -20,6 +20,7 @@ const REPEAT_AFTER: usize = 512;
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
     pub(crate) address: SocketAddr,
+    pub(crate) connections: usize,
     /// How many at most.
     pub(crate) requests: usize,
     /// After how long no more are sent.
@@ -64,6 +65,7 @@ impl Load {
     pub(crate) fn new(address: SocketAddr, requests: usize) -> Self {
         Self {
             address,
+            connections: CONNECTIONS,
             requests,
             within: None,
             stop: Arc::default(),
@@ -80,7 +82,7 @@ impl Load {
     pub(crate) async fn run(self) -> Result<Done> {
         let (next, started) = (Arc::new(AtomicUsize::new(0)), Instant::now());
         let mut lanes = tokio::task::JoinSet::new();
-        for _ in 0..CONNECTIONS {
+        for _ in 0..self.connections {
             let (load, next) = (self.clone(), next.clone());
             lanes.spawn(async move {
                 let lane = load.lane(&next, started).await;

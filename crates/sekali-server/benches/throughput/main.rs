@@ -19,6 +19,7 @@ use std::time::Duration;
 
 mod alone;
 mod backlog;
+mod calm;
 mod ceiling;
 mod check;
 mod compare;
@@ -153,7 +154,9 @@ async fn peer(name: &str, settings: &Settings) -> Result<()> {
 async fn compare(names: &str, page: Option<&Path>, settings: &Settings) -> Result<()> {
     let parts = parts::all();
     let names: Vec<&str> = match names {
-        "all" => parts.iter().map(|part| part.name).collect(),
+        "all" => std::iter::once("calm")
+            .chain(parts.iter().map(|part| part.name))
+            .collect(),
         _ => names.split(',').collect(),
     };
     let machine = machine::describe();
@@ -163,9 +166,13 @@ async fn compare(names: &str, page: Option<&Path>, settings: &Settings) -> Resul
     }
     let mut comparison = Comparison::new(settings);
     for name in names {
-        let part = parts.iter().find(|part| part.name == name);
-        let part = part.ok_or_else(|| format!("there is no part {name}"))?;
-        let section = comparison.run(part).await?;
+        let section = match parts.iter().find(|part| part.name == name) {
+            Some(part) => comparison.run(part).await?,
+            None if name == "calm" => {
+                calm::measure(settings.rounds, 2 * settings.within, settings.patience).await?
+            }
+            None => return Err(format!("there is no part {name}").into()),
+        };
         println!("{section}");
         if let Some(page) = page {
             report::write(page, name, &section)?;

@@ -12,30 +12,38 @@ struct Process {
     name: String,
     parent: u32,
     is_kernel: bool,
-    /// Hundredths of a second, with those of children that ended.
-    ticks: u64,
+    /// Processor time, with that of children that ended.
+    nanos: u64,
 }
 
 impl Processes {
     pub(crate) fn now() -> Self {
-        let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-        let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-        Self(
-            ids.filter_map(|id| Some((id, Process::read(id)?)))
-                .collect(),
-        )
+        let mut tries = 0..5;
+        loop {
+            let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+            let ids: Vec<u32> = entries
+                .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+                .collect();
+            let all: HashMap<_, _> = ids
+                .iter()
+                .filter_map(|id| Some((*id, Process::read(*id)?)))
+                .collect();
+            // A process that ends meanwhile moves its time to a parent that has been read already.
+            if all.len() == ids.len() || tries.next().is_none() {
+                return Self(all);
+            }
+        }
     }
 
     /// Returns the seconds of processor time of a process and everything below it.
     pub(crate) fn seconds(&self, id: u32) -> f64 {
-        let ticks = self.below(id).map(|id| self.0[&id].ticks);
-        ticks.sum::<u64>() as f64 / 100.0
+        self.below(id).map(|id| self.0[&id].nanos).sum::<u64>() as f64 / 1e9
     }
 
     /// Returns the seconds of the kernel's own threads.
     pub(crate) fn kernel_seconds(&self) -> f64 {
         let all = self.0.values().filter(|process| process.is_kernel);
-        all.map(|process| process.ticks).sum::<u64>() as f64 / 100.0
+        all.map(|process| process.nanos).sum::<u64>() as f64 / 1e9
     }
 
     /// Returns the memory that a process and everything below it hold; what they share counts once.
@@ -46,8 +54,8 @@ impl Processes {
     /// Returns the name of the process that used most since an earlier moment.
     pub(crate) fn busiest_since(&self, before: &Self) -> &str {
         let used = |id: &u32| {
-            let earlier = before.0.get(id).map_or(0, |process| process.ticks);
-            self.0[id].ticks.saturating_sub(earlier)
+            let earlier = before.0.get(id).map_or(0, |process| process.nanos);
+            self.0[id].nanos.saturating_sub(earlier)
         };
         let busiest = self.0.keys().max_by_key(|id| used(id));
         busiest.map_or("", |id| &self.0[id].name)
@@ -74,13 +82,33 @@ impl Process {
         // Behind the name: the state, the parent, as 9th field of all the flags, and as 14th to 17th the times.
         let fields = rest.split_ascii_whitespace().skip(1);
         let fields: Vec<u64> = fields.map(|field| field.parse().unwrap_or(0)).collect();
+        let nanos = |range: std::ops::Range<usize>| {
+            Some(fields.get(range)?.iter().sum::<u64>() * 10_000_000)
+        };
         Some(Self {
             name: head.split_once('(')?.1.to_owned(),
             parent: u32::try_from(*fields.first()?).ok()?,
             is_kernel: fields.get(5)? & KERNEL != 0,
-            ticks: fields.get(10..14)?.iter().sum(),
+            nanos: nanos(10..12)?.max(nanos_of_threads(id)) + nanos(12..14)?,
         })
     }
+}
+
+/// Returns the exact time of a process's living threads. Its own counter only has hundredths of a second.
+fn nanos_of_threads(id: u32) -> u64 {
+    std::fs::read_dir(format!("/proc/{id}/task"))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|thread| {
+            std::fs::read_to_string(thread.path().join("schedstat"))
+                .ok()?
+                .split(' ')
+                .next()?
+                .parse::<u64>()
+                .ok()
+        })
+        .sum()
 }
 
 fn resident_bytes(id: u32) -> Option<u64> {

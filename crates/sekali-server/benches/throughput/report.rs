@@ -139,7 +139,7 @@ pub(crate) fn mark(is_disturbed: bool) -> &'static str {
     if is_disturbed { " †" } else { "" }
 }
 
-fn goal_text(sign: &str, goal: Option<f64>, is_met: bool) -> String {
+pub(crate) fn goal_text(sign: &str, goal: Option<f64>, is_met: bool) -> String {
     let missed = if is_met { "" } else { ", missed" };
     goal.map_or_else(String::new, |goal| format!("{sign} {goal}{missed}"))
 }
@@ -172,7 +172,7 @@ pub(crate) struct Spread {
 }
 
 impl Spread {
-    fn of(values: impl Iterator<Item = f64>) -> Self {
+    pub(crate) fn of(values: impl Iterator<Item = f64>) -> Self {
         let mut values: Vec<f64> = values.collect();
         values.sort_by(f64::total_cmp);
         Self {
@@ -191,7 +191,7 @@ impl Spread {
         }
     }
 
-    fn text(&self, digits: usize) -> String {
+    pub(crate) fn text(&self, digits: usize) -> String {
         let (median, min, max) = (self.median, self.min, self.max);
         match min == max {
             true => format!("{median:.digits$}"),

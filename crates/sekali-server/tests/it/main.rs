@@ -8,6 +8,7 @@
 
 mod alerts;
 mod applications;
+mod calm;
 mod cases;
 mod cases_fleet;
 mod cases_late;

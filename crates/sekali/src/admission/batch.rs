@@ -12,15 +12,13 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::Pending;
-use crate::db::Store;
+use crate::claims::{Claims, Reservation};
 use crate::error::{DbErrorKind, Error, Result, chain};
-use crate::event::{Delivery, Receipt};
+use crate::event::{Claimed, Delivery, Receipt};
 use crate::limits::Limits;
-use crate::observer::Observer;
 use crate::reason::Outcome;
-use crate::store::{Admit, AdmitAtOnce, EVENTS, GiveBack, Taken};
+use crate::store::{Admit, AdmitAtOnce, Admitted, Taken};
 use crate::under_way::UnderWay;
-use crate::wake::Wake;
 
 /// The place of a request's deliveries in a batch, and who waits for their receipts.
 type Waiting = (Range<usize>, Answer);
@@ -28,10 +26,7 @@ type Answer = oneshot::Sender<Result<Vec<Receipt>>>;
 
 /// Takes back what nobody waits for any more.
 #[derive(Clone)]
-pub(super) struct Returns {
-    pub(super) store: Store,
-    pub(super) wake: Wake,
-}
+pub(super) struct Returns(pub(super) Arc<Claims>);
 
 impl Returns {
     /// Gives the workers what a request would have applied itself.
@@ -48,30 +43,15 @@ impl Returns {
                 parked: vec![seq],
                 ..Taken::default()
             };
-            let Self { store, wake } = self.clone();
-            runtime.spawn(async move {
-                // Where that fails, its lease runs out.
-                if store
-                    .write(GiveBack {
-                        queue: &EVENTS,
-                        taken,
-                    })
-                    .await
-                    .is_ok()
-                {
-                    wake.tell();
-                }
-            });
+            let claims = self.0.clone();
+            runtime.spawn(async move { claims.give_back(taken).await });
         }
     }
 }
 
 #[derive(Clone)]
 pub(super) struct Batches {
-    pub(super) store: Store,
-    pub(super) limits: Limits,
-    pub(super) observer: Arc<dyn Observer>,
-    pub(super) wake: Wake,
+    pub(super) claims: Claims,
     pub(super) returns: Returns,
     pub(super) under_way: UnderWay,
 }
@@ -126,7 +106,7 @@ impl Batches {
     pub(super) async fn run(self, queue: Arc<Mutex<Queue>>) {
         loop {
             let mut turn = queue.lock().await;
-            let Some(batch) = turn.take(&self.limits, &self.under_way).await else {
+            let Some(batch) = turn.take(&self.claims.limits, &self.under_way).await else {
                 return;
             };
             let events = batch.iter().map(|pending| pending.deliveries.len()).sum();
@@ -146,7 +126,10 @@ impl Batches {
         }
         // The events of one request commit together, and what one statement leaves commits later.
         let are_apart = waiting.len() == deliveries.len();
-        if are_apart && self.store.has_native_statements() {
+        if are_apart
+            && self.claims.store.has_native_statements()
+            && deliveries.iter().any(AdmitAtOnce::takes)
+        {
             (deliveries, waiting) = self.commit_at_once(deliveries.into(), waiting).await;
         }
         if waiting.is_empty() {
@@ -173,12 +156,18 @@ impl Batches {
         deliveries: Arc<[Delivery]>,
         waiting: Vec<Waiting>,
     ) -> (Vec<Delivery>, Vec<Waiting>) {
+        let worker = self.claims.reserve(&deliveries);
         let at_once = AdmitAtOnce {
+            lease: worker.as_ref().map(|worker| worker.lease.clone()),
             deliveries: deliveries.clone(),
         };
-        match self.store.write_at_once(at_once).await {
-            Ok(receipts) => {
-                self.admitted(receipts.iter().flatten());
+        match self.claims.store.write_at_once(at_once).await {
+            Ok(Admitted { receipts, leased }) => {
+                let stored = deliveries
+                    .iter()
+                    .zip(&receipts)
+                    .filter_map(|(delivery, receipt)| Some((delivery, receipt.as_ref()?)));
+                self.admitted(stored, worker.zip(leased));
                 let mut left = (Vec::new(), Vec::new());
                 for ((delivery, (_, answer)), receipt) in
                     deliveries.iter().zip(waiting).zip(receipts)
@@ -228,32 +217,57 @@ impl Batches {
     }
 
     async fn write(&self, deliveries: Arc<[Delivery]>) -> Result<Vec<Receipt>> {
-        let len = deliveries.len();
-        let result = self.store.write_first(Admit { deliveries }).await;
-        match &result {
-            Ok(receipts) => self.admitted(receipts.iter()),
-            Err(error) => self.failed(len, error),
-        }
-        result
+        let worker = self.claims.reserve(&deliveries);
+        let admit = Admit {
+            deliveries: deliveries.clone(),
+            lease: worker.as_ref().map(|worker| worker.lease.clone()),
+        };
+        let Admitted { receipts, leased } = self
+            .claims
+            .store
+            .write_first(admit)
+            .await
+            .inspect_err(|error| self.failed(deliveries.len(), error))?;
+        self.admitted(deliveries.iter().zip(&receipts), worker.zip(leased));
+        Ok(receipts)
     }
 
-    fn admitted<'r>(&self, receipts: impl Iterator<Item = &'r Receipt>) {
-        let (mut len, mut is_any_due) = (0, false);
-        for receipt in receipts {
-            len += 1;
-            // What a request holds is nothing for a worker.
-            is_any_due |= receipt.outcome == Outcome::Accepted && receipt.lease.is_none();
+    /// Hands the new events to the worker that holds their parcel, or wakes one.
+    fn admitted<'r>(
+        &self,
+        stored: impl Iterator<Item = (&'r Delivery, &'r Receipt)> + Clone,
+        leased: Option<(Reservation, i64)>,
+    ) {
+        if let len @ 1.. = stored.clone().count() {
+            self.claims.observer.admitted_batch(len);
         }
-        if len > 0 {
-            self.observer.admitted_batch(len);
-        }
-        if is_any_due {
-            self.wake.tell();
+        // A request that holds a lease applies its event itself.
+        let mut new = stored
+            .filter(|(_, receipt)| receipt.outcome == Outcome::Accepted && receipt.lease.is_none());
+        if let Some((worker, parcel)) = leased {
+            let events = new.filter_map(|(delivery, receipt)| {
+                Some(Claimed {
+                    waited_ms: i64::try_from(delivery.started.elapsed().as_millis())
+                        .unwrap_or(i64::MAX),
+                    ..Claimed::new(
+                        &delivery.event,
+                        &delivery.source.id,
+                        receipt.seq?,
+                        None,
+                        delivery.received_at,
+                    )
+                })
+            });
+            worker.hand_over(parcel, events.collect());
+        } else if new.next().is_some() {
+            // Before the sender is answered, so that its next event is not handed over ahead of this one.
+            self.claims.shares.mark_all_pending();
+            self.claims.wake.announce();
         }
     }
 
     fn failed(&self, len: usize, error: &Error) {
-        self.observer.store_failed("admit deliveries");
+        self.claims.observer.store_failed("admit deliveries");
         tracing::error!(
             deliveries = len,
             error = chain(error),

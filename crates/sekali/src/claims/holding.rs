@@ -8,18 +8,17 @@ use super::share::Shares;
 pub(crate) struct Holding {
     pub(super) shares: Shares,
     pub(super) sources: Vec<Arc<str>>,
-    /// Whether lines were left out for the sake of others.
-    pub(super) is_part: bool,
 }
 
 impl Holding {
-    /// Lets go of all sources but some.
-    pub(crate) fn keep(&mut self, is_kept: impl Fn(&str) -> bool) {
+    /// Lets go of all sources but some. Returns whether another worker has something to claim now.
+    pub(crate) fn keep(&mut self, is_kept: impl Fn(&str) -> bool) -> bool {
         let sources = std::mem::take(&mut self.sources);
         let (kept, others) = sources.into_iter().partition(|source| is_kept(source));
         self.sources = others;
         self.let_go();
         self.sources = kept;
+        self.shares.is_any_claimable()
     }
 
     /// Takes one line out, to be held by itself.
@@ -30,7 +29,6 @@ impl Holding {
         Self {
             shares: self.shares.clone(),
             sources: part,
-            is_part: self.is_part,
         }
     }
 

@@ -36,6 +36,8 @@ pub(super) struct Known {
     pub(super) workers: usize,
     /// Whether the last claim left some of it waiting.
     pub(super) is_behind: bool,
+    /// Whether it may have due work that no claim has asked for yet.
+    pub(super) is_pending: bool,
     /// What it had of the workers' time until then, in seconds.
     pub(super) had: (f64, Instant),
     pub(super) parcels: Queue,
@@ -60,6 +62,7 @@ impl Known {
             }),
             workers: 0,
             is_behind: false,
+            is_pending: true,
             had: (0.0, now),
             parcels: Queue::default(),
             parked: Queue::default(),

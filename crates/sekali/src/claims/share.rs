@@ -36,6 +36,8 @@ const CLAIMED: f64 = 2.0;
 /// How often it is asked where queues begin: often where that helps at once.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 const LOOK_OFTEN: Duration = Duration::from_millis(250);
+/// Skipping fewer dead rows than this is cheaper than looking often.
+const LOOK_AFTER_ROWS: usize = 64;
 /// An admission is over, or ended by the database, after this time; it may use numbers that are lower than those seen since.
 const ADMITTED_AFTER: Duration = Duration::from_secs(30);
 /// The same for whatever parks events or wakes them; where leases are long, it may take longer.
@@ -57,6 +59,8 @@ struct Inner {
     turn: usize,
     looked_at: Instant,
     look_every: Duration,
+    /// Queue rows claimed since the last look.
+    claimed: usize,
     swept_at: Instant,
     /// After how long a worker's transaction is over.
     worked_after: Duration,
@@ -81,6 +85,7 @@ impl Shares {
                 turn: 0,
                 looked_at: now,
                 look_every: LOOK_OFTEN,
+                claimed: 0,
                 swept_at: now,
                 // A transaction takes no further event after a third of a lease.
                 worked_after: WORKED_AFTER.max(lease / 2),
@@ -103,6 +108,7 @@ impl Shares {
         for line in asked {
             if let Some(known) = inner.sources.get_mut(line) {
                 known.is_behind = waiting.contains(line);
+                known.is_pending |= known.is_behind;
             }
         }
     }
@@ -118,7 +124,6 @@ impl Shares {
         let narrow = inner.narrow(now, most);
         let in_turn = (0..len).map(|index| inner.names[(turn + index) % len].clone());
         let (mut shares, mut sources) = (Vec::with_capacity(len), Vec::with_capacity(len));
-        let mut is_part = false;
         for source in in_turn.collect::<Vec<_>>() {
             let Some(known) = inner.sources.get_mut(&source) else {
                 continue;
@@ -131,19 +136,13 @@ impl Shares {
                 None => true,
             };
             if known.time(now) > most || !is_its_turn {
-                is_part = true;
                 continue;
             }
             known.workers += 1;
+            known.is_pending = false;
             shares.push(Share {
                 source: source.clone(),
-                max_len: match known.rests_until {
-                    Some(_) => 1,
-                    None => {
-                        let cost = known.cost / known.weight;
-                        self.fitting(cost, self.limits.claim_len).max(known.least)
-                    }
-                },
+                max_len: self.max_len(known),
                 from: known.head(),
             });
             sources.push(source);
@@ -151,9 +150,55 @@ impl Shares {
         let holding = Holding {
             shares: self.clone(),
             sources,
-            is_part,
         };
         (shares, holding)
+    }
+
+    /// Counts a worker for `len` new events of a source, unless they would overtake others or exceed its share.
+    pub(super) fn hold_if_drained(&self, source: &Arc<str>, len: usize) -> Option<Holding> {
+        let mut inner = self.lock();
+        let known = inner.sources.get_mut(source)?;
+        if known.is_pending
+            || known.is_behind
+            || known.workers >= known.allowed(Instant::now())
+            || len > self.max_len(known)
+        {
+            return None;
+        }
+        known.workers += 1;
+        Some(Holding {
+            shares: self.clone(),
+            sources: vec![source.clone()],
+        })
+    }
+
+    /// Notes that any source may have due work.
+    pub(crate) fn mark_all_pending(&self) {
+        for known in self.lock().sources.values_mut() {
+            known.is_pending = true;
+        }
+    }
+
+    /// Returns whether a source may have due work, and has room for another worker.
+    pub(super) fn is_any_claimable(&self) -> bool {
+        let now = Instant::now();
+        self.lock()
+            .sources
+            .values()
+            .any(|known| known.is_pending && known.workers < known.allowed(now))
+    }
+
+    pub(super) fn count_claimed(&self, rows: usize) {
+        self.lock().claimed += rows;
+    }
+
+    /// Returns how many events of a source one claim may take.
+    fn max_len(&self, known: &Known) -> usize {
+        if known.rests_until.is_some() {
+            return 1;
+        }
+        self.fitting(known.cost / known.weight, self.limits.claim_len)
+            .max(known.least)
     }
 
     /// Notes that a worker holds nothing of these lines any more.
@@ -276,10 +321,15 @@ impl Shares {
     pub(crate) fn is_to_look(&self) -> Option<Vec<(Arc<str>, Head)>> {
         let mut inner = self.lock();
         let now = Instant::now();
-        if now.duration_since(inner.looked_at) < inner.look_every {
+        let interval = if inner.claimed < LOOK_AFTER_ROWS {
+            LOOK_EVERY
+        } else {
+            inner.look_every
+        };
+        if now.duration_since(inner.looked_at) < interval {
             return None;
         }
-        inner.looked_at = now;
+        (inner.looked_at, inner.claimed) = (now, 0);
         let is_sweep = now.duration_since(inner.swept_at) >= SWEEP_EVERY;
         if is_sweep {
             inner.swept_at = now;

@@ -134,6 +134,16 @@ impl Conn<'_> {
         }
     }
 
+    /// Returns the query for the time, if the time is the server's.
+    pub(crate) fn clock_query(&self) -> Option<&'static str> {
+        match self {
+            _ if self.set_time().is_some() => None,
+            Self::Sqlite { .. } => None,
+            Self::Postgres { .. } => Some(postgres::NOW),
+            Self::MySql { .. } => Some(mysql::NOW),
+        }
+    }
+
     /// Returns the time where a test sets it.
     pub(crate) fn set_time(&self) -> Option<i64> {
         let clock = match self {

@@ -30,6 +30,7 @@ mod reach;
 mod tls;
 
 use driver::{Driver, Session};
+pub(crate) use hint::Heard;
 use lines::{Held, Lines};
 
 /// How often a transaction is run while others are in its way.

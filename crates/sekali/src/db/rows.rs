@@ -15,7 +15,7 @@ mod statement;
 
 pub(crate) use change::Change;
 pub(in crate::db) use change::as_one;
-pub(in crate::db) use dialect::filled;
+pub(in crate::db) use dialect::{Binding, PostgresText, filled};
 pub(crate) use native::Native;
 pub(crate) use select::Select;
 pub(crate) use statement::{Delete, Insert, Known, Update};

@@ -52,6 +52,10 @@ const GUARD_STEPS: i32 = 4000;
 /// Memory for pages, negative because that is how SQLite knows kibibytes from pages: with 32 MiB, random ids missed it.
 const CACHE_KIB: i64 = -64_000;
 
+/// The page size of a new file. An event changes some twenty pages, and each is logged whole. This writes half as much to
+/// disk as SQLite's 4096 bytes, and costs about a tenth of the full rate.
+const PAGE_BYTES: i64 = 1024;
+
 type Job = Box<dyn FnOnce(&mut Conn<'_>) + Send>;
 
 /// The writer, and the connections of readers.
@@ -151,11 +155,8 @@ impl Writer {
         let mut threads = Vec::new();
         // A command beside a server makes none: the server's thread sees to the log, SQLite to that of a short command.
         if options.exclusive {
-            db.pragma_update(None, "wal_autocheckpoint", 0)
-                .map_err(DbError::from)
-                .step("set up the database")?;
             let own = open_writer(path).step("open the database")?;
-            threads.push(checkpoint::start(own, &checkpoints).map_err(no_thread)?);
+            threads.push(checkpoint::start(&db, own, &checkpoints).map_err(no_thread)?);
         }
         let (shared, options, progress) = (lines.clone(), options.clone(), checkpoints.clone());
         let writer = std::thread::Builder::new().name("sekali-sqlite".into());
@@ -338,6 +339,7 @@ fn open_writer(path: &Path) -> Result<Connection, DbError> {
     let db = Connection::open(path)?;
     db.busy_timeout(BUSY_TIMEOUT)?;
     db.set_prepared_statement_cache_capacity(128);
+    db.pragma_update(None, "page_size", PAGE_BYTES)?;
     let journal = checkpoint::log_ahead(&db, BUSY_TIMEOUT)?;
     if journal != "wal" {
         tracing::warn!(

@@ -127,7 +127,7 @@ impl Pull {
                 break;
             }
             tokio::select! {
-                () = claims.wake.told() => {}
+                () = claims.wake.wait() => {}
                 () = sleep_until(end.min(now + claims.limits.poll)) => {}
                 _ = stop.changed() => {}
             }

@@ -41,6 +41,7 @@ impl Transaction for Redrive {
     const STEP: &'static str = "redrive events";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
+        conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         let (mut armed, mut refused) = (0, None);
         for seq in &self.seqs {
@@ -159,6 +160,7 @@ impl Transaction for Erase {
     const STEP: &'static str = "erase an event";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         let event_id = find(conn, self.seq).await?.event_id;
         if conn
@@ -221,6 +223,7 @@ impl Transaction for ResetEntity {
     const STEP: &'static str = "reset an entity";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         let [source, scope, entity_type, entity_id] = super::entities::columns(&self.entity);
         let values = [
@@ -299,6 +302,7 @@ impl Transaction for AcceptVariant {
     const STEP: &'static str = "accept a variant";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<i64> {
+        conn.wake_nodes().await?;
         if conn
             .execute(ACCEPT, &[self.id.into()])
             .await
@@ -312,12 +316,14 @@ impl Transaction for AcceptVariant {
         let name = self.event.event.event_id.clone();
         let mut delivery = Delivery::clone(&self.event);
         delivery.event.replay_key = None;
-        let receipts = super::Admit {
+        let admitted = super::Admit {
+            lease: None,
             deliveries: [delivery].into(),
         }
         .run(conn)
         .await?;
-        let seq = receipts
+        let seq = admitted
+            .receipts
             .first()
             .and_then(|receipt| receipt.seq)
             .ok_or(Error::NotFound {

@@ -67,6 +67,7 @@ impl Transaction for PauseDestination {
     const STEP: &'static str = "pause a destination";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         let mut rows = Rows::with_capacity(3, 1);
         rows.push([
@@ -91,6 +92,7 @@ impl Transaction for ResumeDestination {
     const STEP: &'static str = "resume a destination";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        conn.wake_nodes().await?;
         const RESUME: &str = "delete from webhook_destinations where id = ?";
         let resumed = conn.execute(RESUME, &[Value::Text(&self.id)]).await;
         match resumed.step(Self::STEP)? {

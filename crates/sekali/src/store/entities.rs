@@ -66,14 +66,18 @@ pub(crate) async fn lock_entities(
     let missing: Vec<usize> = (0..keys.len()).filter(is_missing).collect();
     if !missing.is_empty() {
         let mut rows = Rows::with_capacity(5, missing.len());
-        for index in missing {
-            let [source, scope, entity_type, entity_id] = columns(&keys[index]);
+        for index in &missing {
+            let [source, scope, entity_type, entity_id] = columns(&keys[*index]);
             rows.push([source, scope, entity_type, entity_id, now_ms.into()]);
         }
-        let inserted = conn.change(Change::insert(&MISSING, rows)).await;
-        inserted.step("create entities")?;
-        // All of them again: those that another worker made in the meantime are locked and read as it left them.
-        found = select(conn, &LOCK, &keys).await?;
+        let inserted = conn
+            .change(Change::insert(&MISSING, rows))
+            .await
+            .step("create entities")?;
+        if !conn.names_new_rows() || inserted != missing.len() as u64 {
+            // Another worker may have created some meanwhile.
+            found = select(conn, &LOCK, &keys).await?;
+        }
     }
     let mut state = |(index, key)| (key, found.remove(&index).unwrap_or_default());
     Ok(keys.into_iter().enumerate().map(&mut state).collect())

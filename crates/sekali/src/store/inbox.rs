@@ -33,20 +33,36 @@ const WITHIN: Duration = Duration::from_secs(8);
 pub(crate) struct Admit {
     /// The deliveries, in the order of their arrival.
     pub(crate) deliveries: Arc<[Delivery]>,
+    pub(crate) lease: Option<WorkerLease>,
+}
+
+/// The lease of a worker that waits for a batch. All deliveries of that batch are due and have one source.
+#[derive(Clone)]
+pub(crate) struct WorkerLease {
+    pub(crate) token: String,
+    pub(crate) ms: i64,
+}
+
+/// The result of an admission.
+pub(crate) struct Admitted<R> {
+    /// One for each delivery.
+    pub(crate) receipts: Vec<R>,
+    /// The id of the parcel that was written under the [`WorkerLease`].
+    pub(crate) leased: Option<i64>,
 }
 
 /// What an event is known by.
 type Key<'d> = (&'d str, &'d str, &'d str);
 
 impl Transaction for Admit {
-    type Output = Vec<Receipt>;
+    type Output = Admitted<Receipt>;
     const STEP: &'static str = "admit deliveries";
 
     fn within(&self) -> Duration {
         WITHIN
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<Receipt>> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         // By the database's clock, since a node whose own is ahead would hold its events back.
         let now = conn.now_ms().await.step(Self::STEP)?;
         let all = &exceptions::under_former_ids(conn, &self.deliveries).await?[..];
@@ -70,8 +86,14 @@ impl Transaction for Admit {
         let new = seqs.into_iter().zip(firsts);
         let new: Vec<(i64, usize)> = new.filter_map(|(seq, index)| Some((seq?, index))).collect();
         let receipts = receipts(conn, all, order, (&new, now)).await?;
-        let write = write(conn, all, &new, (&receipts, now)).await;
-        write.step(Self::STEP).map(|()| receipts)
+        let lease = self.lease.as_ref().map(|lease| Lease {
+            until: now.saturating_add(lease.ms),
+            token: &lease.token,
+        });
+        let leased = write(conn, all, &new, &receipts, lease, now)
+            .await
+            .step(Self::STEP)?;
+        Ok(Admitted { receipts, leased })
     }
 }
 
@@ -105,13 +127,15 @@ async fn receipts(
     Ok(receipts.into_iter().flatten().collect())
 }
 
-/// Writes what belongs to new events, queues those that are due, and records the deliveries.
+/// Writes what belongs to new events, queues those that are due, and records the deliveries. Returns the id of a leased parcel.
 async fn write(
     conn: &mut Conn<'_>,
     all: &[Delivery],
     new: &[(i64, usize)],
-    (receipts, now_ms): (&[Receipt], i64),
-) -> Result<(), DbError> {
+    receipts: &[Receipt],
+    lease: Option<Lease<'_>>,
+    now_ms: i64,
+) -> Result<Option<i64>, DbError> {
     let mut stored: Vec<(i64, &Delivery)> = new
         .iter()
         .map(|(seq, index)| (*seq, &all[*index]))
@@ -125,18 +149,24 @@ async fn write(
         .map(|(seq, index)| (*seq, &all[*index]))
         .collect();
     let parcels = parcels_of(&stored);
-    let changes = [
+    let mut changes = vec![
         payloads,
         positions::note(
             settled
                 .iter()
                 .map(|(key, version, seq)| (key, *version, *seq)),
         ),
-        queue::EVENTS.parcels.queue(&parcels),
         held(all, receipts, now_ms),
         deliveries::record(all.iter().zip(receipts)),
     ];
-    conn.change_all(&changes).await.map(drop)
+    if let (Some(lease), [parcel]) = (lease, &parcels[..]) {
+        return queue::EVENTS
+            .parcels
+            .queue_leased(conn, &changes, parcel, &lease)
+            .await;
+    }
+    changes.push(queue::EVENTS.parcels.queue(&parcels));
+    conn.change_all(&changes).await.map(|_| None)
 }
 
 fn key(delivery: &Delivery) -> Key<'_> {

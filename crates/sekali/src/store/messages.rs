@@ -206,6 +206,7 @@ impl Transaction for ChangeMessages {
     const STEP: &'static str = "change messages";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
+        conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         // What could not be made has no body of its own, and the payload must not stand in for it.
         let stays = match self.act {

@@ -96,6 +96,19 @@ impl Table {
         Change::insert(&self.new, rows)
     }
 
+    /// Makes other changes, then writes a leased parcel and returns its id.
+    pub(super) async fn queue_leased(
+        &'static self,
+        conn: &mut Conn<'_>,
+        before: &[Change<'_>],
+        parcel: &Written<'_>,
+        lease: &Lease<'_>,
+    ) -> Result<Option<i64>, DbError> {
+        let mut rows = Rows::with_capacity(7, 1);
+        rows.push(row(parcel, Some(lease)));
+        conn.insert_after(before, &self.new, rows).await
+    }
+
     /// Locks the first parcels of sources that nobody holds; a source comes with its lowest id and how many at most.
     pub(super) async fn lock_free<'s>(
         &'static self,
@@ -153,19 +166,16 @@ impl Table {
             len(rest).into(),
             (parcel.bytes - bytes).into(),
         ]);
-        conn.change(Change::update(&self.keep_free, rows))
-            .await
-            .step(STEP)?;
         let new = Written::from(NewParcel {
             source: &parcel.source,
             seqs: taken.to_vec(),
             bytes,
             received_at: parcel.received_at,
         });
-        let mut rows = Rows::with_capacity(7, 1);
-        rows.push(row(&new, Some(lease)));
-        let ids = conn.insert_new(&self.new, 1, &rows).await.step(STEP)?;
-        let id = ids.first().copied().flatten();
+        let id = self
+            .queue_leased(conn, &[Change::update(&self.keep_free, rows)], &new, lease)
+            .await
+            .step(STEP)?;
         let id = id.ok_or(Error::LostLease { seq: taken[0] })?;
         Ok((id, taken.to_vec()))
     }

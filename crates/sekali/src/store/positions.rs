@@ -187,26 +187,31 @@ static WAKE: Update = Update::new(
     &[Kind::Int, Kind::Int],
 );
 
-/// Makes the events that wait for this or an earlier version of an entity due now.
+/// Makes the events that wait for this or an earlier version of an entity due now, and counts them.
 pub(crate) async fn wake_followers(
     conn: &mut Conn<'_>,
     key: &EntityKey,
     version: Option<i64>,
     now_ms: i64,
-) -> Result<()> {
+) -> Result<u64> {
     let mut values = columns(key).to_vec();
     values.extend([version.unwrap_or(NO_VERSION).into(), Value::Int(now_ms)]);
     wake(conn, WAITING_BEHIND, &values, now_ms).await
 }
 
 /// Makes the events of an entity due now that wait for another step of its state machine.
-pub(crate) async fn wake_steps(conn: &mut Conn<'_>, key: &EntityKey, now_ms: i64) -> Result<()> {
+pub(crate) async fn wake_steps(conn: &mut Conn<'_>, key: &EntityKey, now_ms: i64) -> Result<u64> {
     let mut values = columns(key).to_vec();
     values.push(now_ms.into());
     wake(conn, WAITING_STEPS, &values, now_ms).await
 }
 
-async fn wake(conn: &mut Conn<'_>, waiting: &str, values: &[Value<'_>], now_ms: i64) -> Result<()> {
+async fn wake(
+    conn: &mut Conn<'_>,
+    waiting: &str,
+    values: &[Value<'_>],
+    now_ms: i64,
+) -> Result<u64> {
     const STEP: &str = "wake the followers";
     let waiting = conn.fetch(waiting, values, |row| row.int(0)).await;
     let mut rows = Rows::with_capacity(2, 0);
@@ -214,5 +219,5 @@ async fn wake(conn: &mut Conn<'_>, waiting: &str, values: &[Value<'_>], now_ms: 
         rows.push([seq.into(), now_ms.into()]);
     }
     let woken = conn.change(Change::update(&WAKE, rows)).await;
-    woken.step(STEP).map(drop)
+    woken.step(STEP)
 }

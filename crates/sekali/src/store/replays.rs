@@ -92,6 +92,7 @@ impl Transaction for StartReplay {
     const STEP: &'static str = "start a replay";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
+        conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         let filter = self.filter.clone();
         let (begin, end) = FindSpan { filter }.run(conn).await?;
@@ -183,6 +184,7 @@ impl Transaction for ChangeReplay {
     const STEP: &'static str = "change a replay";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         let (id, to) = (Value::Text(&self.id), self.to);
         let stands = conn.fetch_one(STANDS, &[id], |row| row.text(0)).await;

@@ -234,7 +234,9 @@ impl Transaction for Fail {
         ended.write(conn, now).await?;
         match entity {
             Some(entity) if self.has_followers && !self.settlement.status.is_pending() => {
-                wake_followers(conn, entity, self.version, now).await
+                wake_followers(conn, entity, self.version, now)
+                    .await
+                    .map(drop)
             }
             _ => Ok(()),
         }

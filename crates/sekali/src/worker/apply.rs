@@ -70,6 +70,8 @@ pub(super) struct Applied {
     pub(super) answers: Vec<(i64, StoredAnswer)>,
     /// Whether there are messages for the relay.
     pub(super) hands_on: bool,
+    /// Whether waiting events became due.
+    pub(super) has_woken: bool,
     /// What could not be made of events for destinations, as it is logged.
     pub(super) unmade: Vec<String>,
     /// How long their effects took.
@@ -146,6 +148,7 @@ impl Transaction for Apply {
         Ok(Applied {
             answers,
             hands_on: !messages.is_empty(),
+            has_woken: batch.woken > 0,
             unmade: batch.handed.iter().filter_map(Handed::problem).collect(),
             took: batch.writes.took(),
             undone: batch.undone,

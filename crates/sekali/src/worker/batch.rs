@@ -79,6 +79,8 @@ pub(super) struct Batch<'e> {
     untold: Vec<Untold<'e>>,
     /// How many of those that are done are settled.
     settled: usize,
+    /// How many waiting events became due.
+    pub(super) woken: u64,
     pub(super) attempts: Vec<Attempt>,
     /// What the events are handed on as.
     pub(super) handed: Vec<Handed<'e>>,
@@ -103,7 +105,14 @@ impl<'e> Batch<'e> {
             .zip(events)
             .filter_map(|(key, prepared)| Some((key.as_ref()?, &prepared.event)))
             .collect();
-        let conflicts = conflicting(conn, &about).await?;
+        let conflicts = if events
+            .iter()
+            .any(|prepared| prepared.source.mapping.counts_changes())
+        {
+            conflicting(conn, &about).await?
+        } else {
+            HashSet::new()
+        };
         // The others of its entity are found by that, in this transaction or another.
         let looks_around = |prepared: &Prepared| prepared.source.looks_around();
         let is_noted = events.iter().any(looks_around);
@@ -124,6 +133,7 @@ impl<'e> Batch<'e> {
             undone: Vec::new(),
             untold: Vec::with_capacity(events.len()),
             settled: 0,
+            woken: 0,
             attempts: Vec::with_capacity(events.len()),
             handed: Vec::new(),
         })
@@ -172,11 +182,12 @@ impl<'e> Batch<'e> {
         });
         if let (Some(key), true) = (key, is_contiguous && is_passed) {
             self.settle(conn).await?;
-            wake_followers(conn, key, prepared.event.position.version, self.now).await?;
+            self.woken +=
+                wake_followers(conn, key, prepared.event.position.version, self.now).await?;
         }
         if let (Some(key), true) = (key, took_step) {
             self.settle(conn).await?;
-            wake_steps(conn, key, self.now).await?;
+            self.woken += wake_steps(conn, key, self.now).await?;
         }
         Ok(())
     }

@@ -41,6 +41,8 @@ impl Worker {
         let message = fail.settlement.message.clone();
         match self.claims.store.write(fail).await {
             Ok(()) => {
+                // It may be due again at once, and so may the events that waited for it.
+                self.claims.wake.announce();
                 held(taken).finish(|seq| seq == event.seq);
                 let answer = None;
                 held(taken).note(event.seq, || Answered {

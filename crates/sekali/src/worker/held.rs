@@ -144,7 +144,7 @@ impl Applier {
         };
         if let Some(waiting) = refused {
             // Others may have it at once.
-            line.worker.hand_over(taken([&waiting])).await;
+            line.worker.claims.give_back(taken([&waiting])).await;
             return Err(Error::Busy { queue: "apply" });
         }
         answered.await.map_err(|_| Error::Closed)?
@@ -202,10 +202,7 @@ impl Worker {
         }
         let mut answers = held(&taken).take_answered();
         let left = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
-        if !left.is_empty() {
-            // Whoever comes first goes on with them.
-            self.hand_over(left).await;
-        }
+        self.claims.give_back(left).await;
         if answers.len() < batch.len() {
             // Somebody else finished them, or will.
             let seqs = batch.iter().map(|waiting| waiting.held.seq).collect();
@@ -217,12 +214,6 @@ impl Worker {
             // Whoever went away gets it when he comes again.
             let _ = waiting.answer.send(answered);
         }
-    }
-
-    /// Leaves events to the workers.
-    async fn hand_over(&self, taken: Taken) {
-        self.claims.give_back(taken).await;
-        self.claims.wake.tell();
     }
 }
 
@@ -262,8 +253,13 @@ fn known(batch: &[Waiting], lease: Duration) -> Option<Seen<Claimed>> {
 
 fn claimed(waiting: &Waiting) -> Claimed {
     let held = &waiting.held;
-    let lease = (held.seq, held.lease.token.as_str());
-    Claimed::new(&held.event, &waiting.source, lease, held.received_at)
+    Claimed::new(
+        &held.event,
+        &waiting.source,
+        held.seq,
+        Some(&held.lease.token),
+        held.received_at,
+    )
 }
 
 fn taken<'w>(batch: impl IntoIterator<Item = &'w Waiting>) -> Taken {

@@ -32,16 +32,17 @@ const AT_ONCE: i64 = 16;
 
 impl Worker {
     /// Goes on with replays until it is told to stop.
-    pub(crate) async fn replay(self) {
+    pub(crate) async fn replay(self, due: Wake) {
         let mut stop = self.claims.stop.clone();
         while !*stop.borrow() {
             let Some(rest) = self.go_on_with_replays().await else {
                 return;
             };
             tokio::select! {
-                () = tokio::time::sleep(rest) => {}
-                _ = stop.changed() => {}
-            }
+                            () = tokio::time::sleep(rest) => {}
+            () = due.wait() => {}
+                            _ = stop.changed() => {}
+                        }
         }
     }
 
@@ -66,7 +67,7 @@ impl Worker {
                 return Some(self.claims.limits.poll);
             }
         };
-        let mut rest = self.claims.limits.poll;
+        let mut rest = Duration::MAX;
         for replay in replays {
             match self.replay_on(&replay).await {
                 Ok(wait) => rest = rest.min(wait),
@@ -134,8 +135,8 @@ impl Worker {
         if !self.claims.store.write(step).await? {
             return Ok(REST);
         }
-        self.claims.wake.tell();
-        self.handing.iter().for_each(Wake::tell);
+        self.claims.wake.announce();
+        self.handing.iter().for_each(Wake::announce);
         if moved.is_end {
             tracing::info!(replay = moved.id, "a replay is done");
         }

@@ -173,8 +173,17 @@ impl Worker {
         for problem in &applied.unmade {
             tracing::error!(problem, "a message was given up before it was sent");
         }
+        if applied.has_woken {
+            self.claims.wake.announce();
+        } else if applied
+            .done
+            .iter()
+            .any(|done| done.settlement.status.is_pending())
+        {
+            self.claims.wake.announce_scheduled();
+        }
         if applied.hands_on {
-            self.handing.iter().for_each(Wake::tell);
+            self.handing.iter().for_each(Wake::announce);
         }
         self.report(events, &applied.done);
         for undone in &applied.undone {

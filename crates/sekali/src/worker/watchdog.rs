@@ -9,6 +9,7 @@ use crate::claims::Claims;
 use crate::clock::Clock;
 use crate::error::{Result, chain};
 use crate::store::{ReadDue, RecordStall, is_idle};
+use crate::wake::Wake;
 
 /// The watchdog looks after every five polls of the workers, within these bounds.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
@@ -21,6 +22,8 @@ const STUCK_AFTER_MS: i64 = 15_000;
 pub(crate) struct Watchdog {
     claims: Claims,
     clock: Clock,
+    /// Woken if an event is due or leased.
+    pending: Wake,
     /// The oldest due event of each source, and when it was first seen.
     oldest_since: HashMap<i64, i64>,
     /// The sources whose stall has been logged.
@@ -28,10 +31,11 @@ pub(crate) struct Watchdog {
 }
 
 impl Watchdog {
-    pub(crate) fn new(claims: Claims, clock: Clock) -> Self {
+    pub(crate) fn new(claims: Claims, clock: Clock, pending: Wake) -> Self {
         Self {
             claims,
             clock,
+            pending,
             oldest_since: HashMap::new(),
             stalled: HashSet::new(),
         }
@@ -64,6 +68,9 @@ impl Watchdog {
     async fn look(&mut self) -> Result<()> {
         let store = &self.claims.store;
         let error = self.claims.take_store_error();
+        if !self.pending.take() && error.is_none() && self.stalled.is_empty() {
+            return Ok(());
+        }
         let is_idle = is_idle(store).await;
         if error.is_none() && !is_idle && self.stalled.is_empty() {
             // Counting a long queue is expensive, and this one is moving.

@@ -40,4 +40,5 @@ mod ties;
 mod turns;
 mod usable;
 mod waiting;
+mod waking;
 mod watched;

@@ -285,15 +285,20 @@ async fn open(place: &Place, clock: &Clock) -> Store {
     settings.clock = clock.clone();
     // The servers of tests do not wait for the disk.
     settings.allow_unsafe_durability = true;
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the pooler is chosen for a whole run"
-    )]
-    let is_pooled = std::env::var_os("SEKALI_TEST_POOLER").is_some();
-    if is_pooled && let Database::Postgres(url) = &place.database {
+    if is_pooled()
+        && let Database::Postgres(url) = &place.database
+    {
         settings.database = Database::Postgres(POOLER.url(url));
         settings.pooler = Pooler::Transaction;
         settings.direct = Some(place.database.clone());
     }
     Store::open(settings).await.unwrap()
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the pooler is chosen for a whole run"
+)]
+pub(crate) fn is_pooled() -> bool {
+    std::env::var_os("SEKALI_TEST_POOLER").is_some()
 }

@@ -44,7 +44,7 @@ fn c02_a_header_without_a_readable_signature_is_unauthenticated() {
     }
     let blank = answer(&server, 100, |_| Vec::new());
     assert_eq!(blank, "401 rejected_signature signature_missing");
-    let says = answer(&server, 20, |_| "v1=00,".repeat(10_000).into_bytes());
+    let says = answer(&server, 20, |_| "v1=00,".repeat(5_000).into_bytes());
     assert_eq!(says, "401 rejected_signature signature_too_many");
     assert_eq!(
         server.count(

@@ -47,8 +47,7 @@ fn a_filter_that_runs_out_of_time_is_tried_again_and_then_fails_its_event() {
                 .succeeds(&["events", "export", "--where", ENDLESS]),
             "slow is left out",
         );
-        hook("quick", "{}").to("filtered").send(&server);
-        server.wait_applied();
+        self::ending(&server, "quick", "{}");
         server.start.succeeds(&[
             "events",
             "replay",

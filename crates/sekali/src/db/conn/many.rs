@@ -35,6 +35,28 @@ impl Conn<'_> {
         }
     }
 
+    /// Makes changes, then inserts one row and returns its number.
+    pub(crate) async fn insert_after(
+        &mut self,
+        changes: &[Change<'_>],
+        insert: &'static Insert,
+        row: Rows<'_>,
+    ) -> Result<Option<i64>, DbError> {
+        if let Self::MySql { db, .. } = self {
+            let insert = Change::insert(insert, row);
+            let statements = changes
+                .iter()
+                .chain([&insert])
+                .filter(|change| !change.rows.is_empty())
+                .map(mysql::literal_change)
+                .collect();
+            let ended = mysql::run_several(db, statements).await?;
+            return Ok(ended.last().and_then(|ended| ended.number.try_into().ok()));
+        }
+        self.change_all(changes).await?;
+        Ok(self.insert_new(insert, 1, &row).await?.pop().flatten())
+    }
+
     /// Makes a change, and returns how many rows it changed, inserted, or met where that is allowed.
     pub(crate) async fn change(&mut self, change: Change<'_>) -> Result<u64, DbError> {
         Ok(self.change_all(&[change]).await?.into_iter().sum())
@@ -114,9 +136,12 @@ impl Conn<'_> {
                 found.collect()
             }
             Self::MySql { db, .. } => {
-                let answer = match select.is_by_row_on_mysql() {
-                    true => mysql::fetch_each(db, &texts.mysql, rows).await?,
-                    false => mysql::fetch_all(db, &texts.mysql, rows).await?,
+                let answer = if select.is_by_row_on_mysql() {
+                    mysql::fetch_each(db, &texts.mysql, rows).await?
+                } else if rows.len() == 1 {
+                    mysql::fetch_each(db, &select.of_one_row(), rows).await?
+                } else {
+                    mysql::fetch_all(db, &texts.mysql, rows).await?
                 };
                 let found = answer.iter().map(|row| {
                     let number = Row::MySql(row, 0).int(0)?;

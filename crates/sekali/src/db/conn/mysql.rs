@@ -119,19 +119,26 @@ pub(super) async fn change_all(
         let changed = execute_all(db, &change.texts().mysql, &change.rows);
         return Ok(vec![changed.await?]);
     }
-    let statements = changes.iter().map(|change| {
-        let literal = |value: &Value<'_>| literal::rendered("?", [value]);
-        if let Some(sql) = change.of_like_rows(literal) {
-            return sql;
-        }
-        let sql = &change.texts().mysql;
-        match change.is_literal() {
-            true => sql.replacen('?', &literal::rows(change.rows.iter()), 1),
-            false => literal::rendered(sql, [&Value::Text(&json(&change.rows))]),
-        }
-    });
-    let ended = run_several(db, statements.collect()).await?;
+    let ended = run_several(
+        db,
+        changes
+            .iter()
+            .map(|change| literal_change(change))
+            .collect(),
+    )
+    .await?;
     Ok(ended.into_iter().map(|ended| ended.changed).collect())
+}
+
+/// Writes a change with its values in the text, so that several fit into one packet.
+pub(super) fn literal_change(change: &Change<'_>) -> String {
+    let sql = &change.texts().mysql;
+    if change.is_literal() {
+        return sql.replacen('?', &literal::rows(change.rows.iter()), 1);
+    }
+    change
+        .of_like_rows(|value| literal::rendered("?", [value]))
+        .unwrap_or_else(|| literal::rendered(sql, [&Value::Text(&json(&change.rows))]))
 }
 
 /// Runs a query once for each row, in one round trip; what it finds begins with the row's place.
@@ -142,7 +149,11 @@ pub(super) async fn fetch_each(
 ) -> Result<Vec<MySqlRow>, DbError> {
     let each = rows.iter().enumerate().map(|(index, row)| {
         let literal = |place: usize| literal::rendered("?", &row[place..=place]);
-        format!("select {} as n, {}", index + 1, filled(sql, literal))
+        format!(
+            "select straight_join {} as n, {}",
+            index + 1,
+            filled(sql, literal)
+        )
     });
     let text = each.collect::<Vec<_>>().join(";");
     Ok(sqlx::raw_sql(AssertSqlSafe(text)).fetch_all(db).await?)
@@ -155,15 +166,24 @@ pub(super) async fn insert_new(
     key: usize,
     rows: &Rows<'_>,
 ) -> Result<Vec<Option<i64>>, DbError> {
+    let inserting = insert
+        .texts()
+        .mysql
+        .replacen('?', &literal::rows(rows.iter()), 1);
+    if rows.len() == 1 {
+        // The server's answer has the number of a new row, and 0 for a known one. If a trigger changed that one, it counts twice.
+        let done = sqlx::raw_sql(AssertSqlSafe(inserting)).execute(db).await?;
+        return Ok(vec![
+            i64::try_from(done.last_insert_id())
+                .ok()
+                .filter(|number| *number > 0 && done.rows_affected() == 1),
+        ]);
+    }
     let mark = rows.iter().next().and_then(|row| row.last().copied());
     let len = i64::try_from(rows.len()).unwrap_or(i64::MAX);
     let new_rows = [mark.unwrap_or(Value::Null(Kind::Key)), len.into()];
     let text = format!(
-        "{NONE_INSERTED}; {}; {}",
-        insert
-            .texts()
-            .mysql
-            .replacen('?', &literal::rows(rows.iter()), 1),
+        "{NONE_INSERTED}; {inserting}; {}",
         literal::rendered(&insert.new_rows(), &new_rows)
     );
     let new = sqlx::raw_sql(AssertSqlSafe(text)).fetch_all(db).await?;
@@ -180,6 +200,8 @@ pub(in crate::db) struct Ended {
     pub(in crate::db) changed: u64,
     /// How many rows it gave.
     pub(in crate::db) found: usize,
+    /// The number of the first row that it inserted.
+    pub(super) number: u64,
 }
 
 /// How much text goes at once, so that no packet is too large.
@@ -204,6 +226,7 @@ pub(in crate::db) async fn run_several(
                 Either::Right(_) => found += 1,
                 Either::Left(end) => all.push(Ended {
                     changed: end.rows_affected(),
+                    number: end.last_insert_id(),
                     found: std::mem::take(&mut found),
                 }),
             }

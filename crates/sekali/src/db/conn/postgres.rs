@@ -10,7 +10,7 @@ use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Postgres, SqlSafeStr as _
 use super::many::numbers;
 use super::{Row, Value};
 use crate::db::quoted;
-use crate::db::rows::{Change, Insert, Kind, Rows, as_one};
+use crate::db::rows::{Binding, Change, Insert, Kind, PostgresText, Rows, as_one};
 use crate::error::DbError;
 
 /// Asks for the time.
@@ -56,18 +56,37 @@ fn bound<'q>(sql: &str, values: &[Value<'q>]) -> Bound<'q> {
     })
 }
 
-fn bound_all<'q>(sql: &str, kinds: impl Iterator<Item = Kind>, rows: &Rows<'q>) -> Bound<'q> {
-    with_rows(sqlx::query(AssertSqlSafe(sql.to_owned())), kinds, rows)
+fn bound_all<'q>(
+    sql: &PostgresText,
+    kinds: impl Iterator<Item = Kind>,
+    rows: &Rows<'q>,
+) -> Bound<'q> {
+    let binding = Binding::for_len(rows.len());
+    with_rows(
+        sqlx::query(AssertSqlSafe(sql.get(binding).to_owned())),
+        kinds,
+        rows,
+        binding,
+    )
 }
 
-/// Binds one array for each column.
+/// Binds one parameter for each column.
 fn with_rows<'q>(
     query: Bound<'q>,
     kinds: impl Iterator<Item = Kind>,
     rows: &Rows<'q>,
+    binding: Binding,
 ) -> Bound<'q> {
     kinds.enumerate().fold(query, |query, (index, kind)| {
-        let column = rows.column(index);
+        let mut column = rows.column(index);
+        if binding == Binding::Values {
+            let value = column.next();
+            return match kind {
+                Kind::Int => query.bind(value.and_then(as_int)),
+                Kind::Text | Kind::Key => query.bind(value.and_then(as_text)),
+                Kind::Bytes => query.bind(value.and_then(as_bytes)),
+            };
+        }
         match kind {
             Kind::Int => query.bind(column.map(as_int).collect::<Vec<_>>()),
             Kind::Text | Kind::Key => query.bind(column.map(as_text).collect::<Vec<_>>()),
@@ -115,7 +134,7 @@ pub(super) async fn fetch(
 
 pub(super) async fn execute_all(
     db: &mut PgConnection,
-    sql: &str,
+    sql: &PostgresText,
     kinds: impl Iterator<Item = Kind>,
     rows: &Rows<'_>,
 ) -> Result<u64, DbError> {
@@ -125,7 +144,7 @@ pub(super) async fn execute_all(
 
 pub(super) async fn fetch_all(
     db: &mut PgConnection,
-    sql: &str,
+    sql: &PostgresText,
     kinds: impl Iterator<Item = Kind>,
     rows: &Rows<'_>,
 ) -> Result<Vec<PgRow>, DbError> {
@@ -142,9 +161,16 @@ pub(super) async fn change_all(
         let changed = execute_all(db, &change.texts().postgres, kinds, &change.rows);
         return Ok(vec![changed.await?]);
     }
-    let query = sqlx::query(AssertSqlSafe(as_one(changes)));
+    let binding = Binding::for_len(
+        changes
+            .iter()
+            .map(|change| change.rows.len())
+            .max()
+            .unwrap_or(0),
+    );
+    let query = sqlx::query(AssertSqlSafe(as_one(changes, binding)));
     let query = changes.iter().fold(query, |query, change| {
-        with_rows(query, change.kinds().into_iter(), &change.rows)
+        with_rows(query, change.kinds().into_iter(), &change.rows, binding)
     });
     let counts = query.fetch_one(db).await?;
     let count = |index| Row::Postgres(&counts, 0).int(index);

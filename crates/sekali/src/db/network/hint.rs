@@ -6,16 +6,42 @@ use sqlx::postgres::{PgListener, PgPoolOptions, Postgres};
 
 use super::PostgresStore;
 use super::driver::Driver as _;
+use crate::db::Conn;
 use crate::error::{DbError, Result, Step as _, chain};
 
 const CHANNEL: &str = "sekali_events";
 /// How long it rests after the connection was lost.
 const REST: Duration = Duration::from_secs(1);
 
+/// What the listening connection reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Heard<'h> {
+    /// Hints arrive from now on. Earlier ones are lost.
+    Connected,
+    Hint {
+        sender: &'h str,
+    },
+    Disconnected,
+}
+
+impl Conn<'_> {
+    /// Wakes all nodes when this transaction commits. An operator's command needs this, or idle nodes notice it late.
+    pub(crate) async fn wake_nodes(&mut self) -> Result<()> {
+        if let Self::Postgres { .. } = self {
+            self.script(&format!("notify {CHANNEL}"))
+                .await
+                .step("wake the nodes")?;
+        }
+        Ok(())
+    }
+}
+
 impl PostgresStore {
     /// Tells the other processes that there are events to work on.
-    pub(in crate::db) async fn give_hint(&self) -> Result<()> {
-        let told = sqlx::query("select pg_notify($1, '')").bind(CHANNEL);
+    pub(in crate::db) async fn give_hint(&self, sender: &str) -> Result<()> {
+        let told = sqlx::query("select pg_notify($1, $2)")
+            .bind(CHANNEL)
+            .bind(sender);
         let given = async {
             let mut held = self.later.acquire().await?;
             told.execute(held.connection()).await?;
@@ -26,7 +52,7 @@ impl PostgresStore {
     }
 
     /// Calls back for each hint; without an end, and over a new connection where one is lost.
-    pub(in crate::db) async fn hear_hints(&self, mut heard: impl FnMut() + Send) {
+    pub(in crate::db) async fn hear_hints(&self, mut heard: impl FnMut(Heard<'_>) + Send) {
         loop {
             if let Err(error) = self.hear(&mut heard).await {
                 tracing::debug!(
@@ -34,11 +60,12 @@ impl PostgresStore {
                     "hints are not heard; workers look by themselves"
                 );
             }
+            heard(Heard::Disconnected);
             tokio::time::sleep(REST).await;
         }
     }
 
-    async fn hear(&self, heard: &mut (impl FnMut() + Send)) -> sqlx::Result<()> {
+    async fn hear(&self, heard: &mut (impl FnMut(Heard<'_>) + Send)) -> sqlx::Result<()> {
         let connect = async |options| {
             PgListener::connect_with(
                 &PgPoolOptions::new()
@@ -55,10 +82,11 @@ impl PostgresStore {
             }
         };
         listener.listen(CHANNEL).await?;
-        // What was told before.
-        heard();
-        while listener.try_recv().await?.is_some() {
-            heard();
+        heard(Heard::Connected);
+        while let Some(hint) = listener.try_recv().await? {
+            heard(Heard::Hint {
+                sender: hint.payload(),
+            });
         }
         Ok(())
     }

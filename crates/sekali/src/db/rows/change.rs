@@ -1,7 +1,7 @@
 //! Changes to several tables that go to the database together.
 
 use super::Rows;
-use super::dialect::renumbered;
+use super::dialect::{Binding, renumbered};
 use super::statement::{Delete, Insert, Texts, Update};
 use crate::db::{Kind, Value};
 
@@ -56,7 +56,8 @@ impl<'v> Change<'v> {
     ) -> Option<String> {
         match self.statement {
             Statement::Update(update) => update.of_like_rows(&self.rows, literal),
-            Statement::Insert(_) | Statement::Delete(_) => None,
+            Statement::Delete(delete) => delete.of_one_row(&self.rows, literal),
+            Statement::Insert(_) => None,
         }
     }
 
@@ -68,10 +69,10 @@ impl<'v> Change<'v> {
 
 /// Writes changes as one statement of PostgreSQL, which tells how many rows each of them changed. All of them see the
 /// database as it was before, and none may change a row of another.
-pub(in crate::db) fn as_one(changes: &[&Change<'_>]) -> String {
+pub(in crate::db) fn as_one(changes: &[&Change<'_>], binding: Binding) -> String {
     let (mut parts, mut counts, mut values) = (Vec::new(), Vec::new(), 0);
     for (index, change) in changes.iter().enumerate() {
-        let text = renumbered(&change.texts().postgres, values);
+        let text = renumbered(change.texts().postgres.get(binding), values);
         values += change.kinds().len();
         let returning = match text.contains(" returning ") {
             true => "",

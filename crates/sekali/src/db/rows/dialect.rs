@@ -48,27 +48,82 @@ pub(super) fn mysql(text: &str, kinds: &[Kind]) -> String {
     })
 }
 
-pub(super) fn array_type(kind: Kind) -> &'static str {
-    match kind {
-        Kind::Int => "bigint[]",
-        Kind::Text | Kind::Key => "text[]",
-        Kind::Bytes => "bytea[]",
+/// How PostgreSQL gets rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::db) enum Binding {
+    /// As an array for each column.
+    Arrays,
+    /// As the values of a single row. With arrays of one element, the server would plan the statement anew every time.
+    Values,
+}
+
+impl Binding {
+    pub(in crate::db) fn for_len(rows: usize) -> Self {
+        if rows == 1 {
+            Self::Values
+        } else {
+            Self::Arrays
+        }
+    }
+
+    /// Returns the rows as a table expression. If `is_numbered`, a last column numbers them from 1.
+    pub(super) fn rows(self, kinds: impl Iterator<Item = Kind>, is_numbered: bool) -> String {
+        let brackets = if self == Self::Arrays { "[]" } else { "" };
+        let parameters: Vec<String> = kinds
+            .zip(1..)
+            .map(|(kind, number)| {
+                let name = match kind {
+                    Kind::Int => "bigint",
+                    Kind::Text | Kind::Key => "text",
+                    Kind::Bytes => "bytea",
+                };
+                format!("${number}::{name}{brackets}")
+            })
+            .collect();
+        let parameters = parameters.join(", ");
+        match (self, is_numbered) {
+            (Self::Arrays, true) => format!("unnest({parameters}) with ordinality"),
+            (Self::Arrays, false) => format!("unnest({parameters})"),
+            (Self::Values, true) => format!("(select {parameters}, 1::bigint)"),
+            (Self::Values, false) => format!("(select {parameters})"),
+        }
+    }
+
+    /// Returns the rows as the table `v`, with the columns `c0`, `c1`, … and, if `is_numbered`, `n`.
+    pub(super) fn table(self, kinds: &[Kind], is_numbered: bool) -> String {
+        let names: Vec<String> = (0..kinds.len())
+            .map(|index| format!("c{index}"))
+            .chain(is_numbered.then(|| "n".to_owned()))
+            .collect();
+        format!(
+            "{} as v({})",
+            self.rows(kinds.iter().copied(), is_numbered),
+            names.join(", ")
+        )
     }
 }
 
-/// Makes a table of arrays, one for each column; with a number for each row where that is asked for.
-pub(super) fn unnest(kinds: &[Kind], ordinality: &str) -> String {
-    let array = |(index, kind): (usize, &Kind)| format!("${}::{}", index + 1, array_type(*kind));
-    let arrays: Vec<String> = kinds.iter().enumerate().map(array).collect();
-    let mut names: Vec<String> = (0..kinds.len()).map(|index| format!("c{index}")).collect();
-    if !ordinality.is_empty() {
-        names.push("n".to_owned());
+/// A statement for PostgreSQL, written for each [`Binding`].
+#[derive(Debug)]
+pub(in crate::db) struct PostgresText {
+    arrays: String,
+    values: String,
+}
+
+impl PostgresText {
+    pub(super) fn new(write: impl Fn(Binding) -> String) -> Self {
+        Self {
+            arrays: write(Binding::Arrays),
+            values: write(Binding::Values),
+        }
     }
-    format!(
-        "unnest({}){ordinality} as v({})",
-        arrays.join(", "),
-        names.join(", ")
-    )
+
+    pub(in crate::db) fn get(&self, binding: Binding) -> &str {
+        match binding {
+            Binding::Arrays => &self.arrays,
+            Binding::Values => &self.values,
+        }
+    }
 }
 
 /// Makes a table of a JSON array of arrays; `n` numbers its rows.

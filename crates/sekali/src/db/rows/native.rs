@@ -3,14 +3,14 @@
 use std::sync::OnceLock;
 
 use super::Kind;
-use super::dialect::array_type;
+use super::dialect::{Binding, PostgresText};
 
 /// A statement over rows that it sees as the table `v`, whose column `n` numbers them.
 pub(crate) struct Native {
     columns: &'static [(&'static str, Kind)],
     /// What follows on the table: further parts of its `with` clause, and the query.
     rest: &'static str,
-    text: OnceLock<String>,
+    text: OnceLock<PostgresText>,
 }
 
 impl Native {
@@ -26,19 +26,22 @@ impl Native {
         self.columns.iter().map(|(_, kind)| *kind)
     }
 
-    pub(in crate::db) fn text(&self) -> &str {
+    pub(in crate::db) fn text(&self) -> &PostgresText {
         self.text.get_or_init(|| {
-            let names: Vec<&str> = self.columns.iter().map(|(name, _)| *name).collect();
-            let kinds = self.kinds().enumerate();
-            let arrays: Vec<String> = kinds
-                .map(|(index, kind)| format!("${}::{}", index + 1, array_type(kind)))
-                .collect();
-            format!(
-                "with v as materialized (select * from unnest({}) with ordinality as v({}, n)), {}",
-                arrays.join(", "),
-                names.join(", "),
-                self.rest
-            )
+            PostgresText::new(|binding| {
+                let names: Vec<&str> = self.columns.iter().map(|(name, _)| *name).collect();
+                let not = if binding == Binding::Values {
+                    "not "
+                } else {
+                    ""
+                };
+                format!(
+                    "with v as {not}materialized (select * from {} as v({}, n)), {}",
+                    binding.rows(self.kinds(), true),
+                    names.join(", "),
+                    self.rest
+                )
+            })
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use super::Kind;
-use super::dialect::{json_table, mysql, postgres, sqlite, unnest};
+use super::dialect::{PostgresText, json_table, mysql, postgres, sqlite};
 use super::statement::Texts;
 
 /// Finds rows by the values of others.
@@ -116,6 +116,18 @@ impl Select {
         self.take.is_some() || self.sums
     }
 
+    /// Returns what follows `select` for a single row on MySQL. It saves the server a table function.
+    pub(in crate::db) fn of_one_row(&self) -> String {
+        let (columns, from, matching) = (self.columns, self.from, self.matching);
+        let (index, lock) = if self.locks {
+            (" force index (primary)", " for update")
+        } else {
+            ("", "")
+        };
+        let limit = if self.is_enough { " limit 1" } else { "" };
+        format!("{columns} from {from}{index} where {matching}{limit}{lock}")
+    }
+
     pub(in crate::db) fn kinds(&self) -> impl Iterator<Item = Kind> {
         self.kinds.iter().copied()
     }
@@ -138,11 +150,14 @@ impl Select {
         let first = format!("where {matching} order by {order} limit {{{limit}}}");
         Texts {
             sqlite: sqlite(&format!("select {columns} from {from} {first}")),
-            postgres: format!(
-                "select v.n, q.* from {} cross join lateral (select {columns} from {from} {}{lock}) q",
-                unnest(self.kinds, " with ordinality"),
-                postgres(&first)
-            ),
+            // The offset hides the values from the planner, so that the plan does not depend on a queue's statistics.
+            postgres: PostgresText::new(|binding| {
+                format!(
+                    "select v.n, q.* from (select * from {} offset 0) v cross join lateral (select {columns} from {from} {}{lock}) q",
+                    binding.table(self.kinds, true),
+                    postgres(&first)
+                )
+            }),
             // Values are written into their places later.
             mysql: format!("{columns} from {from} force index ({index}) {first}{lock}"),
         }
@@ -170,11 +185,13 @@ impl Select {
                 "select {columns} from {from} where {}{limit}",
                 sqlite(matching)
             ),
-            postgres: format!(
-                "select v.n, q.* from {} cross join lateral (select {columns} from {from} where {}{apart}{lock}) q",
-                unnest(self.kinds, " with ordinality"),
-                postgres(matching)
-            ),
+            postgres: PostgresText::new(|binding| {
+                format!(
+                    "select v.n, q.* from (select * from {} offset 0) v cross join lateral (select {columns} from {from} where {}{apart}{lock}) q",
+                    binding.table(self.kinds, true),
+                    postgres(matching)
+                )
+            }),
             // Values are written into their places later.
             mysql: if self.sums {
                 format!("{columns} from {from} where {matching}")

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use super::dialect::{filled, json_table, mysql, postgres, sqlite, unnest};
+use super::dialect::{PostgresText, filled, json_table, mysql, postgres, sqlite};
 use super::{Kind, Rows};
 use crate::db::Value;
 
@@ -10,7 +10,7 @@ use crate::db::Value;
 #[derive(Debug)]
 pub(in crate::db) struct Texts {
     pub(in crate::db) sqlite: String,
-    pub(in crate::db) postgres: String,
+    pub(in crate::db) postgres: PostgresText,
     pub(in crate::db) mysql: String,
 }
 
@@ -125,11 +125,11 @@ impl Insert {
             };
             Texts {
                 sqlite: format!("{head} values ({}){known}", sqlite(&marks)),
-                postgres: format!(
+                postgres: PostgresText::new(|binding| format!(
                     "{head} select {} from {}{known}{returning}",
                     postgres(&marks),
-                    unnest(&kinds, "")
-                ),
+                    binding.table(&kinds, false)
+                )),
                 mysql: format!("{head} values ?{mysql_known}"),
             }
         })
@@ -206,12 +206,14 @@ impl Update {
                     sqlite(set),
                     sqlite(matching)
                 ),
-                postgres: format!(
-                    "update {table} set {} from {} where {}",
-                    postgres(set),
-                    unnest(kinds, ""),
-                    postgres(matching)
-                ),
+                postgres: PostgresText::new(|binding| {
+                    format!(
+                        "update {table} set {} from {} where {}",
+                        postgres(set),
+                        binding.table(kinds, false),
+                        postgres(matching)
+                    )
+                }),
                 // Locked is what is read on the way: all of a small table, unless its rows are found by their keys.
                 mysql: format!(
                     "update {} straight_join {table} force index ({}) on {} set {}",
@@ -259,6 +261,23 @@ impl Delete {
         self.kinds.iter().copied()
     }
 
+    /// Writes the statement for MySQL without a table function, if there is one row and it has a primary key.
+    pub(in crate::db) fn of_one_row(
+        &self,
+        rows: &Rows<'_>,
+        literal: impl Fn(&Value<'_>) -> String,
+    ) -> Option<String> {
+        let row = rows
+            .iter()
+            .next()
+            .filter(|_| rows.len() == 1 && self.is_by_primary_key)?;
+        Some(format!(
+            "delete from {} where {}",
+            self.table,
+            filled(self.matching, |index| literal(&row[index]))
+        ))
+    }
+
     pub(in crate::db) fn texts(&self) -> &Texts {
         self.texts.get_or_init(|| {
             let (table, matching, kinds) = (self.table, self.matching, self.kinds);
@@ -268,11 +287,13 @@ impl Delete {
             };
             Texts {
                 sqlite: format!("delete from {table} where {}", sqlite(matching)),
-                postgres: format!(
-                    "delete from {table} using {} where {}",
-                    unnest(kinds, ""),
-                    postgres(matching)
-                ),
+                postgres: PostgresText::new(|binding| {
+                    format!(
+                        "delete from {table} using {} where {}",
+                        binding.table(kinds, false),
+                        postgres(matching)
+                    )
+                }),
                 mysql: format!(
                     "delete {table} from {} {join} on {}",
                     json_table(kinds),
@@ -286,6 +307,7 @@ impl Delete {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::db::rows::Binding;
 
     #[test]
     fn statements_are_written_for_each_database() {
@@ -297,7 +319,7 @@ mod tests {
             "insert into t (a, b) values (?1, ?2) on conflict do nothing"
         );
         assert_eq!(
-            texts.postgres,
+            texts.postgres.get(Binding::Arrays),
             "insert into t (a, b) select v.c0, v.c1 from unnest($1::bigint[], $2::bytea[]) as v(c0, c1) \
              on conflict do nothing returning a"
         );
@@ -319,6 +341,7 @@ mod tests {
             UPDATE
                 .texts()
                 .postgres
+                .get(Binding::Arrays)
                 .ends_with("as v(c0, c1) where k = v.c0")
         );
         assert!(UPDATE.texts().mysql.ends_with(

@@ -1,89 +1,123 @@
-//! Checkpoints: moving the write-ahead log into the database beside the writer, so that nobody waits for it.
+//! Checkpoints: copies the write-ahead log into the database on a thread of its own, so that deliveries do not wait for it.
 //!
-//! A pass on a connection of its own copies what is committed while the writer goes on appending. The log only starts
-//! anew once everything in it was copied, which under steady load never happens by itself; past a limit the writer
-//! copies the little that the last pass left, between two of its transactions.
+//! Every event changes the same few pages, and each pass writes those once more. So a pass waits until the log has grown, or
+//! until writes pause. SQLite only reuses the log once all of it is copied, which never happens under steady load. The writer
+//! therefore copies the small remainder itself now and then.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rusqlite::Connection;
 
-/// How long the log gathers before a pass that finds the writer idle. A long log is a long queue at the disk: at half load,
-/// passes every 10, 100 and 300 ms left 99 % of the answers at 9.5, 12 and 21 ms.
-const GATHER: Duration = Duration::from_millis(15);
-/// How long it gathers while the writer is busy: pages that change often are copied in each pass, and passes every 20 ms
-/// cost a tenth of the rate.
-const MAX_GATHER: Duration = Duration::from_millis(100);
-/// Pages in the log (256 MiB) after which the writer finishes a pass itself.
+/// New pages in the log that start a pass. A long log is a long queue at the disk: at half load, passes every 10, 100 and
+/// 300 ms left 99 % of the answers at 9.5, 12 and 21 ms. At that load, this many pages take a few dozen milliseconds.
+const PASS_PAGES: i64 = 1024;
+/// Fewer pages are copied after this long without a write.
+const PAUSE: Duration = Duration::from_secs(30);
+/// The minimum time between passes while the writer is busy. Passes every 20 ms cost a tenth of the full rate.
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a pass that is due checks whether the writer has become idle.
+const RECHECK: Duration = Duration::from_millis(15);
+/// Pages in the log after which the writer finishes a pass, however busy it is.
 const MAX_PAGES: i64 = 65_536;
 
-/// What the writer and the passes tell each other.
+thread_local! {
+    /// The log's length at this thread's last commit, and the pages added since they were last counted. SQLite's hook
+    /// cannot carry state.
+    static LOG_PAGES: Cell<(i64, i64)> = const { Cell::new((0, 0)) };
+}
+
+/// What the writer and the checkpoint thread share.
 #[derive(Default)]
 pub(super) struct Progress {
-    commits: AtomicU64,
-    is_full: AtomicBool,
+    new_pages: AtomicI64,
+    should_finish: AtomicBool,
     is_idle: AtomicBool,
     ends: Mutex<bool>,
-    ended: Condvar,
+    changed: Condvar,
 }
 
 impl Progress {
-    /// Notes a commit of the writer, and finishes the pass where the log has grown too long.
+    /// Counts the pages of the writer's last commit, and finishes a pass if the thread asked for that.
     pub(super) fn committed(&self, db: &Connection) {
-        self.commits.fetch_add(1, Ordering::Relaxed);
-        if self.is_full.swap(false, Ordering::Relaxed) {
-            // A failed pass leaves the log as it is; the next one comes soon.
+        let (len, added) = LOG_PAGES.get();
+        LOG_PAGES.set((len, 0));
+        let before = self.new_pages.fetch_add(added, Relaxed);
+        if before < PASS_PAGES && before + added >= PASS_PAGES {
+            let _waiting = self.ends.lock();
+            self.changed.notify_one();
+        }
+        // A log with only this commit in it has just been reused.
+        if self.should_finish.swap(false, Relaxed) && len > added {
+            // If it fails, the log stays as it is until the next pass.
             let _ = pass(db);
         }
     }
 
     /// Notes whether the writer has something to do.
     pub(super) fn set_idle(&self, is_idle: bool) {
-        self.is_idle.store(is_idle, Ordering::Relaxed);
+        self.is_idle.store(is_idle, Relaxed);
     }
 
-    /// Has the thread end.
+    /// Ends the thread.
     pub(super) fn end(&self) {
         *self.ends.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        self.ended.notify_all();
+        self.changed.notify_one();
     }
 
-    /// Waits; tells whether the thread goes on.
-    fn waits(&self) -> bool {
-        let ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited = self.ended.wait_timeout_while(ends, GATHER, |ends| !*ends);
-        !*waited.unwrap_or_else(PoisonError::into_inner).0
+    /// Waits until a pass is due. Returns false if the thread should end.
+    fn wait_for_pass(&self, last: Instant) -> bool {
+        let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
+        while !*ends {
+            let pages = self.new_pages.load(Relaxed);
+            let is_grown = pages >= PASS_PAGES;
+            if is_grown && (self.is_idle.load(Relaxed) || last.elapsed() >= BUSY_INTERVAL) {
+                return true;
+            }
+            (ends, _) = self
+                .changed
+                .wait_timeout(ends, if is_grown { RECHECK } else { PAUSE })
+                .unwrap_or_else(PoisonError::into_inner);
+            if !is_grown && pages > 0 && pages == self.new_pages.load(Relaxed) {
+                break;
+            }
+        }
+        !*ends
     }
 }
 
-/// Starts the thread that makes the passes.
-pub(super) fn start(db: Connection, progress: &Arc<Progress>) -> std::io::Result<JoinHandle<()>> {
+/// Replaces the writer's automatic checkpoints with passes over the connection `own`.
+pub(super) fn start(
+    writer: &Connection,
+    own: Connection,
+    progress: &Arc<Progress>,
+) -> std::io::Result<JoinHandle<()>> {
+    writer.wal_hook(Some(|_, len| {
+        let ((before, added), len) = (LOG_PAGES.get(), i64::from(len));
+        LOG_PAGES.set((len, added + if len > before { len - before } else { len }));
+        Ok(())
+    }));
     let progress = progress.clone();
     std::thread::Builder::new()
         .name("sekali-checkpoint".into())
         .spawn(move || {
-            let (mut seen, mut last) = (0, Instant::now());
-            while progress.waits() {
-                let is_due =
-                    progress.is_idle.load(Ordering::Relaxed) || last.elapsed() >= MAX_GATHER;
-                let commits = progress.commits.load(Ordering::Relaxed);
-                if !is_due || commits == seen {
-                    continue;
-                }
-                (seen, last) = (commits, Instant::now());
-                if let Ok(pages) = pass(&db)
-                    && pages > MAX_PAGES
-                {
-                    progress.is_full.store(true, Ordering::Relaxed);
+            let mut last = Instant::now();
+            while progress.wait_for_pass(last) {
+                let is_calm = progress.new_pages.swap(0, Relaxed) < 2 * PASS_PAGES
+                    && last.elapsed() > BUSY_INTERVAL + 2 * RECHECK;
+                last = Instant::now();
+                // A log that keeps growing makes every commit write the file system's own pages, too.
+                if pass(&own).is_ok_and(|pages| is_calm || pages > MAX_PAGES) {
+                    progress.should_finish.store(true, Relaxed);
                 }
             }
         })
 }
 
-/// Copies what can be copied without waiting for anybody, and returns how many pages the log has.
+/// Copies what can be copied without waiting, and returns how many pages the log has.
 fn pass(db: &Connection) -> rusqlite::Result<i64> {
     db.query_row("pragma wal_checkpoint(passive)", [], |row| row.get(1))
 }

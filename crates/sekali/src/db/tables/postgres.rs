@@ -183,7 +183,14 @@ pub(super) fn cast(text: &str, kind: &str) -> String {
 
 fn rows_of(width: usize) -> String {
     let arrays: Vec<String> = (1..=width)
-        .map(|number| format!("${number}::text[]"))
+        .map(|number| {
+            if number == 1 {
+                // Hides the length from the planner. For a short array it would otherwise make a new plan every time.
+                "(select $1::text[])".to_owned()
+            } else {
+                format!("${number}::text[]")
+            }
+        })
         .collect();
     let names: Vec<String> = (0..width).map(|index| format!("c{index}")).collect();
     format!(

@@ -10,7 +10,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{WITHIN, event_columns, identity, key, request_lease, request_token};
+use super::{
+    Admitted, WITHIN, WorkerLease, event_columns, identity, key, request_lease, request_token,
+};
 use crate::db::rows::{Native, Rows};
 use crate::db::{Conn, Kind, Transaction, Value};
 use crate::error::{Result, Step as _};
@@ -21,6 +23,7 @@ use crate::reason::Outcome;
 pub(crate) struct AdmitAtOnce {
     /// The deliveries, in the order of their arrival.
     pub(crate) deliveries: Arc<[Delivery]>,
+    pub(crate) lease: Option<WorkerLease>,
 }
 
 /// `is_first` marks the first delivery of each event in the batch, `place` is that of its arrival.
@@ -38,6 +41,8 @@ static ADMIT: Native = Native::new(
         ("lease_ms", Kind::Int),
         ("now_ms", Kind::Int),
         ("token", Kind::Key),
+        ("worker_ms", Kind::Int),
+        ("worker_token", Kind::Key),
     },
     "new as (
         insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, source_version,
@@ -64,10 +69,12 @@ static ADMIT: Native = Native::new(
         insert into webhook_payloads (seq, headers, body)
         select met.seq, v.headers, v.body from met join v on v.n = met.n where met.is_new),
     parcels as (
-        insert into webhook_parcels (source, seqs, events, bytes, received_at)
+        insert into webhook_parcels (source, seqs, events, bytes, received_at, lease_until, lease_token)
         select v.source, string_agg(met.seq::text, ',' order by met.place), count(*), sum(length(v.body)),
-            min(v.received_at)
-        from met join v on v.n = met.n where met.is_new and v.lease_ms is null group by v.source),
+            min(v.received_at),
+            min(v.worker_ms) + coalesce(min(v.now_ms), (extract(epoch from clock_timestamp()) * 1000)::bigint), min(v.worker_token)
+        from met join v on v.n = met.n where met.is_new and v.lease_ms is null group by v.source
+        returning id, lease_token),
     deliveries as (
         insert into webhook_deliveries (received_at, source, inbox_seq, outcome, http_status, payload_hash,
             signature_valid, remote_address, duration_us)
@@ -75,12 +82,13 @@ static ADMIT: Native = Native::new(
             case when met.is_new then v.if_new else v.if_known end, v.payload_hash, v.signature_valid,
             v.remote_address, v.duration_us
         from met join v on v.n = met.n where met.seq is not null)
-    select place, seq, is_new::int::bigint from met where seq is not null",
+    select place, seq, is_new::int::bigint, (select id from parcels where lease_token is not null)
+    from met where seq is not null",
 );
 
 impl Transaction for AdmitAtOnce {
     /// What became of each delivery; `None` where nothing was done about it.
-    type Output = Vec<Option<Receipt>>;
+    type Output = Admitted<Option<Receipt>>;
     const STEP: &'static str = "admit deliveries";
 
     fn within(&self) -> Duration {
@@ -94,15 +102,17 @@ impl Transaction for AdmitAtOnce {
             .iter()
             .map(|(index, _)| all[*index].event.fingerprint.to_bytes())
             .collect();
-        let mut rows = Rows::with_capacity(30, plain.len());
+        let mut rows = Rows::with_capacity(32, plain.len());
         for ((index, is_first), fingerprint) in plain.iter().zip(&fingerprints) {
             let delivery = &all[*index];
             rows.push_both(
                 identity(delivery, fingerprint),
-                rest(delivery, (*index, *is_first), now),
+                rest(delivery, *index, *is_first, self.lease.as_ref(), now),
             );
         }
+        let mut leased = None;
         let done = conn.run_native(&ADMIT, &rows, |row| {
+            leased = row.opt_int(3)?;
             let place = usize::try_from(row.int(0)?).unwrap_or(usize::MAX);
             let outcome = match row.int(2)? {
                 1 => Outcome::Accepted,
@@ -119,19 +129,25 @@ impl Transaction for AdmitAtOnce {
         for (place, receipt) in done.await.step(Self::STEP)? {
             receipts[place] = Some(receipt);
         }
-        Ok(receipts)
+        Ok(Admitted { receipts, leased })
     }
 }
 
 impl AdmitAtOnce {
+    /// Returns whether this statement may be enough for a delivery.
+    pub(crate) fn takes(delivery: &Delivery) -> bool {
+        (delivery.event.entry == Entry::Due || is_held(delivery))
+            && delivery.only_if_known.is_none()
+            && delivery.former_id().is_none()
+    }
+
     /// Finds the deliveries that go this way, in the order of their keys, and which is the first of its event.
     fn plain(&self) -> Vec<(usize, bool)> {
         let all = &self.deliveries[..];
         let mut firsts: HashMap<_, &Delivery> = HashMap::with_capacity(all.len());
         let mut plain = Vec::with_capacity(all.len());
         for (index, delivery) in all.iter().enumerate() {
-            let is_usual = delivery.event.entry == Entry::Due || is_held(delivery);
-            if delivery.only_if_known.is_some() || delivery.former_id().is_some() || !is_usual {
+            if !Self::takes(delivery) {
                 continue;
             }
             match firsts.get(&key(delivery)) {
@@ -155,11 +171,13 @@ fn is_held(delivery: &Delivery) -> bool {
     matches!(delivery.event.entry, Entry::Held(_))
 }
 
-fn rest(
-    delivery: &Delivery,
-    (place, is_first): (usize, bool),
+fn rest<'r>(
+    delivery: &'r Delivery,
+    place: usize,
+    is_first: bool,
+    worker: Option<&'r WorkerLease>,
     now_ms: Option<i64>,
-) -> [Value<'_>; 12] {
+) -> [Value<'r>; 14] {
     let lease_ms = match delivery.event.entry {
         Entry::Held(lease_ms) => Some(lease_ms),
         _ => None,
@@ -179,5 +197,7 @@ fn rest(
         lease_ms.into(),
         now_ms.into(),
         lease_ms.map(|_| request_token()).into(),
+        worker.map(|lease| lease.ms).into(),
+        worker.map(|lease| &*lease.token).into(),
     ]
 }

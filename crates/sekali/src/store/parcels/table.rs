@@ -34,8 +34,7 @@ macro_rules! table {
                 ],
                 Known::Fails,
             )
-            .returning(concat!("id, ", $line))
-            .marked_by("lease_token"),
+            .returning(concat!("id, ", $line)),
             // Line, lowest id, now, how many at most.
             free: Select::new(
                 "id, seqs, bytes, received_at, lease_until",

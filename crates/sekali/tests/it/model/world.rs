@@ -282,6 +282,10 @@ impl World {
                 "seed {}: nothing commits",
                 self.seed
             );
+            if began.elapsed() > MORE {
+                // An idle node commits nothing by itself.
+                self.nodes[index].engine.wake();
+            }
             std::thread::sleep(Duration::from_micros(200));
         }
     }

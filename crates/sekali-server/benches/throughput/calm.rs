@@ -1,0 +1,197 @@
+//! What an event costs at 1, 10 and 200 deliveries a second, in processor time and disk writes, and what idling costs.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::time::Duration;
+
+use crate::contender::{Contender, Who};
+use crate::load::Load;
+use crate::peer::Kind;
+use crate::product::Mode;
+use crate::report::{Spread, goal_text, mark};
+use crate::servers::{Servers, Store};
+use crate::{Result, check, quiet};
+
+const RATES: [usize; 3] = [1, 10, 200];
+/// Sent at full speed first, so that code is compiled and statements are prepared.
+const WARM_UP_EVENTS: usize = 3000;
+const SEKALI: Who = Who::Product(Mode::Apply);
+
+struct Entrant {
+    name: &'static str,
+    who: Who,
+    store: Store,
+    /// Its goal for processor time, as a multiple of the entrant above it.
+    max_ratio: Option<f64>,
+    max_kilobytes: Option<f64>,
+}
+
+const fn entrant(
+    name: &'static str,
+    who: Who,
+    store: Store,
+    max_ratio: Option<f64>,
+    max_kilobytes: Option<f64>,
+) -> Entrant {
+    Entrant {
+        name,
+        who,
+        store,
+        max_ratio,
+        max_kilobytes,
+    }
+}
+
+const ENTRANTS: [Entrant; 5] = [
+    entrant(
+        "Express + Redis + PostgreSQL",
+        Who::Peer(Kind::ExpressApply),
+        Store::Postgres,
+        None,
+        None,
+    ),
+    entrant(
+        "Sekali on PostgreSQL",
+        SEKALI,
+        Store::Postgres,
+        Some(0.8),
+        Some(20.0),
+    ),
+    entrant(
+        "PHP + MariaDB",
+        Who::Peer(Kind::Php),
+        Store::MariaDb,
+        None,
+        None,
+    ),
+    entrant("Sekali on MariaDB", SEKALI, Store::MariaDb, Some(1.0), None),
+    entrant("Sekali on SQLite", SEKALI, Store::Sqlite, None, Some(25.0)),
+];
+
+/// The cost of one event in one round.
+struct Sample {
+    rate: usize,
+    receiver_ms: f64,
+    total_ms: f64,
+    kilobytes: f64,
+    is_disturbed: bool,
+}
+
+/// Measures every entrant at every rate for `span`, in turn, and returns the section.
+pub(crate) async fn measure(rounds: usize, span: Duration, patience: Duration) -> Result<String> {
+    let mut servers = Servers::default();
+    for entrant in &ENTRANTS {
+        let place = servers.place(entrant.store)?;
+        check::check(entrant.who, &place, &mut servers).await?;
+        place.remove();
+    }
+    let mut samples = ENTRANTS.map(|_| Vec::new());
+    for round in 1..=rounds {
+        for (entrant, samples) in ENTRANTS.iter().zip(&mut samples) {
+            eprintln!("calm: round {round}: {}", entrant.name);
+            let place = servers.place(entrant.store)?;
+            quiet::wait(patience).await;
+            let contender = Contender::start(entrant.who, &place, &mut servers).await?;
+            let mut sent = Load::new(contender.address(), WARM_UP_EVENTS)
+                .run()
+                .await?
+                .events;
+            contender.count(sent, Some(sent)).await?;
+            for rate in RATES.into_iter().rev() {
+                let events = rate * usize::try_from(span.as_secs())?;
+                samples.push(sample(&contender, rate, sent, events).await?);
+                sent += events;
+                contender.count(sent, Some(sent)).await?;
+            }
+            drop(contender);
+            place.remove();
+        }
+    }
+    Ok(table(&samples) + &idle(&mut servers).await?)
+}
+
+async fn sample(contender: &Contender, rate: usize, first: usize, events: usize) -> Result<Sample> {
+    let load = Load {
+        per_second: Some(rate as f64),
+        // With more, a connection would be idle for longer than the peers keep it open.
+        connections: rate.div_ceil(25),
+        first,
+        ..Load::new(contender.address(), events)
+    };
+    let (written, before) = (bytes_written()?, contender.usage());
+    load.run().await?;
+    // Asking whether the last event is applied would cost as much as several events.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let (used, events) = (before.until(&contender.usage()), events as f64);
+    Ok(Sample {
+        rate,
+        receiver_ms: used.receiver * 1e3 / events,
+        total_ms: (used.receiver + used.servers) * 1e3 / events,
+        kilobytes: (bytes_written()? - written) / 1024.0 / events,
+        is_disturbed: used.is_disturbed,
+    })
+}
+
+async fn idle(servers: &mut Servers) -> Result<String> {
+    let place = servers.place(Store::Postgres)?;
+    let contender = Contender::start(SEKALI, &place, servers).await?;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let before = contender.usage();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    let used = before.until(&contender.usage());
+    let percent = (used.receiver + used.servers) / used.took * 100.0;
+    let goal = goal_text("≤", Some(0.1), percent <= 0.1);
+    Ok(format!(
+        "\nIdle for a minute, Sekali and PostgreSQL together take {percent:.2} % of one processor (goal {goal}).\n"
+    ))
+}
+
+/// Flushes the page cache, and returns what the disks under the databases have written. `/proc/PID/io` counts too much.
+fn bytes_written() -> Result<f64> {
+    rustix::fs::sync();
+    let devices = [
+        std::env::temp_dir().metadata()?.dev(),
+        std::fs::metadata(env!("CARGO_TARGET_TMPDIR"))?.dev(),
+    ];
+    std::fs::read_to_string("/proc/diskstats")?
+        .lines()
+        .filter_map(|line| {
+            let fields: Vec<&str> = line.split_ascii_whitespace().collect();
+            let device = rustix::fs::makedev(fields.first()?.parse().ok()?, fields.get(1)?.parse().ok()?);
+            let sectors: f64 = fields.get(9)?.parse().ok()?;
+            devices.contains(&(device as u64)).then_some(sectors * 512.0)
+        })
+        .reduce(|sum, bytes| sum + bytes)
+        .ok_or_else(|| "/proc/diskstats does not list the disk of the databases; set TMPDIR to a folder on a plain disk".into())
+}
+
+fn table(samples: &[Vec<Sample>]) -> String {
+    let mut text = "### One event at a calm load\n\n\
+        | a second | who | processor ms | of it the receiver | ÷ the peer | goal | KB to disk | goal |\n\
+        | --- | --- | --- | --- | --- | --- | --- | --- |\n".to_owned();
+    for rate in RATES {
+        let mut above = f64::NAN;
+        let goal = |most: Option<f64>, value| {
+            goal_text("≤", most.filter(|_| rate > 1), Some(value) <= most)
+        };
+        for (entrant, samples) in ENTRANTS.iter().zip(samples) {
+            let rounds = || samples.iter().filter(|sample| sample.rate == rate);
+            let total = Spread::of(rounds().map(|sample| sample.total_ms));
+            let kilobytes = Spread::of(rounds().map(|sample| sample.kilobytes)).median;
+            let ratio = total.median / std::mem::replace(&mut above, total.median);
+            text += &format!(
+                "| {rate} | {}{} | {} | {:.1} | {} | {} | {kilobytes:.0} | {} |\n",
+                entrant.name,
+                mark(rounds().any(|sample| sample.is_disturbed)),
+                total.text(1),
+                Spread::of(rounds().map(|sample| sample.receiver_ms)).median,
+                entrant
+                    .max_ratio
+                    .map(|_| format!("{ratio:.2}"))
+                    .unwrap_or_default(),
+                goal(entrant.max_ratio, ratio),
+                goal(entrant.max_kilobytes, kilobytes),
+            );
+        }
+    }
+    text
+}
