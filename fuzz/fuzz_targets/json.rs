@@ -151,15 +151,12 @@ fn by_hand<'j, 'a>(json: &'j Json<'a>, steps: &[String]) -> Option<Option<&'j Js
     };
     let named: Vec<&Json<'_>> = match json {
         Json::Array(items) => {
-            let numbered = items.iter().enumerate();
-            let fitting = numbered.filter(|(index, _)| index.to_string() == *step);
-            fitting.map(|(_, value)| value).collect()
+            items.iter().enumerate().filter(|(index, _)| index.to_string() == *step).map(|(_, value)| value).collect()
         }
         Json::Object(members) => {
-            let fitting = members
+            members
                 .iter()
-                .filter(|(name, _)| name.as_bytes() == step.as_bytes());
-            fitting.map(|(_, value)| value).collect()
+                .filter(|(name, _)| name.as_bytes() == step.as_bytes()).map(|(_, value)| value).collect()
         }
         _ => Vec::new(),
     };

@@ -14,8 +14,7 @@ pub struct Found<'j, 'a> {
 /// Finds the elements: what a pattern names and has no other element inside.
 pub fn expected<'j, 'a>(document: &'j Json<'a>, patterns: &[Pattern]) -> Found<'j, 'a> {
     let steps = |pattern: &Pattern| {
-        let steps = pattern.as_str().split('/').skip(1);
-        steps.map(str::to_owned).collect()
+        pattern.as_str().split('/').skip(1).map(str::to_owned).collect()
     };
     let patterns: Vec<Vec<String>> = patterns.iter().map(steps).collect();
     let active: Vec<&[String]> = patterns.iter().map(Vec::as_slice).collect();
@@ -65,8 +64,7 @@ impl<'j, 'a> Walk<'j, 'a> {
         firsts: &[(&String, &[String])],
         is_next: impl Fn(&str) -> bool,
     ) {
-        let fitting = firsts.iter().filter(|(first, _)| is_next(first));
-        let rests: Vec<&[String]> = fitting.map(|(_, rest)| *rest).collect();
+        let rests: Vec<&[String]> = firsts.iter().filter(|(first, _)| is_next(first)).map(|(_, rest)| *rest).collect();
         if !rests.is_empty() {
             self.way.push(position);
             self.visit(value, &rests);

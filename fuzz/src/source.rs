@@ -51,8 +51,7 @@ impl Source {
     fn new(preset: &'static Preset) -> Self {
         let settings = settings(preset);
         let secrets = secrets(&preset.schemes, &settings);
-        let prover = Prover::new(&preset.schemes, &secrets, settings, WINDOW);
-        let prover = prover.unwrap_or_else(|problem| panic!("{}: {problem}", preset.name));
+        let prover = Prover::new(&preset.schemes, &secrets, settings, WINDOW).unwrap_or_else(|problem| panic!("{}: {problem}", preset.name));
         // A scheme without a key would never be tried.
         assert_eq!(prover.schemes(), preset.schemes, "{}", preset.name);
         Self { preset, prover }

@@ -118,7 +118,7 @@ type Told = BTreeMap<(Kind, String), (i64, Option<Alert>)>;
 pub(crate) async fn watch(store: Store, teller: Teller, config: Config, settings: AlertsConfig) {
     loop {
         tokio::time::sleep(settings.every.into()).await;
-        if let Err(error) = look(&store, &teller, (&config, &settings)).await {
+        if let Err(error) = look(&store, &teller, &config, &settings).await {
             let error = chain(&error);
             tracing::warn!(error, "could not look for what people should hear of");
         }
@@ -128,14 +128,15 @@ pub(crate) async fn watch(store: Store, teller: Teller, config: Config, settings
 async fn look(
     store: &Store,
     teller: &Teller,
-    (config, settings): (&Config, &AlertsConfig),
+    config: &Config,
+    settings: &AlertsConfig,
 ) -> sekali::Result<()> {
     let now_ms = store.read(ReadClock).await?;
     let source = ALERTS.to_owned();
     let told = told(store.read(ReadLatest { source }).await?);
-    let found = find(store, (config, settings), now_ms, &told).await?;
+    let found = find(store, config, settings, now_ms, &told).await?;
     let again_ms = ms(settings.again.into());
-    for alert in due(&found, &told, (now_ms, again_ms)) {
+    for alert in due(&found, &told, now_ms, again_ms) {
         // Numbers, words and texts have a JSON form.
         let body = Bytes::from(serde_json::to_vec(&alert).unwrap_or_default());
         // Another node may have been there first.
@@ -149,7 +150,8 @@ async fn look(
 /// Finds which conditions hold.
 async fn find(
     store: &Store,
-    (config, settings): (&Config, &AlertsConfig),
+    config: &Config,
+    settings: &AlertsConfig,
     now_ms: i64,
     told: &Told,
 ) -> sekali::Result<Found> {
@@ -191,8 +193,12 @@ async fn find(
     }
     found.retain(|(kind, id), _| *kind != Kind::MessageBacklog || !is_left_alone(id));
     for source in &config.source {
-        let ends = source.secrets.iter().map(|secret| secret.until);
-        let ends: Vec<_> = ends.map(|end| end.map(Timestamp::as_millisecond)).collect();
+        let ends: Vec<_> = source
+            .secrets
+            .iter()
+            .map(|secret| secret.until)
+            .map(|end| end.map(Timestamp::as_millisecond))
+            .collect();
         let ending = secrets(&ends, now_ms, ms(settings.secret_ends.into()));
         found.extend(ending.map(|(kind, of)| ((kind, source.id.clone()), of)));
     }
@@ -254,7 +260,7 @@ fn is_on(told: &Told, key: &(Kind, String)) -> bool {
 }
 
 /// Says what is to be told now.
-fn due(found: &Found, told: &Told, (now_ms, again_ms): (i64, i64)) -> Vec<Alert> {
+fn due(found: &Found, told: &Told, now_ms: i64, again_ms: i64) -> Vec<Alert> {
     let mut alerts = Vec::new();
     // What is over comes first: that a secret ends soon is, once it has ended.
     let is_over = |key: &&(Kind, String)| is_on(told, key) && !found.contains_key(key);
@@ -345,7 +351,7 @@ mod tests {
 
     /// Tells what is due, as an inbox would keep it.
     fn tell(told: &mut Told, found: &Found, now_ms: i64) -> Vec<String> {
-        let alerts = due(found, told, (now_ms, HOUR));
+        let alerts = due(found, told, now_ms, HOUR);
         let types = alerts
             .iter()
             .map(|alert| alert.event_type.clone())
@@ -427,11 +433,13 @@ mod tests {
             Found::from([((kind, "orders".to_owned()), concern)])
         };
         let mut told = Told::new();
-        for alert in due(&ends(Kind::SecretEnding), &told, (0, HOUR)) {
+        for alert in due(&ends(Kind::SecretEnding), &told, 0, HOUR) {
             told.insert((Kind::SecretEnding, "orders".to_owned()), (1, Some(alert)));
         }
-        let types = due(&ends(Kind::SecretEnded), &told, (HOUR, HOUR)).into_iter();
-        let types: Vec<_> = types.map(|alert| alert.event_type).collect();
+        let types: Vec<_> = due(&ends(Kind::SecretEnded), &told, HOUR, HOUR)
+            .into_iter()
+            .map(|alert| alert.event_type)
+            .collect();
         assert_eq!(types, ["secret_ending.resolved", "secret_ended.raised"]);
     }
 

@@ -53,19 +53,21 @@ pub(crate) fn differences(
     let (one, other) = (leaves(one), leaves(other));
     let there = |all: &[(String, String)]| all.iter().cloned().collect::<HashMap<_, _>>();
     let (in_one, in_other) = (there(&one), there(&other));
-    let value = |all: &HashMap<String, String>, place: &str| {
-        let value = all.get(place);
-        value.cloned().unwrap_or_default()
-    };
+    let value =
+        |all: &HashMap<String, String>, place: &str| all.get(place).cloned().unwrap_or_default();
     let only_there = other
         .iter()
         .filter(|(place, _)| !in_one.contains_key(place));
-    let places = one.iter().chain(only_there).map(|(place, _)| place);
-    let rows = places.map(|place| {
-        let values = [value(&in_one, place), value(&in_other, place)];
-        (place, values)
-    });
-    let differing = rows.filter(|(_, [one, other])| one != other).take(most);
+    let differing = one
+        .iter()
+        .chain(only_there)
+        .map(|(place, _)| place)
+        .map(|place| {
+            let values = [value(&in_one, place), value(&in_other, place)];
+            (place, values)
+        })
+        .filter(|(_, [one, other])| one != other)
+        .take(most);
     let row = |(place, [one, other]): (&String, [String; 2])| [place.clone(), one, other];
     differing.map(row).collect()
 }
@@ -129,10 +131,11 @@ mod tests {
     use super::*;
 
     fn private(places: &[&str]) -> Vec<Pointer> {
-        let pointers = places
+        places
             .iter()
-            .map(|place| Pointer::try_from((*place).to_owned()));
-        pointers.collect::<Result<_, _>>().unwrap()
+            .map(|place| Pointer::try_from((*place).to_owned()))
+            .collect::<Result<_, _>>()
+            .unwrap()
     }
 
     #[test]

@@ -232,7 +232,7 @@ async fn serve(file: ConfigArgs, role: Role) -> anyhow::Result<u8> {
         stop: asked_to_stop,
         reload,
     };
-    run::run((config, role), store, listeners, orders).await?;
+    run::run(config, role, store, listeners, orders).await?;
     Ok(DONE)
 }
 

@@ -261,9 +261,10 @@ impl Config {
         let (name, text) = &self.file;
         match error {
             Error::Config { field, problem } => {
-                let of_alerts = field.strip_prefix(&format!("source.{ALERTS}."));
-                let of_alerts = of_alerts.filter(|_| self.alerts.is_some());
-                let field = of_alerts.map_or(field.clone(), |rest| format!("alerts.{rest}"));
+                let field = field
+                    .strip_prefix(&format!("source.{ALERTS}."))
+                    .filter(|_| self.alerts.is_some())
+                    .map_or(field.clone(), |rest| format!("alerts.{rest}"));
                 let line = line_of(text, &field);
                 let place = line.map_or_else(String::new, |line| format!("{name}:{line}: "));
                 Error::config(format!("{place}{field}"), problem)
@@ -301,9 +302,11 @@ impl Config {
                 source.with_provider_max_body()
             })
         });
-        let sources = sources.chain(self.alerts_source().transpose());
-        let sources = sources.collect::<Result<_, _>>().and_then(Sources::new);
-        sources.map_err(|error| self.placed(error).into())
+        sources
+            .chain(self.alerts_source().transpose())
+            .collect::<Result<_, _>>()
+            .and_then(Sources::new)
+            .map_err(|error| self.placed(error).into())
     }
 
     /// Lists the places in bodies whose values nobody sees.
@@ -346,9 +349,9 @@ impl Config {
             return Ok(None);
         };
         let path = self.folder.join(path);
-        let pem = files::read(&path)
-            .with_context(|| format!("keys.ca_file: could not read {}", path.display()));
-        pem.map(Some)
+        files::read(&path)
+            .with_context(|| format!("keys.ca_file: could not read {}", path.display()))
+            .map(Some)
     }
 
     /// Returns the engine's limits.
@@ -374,9 +377,8 @@ pub(crate) fn resolve_secret(reference: &str, folder: &Path) -> Result<Vec<u8>, 
     }
     if let Some(path) = reference.strip_prefix("file:") {
         let path = folder.join(path);
-        let secret = files::read(&path);
-        let mut secret =
-            secret.map_err(|error| format!("could not read {}: {error}", path.display()))?;
+        let mut secret = files::read(&path)
+            .map_err(|error| format!("could not read {}: {error}", path.display()))?;
         // Editors and most commands end a file with a line end, which is no part of what it holds.
         if let Some(last) = secret.iter().rposition(|byte| !b"\r\n".contains(byte)) {
             secret.truncate(last + 1);
@@ -443,14 +445,16 @@ mod tests {
     fn assert_every_key_is_read(template: &str) {
         let is_setting =
             |line: &str| line.starts_with("# ") && line.contains(" = ") && !line.contains("{ from");
-        let uncommented =
-            template
-                .lines()
-                .map(|line| match is_setting(line) || line.starts_with("# [") {
-                    true => line.trim_start_matches("# "),
-                    false => line,
-                });
-        let text: Vec<&str> = uncommented.collect();
+        let text: Vec<&str> = template
+            .lines()
+            .map(|line| {
+                if is_setting(line) || line.starts_with("# [") {
+                    line.trim_start_matches("# ")
+                } else {
+                    line
+                }
+            })
+            .collect();
         let config = Config::parse(&text.join("\n"), "template").unwrap();
         assert_eq!(config.source.len(), 1);
         assert_eq!(

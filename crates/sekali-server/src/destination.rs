@@ -51,8 +51,9 @@ fn decoded(text: &str) -> String {
 
 /// Gives an attempt an end, whatever it waits for.
 async fn within(timeout: Duration, sending: impl Future<Output = Answer>) -> Answer {
-    let sent = tokio::time::timeout(timeout, sending).await;
-    sent.unwrap_or_else(|_| Answer::unavailable(format!("nothing was heard within {timeout:?}")))
+    tokio::time::timeout(timeout, sending)
+        .await
+        .unwrap_or_else(|_| Answer::unavailable(format!("nothing was heard within {timeout:?}")))
 }
 
 /// Lists what a broker is told about a message beside its id and body, by the names that an application gets, too.
@@ -68,8 +69,8 @@ fn about(message: &Message) -> impl Iterator<Item = (&'static str, &str)> {
         ("x-sekali-stale", stale),
         ("traceparent", message.traceparent.as_deref()),
     ];
-    let facts = facts
+    facts
         .into_iter()
-        .filter_map(|(name, value)| Some((name, value?)));
-    facts.filter(|(_, value)| !value.is_empty())
+        .filter_map(|(name, value)| Some((name, value?)))
+        .filter(|(_, value)| !value.is_empty())
 }

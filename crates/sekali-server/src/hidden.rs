@@ -49,8 +49,11 @@ pub(crate) async fn hide_in_rows(
         return Ok(());
     }
     rows.iter_mut().for_each(hide_hashes);
-    let failed = rows.iter().filter(|row| row.error_message.is_some());
-    let mut seqs: Vec<i64> = failed.map(|row| row.seq).collect();
+    let mut seqs: Vec<i64> = rows
+        .iter()
+        .filter(|row| row.error_message.is_some())
+        .map(|row| row.seq)
+        .collect();
     while !seqs.is_empty() {
         // Bodies that are long take more than one turn.
         let part = ReadEvents { seqs: seqs.clone() };

@@ -46,11 +46,10 @@ impl Listeners {
     /// Opens the configured addresses.
     pub(crate) async fn bind(config: &Config, role: Role) -> anyhow::Result<Self> {
         let bind = async |address: Option<SocketAddr>| match address {
-            Some(address) => {
-                let listener = TcpListener::bind(address).await;
-                let listener = listener.with_context(|| format!("could not listen on {address}"));
-                listener.map(Some)
-            }
+            Some(address) => TcpListener::bind(address)
+                .await
+                .with_context(|| format!("could not listen on {address}"))
+                .map(Some),
             None => Ok(None),
         };
         let public = role.receives().then_some(config.server.listen);
@@ -159,7 +158,8 @@ pub(crate) struct Orders<S> {
 
 /// Serves until it is asked to stop, then finishes what was begun.
 pub(crate) async fn run(
-    (mut config, role): (Config, Role),
+    mut config: Config,
+    role: Role,
     store: Store,
     listeners: Listeners,
     orders: Orders<impl Future<Output = ()>>,

@@ -88,11 +88,13 @@ impl Galera {
     ///
     /// Fails where none does.
     pub fn any(&self) -> &MySql {
-        let up = self.members.iter().find_map(|member| match &member.state {
-            State::Up(server) => Some(server),
-            State::Down(_) | State::Between => None,
-        });
-        up.expect("a member runs")
+        self.members
+            .iter()
+            .find_map(|member| match &member.state {
+                State::Up(server) => Some(server),
+                State::Down(_) | State::Between => None,
+            })
+            .expect("a member runs")
     }
 
     /// Kills a member; the others go on without it.
@@ -123,9 +125,11 @@ impl Galera {
     }
 
     fn run(&mut self, member: usize, folder: TempDir, is_first: bool) {
-        let groups = self.members.iter();
-        let groups = groups.map(|member| format!("127.0.0.1:{}", member.ports[1]));
-        let groups: Vec<String> = groups.collect();
+        let groups: Vec<String> = self
+            .members
+            .iter()
+            .map(|member| format!("127.0.0.1:{}", member.ports[1]))
+            .collect();
         let [port, group, increments, snapshots] = self.members[member].ports;
         let mut arguments: Vec<String> = SETTINGS.iter().map(|text| (*text).to_owned()).collect();
         arguments.extend([
@@ -148,6 +152,7 @@ impl Galera {
 /// Finds a free port below those that the system gives to whoever connects, and that are free only for a moment.
 fn low_port() -> u16 {
     let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    let mut ports = std::iter::repeat_with(|| fastrand::u16(15_000..32_000));
-    ports.find(is_free).unwrap()
+    std::iter::repeat_with(|| fastrand::u16(15_000..32_000))
+        .find(is_free)
+        .unwrap()
 }

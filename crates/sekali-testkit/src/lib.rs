@@ -36,13 +36,15 @@ pub use process::{Process, signal};
 pub fn program(name: &str, package: &str, folders: &[&Path]) -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let usual = ["/usr/sbin", "/usr/local/sbin"].map(PathBuf::from);
-    let folders = folders.iter().map(|folder| (*folder).to_owned());
-    let mut all = folders.chain(std::env::split_paths(&path)).chain(usual);
-    let found = all.find_map(|folder| {
-        let file = folder.join(name);
-        file.is_file().then_some(file)
-    });
-    found
+    folders
+        .iter()
+        .map(|folder| (*folder).to_owned())
+        .chain(std::env::split_paths(&path))
+        .chain(usual)
+        .find_map(|folder| {
+            let file = folder.join(name);
+            file.is_file().then_some(file)
+        })
         .unwrap_or_else(|| panic!("{name} is missing: install it with `apt-get install {package}`"))
 }
 
@@ -72,8 +74,9 @@ pub fn run(command: &mut Command) -> String {
 pub(crate) fn try_run(command: &mut Command) -> Result<String, String> {
     let done = command.output().unwrap();
     let [out, err] = [&done.stdout, &done.stderr].map(|text| String::from_utf8_lossy(text));
-    match done.status.success() {
-        true => Ok(out.into_owned()),
-        false => Err(format!("{out}{err}")),
+    if done.status.success() {
+        Ok(out.into_owned())
+    } else {
+        Err(format!("{out}{err}"))
     }
 }

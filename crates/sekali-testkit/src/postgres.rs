@@ -190,10 +190,9 @@ pub fn client_of(url: &str) -> Command {
 )]
 fn program(name: &str) -> PathBuf {
     let asked = std::env::var_os("SEKALI_POSTGRES_BIN").map(PathBuf::from);
-    let entries = std::fs::read_dir("/usr/lib/postgresql")
+    let mut versions: Vec<(u32, PathBuf)> = std::fs::read_dir("/usr/lib/postgresql")
         .into_iter()
-        .flatten();
-    let mut versions: Vec<(u32, PathBuf)> = entries
+        .flatten()
         .flatten()
         .filter_map(|entry| {
             let version = entry.file_name().to_str()?.parse().ok()?;

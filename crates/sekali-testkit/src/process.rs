@@ -54,11 +54,12 @@ pub fn signal(id: u32, name: &str) {
 }
 
 fn stands_still(id: u32) -> bool {
-    let mut threads = std::fs::read_dir(format!("/proc/{id}/task")).unwrap();
-    threads.all(|thread| {
-        let status = std::fs::read_to_string(thread.unwrap().path().join("status"));
-        status.is_ok_and(|status| status.contains("\nState:\tT"))
-    })
+    std::fs::read_dir(format!("/proc/{id}/task"))
+        .unwrap()
+        .all(|thread| {
+            let status = std::fs::read_to_string(thread.unwrap().path().join("status"));
+            status.is_ok_and(|status| status.contains("\nState:\tT"))
+        })
 }
 
 /// Makes a folder that a user owns.
@@ -76,15 +77,14 @@ pub(crate) fn folder(user: &str) -> TempDir {
 
 /// Makes a command that runs as a user, since the servers refuse to run as root.
 pub(crate) fn as_user(user: &str, program: &Path) -> Command {
-    let mut command = match is_root() {
-        true => {
-            let setpriv = crate::program("setpriv", "util-linux", &[]);
-            let mut command = Command::new(setpriv);
-            let ids = ["--reuid", user, "--regid", user, "--clear-groups", "--"];
-            command.args(ids).arg(program);
-            command
-        }
-        false => Command::new(program),
+    let mut command = if is_root() {
+        let setpriv = crate::program("setpriv", "util-linux", &[]);
+        let mut command = Command::new(setpriv);
+        let ids = ["--reuid", user, "--regid", user, "--clear-groups", "--"];
+        command.args(ids).arg(program);
+        command
+    } else {
+        Command::new(program)
     };
     command.stdin(Stdio::null());
     command

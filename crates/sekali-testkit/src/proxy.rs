@@ -120,8 +120,7 @@ impl Proxy {
     /// Ends all connections at once, and tells how many there were.
     pub fn cut(&self) -> usize {
         let pairs = std::mem::take(&mut self.shared.lock().pairs);
-        let open = pairs.iter().filter(|pair| pair.cut());
-        open.count()
+        pairs.iter().filter(|pair| pair.cut()).count()
     }
 
     /// Tells how many connections came so far, also those that were refused.

@@ -42,8 +42,11 @@ impl Redis {
             "--dir",
             &folder_text,
         ];
-        let arguments = usual.iter().chain(settings);
-        let arguments: Vec<String> = arguments.map(|text| (*text).to_owned()).collect();
+        let arguments: Vec<String> = usual
+            .iter()
+            .chain(settings)
+            .map(|text| (*text).to_owned())
+            .collect();
         let is_ready = || {
             let mut ping = client(port);
             let answer = ping.arg("ping").output();

@@ -69,8 +69,9 @@ impl Sqs {
     /// A server that cannot be reached fails the test.
     pub fn take(&self, name: &str) -> Vec<(String, String)> {
         let taken = self.python(TAKE, &queue(self.port, name));
-        let lines = taken.lines().filter_map(|line| line.split_once('\t'));
-        lines
+        taken
+            .lines()
+            .filter_map(|line| line.split_once('\t'))
             .map(|(key, body)| (key.to_owned(), body.to_owned()))
             .collect()
     }

@@ -56,8 +56,10 @@ fn main() {
         "1 KB, ns per call", "bytes", "hash", "verify", "beyond", "ratio", "best", "beyond"
     );
     let mut most = f64::MIN;
-    let only = words.iter().position(|word| word == "--only");
-    let only = only.and_then(|place| words.get(place + 1));
+    let only = words
+        .iter()
+        .position(|word| word == "--only")
+        .and_then(|place| words.get(place + 1));
     for case in cases() {
         if only.is_some_and(|name| name != case.name) {
             continue;
@@ -139,8 +141,9 @@ fn every_preset(calls: usize) -> f64 {
     let mut measured = Vec::new();
     for preset in Preset::all().filter(|preset| preset.can_sign()) {
         let sign = |body: &Bytes| {
-            let mut secrets = secrets.iter();
-            secrets.find_map(|secret| Case::try_of(preset.name, &preset.schemes, secret, body))
+            secrets
+                .iter()
+                .find_map(|secret| Case::try_of(preset.name, &preset.schemes, secret, body))
         };
         // Some wrap the body in something longer; what comes is 1 KB all the same.
         let case = sign(&body).and_then(|case| match case.signed.body.len() {
@@ -253,9 +256,10 @@ impl Case {
     fn measure(&self, rounds: usize, calls: usize) -> f64 {
         let (mut hashes, mut proofs) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
-            hashes.push(match self.is_sha1 {
-                true => bare::<Hmac<Sha1>>(&self.text, calls),
-                false => bare::<Hmac<Sha256>>(&self.text, calls),
+            hashes.push(if self.is_sha1 {
+                bare::<Hmac<Sha1>>(&self.text, calls)
+            } else {
+                bare::<Hmac<Sha256>>(&self.text, calls)
             });
             proofs.push(self.once(calls));
         }

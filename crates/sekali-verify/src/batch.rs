@@ -50,11 +50,12 @@ impl TryFrom<String> for Pattern {
             key => Step::Key(key.replace("~1", "/").replace("~0", "~")),
         };
         let steps: Vec<Step> = rest.split('/').map(step).collect();
-        match steps.contains(&Step::Each) {
-            true => Ok(Self { text, steps }),
-            false => Err(format!(
+        if steps.contains(&Step::Each) {
+            Ok(Self { text, steps })
+        } else {
+            Err(format!(
                 "`{text}` is no batch pattern: no step of it is `*`"
-            )),
+            ))
         }
     }
 }
@@ -176,9 +177,10 @@ impl Walk<'_> {
             position += 1;
         }
         self.at += 1;
-        match position > MAX_SIBLINGS && self.found.len() > found_before {
-            true => Err(TooManyElements),
-            false => Ok(()),
+        if position > MAX_SIBLINGS && self.found.len() > found_before {
+            Err(TooManyElements)
+        } else {
+            Ok(())
         }
     }
 

@@ -180,15 +180,19 @@ impl Case<'_> {
         }
         missing.dedup();
         let is_all = missing.len() >= self.suspect.schemes.len();
-        let near = headers.keys().filter(|name| {
-            ["signature", "hmac", "token"]
-                .iter()
-                .any(|word| name.as_str().contains(word))
-        });
-        let near: Vec<&str> = near.map(HeaderName::as_str).collect();
-        let hint = match near.is_empty() {
-            true => "there is none that looks like a signature: is the secret set at the provider, or does a proxy drop it?".to_owned(),
-            false => format!("there is {}: is this the right preset?", near.join(", ")),
+        let near: Vec<&str> = headers
+            .keys()
+            .filter(|name| {
+                ["signature", "hmac", "token"]
+                    .iter()
+                    .any(|word| name.as_str().contains(word))
+            })
+            .map(HeaderName::as_str)
+            .collect();
+        let hint = if near.is_empty() {
+            "there is none that looks like a signature: is the secret set at the provider, or does a proxy drop it?".to_owned()
+        } else {
+            format!("there is {}: is this the right preset?", near.join(", "))
         };
         let name = |name: &&HeaderName| format!("the header {name} is missing; {hint}");
         match missing.first() {
@@ -198,12 +202,12 @@ impl Case<'_> {
     }
 
     fn bodies(&self) -> Vec<Finding> {
-        let changed = bodies::variants(self.request.body);
-        let fitting = changed
+        bodies::variants(self.request.body)
             .into_iter()
-            .find(|(_, _, body)| self.fits_body(body));
-        let found = fitting.map(|(code, sentence, _)| finding(code, sentence));
-        found.into_iter().collect()
+            .find(|(_, _, body)| self.fits_body(body))
+            .map(|(code, sentence, _)| finding(code, sentence))
+            .into_iter()
+            .collect()
     }
 
     fn urls(&self) -> Vec<Finding> {
@@ -215,10 +219,12 @@ impl Case<'_> {
             };
             self.fits(self.suspect.schemes, self.suspect.secrets, &request)
         };
-        let fitting = changed.into_iter().find(|(_, _, url)| fits(url));
-        let found = fitting
-            .map(|(code, hint, url)| finding(code, format!("it was signed for {url}: {hint}")));
-        found.into_iter().collect()
+        changed
+            .into_iter()
+            .find(|(_, _, url)| fits(url))
+            .map(|(code, hint, url)| finding(code, format!("it was signed for {url}: {hint}")))
+            .into_iter()
+            .collect()
     }
 
     fn other_sources(&self) -> Vec<Finding> {
@@ -229,11 +235,9 @@ impl Case<'_> {
                 &self.request,
             )
         };
-        let found = self.suspect.others.iter().find(|(_, secret)| fits(secret));
-        let found = found.map(|(id, _)| {
+        self.suspect.others.iter().find(|(_, secret)| fits(secret)).map(|(id, _)| {
             finding("other_source", format!("it was signed with a secret of the source {id}: was it sent to the wrong address?"))
-        });
-        found.into_iter().collect()
+        }).into_iter().collect()
     }
 
     fn other_presets(&self) -> Vec<Finding> {
@@ -254,12 +258,13 @@ impl Case<'_> {
             .filter(fits)
             .map(|preset| preset.name)
             .collect();
-        match names.is_empty() {
-            true => Vec::new(),
-            false => vec![finding(
+        if names.is_empty() {
+            Vec::new()
+        } else {
+            vec![finding(
                 "other_preset",
                 format!("it verifies with the preset {}", names.join(", ")),
-            )],
+            )]
         }
     }
 }

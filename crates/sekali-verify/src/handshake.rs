@@ -173,8 +173,10 @@ impl Handshake {
 
     /// Lists the settings that it cannot do without.
     pub fn settings(&self) -> impl Iterator<Item = &str> {
-        let conditions = self.when.iter().chain(&self.require);
-        conditions.filter_map(Condition::setting)
+        self.when
+            .iter()
+            .chain(&self.require)
+            .filter_map(Condition::setting)
     }
 }
 
@@ -295,8 +297,11 @@ impl Prover {
         let (body, default_type) = match &reply.json {
             Some(members) => (self.reply_json(members, scene)?, Some("application/json")),
             None => {
-                let pieces = reply.text.iter().map(|part| self.reply_piece(part, scene));
-                let pieces = pieces.collect::<Result<Vec<_>, _>>()?;
+                let pieces = reply
+                    .text
+                    .iter()
+                    .map(|part| self.reply_piece(part, scene))
+                    .collect::<Result<Vec<_>, _>>()?;
                 (
                     pieces.concat(),
                     (!pieces.is_empty()).then_some("text/plain"),

@@ -179,9 +179,10 @@ impl TryFrom<String> for TimeOffset {
             [b'+' | b'-', a, b, b':', c, d] => [a, b, c, d].into_iter().all(is_digit),
             _ => false,
         };
-        match fits {
-            true => Ok(Self(text)),
-            false => Err(format!("`{text}` is no offset; write Z or +07:00")),
+        if fits {
+            Ok(Self(text))
+        } else {
+            Err(format!("`{text}` is no offset; write Z or +07:00"))
         }
     }
 }

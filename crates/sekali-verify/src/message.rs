@@ -70,9 +70,10 @@ pub(crate) fn signatures(
             Err(other) => problem = other,
         }
     }
-    match found.is_empty() {
-        true => Err(problem),
-        false => Ok(found),
+    if found.is_empty() {
+        Err(problem)
+    } else {
+        Ok(found)
     }
 }
 
@@ -168,12 +169,17 @@ fn component(request: &Request<'_>, item: &Item) -> Result<String, SignatureProb
         "@query" => format!("?{}", request.query()),
         header => {
             let name: HeaderName = header.parse().map_err(|_| malformed)?;
-            let values = request.headers.get_all(name).iter();
-            let values = values.map(|value| value.to_str().map(str::trim));
-            let values: Vec<&str> = values.collect::<Result<_, _>>().map_err(|_| malformed)?;
-            match values.is_empty() {
-                true => return Err(SignatureProblem::Missing),
-                false => values.join(", "),
+            let values: Vec<&str> = request
+                .headers
+                .get_all(name)
+                .iter()
+                .map(|value| value.to_str().map(str::trim))
+                .collect::<Result<_, _>>()
+                .map_err(|_| malformed)?;
+            if values.is_empty() {
+                return Err(SignatureProblem::Missing);
+            } else {
+                values.join(", ")
             }
         }
     })
@@ -197,11 +203,13 @@ fn parameter(request: &Request<'_>, item: &Item) -> Result<String, SignatureProb
         return Err(malformed);
     };
     let written = |text: &str| utf8_percent_encode(text, IN_PARAMETERS).to_string();
-    let pairs = form_urlencoded::parse(request.query().as_bytes());
-    let pairs = pairs.map(|(name, value)| (written(&name).into(), written(&value).into()));
-    let pairs = pairs.collect();
-    let value = only(&pairs, name.as_str()).map_err(|_| malformed)?;
-    value.map(str::to_owned).ok_or(SignatureProblem::Missing)
+    let pairs = form_urlencoded::parse(request.query().as_bytes())
+        .map(|(name, value)| (written(&name).into(), written(&value).into()))
+        .collect();
+    only(&pairs, name.as_str())
+        .map_err(|_| malformed)?
+        .map(str::to_owned)
+        .ok_or(SignatureProblem::Missing)
 }
 
 /// Tells whether the digest that a request carries is that of its body (RFC 9530).

@@ -43,12 +43,11 @@ pub(crate) fn document(
     let mut settings = scene.settings.clone();
     settings.insert("kid", kid);
     let member = |(name, text): (&String, &String)| Some((name.clone(), settings.expand(text)?));
-    let post = match rules.post.is_empty() {
-        true => None,
-        false => {
-            let members: Option<Vec<_>> = rules.post.iter().map(member).collect();
-            Some(object(&members.ok_or(untrusted)?))
-        }
+    let post = if rules.post.is_empty() {
+        None
+    } else {
+        let members: Option<Vec<_>> = rules.post.iter().map(member).collect();
+        Some(object(&members.ok_or(untrusted)?))
     };
     Ok(KeyDocument {
         url,

@@ -77,11 +77,14 @@ impl Places {
                 Place::Join(pieces) => pieces,
                 place => return vec![place],
             };
-            let places = pieces.iter().filter_map(|piece| match piece {
-                Piece::Text(_) => None,
-                Piece::Needed(place) | Piece::Optional(place) => Some(place),
-            });
-            places.flat_map(inner).collect()
+            pieces
+                .iter()
+                .filter_map(|piece| match piece {
+                    Piece::Text(_) => None,
+                    Piece::Needed(place) | Piece::Optional(place) => Some(place),
+                })
+                .flat_map(inner)
+                .collect()
         }
         self.0.iter().flat_map(inner)
     }

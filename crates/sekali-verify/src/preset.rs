@@ -291,10 +291,10 @@ impl Preset {
 
     /// Gives the settings that have a value where nothing is configured.
     pub fn defaults(&self) -> Settings {
-        let defaults = self.settings.iter();
-        let with_default =
-            defaults.filter_map(|(name, rule)| Some((name.clone(), rule.default.clone()?)));
-        with_default.collect()
+        self.settings
+            .iter()
+            .filter_map(|(name, rule)| Some((name.clone(), rule.default.clone()?)))
+            .collect()
     }
 
     /// Gives the window that its signed times are held against; five minutes where it says nothing.

@@ -239,8 +239,11 @@ impl Prove for Prover {
     }
 
     fn coverage(&self) -> Coverage {
-        let all = self.lanes.iter().map(|lane| lane.scheme.coverage());
-        all.min().unwrap_or_default()
+        self.lanes
+            .iter()
+            .map(|lane| lane.scheme.coverage())
+            .min()
+            .unwrap_or_default()
     }
 
     fn signs_time(&self) -> bool {

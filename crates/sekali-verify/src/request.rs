@@ -77,16 +77,19 @@ impl<'a> Request<'a> {
     /// Gives a segment of the tail, percent-decoded; an empty one counts as missing.
     pub(crate) fn tail_segment(&self, index: usize) -> Option<Cow<'a, str>> {
         let segment = self.tail.split('/').nth(index)?;
-        let decoded = percent_encoding::percent_decode_str(segment).decode_utf8();
-        decoded.ok().filter(|text| !text.is_empty())
+        percent_encoding::percent_decode_str(segment)
+            .decode_utf8()
+            .ok()
+            .filter(|text| !text.is_empty())
     }
 }
 
 /// Gives what a request says: its body, or the query of its URL where it is a GET.
 pub fn payload(method: &Method, query: Option<&str>, body: &Bytes) -> Bytes {
-    match *method == Method::GET {
-        true => Bytes::copy_from_slice(query.unwrap_or_default().as_bytes()),
-        false => body.clone(),
+    if *method == Method::GET {
+        Bytes::copy_from_slice(query.unwrap_or_default().as_bytes())
+    } else {
+        body.clone()
     }
 }
 
@@ -130,9 +133,12 @@ impl<'a> Opened<'a> {
 
     /// Gives the fields of the body, where it is a form.
     pub(crate) fn form(&self) -> &Pairs<'a> {
-        self.form.get_or_init(|| match self.request.is_form() {
-            true => form_urlencoded::parse(self.request.body).collect(),
-            false => Vec::new(),
+        self.form.get_or_init(|| {
+            if self.request.is_form() {
+                form_urlencoded::parse(self.request.body).collect()
+            } else {
+                Vec::new()
+            }
         })
     }
 

@@ -49,27 +49,27 @@ impl<'o> Scene<'o, '_> {
                 .collect()
         };
         Ok(match spot {
-            Spot::Header(name) => {
-                let values = request.headers.get_all(name).iter();
-                values
-                    .map(|value| Cow::Owned(value.as_bytes().to_vec()))
-                    .collect()
-            }
+            Spot::Header(name) => request
+                .headers
+                .get_all(name)
+                .iter()
+                .map(|value| Cow::Owned(value.as_bytes().to_vec()))
+                .collect(),
             Spot::Numbered(front) => {
                 let numbered = |index: usize| request.headers.get(format!("{front}{index}"));
-                let values = (1..=100).map_while(numbered);
-                values
+                (1..=100)
+                    .map_while(numbered)
                     .map(|value| Cow::Owned(value.as_bytes().to_vec()))
                     .collect()
             }
             Spot::Query(name) => borrowed(self.only_of(self.opened.query(), name)?),
             Spot::Form(name) => borrowed(only(self.opened.form(), name)?),
             Spot::Json(pointer) => borrowed(self.json(pointer)?),
-            Spot::Tail(index) => {
-                let segment = request.tail_segment(*index);
-                let owned = segment.map(|text| Cow::Owned(text.into_owned().into_bytes()));
-                owned.into_iter().collect()
-            }
+            Spot::Tail(index) => request
+                .tail_segment(*index)
+                .map(|text| Cow::Owned(text.into_owned().into_bytes()))
+                .into_iter()
+                .collect(),
             Spot::Method => vec![Cow::Owned(request.method.as_str().into())],
             Spot::ContentType => {
                 let kind = request.content_type();
@@ -132,8 +132,8 @@ impl<'o> Scene<'o, '_> {
                     .split_ascii_whitespace()
                     .any(|word| word == "*" || equals(word))
             }),
-            Test::Hex(min, max) => is_hex(&value, (*min, *max)),
-            Test::NotHex(min, max) => !is_hex(&value, (*min, *max)),
+            Test::Hex(min, max) => is_hex(&value, *min, *max),
+            Test::NotHex(min, max) => !is_hex(&value, *min, *max),
         }
     }
 
@@ -199,9 +199,10 @@ impl<'o> Scene<'o, '_> {
 
     fn given(&self, spot: &Spot) -> Result<Bytes, SignatureProblem> {
         let value = self.value(spot)?.ok_or(SignatureProblem::Missing)?;
-        match value.trim_ascii().is_empty() && matches!(spot, Spot::Header(_)) {
-            true => Err(SignatureProblem::Missing),
-            false => Ok(Bytes::from(value.into_owned())),
+        if value.trim_ascii().is_empty() && matches!(spot, Spot::Header(_)) {
+            Err(SignatureProblem::Missing)
+        } else {
+            Ok(Bytes::from(value.into_owned()))
         }
     }
 
@@ -209,9 +210,11 @@ impl<'o> Scene<'o, '_> {
     fn listed(&self, headers: &HeaderList) -> Result<Vec<u8>, SignatureProblem> {
         let malformed = SignatureProblem::Malformed;
         let list = self.given(&Spot::Header(headers.list.clone()))?;
-        let names = list.split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
-        let names = names.map(|name| HeaderName::from_bytes(name).map_err(|_| malformed));
-        let names: Vec<HeaderName> = names.collect::<Result<_, _>>()?;
+        let names: Vec<HeaderName> = list
+            .split(|byte| *byte == b',')
+            .map(<[u8]>::trim_ascii)
+            .map(|name| HeaderName::from_bytes(name).map_err(|_| malformed))
+            .collect::<Result<_, _>>()?;
         if !headers.needed.iter().all(|name| names.contains(name)) {
             return Err(malformed);
         }
@@ -230,22 +233,23 @@ impl<'o> Scene<'o, '_> {
         let mut text = String::with_capacity(256);
         for key in keys {
             let escaped = key.replace('~', "~0").replace('/', "~1");
-            let pointer = Pointer::try_from(format!("/{escaped}"));
-            let pointer = pointer.map_err(|_| SignatureProblem::Malformed)?;
+            let pointer = Pointer::try_from(format!("/{escaped}"))
+                .map_err(|_| SignatureProblem::Malformed)?;
             if let Some(value) = self.json(&pointer)? {
                 for piece in [key, "\n", value, "\n"] {
                     text.push_str(piece);
                 }
             }
         }
-        match text.is_empty() {
-            true => Err(SignatureProblem::Missing),
-            false => Ok(text),
+        if text.is_empty() {
+            Err(SignatureProblem::Missing)
+        } else {
+            Ok(text)
         }
     }
 }
 
-fn is_hex(value: &[u8], (min, max): (usize, usize)) -> bool {
+fn is_hex(value: &[u8], min: usize, max: usize) -> bool {
     (min..=max).contains(&value.len()) && value.iter().all(u8::is_ascii_hexdigit)
 }
 

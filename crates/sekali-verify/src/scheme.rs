@@ -78,9 +78,10 @@ impl Scheme {
         };
         let hashes_body = self.body_hash.is_some()
             || self.jwt.as_ref().is_some_and(|jwt| jwt.body_hash.is_some());
-        match hashes_body {
-            true => Coverage::Body,
-            false => self.signed.iter().map(covers).max().unwrap_or_default(),
+        if hashes_body {
+            Coverage::Body
+        } else {
+            self.signed.iter().map(covers).max().unwrap_or_default()
         }
     }
 

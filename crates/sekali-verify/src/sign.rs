@@ -109,7 +109,7 @@ impl Prover {
         let scheme = &lane.scheme;
         let id = format!("id_{}", hex::encode(&Sha256::digest(&request.body)[..12]));
         if let Some(rules) = &scheme.message {
-            return message::sign(lane, rules, &self.settings, request, (&id, at_ms));
+            return message::sign(lane, rules, &self.settings, request, &id, at_ms);
         }
         let time = scheme.time.as_ref().map(|time| written(time.unit, at_ms));
         let mut draft = Draft {
@@ -127,15 +127,17 @@ impl Prover {
             (Some(pattern), None) => {
                 let json = Json::parse(&draft.request.body).ok()?;
                 let found = elements(&draft.request.body, std::slice::from_ref(pattern)).ok()??;
-                let lineages = found.iter().map(|element| element.lineage(&json));
-                let signed = lineages.map(|lineage| {
-                    self.signature(
-                        lane,
-                        &draft.request,
-                        lineage.last().copied(),
-                        time.as_deref(),
-                    )
-                });
+                let signed = found
+                    .iter()
+                    .map(|element| element.lineage(&json))
+                    .map(|lineage| {
+                        self.signature(
+                            lane,
+                            &draft.request,
+                            lineage.last().copied(),
+                            time.as_deref(),
+                        )
+                    });
                 signed.collect::<Option<Vec<_>>>()?
             }
             (None, None) => vec![self.signature(lane, &draft.request, None, time.as_deref())?],

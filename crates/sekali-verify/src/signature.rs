@@ -86,9 +86,10 @@ fn unlabelled<'v>(entry: &'v [u8], label: &str, is_optional: bool) -> Option<&'v
         Some(b' ') => front.eq_ignore_ascii_case(label),
         _ => front == label,
     };
-    match is_labelled {
-        true => Some(text),
-        false => is_optional.then_some(entry),
+    if is_labelled {
+        Some(text)
+    } else {
+        is_optional.then_some(entry)
     }
 }
 

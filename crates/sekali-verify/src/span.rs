@@ -41,9 +41,10 @@ impl FromStr for Span {
                 .ok_or_else(problem)?;
             rest = more.trim_start();
         }
-        match text.trim().is_empty() {
-            true => Err(problem()),
-            false => Ok(Self(span)),
+        if text.trim().is_empty() {
+            Err(problem())
+        } else {
+            Ok(Self(span))
         }
     }
 }

@@ -7,13 +7,17 @@ use crate::problem::SignatureProblem;
 
 /// Reads a header that is a dictionary.
 pub(crate) fn dictionary(headers: &HeaderMap, name: &str) -> Result<Dictionary, SignatureProblem> {
-    let values = headers.get_all(name).iter();
-    let values: Vec<&[u8]> = values.map(http::HeaderValue::as_bytes).collect();
+    let values: Vec<&[u8]> = headers
+        .get_all(name)
+        .iter()
+        .map(http::HeaderValue::as_bytes)
+        .collect();
     if values.is_empty() {
         return Err(SignatureProblem::Missing);
     }
-    let parsed = Parser::new(&values.join(&b", "[..])).parse();
-    parsed.map_err(|_| SignatureProblem::Malformed)
+    Parser::new(&values.join(&b", "[..]))
+        .parse()
+        .map_err(|_| SignatureProblem::Malformed)
 }
 
 /// Returns a parameter that is a text.

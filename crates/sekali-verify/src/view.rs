@@ -66,15 +66,17 @@ pub struct Opening<'a> {
 impl Decode {
     /// Opens a body: a form is split, and the document in it decoded.
     pub fn open<'a>(&self, request: &Request<'a>) -> Opening<'a> {
-        let form: Pairs<'a> = match request.is_form() {
-            true => form::parse(request),
-            false => Vec::new(),
+        let form: Pairs<'a> = if request.is_form() {
+            form::parse(request)
+        } else {
+            Vec::new()
         };
         let field = self.document.as_ref().and_then(|field| {
             let text = only(&form, &field.form).ok()??;
-            let bytes = match field.base64 {
-                true => decode_lines(text)?,
-                false => text.as_bytes().to_vec(),
+            let bytes = if field.base64 {
+                decode_lines(text)?
+            } else {
+                text.as_bytes().to_vec()
             };
             Some((field.xml, bytes))
         });
@@ -94,9 +96,10 @@ impl Decode {
     pub fn inner_bytes(&self, event: Option<&Json<'_>>) -> Option<Vec<u8>> {
         let place = self.inner.as_ref()?;
         let text = event?.get(&place.json).ok()??.as_str()?;
-        match place.base64 {
-            true => base64::prelude::BASE64_STANDARD.decode(text).ok(),
-            false => Some(text.as_bytes().to_vec()),
+        if place.base64 {
+            base64::prelude::BASE64_STANDARD.decode(text).ok()
+        } else {
+            Some(text.as_bytes().to_vec())
         }
     }
 }
@@ -349,10 +352,9 @@ impl<'v> View<'v> {
         match (values.next(), values.next()) {
             (_, Some(_)) => Err(Unreadable::Repeated),
             (None, None) => Ok(None),
-            (Some(value), None) => {
-                let text = std::str::from_utf8(value.as_bytes());
-                text.map(Some).map_err(|_| Unreadable::NoScalar)
-            }
+            (Some(value), None) => std::str::from_utf8(value.as_bytes())
+                .map(Some)
+                .map_err(|_| Unreadable::NoScalar),
         }
     }
 
@@ -401,9 +403,10 @@ fn nonce(headers: &HeaderMap) -> Result<Option<String>, Unreadable> {
         ListEntry::Item(_) => None,
     });
     let first = nonces.next().flatten();
-    match nonces.all(|nonce| nonce == first) {
-        true => Ok(first.map(str::to_owned)),
-        false => Err(Unreadable::Repeated),
+    if nonces.all(|nonce| nonce == first) {
+        Ok(first.map(str::to_owned))
+    } else {
+        Err(Unreadable::Repeated)
     }
 }
 

@@ -62,9 +62,10 @@ impl Admission {
         let (rejected, refused) = mpsc::channel(limits.rejected_queue_len);
         let overflow = Arc::new(rejected::Overflow::default());
         // One writer commits one batch after the other.
-        let batches_at_once = match store.is_alone() {
-            true => 1,
-            false => limits.admission_batches_at_once,
+        let batches_at_once = if store.is_alone() {
+            1
+        } else {
+            limits.admission_batches_at_once
         };
         let returns = batch::Returns(Arc::new(claims.clone()));
         let batches = batch::Batches {

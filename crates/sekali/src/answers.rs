@@ -188,9 +188,10 @@ impl StoredAnswer {
                 "application/json",
             ),
         };
-        let headers = match body.is_empty() {
-            true => Vec::new(),
-            false => vec![("content-type".to_owned(), content_type.to_owned())],
+        let headers = if body.is_empty() {
+            Vec::new()
+        } else {
+            vec![("content-type".to_owned(), content_type.to_owned())]
         };
         let status = answers.status(Outcome::Processed);
         Self {

@@ -340,11 +340,10 @@ fn called(config: &EffectSettings) -> String {
         return format!("{kind} {what}");
     }
     let fills = ["into", "from", "or", "ignore", "only"];
-    let words = config
+    let words: Vec<&str> = config
         .statements
         .iter()
-        .flat_map(|text| text.split_whitespace());
-    let words: Vec<&str> = words
+        .flat_map(|text| text.split_whitespace())
         .filter(|word| !fills.contains(&word.to_ascii_lowercase().as_str()))
         .take(2)
         .collect();

@@ -108,7 +108,7 @@ impl Engine {
         let hands_on = handing.woken().into_iter().filter(|_| options.relays);
         let woken = works.into_iter().chain(hands_on);
         let hints = wake.start_hints(&store, woken.collect());
-        let worker = worker(&store, &options, (&wake, &handing), stopped);
+        let worker = worker(&store, &options, &wake, &handing, stopped);
         let (applier, applying) = Applier::start(&worker);
         let worker = worker.until(rested);
         let (admission, admission_tasks) = Admission::start(worker.claims.clone());
@@ -247,8 +247,7 @@ struct Handing {
 
 impl Handing {
     fn new(options: &EngineOptions, wake: &Wake) -> Self {
-        let fetched = options.destinations.iter();
-        let fetched = fetched.filter(|of| of.outlet.is_none());
+        let fetched = options.destinations.iter().filter(|of| of.outlet.is_none());
         Self {
             lines: relay::lines(&options.destinations, &options.retired),
             relay: wake.sibling(),
@@ -259,8 +258,11 @@ impl Handing {
     /// Lists whom a message wakes, in this process or in another one.
     fn woken(&self) -> Vec<Wake> {
         let fetched = self.fetched.iter().map(|(_, wake)| wake.clone());
-        let relay = (!self.lines.is_empty()).then(|| self.relay.clone());
-        relay.into_iter().chain(fetched).collect()
+        (!self.lines.is_empty())
+            .then(|| self.relay.clone())
+            .into_iter()
+            .chain(fetched)
+            .collect()
     }
 
     /// Makes the relay, and tells whether there is anything to send.
@@ -349,7 +351,8 @@ fn start_tasks(
 fn worker(
     store: &Store,
     options: &EngineOptions,
-    (wake, handing): (&Wake, &Handing),
+    wake: &Wake,
+    handing: &Handing,
     stop: watch::Receiver<bool>,
 ) -> Worker {
     let (sources, limits) = (&options.sources, options.limits);

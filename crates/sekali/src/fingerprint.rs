@@ -130,9 +130,10 @@ impl Canon {
                 self.put(b'a', &items.len().to_le_bytes());
                 for (index, item) in items.iter().enumerate() {
                     let inner = below(volatile, || index.to_string());
-                    match inner.iter().any(|rest| rest.is_empty()) {
-                        true => self.put(b'v', b""),
-                        false => self.write(item, &inner),
+                    if inner.iter().any(|rest| rest.is_empty()) {
+                        self.put(b'v', b"")
+                    } else {
+                        self.write(item, &inner)
                     }
                 }
             }

@@ -187,10 +187,11 @@ impl Forward {
             past_ms: 0,
             future_ms: 0,
         };
-        let signer = Prover::new(&preset.schemes, &[secret], Settings::default(), window);
-        let signer = signer.map_err(|problem| {
-            format!("secret: {problem}; write whsec_ and the base64 of 24 to 64 random bytes")
-        })?;
+        let signer = Prover::new(&preset.schemes, &[secret], Settings::default(), window).map_err(
+            |problem| {
+                format!("secret: {problem}; write whsec_ and the base64 of 24 to 64 random bytes")
+            },
+        )?;
         Ok(Self {
             url: config.url.clone(),
             timeout,
@@ -240,8 +241,10 @@ impl Forward {
             headers.insert(HeaderName::from_static(name), value);
         }
         let request = Outgoing::post(&self.url, headers, body);
-        let signed = self.signer.sign_request(request, now_ms);
-        let signed = signed.map_err(|problem| problem.to_string())?;
+        let signed = self
+            .signer
+            .sign_request(request, now_ms)
+            .map_err(|problem| problem.to_string())?;
         Ok(Call {
             url: signed.url,
             headers: signed.headers,
@@ -258,8 +261,10 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 /// Reads `Retry-After`: seconds, or a date, which counts from the answer's `Date`, or from now if it has none.
 pub(crate) fn retry_after(answer: &StoredAnswer, now_ms: i64) -> Option<Duration> {
     let header = |name: &str| {
-        let mut headers = answer.headers.iter();
-        headers.find_map(|(key, value)| (key == name).then_some(value.trim()))
+        answer
+            .headers
+            .iter()
+            .find_map(|(key, value)| (key == name).then_some(value.trim()))
     };
     let wait = header("retry-after")?;
     let date = |text: &str| Some(rfc2822::parse(text).ok()?.timestamp().as_second());

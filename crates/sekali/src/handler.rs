@@ -179,17 +179,19 @@ impl fmt::Debug for dyn Run {
 impl<H: Handler> Run for H {
     fn run<'a>(&'a self, event: Raw, tx: &'a mut Tx<'_>) -> Running<'a> {
         Box::pin(async move {
-            let payload = serde_json::from_slice(&event.body);
-            let payload =
-                payload.map_err(|error| failed(Reason::FieldInvalid, &error, true, None))?;
-            let handled = self.handle(event.with(payload), tx).await;
-            handled.map_err(|error| match error {
-                HandlerError::Retry { message, after } => {
-                    failed(Reason::HandlerFailed, &message, false, after)
-                }
-                HandlerError::Dead(message) => failed(Reason::HandlerFailed, &message, true, None),
-                HandlerError::Database(error) => Ended::Database(error),
-            })
+            let payload = serde_json::from_slice(&event.body)
+                .map_err(|error| failed(Reason::FieldInvalid, &error, true, None))?;
+            self.handle(event.with(payload), tx)
+                .await
+                .map_err(|error| match error {
+                    HandlerError::Retry { message, after } => {
+                        failed(Reason::HandlerFailed, &message, false, after)
+                    }
+                    HandlerError::Dead(message) => {
+                        failed(Reason::HandlerFailed, &message, true, None)
+                    }
+                    HandlerError::Database(error) => Ended::Database(error),
+                })
         })
     }
 }
@@ -221,10 +223,9 @@ pub(crate) async fn run(
             .await
             .map_err(Ended::Database)?;
     }
-    let handled = AssertUnwindSafe(handler.run(event, tx))
+    let answer = AssertUnwindSafe(handler.run(event, tx))
         .catch_unwind()
-        .await;
-    let answer = handled
+        .await
         .unwrap_or_else(|_| Err(failed(Reason::HandlerFailed, &"it panicked", false, None)))?;
     let is_whole = match tx.sqlite() {
         // It rolls all of a transaction back by itself where a write is interrupted.

@@ -40,9 +40,10 @@ impl KeptHeaders {
             let Some(value) = headers.get(name) else {
                 continue;
             };
-            let value = match is_credential {
-                true => format!("sha256:{}", hex::encode(Sha256::digest(value.as_bytes()))).into(),
-                false => String::from_utf8_lossy(value.as_bytes()),
+            let value = if is_credential {
+                format!("sha256:{}", hex::encode(Sha256::digest(value.as_bytes()))).into()
+            } else {
+                String::from_utf8_lossy(value.as_bytes())
             };
             let value = &value[..value.floor_char_boundary(MAX_VALUE_BYTES)];
             text.push_str(if text.len() == 1 { "\"" } else { ",\"" });

@@ -101,9 +101,10 @@ impl Machine {
 
     /// Lists the states from which a step leads to one.
     pub fn before(&self, to: &str) -> impl Iterator<Item = &str> {
-        let steps = self.next.iter();
-        let before = steps.filter(move |(_, next)| next.contains(to));
-        before.map(|(from, _)| from.as_str())
+        self.next
+            .iter()
+            .filter(move |(_, next)| next.contains(to))
+            .map(|(from, _)| from.as_str())
     }
 
     /// Tells whether some way leads from one state to another.

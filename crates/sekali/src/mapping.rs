@@ -107,12 +107,13 @@ impl Mapping {
             self.rising(),
             &self.rules.places(),
         ];
-        let places = Places(lists.concat());
-        let names = places.all().filter_map(|place| match place {
-            Place::Header(name) | Place::DecodedHeader(name) => Some(name.clone()),
-            Place::Nonce => Some(HeaderName::from_static("signature-input")),
-            _ => None,
-        });
+        let names = Places(lists.concat())
+            .all()
+            .filter_map(|place| match place {
+                Place::Header(name) | Place::DecodedHeader(name) => Some(name.clone()),
+                Place::Nonce => Some(HeaderName::from_static("signature-input")),
+                _ => None,
+            });
         names.collect::<Vec<_>>().into_iter()
     }
 
@@ -158,8 +159,12 @@ impl Mapping {
             matches_pattern(ranked, event_type) || name == Some(ranked)
         };
         let said = |ranked: &str| (!ranked.contains('*'), ranked.len());
-        let fitting = self.rank.iter().enumerate().filter(fits);
-        let place = fitting.max_by_key(|(_, ranked)| said(ranked));
+        let place = self
+            .rank
+            .iter()
+            .enumerate()
+            .filter(fits)
+            .max_by_key(|(_, ranked)| said(ranked));
         let place = place.map(|(place, _)| place);
         place.map_or(0, |place| {
             i64::try_from(place).unwrap_or(i64::MAX).saturating_add(1)

@@ -82,8 +82,11 @@ impl Private {
             return HIDDEN.to_owned();
         }
         let sentence = &sentence[..sentence.floor_char_boundary(LONGEST)];
-        let values = self.values.iter();
-        let mut quoted: Vec<_> = values.flat_map(|value| quotes(sentence, value)).collect();
+        let mut quoted: Vec<_> = self
+            .values
+            .iter()
+            .flat_map(|value| quotes(sentence, value))
+            .collect();
         quoted.sort_unstable_by_key(|quote| quote.start);
         let (mut open, mut from) = (String::new(), 0);
         for quote in quoted {
@@ -123,16 +126,20 @@ fn collect(found: &mut BTreeSet<String>, json: &Json<'_>) {
 fn quotes<'s>(sentence: &'s str, value: &'s str) -> impl Iterator<Item = Range<usize>> + 's {
     let head = &value[..value.floor_char_boundary(HEAD)];
     let is_letter = |letter: Option<char>| letter.is_some_and(char::is_alphanumeric);
-    let quotes = sentence.match_indices(head).map(|(start, _)| {
-        let letters = sentence[start..].chars().zip(value.chars());
-        let same = letters.take_while(|(one, other)| one == other);
-        start..start + same.map(|(letter, _)| letter.len_utf8()).sum::<usize>()
-    });
-    quotes.filter(move |quote| {
-        let before = sentence[..quote.start].chars().next_back();
-        let after = sentence[quote.end..].chars().next();
-        value.len() >= LONG || !(is_letter(before) || is_letter(after))
-    })
+    sentence
+        .match_indices(head)
+        .map(|(start, _)| {
+            let same = sentence[start..]
+                .chars()
+                .zip(value.chars())
+                .take_while(|(one, other)| one == other);
+            start..start + same.map(|(letter, _)| letter.len_utf8()).sum::<usize>()
+        })
+        .filter(move |quote| {
+            let before = sentence[..quote.start].chars().next_back();
+            let after = sentence[quote.end..].chars().next();
+            value.len() >= LONG || !(is_letter(before) || is_letter(after))
+        })
 }
 
 #[cfg(test)]
@@ -141,8 +148,11 @@ mod tests {
 
     #[test]
     fn sentences_quote_no_private_value() {
-        let places = ["/secret", "/all/*/card", "/whole"].map(|place| place.to_owned().try_into());
-        let places: Vec<Pointer> = places.into_iter().collect::<Result<_, _>>().unwrap();
+        let places: Vec<Pointer> = ["/secret", "/all/*/card", "/whole"]
+            .map(|place| place.to_owned().try_into())
+            .into_iter()
+            .collect::<Result<_, _>>()
+            .unwrap();
         let body = br#"{"id":"4711","secret":"a \"word\"","all":[{"card":"4242"},{"card":7}],"whole":{"name":"Ann Example","text":"a private text of many words","raw":"{\"town\":\"Exampleville\"}"}}"#;
         let private = Private::of(body, &places);
         for (sentence, expected) in [

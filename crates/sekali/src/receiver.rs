@@ -233,15 +233,16 @@ impl Receiver {
         source: &str,
         client: impl Fn(&Parts) -> String + Send + Sync + 'static,
     ) -> Result<Idempotent> {
-        let found = self
+        let source = self
             .app
             .sources
             .get(source)
-            .filter(|source| source.entrance == Entrance::Route);
-        let source = found.cloned().ok_or_else(|| Error::NotFound {
-            what: "source of a route",
-            name: source.to_owned(),
-        })?;
+            .filter(|source| source.entrance == Entrance::Route)
+            .cloned()
+            .ok_or_else(|| Error::NotFound {
+                what: "source of a route",
+                name: source.to_owned(),
+            })?;
         Ok(Idempotent::new(self.clone(), source, Arc::new(client)))
     }
 

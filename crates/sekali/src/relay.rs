@@ -73,11 +73,16 @@ pub(crate) fn lines(destinations: &[Destination], retired: &[String]) -> Vec<Lin
         cost: None,
     };
     let is_there = |id: &&String| !destinations.iter().any(|other| *other.id == ***id);
-    let retired = retired.iter().filter(is_there);
-    let retired = retired.map(|id| line(id.as_str().into(), 1));
-    let configured = destinations.iter().filter(|of| of.outlet.is_some());
-    let configured = configured.map(|of| line(of.id.clone(), of.concurrency));
-    configured.chain(retired).collect()
+    let retired = retired
+        .iter()
+        .filter(is_there)
+        .map(|id| line(id.as_str().into(), 1));
+    destinations
+        .iter()
+        .filter(|of| of.outlet.is_some())
+        .map(|of| line(of.id.clone(), of.concurrency))
+        .chain(retired)
+        .collect()
 }
 
 /// What was done about one message.
@@ -94,8 +99,11 @@ impl Relay {
         clock: Clock,
         (sources, destinations): (Sources, Vec<Destination>),
     ) -> Self {
-        let blocking = destinations.iter().filter(|of| of.blocks_on_dead);
-        let blocking = blocking.map(|of| of.id.clone()).collect();
+        let blocking = destinations
+            .iter()
+            .filter(|of| of.blocks_on_dead)
+            .map(|of| of.id.clone())
+            .collect();
         let place = |destination: Destination| {
             let place = Place {
                 room: Semaphore::new(destination.concurrency.max(1)),
@@ -223,7 +231,7 @@ impl Relay {
         let surely = held(taken).surely.clone();
         for chain in chains {
             if let Some(first) = behind.first(chain) {
-                self.send(&mut sending, place, (first, &surely));
+                self.send(&mut sending, place, first, &surely);
             }
         }
         loop {
@@ -245,7 +253,7 @@ impl Relay {
             }
             for settled in &*settled {
                 match behind.after(settled, blocks) {
-                    Ok(Some(next)) => self.send(&mut sending, place, (next, &surely)),
+                    Ok(Some(next)) => self.send(&mut sending, place, next, &surely),
                     Ok(None) => {}
                     Err(waiting) => done.extend(waiting),
                 }
@@ -289,7 +297,8 @@ impl Relay {
         &self,
         sending: &mut JoinSet<Tried>,
         place: &Arc<Place>,
-        (message, surely): (HeldMessage, &Surely),
+        message: HeldMessage,
+        surely: &Surely,
     ) {
         let (place, surely) = (place.clone(), surely.clone());
         let (shares, mut stop) = (self.claims.shares.clone(), self.claims.stop.clone());

@@ -290,8 +290,9 @@ impl Source {
     }
 
     fn prove(&self) -> Option<&dyn Prove> {
-        let custom = self.custom.as_deref();
-        custom.or_else(|| self.prover().map(|prover| prover as &dyn Prove))
+        self.custom
+            .as_deref()
+            .or_else(|| self.prover().map(|prover| prover as &dyn Prove))
     }
 
     /// Returns what holds the schemes and secrets, where the proof is data.
@@ -372,8 +373,9 @@ impl Source {
             .enumerate()
             .flat_map(move |(index, effect)| {
                 let field = format!("source.{}.effect[{index}]", self.id);
-                let checks = effect.checks(payloads.as_ref()).into_iter();
-                checks
+                effect
+                    .checks(payloads.as_ref())
+                    .into_iter()
                     .map(move |(setting, checked)| Check::new(format!("{field}{setting}"), checked))
             })
     }

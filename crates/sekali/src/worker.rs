@@ -85,15 +85,19 @@ pub(crate) fn lines(sources: &Sources, retired: &[String]) -> Vec<Line> {
         let call = source.forward.as_ref().map(|forward| forward.timeout);
         line(source.id.clone(), source.work, call)
     });
-    let retired = retired.iter().filter(|id| sources.get(id).is_none());
-    let retired = retired.map(|id| line(id.as_str().into(), Work::default(), None));
+    let retired = retired
+        .iter()
+        .filter(|id| sources.get(id).is_none())
+        .map(|id| line(id.as_str().into(), Work::default(), None));
     configured.chain(retired).collect()
 }
 
 /// Returns the longest time for which an event may be held.
 pub(crate) fn longest_lease(sources: &Sources, limits: &Limits) -> Duration {
-    let leases = sources.iter().filter_map(|source| source.held_for);
-    leases.fold(limits.lease, Duration::max)
+    sources
+        .iter()
+        .filter_map(|source| source.held_for)
+        .fold(limits.lease, Duration::max)
 }
 
 impl Worker {

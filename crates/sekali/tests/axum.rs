@@ -192,13 +192,14 @@ async fn what_a_route_did_while_its_process_stopped_is_kept() {
         let once = webhooks.idempotent("payments", account).unwrap();
         let app = Router::new().route("/payments", post(pay)).layer(once);
         let asked = ask(&app, "/payments", &headers, "{}");
-        match is_stopped {
+        if is_stopped {
             // The client goes away while its payment is under way.
-            true => tokio::select! {
+            tokio::select! {
                 _ = asked => {}
                 () = began.notified() => {}
-            },
-            false => assert_eq!(asked.await, (StatusCode::OK, "0".to_owned())),
+            }
+        } else {
+            assert_eq!(asked.await, (StatusCode::OK, "0".to_owned()))
         }
         drop((app, webhooks));
         engine.stop(Duration::from_secs(10)).await;

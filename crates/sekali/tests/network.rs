@@ -80,11 +80,13 @@ impl Transaction for Ask {
     const STEP: &'static str = "ask";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
-        let told = conn.fetch_one(self.0, &[], |row| row.text(0)).await;
-        let told = told.map_err(|source| Error::Store {
-            step: Self::STEP,
-            source,
-        });
+        let told = conn
+            .fetch_one(self.0, &[], |row| row.text(0))
+            .await
+            .map_err(|source| Error::Store {
+                step: Self::STEP,
+                source,
+            });
         Ok(told?.unwrap())
     }
 }
@@ -167,8 +169,9 @@ async fn a_database_that_comes_up_meanwhile_is_used() {
     let waiting = tokio::spawn(Store::open(options(&url)));
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert!(!waiting.is_finished());
-    let resumed = tokio::task::spawn_blocking(move || Postgres::resume(folder, port, &[]));
-    let _server = resumed.await.unwrap();
+    let _server = tokio::task::spawn_blocking(move || Postgres::resume(folder, port, &[]))
+        .await
+        .unwrap();
     waiting.await.unwrap().unwrap();
 }
 
@@ -184,11 +187,13 @@ impl Transaction for Sleep {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         conn.now_ms().await.unwrap();
-        let slept = conn.fetch_one(self.0, &[], |_| Ok(())).await;
-        slept.map(drop).map_err(|source| Error::Store {
-            step: Self::STEP,
-            source,
-        })
+        conn.fetch_one(self.0, &[], |_| Ok(()))
+            .await
+            .map(drop)
+            .map_err(|source| Error::Store {
+                step: Self::STEP,
+                source,
+            })
     }
 }
 
@@ -267,9 +272,10 @@ async fn nothing_is_left_of_a_transaction_that_the_server_gave_up_in_its_middle(
 }
 
 fn asked(url: &str, sql: &str) -> String {
-    let said = match url.starts_with("postgres") {
-        true => postgres::query(url, sql),
-        false => mysql::query(url, sql),
+    let said = if url.starts_with("postgres") {
+        postgres::query(url, sql)
+    } else {
+        mysql::query(url, sql)
     };
     said.trim().to_owned()
 }

@@ -87,8 +87,8 @@ impl Place {
             "NULL" => String::new(),
             text => text.to_owned(),
         };
-        let lines = printed.lines();
-        lines
+        printed
+            .lines()
             .map(|line| line.split(between).map(value).collect())
             .collect()
     }
@@ -124,9 +124,10 @@ impl Place {
         let mut tables: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for row in self.rows(sql) {
             // What a view may hold is known to one database and guessed by another.
-            let column = match row[0].starts_with("sekali_") {
-                true => row[1].trim_end_matches('?').to_owned(),
-                false => row[1].clone(),
+            let column = if row[0].starts_with("sekali_") {
+                row[1].trim_end_matches('?').to_owned()
+            } else {
+                row[1].clone()
             };
             tables.entry(row[0].clone()).or_default().push(column);
         }
@@ -158,8 +159,10 @@ impl Place {
                  where table_schema = database() group by table_name, index_name, non_unique"
             }
         };
-        let all = self.rows(sql).into_iter().map(|row| row[0].clone());
-        all.filter(|index| !index.starts_with("webhook_schema"))
+        self.rows(sql)
+            .into_iter()
+            .map(|row| row[0].clone())
+            .filter(|index| !index.starts_with("webhook_schema"))
             .collect()
     }
 }

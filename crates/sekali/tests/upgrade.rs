@@ -48,8 +48,7 @@ const LEFT: &[(&str, &str)] = &[
     reason = "a longer run is asked for in the environment"
 )]
 fn of_each() -> usize {
-    let asked = std::env::var("SEKALI_OLD_EVENTS").ok();
-    asked.map_or(20, |count| {
+    std::env::var("SEKALI_OLD_EVENTS").ok().map_or(20, |count| {
         let count: usize = count.parse().expect("SEKALI_OLD_EVENTS is a number");
         count.div_ceil(LEFT.len())
     })
@@ -135,10 +134,11 @@ impl Old {
     fn count(&self, what: &str) -> usize {
         let sql = format!("select count(*) from {what}");
         let text = match self.kind {
-            "sqlite" => {
-                let count = self.file().query_row(&sql, [], |row| row.get::<_, i64>(0));
-                count.unwrap().to_string()
-            }
+            "sqlite" => self
+                .file()
+                .query_row(&sql, [], |row| row.get::<_, i64>(0))
+                .unwrap()
+                .to_string(),
             "postgres" => postgres::query(&self.url, &sql),
             _ => mysql::query(&self.url, &sql),
         };

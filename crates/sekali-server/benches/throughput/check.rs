@@ -86,9 +86,10 @@ fn state(who: Who, events: usize) -> Option<(&'static str, usize)> {
 }
 
 fn expect(who: Who, what: &str, answered: u16, right: &[u16]) -> Result<()> {
-    match right.contains(&answered) {
-        true => Ok(()),
-        false => Err(format!("{who:?}: {what} was answered {answered}").into()),
+    if right.contains(&answered) {
+        Ok(())
+    } else {
+        Err(format!("{who:?}: {what} was answered {answered}").into())
     }
 }
 

@@ -105,9 +105,10 @@ impl<'s> Comparison<'s> {
     }
 
     async fn line(&mut self, line: &Line) -> Result<Figures> {
-        let (place, first) = match line.is_full {
-            true => self.full(line.store)?,
-            false => (self.servers.place(line.store)?, 0),
+        let (place, first) = if line.is_full {
+            self.full(line.store)?
+        } else {
+            (self.servers.place(line.store)?, 0)
         };
         quiet::wait(self.settings.patience).await;
         let contender = Contender::start(line.who, &place, &mut self.servers).await?;

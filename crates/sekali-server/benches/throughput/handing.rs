@@ -49,7 +49,7 @@ pub(crate) async fn measure(comparison: &mut Comparison<'_>, section: &mut Secti
     let application = To::Http(listener.local_addr()?.port());
     tokio::spawn(serve(listener));
     for store in [Store::Sqlite, Store::Postgres] {
-        deliver(comparison, section, (store, application)).await?;
+        deliver(comparison, section, store, application).await?;
     }
     let broker = RabbitMq::start();
     let queue = Queue::open(&broker).await?;
@@ -59,7 +59,7 @@ pub(crate) async fn measure(comparison: &mut Comparison<'_>, section: &mut Secti
         queue.empty().await?;
     }
     for store in [Store::Sqlite, Store::Postgres] {
-        let row = relay(comparison, (store, To::RabbitMq(broker.port()))).await?;
+        let row = relay(comparison, store, To::RabbitMq(broker.port())).await?;
         section.rows.push(row);
         queue.empty().await?;
     }
@@ -70,7 +70,8 @@ pub(crate) async fn measure(comparison: &mut Comparison<'_>, section: &mut Secti
 async fn deliver(
     comparison: &mut Comparison<'_>,
     section: &mut Section,
-    (store, to): (Store, To),
+    store: Store,
+    to: To,
 ) -> Result<()> {
     let place = comparison.servers.place(store)?;
     quiet::wait(comparison.settings.patience).await;
@@ -104,7 +105,7 @@ async fn deliver(
 }
 
 /// Measures how fast messages that waited go to a broker.
-async fn relay(comparison: &mut Comparison<'_>, (store, to): (Store, To)) -> Result<Row> {
+async fn relay(comparison: &mut Comparison<'_>, store: Store, to: To) -> Result<Row> {
     let place = comparison.servers.place(store)?;
     let product = Product::start(Mode::HandOn(to), place.clone(), 0)?;
     product.time_of(&["destinations", "pause", "there"]);

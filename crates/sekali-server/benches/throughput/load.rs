@@ -85,8 +85,9 @@ impl Load {
         for _ in 0..self.connections {
             let (load, next) = (self.clone(), next.clone());
             lanes.spawn(async move {
-                let lane = load.lane(&next, started).await;
-                lane.map_err(|error| error.to_string())
+                load.lane(&next, started)
+                    .await
+                    .map_err(|error| error.to_string())
             });
         }
         let mut latencies = Latencies::default();
@@ -108,9 +109,10 @@ impl Load {
                 .within
                 .is_some_and(|within| started.elapsed() >= within);
             // A number that was taken is sent, so that those which were sent have no gap.
-            let index = match is_late || self.stop.load(Ordering::Relaxed) {
-                true => self.requests,
-                false => next.fetch_add(1, Ordering::Relaxed),
+            let index = if is_late || self.stop.load(Ordering::Relaxed) {
+                self.requests
+            } else {
+                next.fetch_add(1, Ordering::Relaxed)
             };
             if index >= self.requests {
                 return Ok(latencies);

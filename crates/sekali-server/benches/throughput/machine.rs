@@ -47,8 +47,7 @@ pub(crate) fn describe() -> String {
 /// Returns the first number with dots.
 fn version_of(text: &str) -> &str {
     let is_outside = |character: char| !character.is_ascii_digit() && character != '.';
-    let mut words = text.split(is_outside);
-    words
+    text.split(is_outside)
         .find(|word| word.contains('.') && word.starts_with(|first: char| first.is_ascii_digit()))
         .unwrap_or_default()
 }
@@ -59,11 +58,16 @@ fn packages() -> String {
     let read = |name: &str| std::fs::read_to_string(peers.join(name)).unwrap_or_default();
     let (node, python) = (read("package.json"), read("requirements.txt"));
     let node: serde_json::Value = serde_json::from_str(&node).unwrap_or_default();
-    let node = node["dependencies"].as_object().into_iter().flatten();
-    let node = node.map(|(name, version)| format!("{name} {}", version.as_str().unwrap_or("")));
+    let node = node["dependencies"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(name, version)| format!("{name} {}", version.as_str().unwrap_or("")));
     let named = ["asyncpg", "fastapi", "uvicorn", "uvloop"];
-    let python = python.lines().filter_map(|line| line.split_once("=="));
-    let python = python.filter(|(name, _)| named.contains(name));
-    let python = python.map(|(name, version)| format!("{name} {version}"));
+    let python = python
+        .lines()
+        .filter_map(|line| line.split_once("=="))
+        .filter(|(name, _)| named.contains(name))
+        .map(|(name, version)| format!("{name} {version}"));
     node.chain(python).collect::<Vec<_>>().join(", ")
 }

@@ -120,8 +120,10 @@ async fn run(words: &Words) -> Result<()> {
 
 /// Measures one peer.
 async fn peer(name: &str, settings: &Settings) -> Result<()> {
-    let kind = peer::Kind::ALL.into_iter().find(|kind| kind.name() == name);
-    let kind = kind.ok_or_else(|| format!("there is no peer {name}"))?;
+    let kind = peer::Kind::ALL
+        .into_iter()
+        .find(|kind| kind.name() == name)
+        .ok_or_else(|| format!("there is no peer {name}"))?;
     let (who, mut servers) = (Who::Peer(kind), Servers::default());
     let place = servers.place(kind.store())?;
     check::check(who, &place, &mut servers).await?;

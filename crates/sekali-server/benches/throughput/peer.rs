@@ -134,11 +134,10 @@ impl Peer {
             Kind::Php => "select count(*) from webhook_idempotency_keys where status = 'completed'",
         };
         let rows: usize = self.place.sql(sql).trim().parse()?;
-        match rows == events {
-            true => Ok(()),
-            false => {
-                Err(format!("{} has {rows} rows instead of {events}", self.kind.name()).into())
-            }
+        if rows == events {
+            Ok(())
+        } else {
+            Err(format!("{} has {rows} rows instead of {events}", self.kind.name()).into())
         }
     }
 

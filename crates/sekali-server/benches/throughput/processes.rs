@@ -20,8 +20,10 @@ impl Processes {
     pub(crate) fn now() -> Self {
         let mut tries = 0..5;
         loop {
-            let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-            let ids: Vec<u32> = entries
+            let ids: Vec<u32> = std::fs::read_dir("/proc")
+                .into_iter()
+                .flatten()
+                .flatten()
                 .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
                 .collect();
             let all: HashMap<_, _> = ids
@@ -42,8 +44,12 @@ impl Processes {
 
     /// Returns the seconds of the kernel's own threads.
     pub(crate) fn kernel_seconds(&self) -> f64 {
-        let all = self.0.values().filter(|process| process.is_kernel);
-        all.map(|process| process.nanos).sum::<u64>() as f64 / 1e9
+        self.0
+            .values()
+            .filter(|process| process.is_kernel)
+            .map(|process| process.nanos)
+            .sum::<u64>() as f64
+            / 1e9
     }
 
     /// Returns the memory that a process and everything below it hold; what they share counts once.
@@ -57,8 +63,10 @@ impl Processes {
             let earlier = before.0.get(id).map_or(0, |process| process.nanos);
             self.0[id].nanos.saturating_sub(earlier)
         };
-        let busiest = self.0.keys().max_by_key(|id| used(id));
-        busiest.map_or("", |id| &self.0[id].name)
+        self.0
+            .keys()
+            .max_by_key(|id| used(id))
+            .map_or("", |id| &self.0[id].name)
     }
 
     fn below(&self, id: u32) -> impl Iterator<Item = u32> {
@@ -80,8 +88,11 @@ impl Process {
         let text = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
         let (head, rest) = text.rsplit_once(')')?;
         // Behind the name: the state, the parent, as 9th field of all the flags, and as 14th to 17th the times.
-        let fields = rest.split_ascii_whitespace().skip(1);
-        let fields: Vec<u64> = fields.map(|field| field.parse().unwrap_or(0)).collect();
+        let fields: Vec<u64> = rest
+            .split_ascii_whitespace()
+            .skip(1)
+            .map(|field| field.parse().unwrap_or(0))
+            .collect();
         let nanos = |range: std::ops::Range<usize>| {
             Some(fields.get(range)?.iter().sum::<u64>() * 10_000_000)
         };
@@ -122,12 +133,18 @@ fn resident_bytes(id: u32) -> Option<u64> {
 pub(crate) fn machine_seconds() -> [f64; 2] {
     let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let line = text.lines().next().unwrap_or_default();
-    let fields = line.split_ascii_whitespace().skip(1);
-    let fields: Vec<u64> = fields.map(|field| field.parse().unwrap_or(0)).collect();
+    let fields: Vec<u64> = line
+        .split_ascii_whitespace()
+        .skip(1)
+        .map(|field| field.parse().unwrap_or(0))
+        .collect();
     // User, nice, system, idle, waiting for the disk, both kinds of interrupts, taken.
     let sum = |which: &[usize]| {
-        let ticks = which.iter().filter_map(|field| fields.get(*field));
-        ticks.sum::<u64>() as f64 / 100.0
+        which
+            .iter()
+            .filter_map(|field| fields.get(*field))
+            .sum::<u64>() as f64
+            / 100.0
     };
     [sum(&[0, 1, 2, 5, 6]), sum(&[7])]
 }

@@ -53,8 +53,12 @@ impl Section {
         if self.rows.iter().any(Row::is_disturbed) || facts.any(|fact| fact.is_disturbed) {
             text.push_str("\n† Others used the processors meanwhile: not to be used.\n");
         }
-        let rounds = self.rows.iter().flat_map(|row| &row.rounds);
-        let taken = rounds.map(|figures| figures.taken).fold(0.0, f64::max);
+        let taken = self
+            .rows
+            .iter()
+            .flat_map(|row| &row.rounds)
+            .map(|figures| figures.taken)
+            .fold(0.0, f64::max);
         if taken > TAKEN {
             let percent = taken * 100.0;
             text.push_str(&format!(
@@ -193,9 +197,10 @@ impl Spread {
 
     pub(crate) fn text(&self, digits: usize) -> String {
         let (median, min, max) = (self.median, self.min, self.max);
-        match min == max {
-            true => format!("{median:.digits$}"),
-            false => format!("{median:.digits$} ({min:.digits$}..{max:.digits$})"),
+        if min == max {
+            format!("{median:.digits$}")
+        } else {
+            format!("{median:.digits$} ({min:.digits$}..{max:.digits$})")
         }
     }
 }

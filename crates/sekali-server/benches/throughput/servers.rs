@@ -205,9 +205,10 @@ impl Server {
             _library: library.map(|(folder, _)| folder),
         };
         let maps = std::fs::read_to_string(format!("/proc/{process}/maps"))?;
-        match !is_slow || maps.contains("slow-fsync") {
-            true => Ok(server),
-            false => Err("the slow disk was not preloaded into the server".into()),
+        if !is_slow || maps.contains("slow-fsync") {
+            Ok(server)
+        } else {
+            Err("the slow disk was not preloaded into the server".into())
         }
     }
 }

@@ -85,7 +85,8 @@ impl Admin {
     /// Changes something with the line that tells of it, once for each request.
     async fn record<T: Transaction>(
         &self,
-        (by, act): (&By, Act),
+        by: &By,
+        act: Act,
         change: T,
     ) -> Result<T::Output, Problem>
     where
@@ -200,16 +201,17 @@ impl Admin {
 
     /// Gives an event another try; `force` applies one again that is finished.
     pub(super) async fn redrive_one(&self, by: &By, seq: i64, force: bool) -> Result<(), Problem> {
-        let (action, verb) = match force {
-            true => ("event.replay", "replayed"),
-            false => ("event.redrive", "redriven"),
+        let (action, verb) = if force {
+            ("event.replay", "replayed")
+        } else {
+            ("event.redrive", "redriven")
         };
         let change = Redrive {
             seqs: vec![seq],
             force,
             note: Some(by.note(verb)),
         };
-        self.record((by, by.act(action, format!("#{seq}"))), change)
+        self.record(by, by.act(action, format!("#{seq}")), change)
             .await?;
         Ok(())
     }
@@ -239,8 +241,11 @@ impl Admin {
         story: &Story,
         variant: i64,
     ) -> Result<i64, Problem> {
-        let found = story.variants.iter().find(|known| known.id == variant);
-        let found = found.ok_or_else(|| Problem::not_found("variant", &variant.to_string()))?;
+        let found = story
+            .variants
+            .iter()
+            .find(|known| known.id == variant)
+            .ok_or_else(|| Problem::not_found("variant", &variant.to_string()))?;
         let source = self.sources.get(&story.event.source);
         let source = source.ok_or_else(|| Problem::not_found("source", &story.event.source))?;
         let delivery = restore(&Arc::clone(source), found, &sekali::Clock::System)?;
@@ -249,7 +254,7 @@ impl Admin {
             id: variant,
             event: Box::new(delivery),
         };
-        self.record((by, by.act("variant.accept", subject)), change)
+        self.record(by, by.act("variant.accept", subject), change)
             .await
     }
 
@@ -265,13 +270,14 @@ impl Admin {
         }
         let subject = format!("variant {variant} of {}", story.event.event_id);
         let act = by.act("variant.dismiss", subject);
-        self.record((by, act), DismissVariant { id: variant }).await
+        self.record(by, act, DismissVariant { id: variant }).await
     }
 
     fn expect_destination(&self, id: &str) -> Result<(), Problem> {
-        match self.config.destination.iter().any(|known| known.id == id) {
-            true => Ok(()),
-            false => Err(Problem::not_found("destination", id)),
+        if self.config.destination.iter().any(|known| known.id == id) {
+            Ok(())
+        } else {
+            Err(Problem::not_found("destination", id))
         }
     }
 
@@ -282,7 +288,7 @@ impl Admin {
             id: id.to_owned(),
             reason: by.why.clone(),
         };
-        self.record((by, by.act("destination.pause", id)), change)
+        self.record(by, by.act("destination.pause", id), change)
             .await
     }
 
@@ -290,7 +296,7 @@ impl Admin {
     pub(super) async fn resume(&self, by: &By, id: &str) -> Result<(), Problem> {
         self.expect_destination(id)?;
         let change = ResumeDestination { id: id.to_owned() };
-        self.record((by, by.act("destination.resume", id)), change)
+        self.record(by, by.act("destination.resume", id), change)
             .await?;
         Ok(())
     }
@@ -328,8 +334,9 @@ impl Admin {
         self.expect_destination(id)?;
         let tried = async || {
             self.store.write(by.act("destination.test", id)).await?;
-            let tried = try_out(&self.destinations, id).await;
-            tried.map_err(|error| Problem::invalid(format!("{error:#}")))
+            try_out(&self.destinations, id)
+                .await
+                .map_err(|error| Problem::invalid(format!("{error:#}")))
         };
         self.in_steps(by, tried).await
     }

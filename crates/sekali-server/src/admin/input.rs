@@ -23,10 +23,10 @@ pub(super) fn read<T: DeserializeOwned>(
     let mut query = form_urlencoded::Serializer::new(String::new());
     let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
     query.extend_pairs(fields);
-    let uri = format!("/?{}", query.finish()).parse::<Uri>();
-    let uri = uri.map_err(|error| Problem::invalid(error.to_string()))?;
-    let read = Query::try_from_uri(&uri);
-    let read = read.map_err(|error| Problem::invalid(error.body_text()))?;
+    let uri = format!("/?{}", query.finish())
+        .parse::<Uri>()
+        .map_err(|error| Problem::invalid(error.to_string()))?;
+    let read = Query::try_from_uri(&uri).map_err(|error| Problem::invalid(error.body_text()))?;
     Ok(read.0)
 }
 

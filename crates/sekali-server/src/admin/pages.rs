@@ -133,7 +133,8 @@ fn escape_text(page: &Markup) -> String {
 
 /// Makes a page for whoever has a session.
 async fn shown(
-    (admin, request): (&Admin, &Parts),
+    admin: &Admin,
+    request: &Parts,
     title: &str,
     make: impl AsyncFnOnce(&Visitor) -> Shown,
 ) -> Response {
@@ -235,8 +236,9 @@ fn hash(path: &str, fields: &HashMap<String, String>) -> [u8; 32] {
 }
 
 async fn body(request: Request) -> Result<Vec<(String, String)>, Problem> {
-    let body = whole(request.into_body(), MAX_FORM_BYTES).await;
-    let body = body.map_err(Problem::invalid)?;
+    let body = whole(request.into_body(), MAX_FORM_BYTES)
+        .await
+        .map_err(Problem::invalid)?;
     Ok(fields(&body))
 }
 
@@ -304,8 +306,10 @@ fn login_page(key: Option<&str>, problem: Option<&str>) -> Markup {
 async fn log_in(State(admin): State<Arc<Admin>>, request: Request) -> Response {
     let key = login_key(request.headers()).map(str::to_owned);
     let logged_in = async {
-        let sent = same_origin_form(request, key.as_deref()).await?;
-        let token = sent.into_iter().find(|(name, _)| name == "token");
+        let token = same_origin_form(request, key.as_deref())
+            .await?
+            .into_iter()
+            .find(|(name, _)| name == "token");
         admin.log_in(&token.unwrap_or_default().1).await
     };
     let (status, problem) = match logged_in.await {

@@ -46,8 +46,9 @@ pub(crate) async fn make_token(
 /// Makes a secret that nobody guesses.
 fn new_secret() -> anyhow::Result<String> {
     let mut bytes = [0; 32];
-    let made = SystemRandom::new().fill(&mut bytes);
-    made.map_err(|_| anyhow::anyhow!("the system has no random numbers"))?;
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .map_err(|_| anyhow::anyhow!("the system has no random numbers"))?;
     Ok(format!("sek_{}", hex::encode(bytes)))
 }
 
@@ -96,12 +97,15 @@ impl Visitor {
 impl Admin {
     /// Finds out whose token a request shows.
     pub(super) async fn caller(&self, headers: &HeaderMap) -> Result<Person, Problem> {
-        let shown = headers.get(header::AUTHORIZATION);
-        let token = shown.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-        let token = token.ok_or_else(Problem::unknown_person)?;
+        let token = headers
+            .get(header::AUTHORIZATION)
+            .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "))
+            .ok_or_else(Problem::unknown_person)?;
         let proves = Proves::Token(secret_hash(token.trim()));
-        let person = self.store.read(FindPerson(proves)).await?;
-        person.ok_or_else(Problem::unknown_person)
+        self.store
+            .read(FindPerson(proves))
+            .await?
+            .ok_or_else(Problem::unknown_person)
     }
 
     /// Finds out who has the session of a request; nobody where it is over.
@@ -120,8 +124,10 @@ impl Admin {
     pub(super) async fn log_in(&self, token: &str) -> Result<Option<String>, Problem> {
         let proves = Proves::Token(secret_hash(token.trim()));
         let Some(person) = self.store.read(FindPerson(proves)).await? else {
-            let guess = self.guesses.try_acquire();
-            let _guess = guess.map_err(|_| Problem::too_many_guesses())?;
+            let _guess = self
+                .guesses
+                .try_acquire()
+                .map_err(|_| Problem::too_many_guesses())?;
             tokio::time::sleep(WRONG_TAKES).await;
             return Ok(None);
         };

@@ -60,8 +60,11 @@ impl Admin {
             };
             // Long bodies take a moment, in which deliveries are answered as well.
             let rows = tokio::task::block_in_place(|| {
-                let events = events.into_iter().filter(says);
-                events.map(|event| event.row).collect::<Vec<_>>()
+                events
+                    .into_iter()
+                    .filter(says)
+                    .map(|event| event.row)
+                    .collect::<Vec<_>>()
             });
             found.events.extend(rows);
             if found.events.len() >= wanted {

@@ -23,9 +23,10 @@ pub(super) fn parse(text: &[u8]) -> anyhow::Result<Captured> {
     let is_curl = text
         .split(|byte| *byte == b'\n')
         .any(|line| line.starts_with(b"> "));
-    match is_curl {
-        true => from_curl(text),
-        false => from_raw(text),
+    if is_curl {
+        from_curl(text)
+    } else {
+        from_raw(text)
     }
 }
 
@@ -110,8 +111,11 @@ fn from_raw(text: &[u8]) -> anyhow::Result<Captured> {
         let at = text.windows(end.len()).position(|part| part == *end)?;
         Some((at, at + end.len()))
     };
-    let found = ends.iter().filter_map(find).min();
-    let (end, start) = found.unwrap_or((text.len(), text.len()));
+    let (end, start) = ends
+        .iter()
+        .filter_map(find)
+        .min()
+        .unwrap_or((text.len(), text.len()));
     let lines = String::from_utf8_lossy(&text[..end]).into_owned();
     head(lines.lines(), Bytes::copy_from_slice(&text[start..]))
 }

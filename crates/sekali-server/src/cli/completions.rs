@@ -40,11 +40,12 @@ fn knowing(command: Command, argument: &'static str, values: &[String]) -> Comma
         return command;
     }
     let takes = command.get_arguments().any(|one| one.get_id() == argument);
-    let command = match takes {
-        true => command.mut_arg(argument, |one| {
+    let command = if takes {
+        command.mut_arg(argument, |one| {
             one.value_parser(PossibleValuesParser::new(values.to_vec()))
-        }),
-        false => command,
+        })
+    } else {
+        command
     };
     command.mut_subcommands(|inner| knowing(inner, argument, values))
 }

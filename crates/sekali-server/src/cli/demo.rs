@@ -161,7 +161,7 @@ async fn start(folder: &Path, secret: &str) -> anyhow::Result<Running> {
             let _ = stopped.await;
         };
         let orders = run::Orders { stop, reload: None };
-        run::run((config, Role::All), served, listeners, orders).await
+        run::run(config, Role::All, served, listeners, orders).await
     });
     Ok(Running {
         store,

@@ -174,13 +174,12 @@ async fn database(store: &Store) -> Vec<Finding> {
     );
     if let Ok(theirs) = store.read(ReadClock).await {
         let behind = Clock::System.now_ms() - theirs;
-        findings.push(match behind.abs() < CLOCKS_DIFFER_MS {
-            true => Good("its clock and this one agree".to_owned()),
-            false => Doubt(
+        findings.push(if behind.abs() < CLOCKS_DIFFER_MS {
+Good("its clock and this one agree".to_owned())} else {
+Doubt(
                 format!("its clock differs from this one by {behind} ms"),
                 "have both follow NTP: signed times are held against this one, leases against the database's",
-            ),
-        });
+            )});
     }
     match read_stalls(store).await {
         Ok(stalls) if stalls.is_empty() => findings.push(Good("no source is stalled".to_owned())),
@@ -262,12 +261,13 @@ fn room(path: &Path) -> Finding {
         Ok(disk) => {
             let free = disk.f_bavail.saturating_mul(disk.f_frsize);
             let text = format!("{} MB are free on the disk of the database", free >> 20);
-            match free < ROOM_BYTES {
-                true => Doubt(
+            if free < ROOM_BYTES {
+                Doubt(
                     text,
                     "make room: `sekali prune` removes what outlived its retention",
-                ),
-                false => Good(text),
+                )
+            } else {
+                Good(text)
             }
         }
         Err(error) => Doubt(

@@ -95,11 +95,11 @@ impl One {
 
 /// Says that there is no such entity, and what there is.
 fn unknown(id: &str, types: &EntityTypes) -> anyhow::Error {
-    let missing = anyhow::Error::new(sekali::Error::NotFound {
+    anyhow::Error::new(sekali::Error::NotFound {
         what: "entity",
         name: id.to_owned(),
-    });
-    missing.context(match (&types.with_id[..], &types.all[..]) {
+    })
+    .context(match (&types.with_id[..], &types.all[..]) {
         (_, []) => "the source has no entities yet, or none in this scope".to_owned(),
         ([only], _) if only.is_empty() => format!("{id} has no type: write only the id"),
         ([], [only]) if only.is_empty() => {
@@ -113,9 +113,10 @@ fn unknown(id: &str, types: &EntityTypes) -> anyhow::Error {
 /// Writes a word as it is typed into a shell, where one that is empty would be lost.
 fn typed(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "-_.:/@".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }
 
@@ -211,9 +212,10 @@ impl Show {
             shown => shown?,
         };
         hide_in_rows(&mut entity.events, &store, config.private()).await?;
-        match self.json {
-            true => output::json(&entity)?,
-            false => tell(&entity),
+        if self.json {
+            output::json(&entity)?
+        } else {
+            tell(&entity)
         }
         Ok(DONE)
     }

@@ -104,19 +104,21 @@ impl List {
     }
 
     fn how_to_go_on(&self, page: &EventPage, next: i64) -> String {
-        match page.events.len() as i64 == self.limit {
-            true => format!("there may be more: --before {next}"),
-            false => format!(
+        if page.events.len() as i64 == self.limit {
+            format!("there may be more: --before {next}")
+        } else {
+            format!(
                 "events below #{next} were not looked at yet: --before {next} goes on, --until TIME starts further back"
-            ),
+            )
         }
     }
 }
 
 /// Says where all events stand, or the newest ones.
 fn foot(counted: &StatusCounts) -> String {
-    let counts = counted.counts.iter();
-    let counts: Vec<String> = counts
+    let counts: Vec<String> = counted
+        .counts
+        .iter()
         .map(|(status, count)| format!("{count} {status}"))
         .collect();
     match counted.is_cut {

@@ -72,9 +72,12 @@ impl Handshakes {
     }
 
     fn secret(&self, row: &HandshakeRow) -> Option<String> {
-        row.secret.as_ref().map(|secret| match self.reveal {
-            true => String::from_utf8_lossy(secret.reveal()).into_owned(),
-            false => "*** (--reveal shows it)".to_owned(),
+        row.secret.as_ref().map(|secret| {
+            if self.reveal {
+                String::from_utf8_lossy(secret.reveal()).into_owned()
+            } else {
+                "*** (--reveal shows it)".to_owned()
+            }
         })
     }
 

@@ -67,9 +67,10 @@ impl Init {
             self.ask(&mut std::io::stdin().lock(), &mut std::io::stderr())?;
         }
         // Beside a file that is new, and under its name: other files have other tables.
-        let schema = match path.as_os_str() == "-" {
-            true => Path::new(DEFAULT_FILE).with_extension("sql"),
-            false => path.with_extension("sql"),
+        let schema = if path.as_os_str() == "-" {
+            Path::new(DEFAULT_FILE).with_extension("sql")
+        } else {
+            path.with_extension("sql")
         };
         let made = if self.is_bare() {
             file::Made::template(TEMPLATE)
@@ -90,9 +91,10 @@ impl Init {
             }
             return Ok(super::DONE);
         }
-        let config = match self.docker {
-            true => deploy::in_container(&made.config),
-            false => made.config,
+        let config = if self.docker {
+            deploy::in_container(&made.config)
+        } else {
+            made.config
         };
         let setup = schema.file_name().filter(|_| made.schema.is_some());
         let mut files = vec![(path.clone(), config)];
@@ -113,13 +115,15 @@ impl Init {
 
     /// Writes what runs a configuration that is there already, as far as it is missing.
     fn deploy(&self, path: &Path) -> anyhow::Result<u8> {
-        let setup = match self.docker {
-            true => Config::load(Some(path))?.store.setup,
-            false => None,
+        let setup = if self.docker {
+            Config::load(Some(path))?.store.setup
+        } else {
+            None
         };
-        let files = self.deployment(path, setup.as_deref())?;
-        let (known, missing): (Vec<_>, Vec<_>) =
-            files.into_iter().partition(|(path, _)| path.exists());
+        let (known, missing): (Vec<_>, Vec<_>) = self
+            .deployment(path, setup.as_deref())?
+            .into_iter()
+            .partition(|(path, _)| path.exists());
         for (path, _) in known {
             output::note(&format!(
                 "{} is there already and was left as it is",
@@ -198,8 +202,11 @@ fn write_all(files: &[(PathBuf, String)]) -> anyhow::Result<()> {
         );
     }
     for (path, text) in files {
-        let file = OpenOptions::new().write(true).create_new(true).open(path);
-        let mut file = file.with_context(|| format!("could not create {}", path.display()))?;
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .open(path)
+            .with_context(|| format!("could not create {}", path.display()))?;
         file.write_all(text.as_bytes())
             .with_context(|| format!("could not write {}", path.display()))?;
         output::note(&format!("{} was written", path.display()));

@@ -155,16 +155,17 @@ impl Listener {
     async fn hand_on(&self, message: &Message) -> anyhow::Result<()> {
         let body = STANDARD.decode(&message.body_base64);
         let body = Bytes::from(body.context("the server sent a body that cannot be read")?);
-        let delivered = match self.is_meant(message, &body) {
-            true => match self.deliver(message, &body).await {
+        let delivered = if self.is_meant(message, &body) {
+            match self.deliver(message, &body).await {
                 Ok(delivered) => Some(delivered),
                 Err(problem) => {
                     // It would meet the same the next time.
                     output::note(&format!("{} is left out: {problem:#}", message.event_id));
                     None
                 }
-            },
-            false => None,
+            }
+        } else {
+            None
         };
         let lease = serde_json::json!({ "lease": message.lease });
         // Where it is too late, it comes again.

@@ -90,10 +90,11 @@ impl List {
         }
         tell(&messages);
         let depth = store.read(ReadDepth).await?.destinations;
-        let meant = depth
+        let waiting: i64 = depth
             .iter()
-            .filter(|(id, _)| self.chosen.to.as_ref().is_none_or(|to| to == *id));
-        let waiting: i64 = meant.map(|(_, depth)| depth.pending).sum();
+            .filter(|(id, _)| self.chosen.to.as_ref().is_none_or(|to| to == *id))
+            .map(|(_, depth)| depth.pending)
+            .sum();
         let others = waiting - messages.len() as i64;
         if !self.dead && others > 0 {
             output::note(&format!(
@@ -106,8 +107,11 @@ impl List {
 
 /// Lists the destinations that are configured or retired.
 fn known(config: &Config) -> impl Iterator<Item = &str> {
-    let configured = config.destination.iter().map(|of| of.id.as_str());
-    configured.chain(config.retired.iter().map(String::as_str))
+    config
+        .destination
+        .iter()
+        .map(|of| of.id.as_str())
+        .chain(config.retired.iter().map(String::as_str))
 }
 
 /// Tells about messages to a person.
@@ -184,11 +188,15 @@ impl Change {
                 count += self.change_dead(&store, destination, act).await?;
             }
         } else {
-            let numbers = self.numbers.iter().map(|text| number(text));
-            let seqs = numbers.collect::<anyhow::Result<Vec<i64>>>()?;
-            count = match self.dry_run {
-                true => seqs.len(),
-                false => store.write(ChangeMessages { seqs, act }).await?,
+            let seqs = self
+                .numbers
+                .iter()
+                .map(|text| number(text))
+                .collect::<anyhow::Result<Vec<i64>>>()?;
+            count = if self.dry_run {
+                seqs.len()
+            } else {
+                store.write(ChangeMessages { seqs, act }).await?
             };
         }
         let are = if self.dry_run { "would be" } else { "are" };
@@ -221,13 +229,14 @@ impl Change {
                 return Ok(count);
             };
             after = last;
-            count += match self.dry_run {
-                true => seqs.len(),
-                false => match store.write(ChangeMessages { seqs, act }).await {
+            count += if self.dry_run {
+                seqs.len()
+            } else {
+                match store.write(ChangeMessages { seqs, act }).await {
                     // Somebody else was quicker.
                     Err(Error::Conflict { .. }) => 0,
                     changed => changed?,
-                },
+                }
             };
         }
     }

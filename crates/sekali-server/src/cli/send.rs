@@ -176,8 +176,8 @@ impl Send {
                     (Ids::among(ids.iter()), prover)
                 }
                 None => {
-                    let schemes = Scheme::generic(&self.scheme).cloned();
-                    let schemes: Vec<Scheme> = schemes.into_iter().collect();
+                    let schemes: Vec<Scheme> =
+                        Scheme::generic(&self.scheme).cloned().into_iter().collect();
                     let secret = read_secret(secret)?;
                     let prover = Prover::new(&schemes, &[secret], Settings::default(), WINDOW)?;
                     (Ids::usual()?, prover)
@@ -332,8 +332,8 @@ fn outgoing(signer: &Signer, path: &str, request: &Request) -> Outgoing {
     // The first one was signed before anything was sent, so that these can be.
     let signed = signer
         .prover
-        .sign_request(request.clone(), Clock::System.now_ms());
-    let signed = signed.unwrap_or_else(|_| request.clone());
+        .sign_request(request.clone(), Clock::System.now_ms())
+        .unwrap_or_else(|_| request.clone());
     // What the provider adds to the URL: a token in the query or behind the path.
     let added = signed.url.strip_prefix(&signer.url).unwrap_or_default();
     Outgoing {

@@ -26,15 +26,14 @@ pub(crate) async fn check(mut config: Config, is_strict: bool) -> anyhow::Result
     let database = config.database()?;
     let trial = tempfile::tempdir().context("could not create a folder to try the database in")?;
     let is_new = matches!(&database, Database::Sqlite(path) if !path.exists());
-    let store = match is_new {
-        true => {
-            config.store.url = Some(format!(
-                "sqlite:{}",
-                trial.path().join("trial.db").display()
-            ));
-            run::make_store(&config, false).await?
-        }
-        false => run::try_store(&config).await?,
+    let store = if is_new {
+        config.store.url = Some(format!(
+            "sqlite:{}",
+            trial.path().join("trial.db").display()
+        ));
+        run::make_store(&config, false).await?
+    } else {
+        run::try_store(&config).await?
     };
     let mut report = Report {
         accept: &config.check.accept,
@@ -67,10 +66,7 @@ pub(crate) async fn check(mut config: Config, is_strict: bool) -> anyhow::Result
     if let Some(max_packet) = store.max_packet() {
         report.warn(config.oversized_bodies(&sources, max_packet));
     }
-    let state = match is_new {
-        true => "will be made",
-        false => "reached",
-    };
+    let state = if is_new { "will be made" } else { "reached" };
     output::line(&format!("database {database}: {state}"));
     if config.lock.is_some() {
         output::line("lock in Redis: set up; that Redis is away never fails a delivery");
@@ -125,8 +121,11 @@ async fn check_server(config: &Config) -> anyhow::Result<()> {
     telemetry::log_filter(&config.log)?;
     // What is wrong with its settings; that Redis is away is no error.
     config.lock.as_ref().map(LockConfig::start).transpose()?;
-    let trace = config.trace.as_ref().map(|trace| trace.headers(config));
-    trace.transpose()?;
+    config
+        .trace
+        .as_ref()
+        .map(|trace| trace.headers(config))
+        .transpose()?;
     config.receiver(None)?;
     config.pull_tokens()?;
     config.tls()?;
@@ -174,14 +173,15 @@ async fn check_effects(
         }
         checked => checked?,
     };
-    let ids = sources
+    let named = sources
         .iter()
-        .flat_map(|source| source.checks().map(move |_| &source.id));
-    let named = ids.zip(warnings).flat_map(|(id, warnings)| {
-        warnings.into_iter().map(move |warning| {
-            Warning::new(warning.code, format!("source {id}: {}", warning.message))
-        })
-    });
+        .flat_map(|source| source.checks().map(move |_| &source.id))
+        .zip(warnings)
+        .flat_map(|(id, warnings)| {
+            warnings.into_iter().map(move |warning| {
+                Warning::new(warning.code, format!("source {id}: {}", warning.message))
+            })
+        });
     Ok(named.collect())
 }
 
@@ -189,8 +189,9 @@ async fn check_effects(
 fn destinations(config: &Config, sources: &Sources) -> anyhow::Result<Vec<Destination>> {
     let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
     let destinations = config.destinations(&forwarder)?;
-    let checked = sources.check_destinations(&destinations);
-    checked.map_err(|error| config.placed(error))?;
+    sources
+        .check_destinations(&destinations)
+        .map_err(|error| config.placed(error))?;
     Ok(destinations)
 }
 
@@ -204,13 +205,15 @@ fn describe(source: &Source) {
         output::line(&format!("source {id}: alerts, {effects}"));
         return;
     };
-    let guard = match source.has_replay_guard() {
-        true => "replay guard on",
-        false => "replay guard not needed",
+    let guard = if source.has_replay_guard() {
+        "replay guard on"
+    } else {
+        "replay guard not needed"
     };
-    let signed = match source.is_signed() {
-        true => "signed",
-        false => "NOT signed: anybody can send",
+    let signed = if source.is_signed() {
+        "signed"
+    } else {
+        "NOT signed: anybody can send"
     };
     let forward = source.forward().map_or_else(String::new, |forward| {
         format!(", answered by {}", forward.url)

@@ -58,8 +58,7 @@ impl Create {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         let good_for = self.good_for.map(Into::into);
-        let made = make_token(&store, &self.name, self.role, good_for);
-        let (id, secret) = made.await?;
+        let (id, secret) = make_token(&store, &self.name, self.role, good_for).await?;
         output::line(&secret);
         output::note(&format!(
             "this is the only time that it is shown; it is known as {id}"

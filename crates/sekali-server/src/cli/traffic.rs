@@ -65,9 +65,10 @@ impl Target {
         };
         let port = uri.port_u16().unwrap_or(usual_port);
         let authority = format!("{host}:{port}");
-        let host = match port == usual_port {
-            true => host,
-            false => authority.clone(),
+        let host = if port == usual_port {
+            host
+        } else {
+            authority.clone()
         };
         let path = uri
             .path_and_query()
@@ -251,8 +252,10 @@ async fn connect(target: &Target) -> anyhow::Result<SendRequest<Full<Bytes>>> {
     let Some((name, tls)) = &target.tls else {
         return open(stream).await;
     };
-    let stream = tls.connect(name.clone(), stream).await;
-    let stream = stream.with_context(|| format!("{} did not prove itself", target.authority))?;
+    let stream = tls
+        .connect(name.clone(), stream)
+        .await
+        .with_context(|| format!("{} did not prove itself", target.authority))?;
     open(stream).await
 }
 

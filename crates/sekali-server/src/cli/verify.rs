@@ -269,14 +269,16 @@ fn against_source(config: &Config, id: &str) -> anyhow::Result<Against> {
     let prover = source
         .prover()
         .with_context(|| format!("source {id} is not signed: everything is let through"))?;
-    let others = sources.iter().filter(|other| *other.id != *id);
-    let others = others.flat_map(|other| {
-        let secrets = other
-            .prover()
-            .into_iter()
-            .flat_map(sekali_verify::Prover::secrets);
-        secrets.map(|secret| (other.id.to_string(), secret))
-    });
+    let others = sources
+        .iter()
+        .filter(|other| *other.id != *id)
+        .flat_map(|other| {
+            other
+                .prover()
+                .into_iter()
+                .flat_map(sekali_verify::Prover::secrets)
+                .map(|secret| (other.id.to_string(), secret))
+        });
     Ok(Against {
         schemes: prover.schemes(),
         secrets: prover.secrets(),

@@ -217,10 +217,11 @@ impl DestinationConfig {
                 cap: retry.cap.map_or(usual.retry.cap, Duration::from),
                 max_attempts: retry.max_attempts.unwrap_or(usual.retry.max_attempts),
             },
-            concurrency: self.concurrency.unwrap_or(match self.is_broker() {
+            concurrency: self.concurrency.unwrap_or(if self.is_broker() {
                 // What is under way together is confirmed together.
-                true => 256,
-                false => usual.concurrency,
+                256
+            } else {
+                usual.concurrency
             }),
             per_second: self.per_second,
             ..usual
@@ -334,13 +335,12 @@ impl DestinationConfig {
 
     /// Reads what workers show to fetch messages.
     fn token(&self, config: &Config) -> Result<Vec<u8>> {
-        let reference = self.secret.as_deref();
-        let reference = reference.ok_or_else(|| {
+        let reference = self.secret.as_deref().ok_or_else(|| {
             let problem = "it is missing; whoever fetches messages shows it, write env:NAME";
             self.error("secret", problem)
         })?;
-        let token = resolve_secret(reference, &config.folder);
-        let token = token.map_err(|problem| self.error("secret", problem))?;
+        let token = resolve_secret(reference, &config.folder)
+            .map_err(|problem| self.error("secret", problem))?;
         match token.len() {
             MIN_TOKEN_BYTES.. => Ok(token),
             _ => Err(self.error(
@@ -353,8 +353,7 @@ impl DestinationConfig {
     fn endpoint(&self, config: &Config, forwarder: &Arc<dyn Forwarder>) -> Result<Endpoint> {
         let url = self.url.clone();
         let url = url.ok_or_else(|| self.error("url", "the address is missing"))?;
-        let reference = self.secret.clone();
-        let reference = reference.ok_or_else(|| {
+        let reference = self.secret.clone().ok_or_else(|| {
             self.error(
                 "secret",
                 "it is missing; requests are signed, write env:NAME",
@@ -368,13 +367,14 @@ impl DestinationConfig {
             timeout: self.timeout,
             allow_private: self.allow_private,
         };
-        let endpoint = Endpoint::new(&forward, secret, forwarder.clone(), Clock::System);
-        endpoint.map_err(|error| match error {
-            Error::Config { problem, .. } => {
-                let (setting, problem) = problem.split_once(": ").unwrap_or(("url", &problem));
-                self.error(setting, problem)
+        Endpoint::new(&forward, secret, forwarder.clone(), Clock::System).map_err(|error| {
+            match error {
+                Error::Config { problem, .. } => {
+                    let (setting, problem) = problem.split_once(": ").unwrap_or(("url", &problem));
+                    self.error(setting, problem)
+                }
+                other => other,
             }
-            other => other,
         })
     }
 }
@@ -382,8 +382,10 @@ impl DestinationConfig {
 impl Config {
     /// Returns what workers show to fetch the messages of destinations, by the ids of these.
     pub(crate) fn pull_tokens(&self) -> Result<HashMap<String, Vec<u8>>> {
-        let fetched = self.destination.iter();
-        let fetched = fetched.filter(|of| of.kind == DestinationKind::Pull);
+        let fetched = self
+            .destination
+            .iter()
+            .filter(|of| of.kind == DestinationKind::Pull);
         let token = |of: &DestinationConfig| Ok((of.id.clone(), of.token(self)?));
         fetched.map(token).collect()
     }
@@ -405,8 +407,10 @@ impl Config {
             };
             return Err(self.placed(destination.error("id", problem)).into());
         }
-        let built = self.destination.iter().map(|of| of.build(self, forwarder));
-        let built = built.collect::<Result<Vec<_>>>();
-        built.map_err(|error| self.placed(error).into())
+        self.destination
+            .iter()
+            .map(|of| of.build(self, forwarder))
+            .collect::<Result<Vec<_>>>()
+            .map_err(|error| self.placed(error).into())
     }
 }

@@ -29,11 +29,14 @@ fn named<'v, 'i, 'p>(
     list: &'v Spanned<DeValue<'i>>,
     path: &'p str,
 ) -> Option<(&'v Spanned<DeValue<'i>>, &'p str)> {
-    let fitting = list.get_ref().as_array()?.iter().filter_map(|one| {
-        let rest = path.strip_prefix(member(one, "id")?.get_ref().as_str()?)?;
-        (rest.is_empty() || rest.starts_with('.')).then_some((one, rest))
-    });
-    fitting.min_by_key(|(_, rest)| rest.len())
+    list.get_ref()
+        .as_array()?
+        .iter()
+        .filter_map(|one| {
+            let rest = path.strip_prefix(member(one, "id")?.get_ref().as_str()?)?;
+            (rest.is_empty() || rest.starts_with('.')).then_some((one, rest))
+        })
+        .min_by_key(|(_, rest)| rest.len())
 }
 
 fn member<'v, 'i>(value: &'v Spanned<DeValue<'i>>, name: &str) -> Option<&'v Spanned<DeValue<'i>>> {

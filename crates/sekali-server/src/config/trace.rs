@@ -56,13 +56,15 @@ impl TraceConfig {
         if !(0.0..=1.0).contains(&self.sample) {
             return Err(error("sample", "write a part between 0 and 1".to_owned()));
         }
-        let headers = self.headers.iter().map(|(name, reference)| {
-            let value = resolve_secret(reference, &config.folder);
-            let value = value.map_err(|problem| error("headers", problem))?;
-            let value = String::from_utf8(value);
-            let value = value.map_err(|_| error("headers", format!("{reference} is no text")))?;
-            Ok((name.clone(), value))
-        });
-        headers.collect()
+        self.headers
+            .iter()
+            .map(|(name, reference)| {
+                let value = resolve_secret(reference, &config.folder)
+                    .map_err(|problem| error("headers", problem))?;
+                let value = String::from_utf8(value)
+                    .map_err(|_| error("headers", format!("{reference} is no text")))?;
+                Ok((name.clone(), value))
+            })
+            .collect()
     }
 }

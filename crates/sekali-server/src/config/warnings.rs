@@ -45,8 +45,13 @@ impl Config {
         }
         for source in sources.iter() {
             warnings.extend(repeating_types(source));
-            let own = source.effects.iter().filter_map(Effect::timeout).max();
-            let longest = own.unwrap_or_default().max(limits.effect_timeout);
+            let longest = source
+                .effects
+                .iter()
+                .filter_map(Effect::timeout)
+                .max()
+                .unwrap_or_default()
+                .max(limits.effect_timeout);
             // A lease is renewed after a third of it, and once more if that fails.
             if !source.effects.is_empty() && longest > limits.lease / 2 {
                 let message = format!(
@@ -97,11 +102,10 @@ impl Config {
 
     /// Warns of sources that cannot recognise a resend. Every preset names an event id.
     pub(crate) fn missing_event_ids(&self) -> impl Iterator<Item = Warning> {
-        let without_id = self
+        self
             .source
             .iter()
-            .filter(|source| source.preset.is_none() && source.map.event_id.is_none());
-        without_id.map(|source| {
+            .filter(|source| source.preset.is_none() && source.map.event_id.is_none()).map(|source| {
             let message = format!(
                 "source {}: map.event_id is not set, so an event that is sent twice is applied twice; write where the id is, \
                  such as event_id = \"/id\", or event_id = \"none\" if the sender has no ids",
@@ -241,12 +245,16 @@ impl Config {
             text.trim() != *text || text.chars().any(|character| pasted(character).is_some())
         };
         self.source.iter().flat_map(move |source| {
-            let types = source.effect.iter().flat_map(|effect| &effect.when);
-            types.filter(is_odd).map(|text| {
-                let id = &source.id;
-                let message = format!("source {id}: the type {text:?} has a stray character");
-                Warning::new(WarningCode::OddEventType, message)
-            })
+            source
+                .effect
+                .iter()
+                .flat_map(|effect| &effect.when)
+                .filter(is_odd)
+                .map(|text| {
+                    let id = &source.id;
+                    let message = format!("source {id}: the type {text:?} has a stray character");
+                    Warning::new(WarningCode::OddEventType, message)
+                })
         })
     }
 
@@ -305,8 +313,7 @@ fn repeating_types(source: &Source) -> impl Iterator<Item = Warning> {
 
 /// Tells of each pair of steps whose order of arrival decides how a thing ends.
 fn races(source: &str, effect: &Effect) -> impl Iterator<Item = String> {
-    let races = effect.machine().map(Machine::races).unwrap_or_default();
-    races.into_iter().map(move |race| {
+    effect.machine().map(Machine::races).unwrap_or_default().into_iter().map(move |race| {
         let ([one, other], [first, second]) = (race.to, race.ends);
         format!(
             "source {source}: {}: from {}, {one} and {other} end in {first} or in {second}, whichever arrives first; add a \

@@ -26,10 +26,11 @@ pub(crate) struct Nats {
 impl Nats {
     /// Reads where the servers are; the error says what can be written.
     pub(crate) fn new(url: &str, ca: Option<CaFile>, timeout: Duration) -> Result<Self, String> {
-        let servers = url.split(',').map(str::parse::<ServerAddr>);
-        let servers = servers.collect::<Result<Vec<_>, _>>();
-        let mut servers =
-            servers.map_err(|_| "write it like nats://user:password@host:4222".to_owned())?;
+        let mut servers = url
+            .split(',')
+            .map(str::parse::<ServerAddr>)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|_| "write it like nats://user:password@host:4222".to_owned())?;
         let login = servers
             .iter()
             .find_map(|server| Some((decoded(server.username()?), server.password().map(decoded))));
@@ -88,8 +89,10 @@ impl Nats {
             .message_id(&message.id)
             .payload(message.body.clone());
         let stored = async {
-            let sent = context.send_publish(subject.to_owned(), publish).await?;
-            sent.await
+            context
+                .send_publish(subject.to_owned(), publish)
+                .await?
+                .await
         };
         match stored.await {
             Ok(_) => Answer::taken(None),

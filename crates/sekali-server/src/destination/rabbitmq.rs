@@ -203,10 +203,9 @@ impl RabbitMq {
         let key = message.topic.as_deref().unwrap_or(&message.event_type);
         let mut to = BasicPublishArguments::new(&self.exchange, key);
         let (properties, body) = (properties(message), message.body.to_vec());
-        let published = open
-            .channel
-            .basic_publish(properties, body, to.mandatory(true).finish());
-        published.await?;
+        open.channel
+            .basic_publish(properties, body, to.mandatory(true).finish())
+            .await?;
         *place = Some(open);
         Ok(told)
     }
@@ -300,12 +299,11 @@ impl UnderWay {
     /// Tells what became of a message, or of all up to it.
     fn confirm(&self, number: u64, are_several: bool, answer: &Answer) {
         let mut all = self.all();
-        let done = match are_several {
-            true => {
-                let later = all.split_off(&(number + 1));
-                std::mem::replace(&mut *all, later)
-            }
-            false => all.remove_entry(&number).into_iter().collect(),
+        let done = if are_several {
+            let later = all.split_off(&(number + 1));
+            std::mem::replace(&mut *all, later)
+        } else {
+            all.remove_entry(&number).into_iter().collect()
         };
         drop(all);
         for waiting in done.into_values() {
@@ -342,10 +340,10 @@ impl ChannelCallback for Heard {
         let is_length = |word: &str, len: usize| word.parse() == Ok(len);
         let culprit = words.find_map(|word| {
             let all = self.0.all();
-            let mut large = all
-                .iter()
-                .filter(|(_, waiting)| is_length(word, waiting.len));
-            large.next().map(|(number, _)| *number)
+            all.iter()
+                .filter(|(_, waiting)| is_length(word, waiting.len))
+                .next()
+                .map(|(number, _)| *number)
         });
         if let Some(number) = culprit.filter(|_| said.contains("message size")) {
             self.0

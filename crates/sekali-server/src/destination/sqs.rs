@@ -49,16 +49,23 @@ impl Sqs {
     /// Reads which queue it is; the error says what can be written.
     pub(crate) fn new(url: &str, ca: Option<CaFile>, timeout: Duration) -> Result<Self, String> {
         let uri: Option<http::Uri> = url.parse().ok();
-        let parts = uri.as_ref().and_then(|uri| {
-            let names = uri.path().split('/').filter(|name| !name.is_empty());
-            let is_queue = names.count() == 2 && matches!(uri.scheme_str(), Some("http" | "https"));
-            let scheme = uri.scheme_str().filter(|_| is_queue)?;
-            Some((scheme, uri.authority()?))
-        });
-        let (scheme, authority) = parts.ok_or_else(|| {
-            "write the queue's URL: https://sqs.eu-west-1.amazonaws.com/123456789012/orders"
-                .to_owned()
-        })?;
+        let (scheme, authority) = uri
+            .as_ref()
+            .and_then(|uri| {
+                let is_queue = uri
+                    .path()
+                    .split('/')
+                    .filter(|name| !name.is_empty())
+                    .count()
+                    == 2
+                    && matches!(uri.scheme_str(), Some("http" | "https"));
+                let scheme = uri.scheme_str().filter(|_| is_queue)?;
+                Some((scheme, uri.authority()?))
+            })
+            .ok_or_else(|| {
+                "write the queue's URL: https://sqs.eu-west-1.amazonaws.com/123456789012/orders"
+                    .to_owned()
+            })?;
         let mut roots = TrustStore::default();
         if let Some(ca) = ca {
             roots.add_pem_certificate(ca.pem);
@@ -78,8 +85,7 @@ impl Sqs {
 
     async fn connect(&self) -> Client {
         let tls = Provider::Rustls(CryptoMode::Ring);
-        let region = RegionProviderChain::first_try(self.region.clone());
-        let region = region
+        let region = RegionProviderChain::first_try(self.region.clone())
             .or_else(EnvironmentVariableRegionProvider::new())
             .or_else(USUAL_REGION);
         let config = aws_config::defaults(BehaviorVersion::v2026_12_14())

@@ -48,8 +48,9 @@ pub(crate) async fn try_out(destinations: &[Destination], id: &str) -> anyhow::R
     let found = destinations.iter().find(|of| *of.id == *id);
     let (what, name) = ("destination", id.to_owned());
     let found = found.ok_or(Error::NotFound { what, name })?;
-    let outlet = found.outlet.as_ref();
-    let outlet = outlet
+    let outlet = found
+        .outlet
+        .as_ref()
         .context("workers fetch the messages of this destination, and nothing is sent to it")?;
     let (began, message) = (Instant::now(), message());
     let answer = outlet.send(&message).await;

@@ -117,9 +117,10 @@ impl<'m> LentJson<'m> {
             fence: lent.fence,
             until: lent.until,
             attempt: message.attempt,
-            message: match is_raw {
-                true => MessageJson::raw(message),
-                false => message.into(),
+            message: if is_raw {
+                MessageJson::raw(message)
+            } else {
+                message.into()
             },
             headers: headers.chain(traceparent).collect(),
         }
@@ -168,8 +169,9 @@ impl Counter {
             let problem = format!("no destination of kind = \"pull\" is called {destination}");
             Refusal(StatusCode::NOT_FOUND, "unknown_destination", problem)
         })?;
-        let shown = headers.get(header::AUTHORIZATION);
-        let shown = shown.and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
+        let shown = headers
+            .get(header::AUTHORIZATION)
+            .and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
         // Digests, so that the time this takes tells nothing about the secret.
         if shown.is_none_or(|token| Sha256::digest(token)[..] != expected[..]) {
             let problem = "show the secret of the destination: Authorization: Bearer SECRET";
@@ -212,10 +214,14 @@ impl FromRequest<Arc<App>> for Worker {
 
     async fn from_request(request: Request, app: &Arc<App>) -> Result<Self, Response> {
         let (mut parts, body) = request.into_parts();
-        let path = Path::<String>::from_request_parts(&mut parts, app).await;
-        let Path(destination) = path.map_err(IntoResponse::into_response)?;
-        let pull = app.counter.admit(&destination, &parts.headers);
-        let pull = pull.map_err(IntoResponse::into_response)?.clone();
+        let Path(destination) = Path::<String>::from_request_parts(&mut parts, app)
+            .await
+            .map_err(IntoResponse::into_response)?;
+        let pull = app
+            .counter
+            .admit(&destination, &parts.headers)
+            .map_err(IntoResponse::into_response)?
+            .clone();
         let body = Bytes::from_request(Request::from_parts(parts, body), app);
         let body = tokio::time::timeout(BODY_WITHIN, body).await;
         let late = |_| invalid("the body did not come in time".to_owned()).into_response();
@@ -228,9 +234,10 @@ impl FromRequest<Arc<App>> for Worker {
 }
 
 async fn lease(worker: Worker) -> Result<Response, Refusal> {
-    let asked: Lease = match worker.body.is_empty() {
-        true => Lease::default(),
-        false => read(&worker.body)?,
+    let asked: Lease = if worker.body.is_empty() {
+        Lease::default()
+    } else {
+        read(&worker.body)?
     };
     let ask = Ask {
         most: within("max", asked.max, &(1..=MOST))?,
@@ -238,8 +245,10 @@ async fn lease(worker: Worker) -> Result<Response, Refusal> {
         wait: within("wait", asked.wait.0, &(Duration::ZERO..=LONGEST_WAIT))?,
     };
     let lent = worker.pull.fetch(&worker.destination, ask).await?;
-    let messages = lent.iter().map(|one| LentJson::new(one, asked.raw));
-    let messages: Vec<LentJson<'_>> = messages.collect();
+    let messages: Vec<LentJson<'_>> = lent
+        .iter()
+        .map(|one| LentJson::new(one, asked.raw))
+        .collect();
     let answer = BTreeMap::from([("messages", messages)]);
     Ok(json(StatusCode::OK, &answer))
 }
@@ -247,8 +256,10 @@ async fn lease(worker: Worker) -> Result<Response, Refusal> {
 async fn extend(worker: Worker) -> Result<Response, Refusal> {
     let Extend { lease, hold } = read(&worker.body)?;
     let hold = within("hold", hold.0, &HOLD)?;
-    let until = worker.pull.extend(&worker.destination, &lease, hold);
-    let until = until.await?;
+    let until = worker
+        .pull
+        .extend(&worker.destination, &lease, hold)
+        .await?;
     Ok(json(StatusCode::OK, &BTreeMap::from([("until", until)])))
 }
 
@@ -263,9 +274,10 @@ async fn fail(worker: Worker) -> Result<StatusCode, Refusal> {
     let reason = reason.unwrap_or_else(|| "the worker gave no reason".to_owned());
     let retry_after = failed.retry_after.map(|Span(wait)| wait);
     let retry_after = retry_after.map(|wait| within("retry_after", wait, &RETRY_AFTER));
-    let answer = match failed.dead {
-        true => Answer::refused(reason),
-        false => Answer::not_now(reason).again_after(retry_after.transpose()?),
+    let answer = if failed.dead {
+        Answer::refused(reason)
+    } else {
+        Answer::not_now(reason).again_after(retry_after.transpose()?)
     };
     worker.answer(&failed.lease, answer).await
 }
@@ -291,9 +303,10 @@ fn within<T: PartialOrd + Debug>(
     given: T,
     range: &RangeInclusive<T>,
 ) -> Result<T, Refusal> {
-    match range.contains(&given) {
-        true => Ok(given),
-        false => Err(invalid(format!("{name}: {given:?} is not in {range:?}"))),
+    if range.contains(&given) {
+        Ok(given)
+    } else {
+        Err(invalid(format!("{name}: {given:?} is not in {range:?}")))
     }
 }
 

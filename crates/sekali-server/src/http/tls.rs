@@ -84,11 +84,11 @@ fn read(certificate: &Path, key: &Path) -> anyhow::Result<TlsAcceptor> {
         .map_err(pem::Error::Io)
         .and_then(|pem| PrivateKeyDer::from_pem_slice(&pem))
         .with_context(|| format!("tls.key: {}", key.display()))?;
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
-        .with_single_cert(chain, key_der);
-    let mut config = config.context("tls: the certificate and the key do not fit together")?;
+        .with_single_cert(chain, key_der)
+        .context("tls: the certificate and the key do not fit together")?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(TlsAcceptor::from(Arc::new(config)))
 }

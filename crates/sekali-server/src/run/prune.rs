@@ -54,8 +54,11 @@ pub(crate) async fn prune_all(
     mut from: Cursor,
 ) -> sekali::Result<(Pruned, Cursor)> {
     let mut all = Pruned::default();
-    let of_sources = config.retention.source.keys();
-    let of_sources = of_sources.map(|id| (id.clone(), config.retention_of(id)));
+    let of_sources = config
+        .retention
+        .source
+        .keys()
+        .map(|id| (id.clone(), config.retention_of(id)));
     let of_sources = Arc::new(of_sources.collect());
     while !from.is_done() {
         let step = Prune {
@@ -81,11 +84,12 @@ mod tests {
     use super::*;
 
     async fn open(url: &str) -> Store {
-        let store = Store::open(StoreOptions {
+        Store::open(StoreOptions {
             allow_unsafe_durability: true,
             ..StoreOptions::serving(Database::parse(url).unwrap())
-        });
-        store.await.unwrap()
+        })
+        .await
+        .unwrap()
     }
 
     #[tokio::test]

@@ -87,7 +87,7 @@ impl Serving {
         let (receiver, tokens) = (config.receiver(base.lock.clone())?, config.pull_tokens()?);
         let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
         let destinations = config.destinations(&forwarder)?;
-        let engine = engine(base, config, (forwarder, destinations.clone())).await?;
+        let engine = engine(base, config, forwarder, destinations.clone()).await?;
         let receiver = Receiver::new(&engine, receiver)?;
         // Nothing can go wrong any more.
         base.know(config, &destinations);
@@ -179,8 +179,10 @@ impl Serving {
             );
         }
         let database = self.engine.store().database();
-        let paths = received().map(|source| format!("/hooks/{}", source.path));
-        let sources = paths.collect::<Vec<_>>().join(" ");
+        let sources = received()
+            .map(|source| format!("/hooks/{}", source.path))
+            .collect::<Vec<_>>()
+            .join(" ");
         tracing::info!(%address, %internal, %admin, sources, %database, ?role, "ready");
     }
 }
@@ -188,7 +190,8 @@ impl Serving {
 async fn engine(
     base: &Base,
     config: &Config,
-    (forwarder, destinations): (Arc<dyn Forwarder>, Vec<Destination>),
+    forwarder: Arc<dyn Forwarder>,
+    destinations: Vec<Destination>,
 ) -> anyhow::Result<Engine> {
     let Base {
         role,
@@ -209,12 +212,14 @@ async fn engine(
         limits: config.limits(),
         clock: Clock::System,
         observer,
-        workers: match role.applies() {
-            true => config.worker.count.unwrap_or(2),
-            false => 0,
+        workers: if role.applies() {
+            config.worker.count.unwrap_or(2)
+        } else {
+            0
         },
         forwarder: Some(forwarder),
     };
-    let engine = Engine::start(store.clone(), options).await;
-    engine.map_err(|error| config.placed(error).into())
+    Engine::start(store.clone(), options)
+        .await
+        .map_err(|error| config.placed(error).into())
 }

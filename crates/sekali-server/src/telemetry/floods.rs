@@ -28,9 +28,10 @@ impl Floods {
     /// Begins a new minute, and gives the lines of the last one that were not written.
     fn turn(&self) -> Vec<(String, &'static str, u64)> {
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let lines = std::mem::take(&mut *lines).into_iter();
-        let more = lines.filter(|(_, count)| *count > LINES);
-        more.map(|((about, what), count)| (about, what, count - LINES))
+        std::mem::take(&mut *lines)
+            .into_iter()
+            .filter(|(_, count)| *count > LINES)
+            .map(|((about, what), count)| (about, what, count - LINES))
             .collect()
     }
 }
@@ -63,8 +64,9 @@ mod tests {
     fn ten_thousand_events_are_ten_lines_and_a_number() {
         let floods = Floods(Mutex::default());
         let count = |about: &str| {
-            let written = (0..10_000).filter(|_| floods.is_written(about, "conflict"));
-            written.count()
+            (0..10_000)
+                .filter(|_| floods.is_written(about, "conflict"))
+                .count()
         };
         assert_eq!((count("shop"), count("bank")), (10, 10));
         assert!(floods.is_written("shop", "dead_letter"));

@@ -95,8 +95,8 @@ impl Traces {
         let attributes = span
             .about
             .into_iter()
-            .filter(|(_, value)| !value.is_empty());
-        let attributes = attributes.map(|(key, value)| KeyValue::new(key, value.into_owned()));
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(key, value)| KeyValue::new(key, value.into_owned()));
         self.processor.on_end(SpanData {
             span_context: SpanContext::new(
                 context.trace,
@@ -177,9 +177,10 @@ impl Observer for Traces {
         let begins = || Context {
             trace: TraceId::from(fastrand::u128(1..)),
             span: SpanId::INVALID,
-            flags: match fastrand::f64() < self.sample {
-                true => TraceFlags::SAMPLED,
-                false => TraceFlags::NOT_SAMPLED,
+            flags: if fastrand::f64() < self.sample {
+                TraceFlags::SAMPLED
+            } else {
+                TraceFlags::NOT_SAMPLED
             },
         };
         let own = Context {
@@ -297,8 +298,11 @@ impl HttpClient for Client {
             allow_private: true,
         };
         let client = self.client.clone();
-        let answer = self.runtime.spawn(async move { client.call(call).await });
-        let answer = answer.await?.inspect_err(|error| log_failure(error))?;
+        let answer = self
+            .runtime
+            .spawn(async move { client.call(call).await })
+            .await?
+            .inspect_err(|error| log_failure(error))?;
         if !(200..300).contains(&answer.status) {
             log_failure(&format!("the collector answered {}", answer.status));
         }

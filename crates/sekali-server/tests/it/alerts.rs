@@ -26,14 +26,14 @@ path = "alerts.jsonl"
 
 /// Reads what was written: the type of each alert, and what it says.
 fn told(server: &Server) -> Vec<(String, Value)> {
-    let text = std::fs::read_to_string(server.folder().join("alerts.jsonl"));
-    let text = text.unwrap_or_default();
-    let lines = text.lines().map(|line| {
-        let message: Value = serde_json::from_str(line).unwrap();
-        let event_type = message["event_type"].as_str().unwrap().to_owned();
-        (event_type, message["body"].clone())
-    });
-    lines.collect()
+    let text = std::fs::read_to_string(server.folder().join("alerts.jsonl")).unwrap_or_default();
+    text.lines()
+        .map(|line| {
+            let message: Value = serde_json::from_str(line).unwrap();
+            let event_type = message["event_type"].as_str().unwrap().to_owned();
+            (event_type, message["body"].clone())
+        })
+        .collect()
 }
 
 fn types(server: &Server) -> Vec<String> {

@@ -188,9 +188,10 @@ fn c50_what_a_dead_node_did_not_claim_goes_on_at_once(kind: Kind) {
     let idle = |config: &str| config.replace("[worker]", "[worker]\ncount = 0");
     let mut pair = Pair::configured(kind, |_| {}, idle);
     for number in 0..events {
-        let id = match number == middle {
-            true => "slow2000-0".to_owned(),
-            false => format!("e-{number}"),
+        let id = if number == middle {
+            "slow2000-0".to_owned()
+        } else {
+            format!("e-{number}")
         };
         assert_eq!(
             pair.send(number, &id, order(&id, 1, "paid")),

@@ -298,8 +298,8 @@ fn the_demo_that_is_kept_opens_onto_a_console_with_its_story() {
     let start = Start::new("");
     let mut command = start.command(&["demo", "--keep"]);
     let mut demo = Group::start(&mut command);
-    let lines = BufReader::new(demo.process().stdout.take().unwrap()).lines();
-    let mut lines = lines
+    let mut lines = BufReader::new(demo.process().stdout.take().unwrap())
+        .lines()
         .map(Result::unwrap)
         .skip_while(|line| !line.contains("The console tells"));
     let console = lines.next().unwrap();

@@ -112,15 +112,16 @@ fn every_reason_is_for_something_that_is_wanted() {
 }
 
 fn wanted() -> Vec<String> {
-    let cases = CASES
-        .iter()
-        .flat_map(|(case, letters)| match letters.is_empty() {
-            true => vec![(*case).to_owned()],
-            false => letters
+    let cases = CASES.iter().flat_map(|(case, letters)| {
+        if letters.is_empty() {
+            vec![(*case).to_owned()]
+        } else {
+            letters
                 .chars()
                 .map(|letter| format!("{case}_{letter}"))
-                .collect(),
-        });
+                .collect()
+        }
+    });
     cases
         .chain((1..=RIVALS).map(|number| format!("rival_{number:02}")))
         .collect()
@@ -164,10 +165,10 @@ fn collect(folder: &Path, names: &mut Vec<String>) {
 
 /// Reads the names of the tests that a file runs on each database server.
 fn on_each_server(text: &str) -> impl Iterator<Item = String> {
-    let lists = text.split("on_each_server! {").skip(1);
-    let lists = lists.filter_map(|rest| rest.split_once('}'));
-    let names = lists.flat_map(|(list, _)| list.split(';'));
-    names
+    text.split("on_each_server! {")
+        .skip(1)
+        .filter_map(|rest| rest.split_once('}'))
+        .flat_map(|(list, _)| list.split(';'))
         .map(|name| name.trim().to_owned())
         .filter(|name| !name.is_empty())
 }

@@ -10,10 +10,10 @@ const CRATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 fn floors(name: &str) -> BTreeMap<String, usize> {
     let text = fs::read_to_string(format!("{CRATES}/../ARCHITECTURE.md")).unwrap();
     let (_, list) = text.split_once(&format!("\n`{name}`\n\n")).unwrap();
-    let lines = list.lines().map_while(|line| line.strip_prefix("    "));
-    let floors = lines.enumerate();
-    let modules = floors.flat_map(|(floor, line)| line.split(' ').map(move |name| (name, floor)));
-    modules
+    list.lines()
+        .map_while(|line| line.strip_prefix("    "))
+        .enumerate()
+        .flat_map(|(floor, line)| line.split(' ').map(move |name| (name, floor)))
         .map(|(name, floor)| (name.to_owned(), floor))
         .collect()
 }
@@ -22,9 +22,10 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     let mut all = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => all.extend(files(&path)),
-            false => all.push(path),
+        if path.is_dir() {
+            all.extend(files(&path))
+        } else {
+            all.push(path)
         }
     }
     all
@@ -37,11 +38,13 @@ fn used(text: &str) -> Vec<String> {
         .lines()
         .filter(|line| !line.trim_start().starts_with("//"));
     let is_name = |character: char| character.is_ascii_lowercase() || character == '_';
-    let names = code.flat_map(|line| {
+    code.flat_map(|line| {
         let rest = line.split("crate::").skip(1);
         rest.map(move |rest| rest.split(|character| !is_name(character)).next())
-    });
-    names.flatten().map(str::to_owned).collect()
+    })
+    .flatten()
+    .map(str::to_owned)
+    .collect()
 }
 
 fn assert_nobody_looks_up(name: &str) {

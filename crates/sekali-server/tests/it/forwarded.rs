@@ -55,8 +55,7 @@ impl Application {
 
     /// Lists the events that credited something.
     pub(crate) fn ledger(&self) -> Vec<String> {
-        let ledger = std::fs::read_to_string(self.folder.path().join("ledger"));
-        ledger
+        std::fs::read_to_string(self.folder.path().join("ledger"))
             .unwrap_or_default()
             .lines()
             .map(str::to_owned)

@@ -39,10 +39,11 @@ impl Page {
     }
 
     fn placed(&self, text: &str) -> String {
-        let places = self.places.iter();
-        places.fold(text.to_owned(), |text, (known, here)| {
-            text.replace(known, here)
-        })
+        self.places
+            .iter()
+            .fold(text.to_owned(), |text, (known, here)| {
+                text.replace(known, here)
+            })
     }
 
     /// Writes a file; a configuration says where it listens, since another test may be where that is usual.
@@ -103,9 +104,10 @@ impl Page {
                     let done = format!("block {number} is done");
                     let text = self.placed(&text);
                     // What the command writes listens where everybody does.
-                    let moves = match text.contains("sekali init") {
-                        true => format!("cat >> sekali.toml <<'END'\n{}END\n", self.listens()),
-                        false => String::new(),
+                    let moves = if text.contains("sekali init") {
+                        format!("cat >> sekali.toml <<'END'\n{}END\n", self.listens())
+                    } else {
+                        String::new()
                     };
                     let text = text + &moves;
                     write!(commands, "{text}\necho; echo {done}\n").unwrap();
@@ -124,8 +126,7 @@ impl Page {
 
 /// Lists the blocks of a page, with their languages.
 fn blocks(page: &str) -> impl Iterator<Item = (&str, String)> {
-    let fenced = page.split("\n```").skip(1).step_by(2);
-    fenced.map(|block| {
+    page.split("\n```").skip(1).step_by(2).map(|block| {
         let (language, text) = block.split_once('\n').unwrap();
         (language, format!("{text}\n"))
     })

@@ -311,8 +311,10 @@ fn c37_a_replay_is_no_repetition_for_nats_and_runs_once_however_often_it_is_aske
     // It cannot take up the first before the others are asked for.
     server.signal("STOP");
     let replay = |_| server.run(&["events", "replay", "e-0", "--force"]).status;
-    let codes = at_once(6, replay).into_iter().map(|status| status.code());
-    let mut codes: Vec<_> = codes.collect();
+    let mut codes: Vec<_> = at_once(6, replay)
+        .into_iter()
+        .map(|status| status.code())
+        .collect();
     server.signal("CONT");
     codes.sort_unstable();
     assert_eq!(codes, [0, 4, 4, 4, 4, 4].map(Some));

@@ -83,7 +83,7 @@ fn strike(server: &mut Server, sent: &Sent, round: usize, dice: &mut fastrand::R
     let delay = Duration::from_millis(dice.u64(10..200));
     std::thread::scope(|scope| {
         for _ in 0..SENDERS {
-            scope.spawn(|| send_until_stopped(&address, sent, (round, &next), &stopped));
+            scope.spawn(|| send_until_stopped(&address, sent, round, &next, &stopped));
         }
         std::thread::sleep(delay);
         // Every other round waits for the next commit, since its answers follow within a fraction of a millisecond.
@@ -93,8 +93,10 @@ fn strike(server: &mut Server, sent: &Sent, round: usize, dice: &mut fastrand::R
         server.kill9();
         stopped.store(true, Ordering::SeqCst);
     });
-    let stored = server.column("select event_id from webhook_inbox", &[]);
-    let stored: BTreeSet<String> = stored.into_iter().collect();
+    let stored: BTreeSet<String> = server
+        .column("select event_id from webhook_inbox", &[])
+        .into_iter()
+        .collect();
     let (sent, prefix) = (sent.lock().unwrap(), format!("r{round}-"));
     Strike {
         claimed: server.count(CLAIMED, &[]),
@@ -121,7 +123,8 @@ fn wait_for_commit(server: &Server) {
 fn send_until_stopped(
     address: &str,
     sent: &Sent,
-    (round, next): (usize, &AtomicUsize),
+    round: usize,
+    next: &AtomicUsize,
     stopped: &AtomicBool,
 ) {
     let mut connection = Connection::open(address);
@@ -175,10 +178,11 @@ fn assert_once_each(server: &Server, sent: &Sent) {
     reason = "a longer run is asked for in the environment"
 )]
 fn rounds() -> usize {
-    let asked = std::env::var("SEKALI_KILL_ROUNDS").ok();
-    asked.map_or(ROUNDS, |count| {
-        count.parse().expect("SEKALI_KILL_ROUNDS is a number")
-    })
+    std::env::var("SEKALI_KILL_ROUNDS")
+        .ok()
+        .map_or(ROUNDS, |count| {
+            count.parse().expect("SEKALI_KILL_ROUNDS is a number")
+        })
 }
 
 fn seed() -> u64 {

@@ -67,12 +67,12 @@ fn unfinished_head(server: &Server, bytes: usize) -> Connection {
 /// Lists the processes that run a server's filters.
 fn helpers(server: &Server) -> Vec<String> {
     let parent = format!("\nPPid:\t{}\n", server.pid());
-    let all = std::fs::read_dir("/proc")
+    std::fs::read_dir("/proc")
         .unwrap()
-        .map(|entry| entry.unwrap().path().display().to_string());
-    all.filter(|process| {
-        std::fs::read_to_string(format!("{process}/status"))
-            .is_ok_and(|status| status.contains(&parent))
-    })
-    .collect()
+        .map(|entry| entry.unwrap().path().display().to_string())
+        .filter(|process| {
+            std::fs::read_to_string(format!("{process}/status"))
+                .is_ok_and(|status| status.contains(&parent))
+        })
+        .collect()
 }

@@ -120,8 +120,10 @@ impl Inbox {
 
     fn list(&self, filter: &[&str]) -> Output {
         let list = ["events", "list", "--json", "--config", "sekali.toml"];
-        let ran = self.start.command(&[&list, filter].concat()).output();
-        ran.unwrap()
+        self.start
+            .command(&[&list, filter].concat())
+            .output()
+            .unwrap()
     }
 
     /// Counts the rows and the entries of indexes that all sessions have read so far.
@@ -164,7 +166,11 @@ fn fill(numbers: &str, hash: &str) -> String {
 fn numbers_of(ran: &Output) -> String {
     let listed: serde_json::Value = serde_json::from_slice(&ran.stdout)
         .unwrap_or_else(|_| panic!("no JSON: {}", String::from_utf8_lossy(&ran.stderr)));
-    let rows = listed.as_array().unwrap().iter();
-    let numbers: Vec<String> = rows.map(|row| row["seq"].to_string()).collect();
+    let numbers: Vec<String> = listed
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|row| row["seq"].to_string())
+        .collect();
     numbers.join(" ")
 }

@@ -230,8 +230,9 @@ fn restart_redis(fleet: &mut Fleet) {
     reason = "a longer run is asked for in the environment"
 )]
 fn rounds() -> usize {
-    let asked = std::env::var("SEKALI_FAULT_ROUNDS").ok();
-    asked.map_or(ROUNDS, |count| {
-        count.parse().expect("SEKALI_FAULT_ROUNDS is a number")
-    })
+    std::env::var("SEKALI_FAULT_ROUNDS")
+        .ok()
+        .map_or(ROUNDS, |count| {
+            count.parse().expect("SEKALI_FAULT_ROUNDS is a number")
+        })
 }

@@ -101,8 +101,8 @@ fn metrics_have_every_number_that_is_promised() {
         let text = server.internal("/metrics").text();
         let found = text
             .lines()
-            .find_map(|found| found.strip_prefix(line.as_str()));
-        let found = found.unwrap_or_else(|| panic!("{line}is not in\n{text}"));
+            .find_map(|found| found.strip_prefix(line.as_str()))
+            .unwrap_or_else(|| panic!("{line}is not in\n{text}"));
         assert_eq!(found.trim().parse(), Ok(*expected), "{line}");
     }
     let reply = server.internal("/metrics");
@@ -121,9 +121,8 @@ fn metrics_have_every_number_that_is_promised() {
 /// Finds the names of metrics in a text, without what stands behind the name of their family.
 fn metrics_in(text: &str) -> BTreeSet<&str> {
     let is_part = |character: char| character.is_ascii_alphanumeric() || character == '_';
-    let words = text.split(|character| !is_part(character));
-    let names = words.filter(|word| word.starts_with("sekali_"));
-    names
+    text.split(|character| !is_part(character))
+        .filter(|word| word.starts_with("sekali_"))
         .map(|name| {
             let ends = ["_total", "_bucket", "_sum", "_count"];
             ends.iter()
@@ -190,8 +189,9 @@ fn every_line_about_an_event_names_event_entity_and_type() {
     let server = every_kind();
     let count = |start: &str| {
         let lines = lines(&server);
-        let messages = lines.iter().filter_map(|line| line["message"].as_str());
-        messages
+        lines
+            .iter()
+            .filter_map(|line| line["message"].as_str())
             .filter(|message| message.starts_with(start))
             .count()
     };

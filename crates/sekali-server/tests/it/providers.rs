@@ -57,11 +57,10 @@ fn vector(id: &str) -> &'static Value {
 
 /// The settings that a preset cannot do without.
 fn settings(preset: &Preset) -> Vec<(String, String)> {
-    let needed = preset
+    preset
         .settings
         .iter()
-        .filter(|(_, rule)| rule.default.is_none() && !rule.optional);
-    needed
+        .filter(|(_, rule)| rule.default.is_none() && !rule.optional)
         .map(|(name, _)| (name.clone(), format!("fake-{name}")))
         .collect()
 }
@@ -72,13 +71,14 @@ fn table(preset: &Preset, more: &str) -> String {
         .into_iter()
         .map(|(name, value)| format!("{name} = \"{value}\""))
         .collect();
-    let secrets = match preset
+    let secrets = if preset
         .schemes
         .iter()
         .all(|scheme| scheme.has_outside_keys())
     {
-        true => String::new(),
-        false => format!("secrets = [\"env:{}\"]", variable(preset)),
+        String::new()
+    } else {
+        format!("secrets = [\"env:{}\"]", variable(preset))
     };
     format!(
         "[[source]]\nid = \"{0}\"\npreset = \"{0}\"\n{secrets}\nsettings = {{ {1} }}\n{more}\n",
@@ -157,9 +157,10 @@ fn send_as_is(server: &Server, request: &Outgoing) -> Reply {
     head.extend(format!("Content-Length: {}\r\n\r\n", request.body.len()).bytes());
     let mut connection = Connection::open(server.address());
     connection.write(&[&head[..], &request.body].concat());
-    let reply = match request.method == http::Method::HEAD {
-        true => connection.read_head(),
-        false => connection.read(),
+    let reply = if request.method == http::Method::HEAD {
+        connection.read_head()
+    } else {
+        connection.read()
     };
     reply.expect("an answer")
 }

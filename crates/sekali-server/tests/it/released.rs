@@ -167,16 +167,18 @@ fn receiver_with_a_history() -> Server {
 #[test]
 fn metrics_have_their_names_and_labels() {
     let text = receiver_with_a_history().internal("/metrics").text();
-    let samples = text.lines().filter(|line| !line.starts_with('#'));
-    let without_values = samples.map(|line| {
-        line.rsplit_once(' ')
-            .unwrap()
-            .0
-            .split('"')
-            .step_by(2)
-            .collect::<String>()
-            .replace('=', "")
-    });
+    let without_values = text
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .map(|line| {
+            line.rsplit_once(' ')
+                .unwrap()
+                .0
+                .split('"')
+                .step_by(2)
+                .collect::<String>()
+                .replace('=', "")
+        });
     assert_kept("metrics.txt", &without_values.collect());
 }
 

@@ -15,16 +15,17 @@ type Documents = BTreeMap<String, [String; 4]>;
 
 pub(crate) fn expected() -> Documents {
     let all: BTreeMap<String, Value> = serde_json::from_str(EXPECTED).unwrap();
-    let kept = all.into_iter().filter(|(_, row)| row["deleted"] == false);
-    kept.map(|(id, row)| {
-        let text = |name: &str| match &row[name] {
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        };
-        let columns = ["version", "event_id", "content_hash", "summary"];
-        (id, columns.map(text))
-    })
-    .collect()
+    all.into_iter()
+        .filter(|(_, row)| row["deleted"] == false)
+        .map(|(id, row)| {
+            let text = |name: &str| match &row[name] {
+                Value::String(text) => text.clone(),
+                other => other.to_string(),
+            };
+            let columns = ["version", "event_id", "content_hash", "summary"];
+            (id, columns.map(text))
+        })
+        .collect()
 }
 
 fn found(server: &Server) -> Documents {
@@ -33,11 +34,14 @@ fn found(server: &Server) -> Documents {
     let mut documents = db
         .prepare(&format!("select {columns} from research_documents"))
         .unwrap();
-    let rows = documents.query_map([], |row| {
-        let columns = [row.get(1)?, row.get(2)?, row.get(3)?, row.get(4)?];
-        Ok((row.get(0)?, columns))
-    });
-    rows.unwrap().collect::<Result<_, _>>().unwrap()
+    documents
+        .query_map([], |row| {
+            let columns = [row.get(1)?, row.get(2)?, row.get(3)?, row.get(4)?];
+            Ok((row.get(0)?, columns))
+        })
+        .unwrap()
+        .collect::<Result<_, _>>()
+        .unwrap()
 }
 
 #[test]
@@ -57,8 +61,10 @@ fn any_order_with_any_duplicates_ends_in_the_expected_documents() {
         for line in lines.iter().skip(lane).step_by(CONNECTIONS) {
             let event: Value = serde_json::from_str(line).unwrap();
             let id = event["event_id"].as_str().unwrap();
-            let reply = research_hook(id, line).send_on(&mut connection);
-            let says = reply.expect("an answer").says();
+            let says = research_hook(id, line)
+                .send_on(&mut connection)
+                .expect("an answer")
+                .says();
             assert!(
                 matches!(says.as_str(), "202 accepted" | "200 duplicate"),
                 "{says}"

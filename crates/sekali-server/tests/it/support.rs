@@ -52,8 +52,7 @@ pub(crate) fn now() -> i64 {
     reason = "a longer run is asked for in the environment"
 )]
 pub(crate) fn asked(name: &str, usual: usize) -> usize {
-    let asked = std::env::var(name).ok();
-    asked.map_or(usual, |count| {
+    std::env::var(name).ok().map_or(usual, |count| {
         count
             .parse()
             .unwrap_or_else(|_| panic!("{name} is a number, not {count}"))

@@ -25,22 +25,25 @@ fn start(collector: &Application, application: &Application, settings: &str) -> 
 
 /// Returns the spans that a collector has, by their names.
 fn spans(collector: &Application) -> BTreeMap<String, Value> {
-    let asked = collector.asked().into_iter();
-    let bodies = asked.map(|one| serde_json::from_str::<Value>(&one["body"]).unwrap());
-    let spans = bodies.flat_map(|body| {
-        let scopes = body["resourceSpans"][0]["scopeSpans"].clone();
-        let spans = scopes[0]["spans"].as_array().cloned();
-        spans.unwrap_or_default()
-    });
-    spans
+    collector
+        .asked()
+        .into_iter()
+        .map(|one| serde_json::from_str::<Value>(&one["body"]).unwrap())
+        .flat_map(|body| {
+            let scopes = body["resourceSpans"][0]["scopeSpans"].clone();
+            scopes[0]["spans"].as_array().cloned().unwrap_or_default()
+        })
         .map(|span| (span["name"].as_str().unwrap().to_owned(), span))
         .collect()
 }
 
 fn attribute<'s>(span: &'s Value, key: &str) -> &'s Value {
-    let mut attributes = span["attributes"].as_array().unwrap().iter();
-    let found = attributes.find(|one| one["key"] == key);
-    found.map_or(&Value::Null, |one| &one["value"]["stringValue"])
+    span["attributes"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|one| one["key"] == key)
+        .map_or(&Value::Null, |one| &one["value"]["stringValue"])
 }
 
 #[test]

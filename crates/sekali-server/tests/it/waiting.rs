@@ -153,6 +153,7 @@ fn an_effect_that_takes_too_long_is_answered_and_finished(kind: Kind) {
     reason = "a longer run is asked for in the environment"
 )]
 fn races() -> usize {
-    let asked = std::env::var("SEKALI_RACES").ok();
-    asked.map_or(20, |count| count.parse().expect("SEKALI_RACES is a number"))
+    std::env::var("SEKALI_RACES")
+        .ok()
+        .map_or(20, |count| count.parse().expect("SEKALI_RACES is a number"))
 }

@@ -46,12 +46,13 @@ impl Case<'_> {
             .iter()
             .map(|secret| secret.clone().until(None))
             .collect();
-        match self.fits(self.suspect.schemes, &all, &self.request) {
-            true => vec![finding(
+        if self.fits(self.suspect.schemes, &all, &self.request) {
+            vec![finding(
                 "older_secret",
                 "a secret fits that no longer counts: the provider still signs with it, so extend its `until`",
-            )],
-            false => Vec::new(),
+            )]
+        } else {
+            Vec::new()
         }
     }
 
@@ -87,8 +88,9 @@ impl Case<'_> {
 
     fn secret_line_end(&self) -> Option<Finding> {
         let with = |end: &str| -> Vec<Secret> {
-            let secrets = self.suspect.secrets.iter();
-            secrets
+            self.suspect
+                .secrets
+                .iter()
                 .map(|secret| Secret::of_any_length(&[secret.reveal(), end.as_bytes()].concat()))
                 .collect()
         };

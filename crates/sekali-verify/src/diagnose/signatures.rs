@@ -53,12 +53,13 @@ impl Case<'_> {
             scheme.signature.entries.label_optional = true;
             scheme
         });
-        match fits(&schemes) {
-            true => vec![finding(
+        if fits(&schemes) {
+            vec![finding(
                 "label_missing",
                 "the signature lacks the label in front of it, such as sha256=",
-            )],
-            false => Vec::new(),
+            )]
+        } else {
+            Vec::new()
         }
     }
 

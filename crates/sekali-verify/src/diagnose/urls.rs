@@ -57,8 +57,8 @@ pub(super) fn variants(request: &Request<'_>) -> Vec<Variant> {
         let original = request
             .headers
             .get("x-original-uri")
-            .or(request.headers.get("x-forwarded-uri"));
-        let original = original.and_then(|value| value.to_str().ok());
+            .or(request.headers.get("x-forwarded-uri"))
+            .and_then(|value| value.to_str().ok());
         all.extend(original.map(|path| ("url_path", PATH, format!("{front}{path}"))));
     }
     all.retain(|(_, _, other)| other != url);

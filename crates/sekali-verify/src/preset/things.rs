@@ -56,8 +56,9 @@ impl Things {
             ("{THING}", large.replace('_', between)),
         ];
         let named = |text: &String| {
-            let forms = forms.iter();
-            forms.fold(text.clone(), |text, (form, name)| text.replace(*form, name))
+            forms
+                .iter()
+                .fold(text.clone(), |text, (form, name)| text.replace(*form, name))
         };
         types.iter().map(named).collect()
     }

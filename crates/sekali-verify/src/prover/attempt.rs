@@ -40,8 +40,7 @@ impl Attempt<'_> {
         let missing = SignatureProblem::Missing;
         let json = scene.opened.json().ok_or(missing)?;
         let body = scene.opened.request.body;
-        let found = elements(body, std::slice::from_ref(pattern));
-        let found = found
+        let found = elements(body, std::slice::from_ref(pattern))
             .map_err(|_| SignatureProblem::TooMany)?
             .unwrap_or_default();
         let mut all = Proof::new(Vec::new(), scheme.coverage());
@@ -53,9 +52,10 @@ impl Attempt<'_> {
             };
             all.signed.extend(self.text(&inner)?.signed);
         }
-        match found.is_empty() {
-            true => Err(missing.into()),
-            false => Ok(all),
+        if found.is_empty() {
+            Err(missing.into())
+        } else {
+            Ok(all)
         }
     }
 
@@ -67,11 +67,12 @@ impl Attempt<'_> {
             None => None,
         };
         let fetched = self.fetched_key(scene)?;
-        let active = lane
+        let keys = lane
             .keys
             .iter()
-            .filter(|(secret, _)| secret.counts_at(self.now_ms));
-        let keys = active.map(|(_, key)| key).chain(&fetched);
+            .filter(|(secret, _)| secret.counts_at(self.now_ms))
+            .map(|(_, key)| key)
+            .chain(&fetched);
         let known = Known {
             timestamp: timestamp.as_ref().map_or(b"", |(_, text)| text),
             ..Known::default()
@@ -79,10 +80,11 @@ impl Attempt<'_> {
         let Some(signed) = self.signed_text(scene, known, keys, &signatures)? else {
             let is_readable =
                 timestamp.is_none_or(|(time, text)| timestamp::is_readable(&text, time.unit));
-            return Err(match is_readable {
-                true => SignatureProblem::WrongSignature.into(),
+            return Err(if is_readable {
+                SignatureProblem::WrongSignature.into()
+            } else {
                 // Nobody signs what is no time: the request was put together by hand.
-                false => SignatureProblem::Malformed.into(),
+                SignatureProblem::Malformed.into()
             });
         };
         self.check_body_hash(scene)?;
@@ -115,9 +117,10 @@ impl Attempt<'_> {
         signatures: &[Vec<u8>],
     ) -> Result<Option<Vec<Bytes>>, Rejection> {
         let (scheme, request) = (&self.lane.scheme, &scene.opened.request);
-        let urls = match scheme.url_ports {
-            true => with_and_without_port(request.url),
-            false => vec![request.url.to_owned()],
+        let urls = if scheme.url_ports {
+            with_and_without_port(request.url)
+        } else {
+            vec![request.url.to_owned()]
         };
         for key in keys {
             for url in &urls {
@@ -148,9 +151,10 @@ impl Attempt<'_> {
         let hash = hex::encode(Sha256::digest(scene.opened.request.body));
         let given = scene.value(spot)?.ok_or(SignatureProblem::Missing)?;
         let given = given.to_ascii_lowercase();
-        match bool::from(given.as_slice().ct_eq(hash.as_bytes())) {
-            true => Ok(()),
-            false => Err(SignatureProblem::WrongSignature.into()),
+        if bool::from(given.as_slice().ct_eq(hash.as_bytes())) {
+            Ok(())
+        } else {
+            Err(SignatureProblem::WrongSignature.into())
         }
     }
 
@@ -185,6 +189,7 @@ fn time_text(scene: &Scene<'_, '_>, time: &Time) -> Result<Vec<u8>, SignaturePro
     if time.entries.separator.is_empty() && time.entries.label.is_empty() {
         return Ok(value.to_vec());
     }
-    let text = signature::labelled(&time.entries, value);
-    text.map(<[u8]>::to_vec).ok_or(SignatureProblem::Malformed)
+    signature::labelled(&time.entries, value)
+        .map(<[u8]>::to_vec)
+        .ok_or(SignatureProblem::Malformed)
 }

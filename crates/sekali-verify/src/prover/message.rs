@@ -19,8 +19,7 @@ impl Attempt<'_> {
         let algorithm = lane.scheme.algorithm;
         let signatures = message::signatures(request, rules, algorithm, scene.settings)?;
         let fits = |signed: &Signed| {
-            let mut active = self.lane.keys.iter();
-            active.any(|(secret, key)| {
+            self.lane.keys.iter().any(|(secret, key)| {
                 secret.counts_at(self.now_ms)
                     && key.fits(
                         algorithm,

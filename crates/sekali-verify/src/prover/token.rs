@@ -80,9 +80,10 @@ impl Attempt<'_> {
             }
         }
         let Some(rules) = &self.lane.scheme.keys else {
-            return match has_key {
-                true => Ok(false),
-                false => Err(SignatureProblem::UntrustedKey.into()),
+            return if has_key {
+                Ok(false)
+            } else {
+                Err(SignatureProblem::UntrustedKey.into())
             };
         };
         let document = outside::document(rules, scene, &header.kid)?;
@@ -133,9 +134,10 @@ impl Attempt<'_> {
             // Without an expiry the token would be good for ever, and for every body that it does not name.
             let rules = self.lane.scheme.jwt.as_ref();
             let names_body = rules.is_some_and(|rules| rules.body_hash.is_some());
-            return match expiry.is_some() || names_body {
-                true => Ok(None),
-                false => Err(SignatureProblem::WrongSignature.into()),
+            return if expiry.is_some() || names_body {
+                Ok(None)
+            } else {
+                Err(SignatureProblem::WrongSignature.into())
             };
         };
         let at = jwt::date(claims, name).ok_or(SignatureProblem::WrongSignature)?;

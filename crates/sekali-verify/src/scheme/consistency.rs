@@ -28,9 +28,10 @@ pub(super) fn check_time(time: &Time, signed: &[Part], signature: &Signature) ->
     // Without a label it is the first entry, and the signatures are those behind it.
     let is_first = !time.entries.separator.is_empty() && time.entries.label.is_empty();
     let is_same = time.spot == signature.spot && time.entries.label == signature.entries.label;
-    match is_same && !is_first {
-        true => Err(Unfit::SameEntry),
-        false => Ok(()),
+    if is_same && !is_first {
+        Err(Unfit::SameEntry)
+    } else {
+        Ok(())
     }
 }
 
@@ -98,8 +99,9 @@ pub(super) fn check_label(entries: &Entries) -> Result<(), Unfit> {
     let is_fine = |character: char| {
         (character.is_ascii_graphic() || character == ' ') && !entries.separator.contains(character)
     };
-    match entries.label.chars().all(is_fine) && !entries.label.starts_with(' ') {
-        true => Ok(()),
-        false => Err(Unfit::Label),
+    if entries.label.chars().all(is_fine) && !entries.label.starts_with(' ') {
+        Ok(())
+    } else {
+        Err(Unfit::Label)
     }
 }

@@ -39,8 +39,10 @@ impl Draft<'_> {
                     self.set_header(name, id)?;
                 }
                 Part::ListedHeaders(headers) => {
-                    let names = std::iter::once(&headers.list).chain(&headers.needed);
-                    let names: Vec<&str> = names.map(HeaderName::as_str).collect();
+                    let names: Vec<&str> = std::iter::once(&headers.list)
+                        .chain(&headers.needed)
+                        .map(HeaderName::as_str)
+                        .collect();
                     self.set_header(&headers.list, &names.join(","))?;
                 }
                 Part::Json(pointer) if self.scheme.each.is_none() && !self.has_json(pointer) => {
@@ -185,25 +187,27 @@ fn set<'a>(json: &mut Json<'a>, steps: &[String], text: &'a str) -> Option<()> {
     let Some((step, rest)) = steps.split_first() else {
         let is_number =
             !matches!(json, Json::String(_)) && text.bytes().all(|b| b.is_ascii_digit());
-        *json = match is_number {
-            true => Json::Number(text),
-            false => Json::String(Text::Borrowed(text)),
+        *json = if is_number {
+            Json::Number(text)
+        } else {
+            Json::String(Text::Borrowed(text))
         };
         return Some(());
     };
     match json {
         Json::Object(members) => {
-            let known = members
+            let position = members
                 .iter()
-                .position(|(name, _)| name.as_bytes() == step.as_bytes());
-            let position = known.unwrap_or_else(|| {
-                let empty = match rest.is_empty() {
-                    true => Json::Null,
-                    false => Json::Object(Vec::new()),
-                };
-                members.push((Text::Unescaped(step.clone()), empty));
-                members.len() - 1
-            });
+                .position(|(name, _)| name.as_bytes() == step.as_bytes())
+                .unwrap_or_else(|| {
+                    let empty = if rest.is_empty() {
+                        Json::Null
+                    } else {
+                        Json::Object(Vec::new())
+                    };
+                    members.push((Text::Unescaped(step.clone()), empty));
+                    members.len() - 1
+                });
             set(&mut members[position].1, rest, text)
         }
         Json::Array(items) => set(items.get_mut(step.parse::<usize>().ok()?)?, rest, text),

@@ -20,7 +20,8 @@ pub(super) fn sign(
     rules: &MessageRules,
     settings: &Settings,
     mut request: Outgoing,
-    (id, at_ms): (&str, i64),
+    id: &str,
+    at_ms: i64,
 ) -> Option<Outgoing> {
     let set = |request: &mut Outgoing, name: &str, value: &str| {
         let name: HeaderName = name.parse().ok()?;
@@ -36,8 +37,12 @@ pub(super) fn sign(
             set(&mut request, component, id)?;
         }
     }
-    let names = rules.components.iter().map(|name| format!("\"{name}\""));
-    let names = names.collect::<Vec<_>>().join(" ");
+    let names = rules
+        .components
+        .iter()
+        .map(|name| format!("\"{name}\""))
+        .collect::<Vec<_>>()
+        .join(" ");
     let at_s = at_ms / 1000;
     let mut input = format!("({names});created={at_s}");
     for parameter in &rules.parameters {

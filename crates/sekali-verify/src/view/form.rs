@@ -32,11 +32,10 @@ pub(super) fn parse<'a>(request: &Request<'a>) -> Pairs<'a> {
 
 /// Looks in `Content-Type`, and then in the fields that browsers (`_charset_`) and PayPal (`charset`) send.
 fn charset(request: &Request<'_>, pairs: &Pairs<'_>) -> Option<&'static Encoding> {
-    let content_type = request
+    request
         .headers
         .get(http::header::CONTENT_TYPE)
-        .and_then(|value| value.to_str().ok());
-    content_type
+        .and_then(|value| value.to_str().ok())
         .unwrap_or_default()
         .split(';')
         .filter_map(|parameter| parameter.split_once('='))

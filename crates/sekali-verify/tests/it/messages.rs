@@ -247,8 +247,9 @@ fn saying(parameters: &str) -> Prover {
 
 fn signed_saying(parameters: &str) -> Outgoing {
     let request = Outgoing::post(URL, HeaderMap::new(), Bytes::from_static(BODY));
-    let signed = saying(parameters).sign_request(request, 1_618_884_473_000);
-    signed.unwrap()
+    saying(parameters)
+        .sign_request(request, 1_618_884_473_000)
+        .unwrap()
 }
 
 #[test]
@@ -259,9 +260,10 @@ fn what_a_signature_says_about_itself_can_be_asked_for() {
         for wanted in all {
             let prover = saying(wanted);
             let verified = prover.verify(&signed.request(), 1_618_884_473_000, &NoDocuments);
-            let right = match wanted.split(", ").all(|one| said.contains(one)) {
-                true => "verified",
-                false => "signature_malformed",
+            let right = if wanted.split(", ").all(|one| said.contains(one)) {
+                "verified"
+            } else {
+                "signature_malformed"
             };
             assert_eq!(code(&verified), right, "{wanted} of {said}");
         }

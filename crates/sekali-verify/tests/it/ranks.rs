@@ -6,9 +6,9 @@ use super::vectors::VECTORS;
 
 /// Lists the types that a provider's vectors have.
 fn types(preset: &Preset) -> Vec<&'static str> {
-    let vectors = VECTORS.iter();
-    let vectors = vectors.filter(|vector| vector["provider"] == preset.name);
-    vectors
+    VECTORS
+        .iter()
+        .filter(|vector| vector["provider"] == preset.name)
         .filter_map(|vector| vector["event_type"].as_str())
         .collect()
 }

@@ -22,8 +22,10 @@ fn verifies(recorded: &Value, body: &str) -> bool {
         future_ms: 1000,
     };
     let prover = Prover::new(&preset.schemes, &secrets, settings, window).unwrap();
-    let pairs = recorded["headers"].as_object().unwrap().iter();
-    let headers: HeaderMap = pairs
+    let headers: HeaderMap = recorded["headers"]
+        .as_object()
+        .unwrap()
+        .iter()
         .map(|(name, value)| {
             let value = HeaderValue::from_bytes(value.as_str().unwrap().as_bytes());
             (name.parse::<HeaderName>().unwrap(), value.unwrap())

@@ -316,9 +316,10 @@ fn differences(case: &Case<'_>, outcome: &Outcome) -> Vec<String> {
 }
 
 fn differ(what: &str, wanted: &Value, given: &Value) -> Vec<String> {
-    match wanted.is_null() || wanted == given {
-        true => Vec::new(),
-        false => vec![format!("{what} is {given} instead of {wanted}")],
+    if wanted.is_null() || wanted == given {
+        Vec::new()
+    } else {
+        vec![format!("{what} is {given} instead of {wanted}")]
     }
 }
 
@@ -404,11 +405,10 @@ fn every_preset_names_vectors_that_check_it() {
 #[test]
 fn every_preset_has_five_vectors_of_which_two_are_refused() {
     for name in Preset::names() {
-        let own = VECTORS
+        let (taken, refused): (Vec<&Value>, Vec<&Value>) = VECTORS
             .iter()
-            .filter(|vector| text(vector, "provider") == name);
-        let (taken, refused): (Vec<&Value>, Vec<&Value>) =
-            own.partition(|vector| ["valid", "challenge"].contains(&text(vector, "expect")));
+            .filter(|vector| text(vector, "provider") == name)
+            .partition(|vector| ["valid", "challenge"].contains(&text(vector, "expect")));
         let counts = (taken.len(), refused.len());
         assert!(
             counts.0 + counts.1 >= 5 && counts.1 >= 2,

@@ -298,7 +298,9 @@ fn fail(error: Error, answers: impl Iterator<Item = Answer>) {
 
 impl Pending {
     fn bytes(&self) -> usize {
-        let bodies = self.deliveries.iter();
-        bodies.map(|delivery| delivery.event.body.len()).sum()
+        self.deliveries
+            .iter()
+            .map(|delivery| delivery.event.body.len())
+            .sum()
     }
 }

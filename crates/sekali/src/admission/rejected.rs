@@ -125,16 +125,19 @@ impl Rows {
         }
         let written = self.written.entry(rejected.source.clone()).or_default();
         let has_room = *written < self.per_minute;
-        match has_room {
-            true => *written += 1,
-            false => self.overflow.count(rejected),
+        if has_room {
+            *written += 1
+        } else {
+            self.overflow.count(rejected)
         }
         has_room
     }
 
     async fn write(&self, rows: Vec<Rejected>) {
-        let counted = self.overflow.take().into_iter();
-        let counted: Vec<_> = counted
+        let counted: Vec<_> = self
+            .overflow
+            .take()
+            .into_iter()
             .map(|((minute, source, outcome), count)| (minute, source, outcome, count))
             .collect();
         if rows.is_empty() && counted.is_empty() {

@@ -13,8 +13,9 @@ pub(crate) struct Holding {
 impl Holding {
     /// Lets go of all sources but some. Returns whether another worker has something to claim now.
     pub(crate) fn keep(&mut self, is_kept: impl Fn(&str) -> bool) -> bool {
-        let sources = std::mem::take(&mut self.sources);
-        let (kept, others) = sources.into_iter().partition(|source| is_kept(source));
+        let (kept, others) = std::mem::take(&mut self.sources)
+            .into_iter()
+            .partition(|source| is_kept(source));
         self.sources = others;
         self.let_go();
         self.sources = kept;

@@ -251,8 +251,11 @@ impl Shares {
             left -= inner.sources.get(*source).map_or(0.0, |known| known.cost);
             left >= 0.0 && (first == *source || !is_apart(first) && !is_apart(source))
         };
-        let fitting = sources.take(self.limits.apply_len).take_while(fits).count();
-        fitting.max(1)
+        sources
+            .take(self.limits.apply_len)
+            .take_while(fits)
+            .count()
+            .max(1)
     }
 
     /// Notes that an event of a source failed whatever was done together with it.
@@ -307,8 +310,9 @@ impl Shares {
     ) {
         let mut inner = self.lock();
         let now = Instant::now();
-        let costs = sources.clone();
-        let costs = costs.filter_map(|source| Some(inner.sources.get(source)?.cost));
+        let costs = sources
+            .clone()
+            .filter_map(|source| Some(inner.sources.get(source)?.cost));
         let for_a_cost = time.as_secs_f64() / costs.sum::<f64>().max(1e-9);
         for source in sources {
             if let Some(known) = inner.sources.get_mut(source) {
@@ -394,9 +398,10 @@ impl Shares {
 impl Inner {
     /// Returns how much time a line can have had before it gives way to one that has more waiting and had least.
     fn most_time(&self, now: Instant) -> f64 {
-        let lines = self.sources.values().filter(|_| self.shares_time);
-        let behind = lines.filter(|known| known.is_behind && known.workers < known.allowed(now));
-        behind
+        self.sources
+            .values()
+            .filter(|_| self.shares_time)
+            .filter(|known| known.is_behind && known.workers < known.allowed(now))
             .map(|known| known.time(now))
             .fold(f64::INFINITY, f64::min)
     }
@@ -404,13 +409,16 @@ impl Inner {
     /// Returns the line whose few workers leave most of it waiting, and whether this claim is for it alone: every other one is,
     /// and the rest are for the others.
     fn narrow(&mut self, now: Instant, most: f64) -> Option<(Arc<str>, bool)> {
-        let lines = self.sources.iter().filter(|_| self.shares_time);
-        let narrow = lines.filter(|(_, known)| {
-            let is_free = known.workers < known.allowed(now) && known.time(now) <= most;
-            known.is_behind && known.concurrency < usize::MAX && is_free
-        });
-        let least = narrow.min_by(|(_, one), (_, other)| one.time(now).total_cmp(&other.time(now)));
-        let least = least.map(|(line, _)| line.clone());
+        let least = self
+            .sources
+            .iter()
+            .filter(|_| self.shares_time)
+            .filter(|(_, known)| {
+                let is_free = known.workers < known.allowed(now) && known.time(now) <= most;
+                known.is_behind && known.concurrency < usize::MAX && is_free
+            })
+            .min_by(|(_, one), (_, other)| one.time(now).total_cmp(&other.time(now)))
+            .map(|(line, _)| line.clone());
         self.was_narrow = least.is_some() && !self.was_narrow;
         Some((least?, self.was_narrow))
     }
@@ -443,8 +451,13 @@ mod tests {
     }
 
     fn share(shares: &Shares, source: &str) -> Share {
-        let all = shares.next().0.into_iter();
-        all.filter(|share| &*share.source == source).last().unwrap()
+        shares
+            .next()
+            .0
+            .into_iter()
+            .filter(|share| &*share.source == source)
+            .last()
+            .unwrap()
     }
 
     #[test]

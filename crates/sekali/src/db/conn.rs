@@ -127,10 +127,10 @@ impl Conn<'_> {
         match (wire.clock, wire.now) {
             (Clock::Manual(_), _) => Ok(wire.clock.now_ms()),
             (Clock::System, Some(now)) => Ok(now),
-            (Clock::System, None) => {
-                let now = self.fetch_one(sql, &[], |row| row.int(0)).await?;
-                now.ok_or(DbError::Gone)
-            }
+            (Clock::System, None) => self
+                .fetch_one(sql, &[], |row| row.int(0))
+                .await?
+                .ok_or(DbError::Gone),
         }
     }
 

@@ -146,10 +146,10 @@ impl EffectSettings {
             ("on", !self.on.is_empty(), is_step),
             ("column", self.column.is_some(), is_step),
         ];
-        let foreign = settings
+        settings
             .iter()
-            .find(|(_, is_set, belongs)| *is_set && !belongs);
-        foreign.map(|(name, ..)| *name)
+            .find(|(_, is_set, belongs)| *is_set && !belongs)
+            .map(|(name, ..)| *name)
     }
 }
 

@@ -64,14 +64,20 @@ impl Filter {
             code: text,
             path: (),
         };
-        let loaded = Loader::new(definitions).load(&arena, program);
-        let modules = loaded.map_err(|_| format!("{text} is no filter of jq"))?;
-        let compiled = Compiler::default().with_funs(functions).compile(modules);
-        let filter = compiled.map_err(|errors| {
-            let names = errors.iter().flat_map(|(_, errors)| errors);
-            let names: Vec<String> = names.map(|(name, _)| format!("{name:?}")).collect();
-            format!("{text}: {} is not known to jq", names.join(", "))
-        })?;
+        let modules = Loader::new(definitions)
+            .load(&arena, program)
+            .map_err(|_| format!("{text} is no filter of jq"))?;
+        let filter = Compiler::default()
+            .with_funs(functions)
+            .compile(modules)
+            .map_err(|errors| {
+                let names: Vec<String> = errors
+                    .iter()
+                    .flat_map(|(_, errors)| errors)
+                    .map(|(name, _)| format!("{name:?}"))
+                    .collect();
+                format!("{text}: {} is not known to jq", names.join(", "))
+            })?;
         Ok(Self {
             text: text.to_owned(),
             filter: Arc::new(filter),

@@ -124,8 +124,8 @@ impl Topic {
                         from: FieldRefs(vec![place.clone()]),
                         optional: false,
                     };
-                    let cell = value::read(event, lookup, name, &column);
-                    let cell = cell.map_err(|failure| format!("topic: {}", failure.message))?;
+                    let cell = value::read(event, lookup, name, &column)
+                        .map_err(|failure| format!("topic: {}", failure.message))?;
                     out.push_str(&cell.into_text().unwrap_or_default());
                 }
             }

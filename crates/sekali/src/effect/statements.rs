@@ -37,8 +37,11 @@ impl Statements {
         let parse = |(place, text): (&String, &String)| {
             Sql::parse(text, &kinds).map_err(|problem| format!("{place}: {problem}"))
         };
-        let statements = places.iter().zip(texts).map(parse);
-        let statements = statements.collect::<Result<_, String>>()?;
+        let statements = places
+            .iter()
+            .zip(texts)
+            .map(parse)
+            .collect::<Result<_, String>>()?;
         Ok(Self {
             routine: Routine::new(statements, parameters.len(), config.only_if_changed),
             places,
@@ -50,8 +53,9 @@ impl Statements {
     pub(super) fn unused<'s>(all: &[&'s Self]) -> Option<&'s str> {
         let parameters = &all.first()?.parameters;
         let is_used = |index: usize| {
-            let mut statements = all.iter().flat_map(|one| one.routine.statements());
-            statements.any(|sql| sql.uses(index))
+            all.iter()
+                .flat_map(|one| one.routine.statements())
+                .any(|sql| sql.uses(index))
         };
         let unused = (0..parameters.len()).find(|index| !is_used(*index))?;
         Some(&parameters[unused].0)
@@ -68,8 +72,9 @@ impl Statements {
     }
 
     pub(super) fn checks(&self) -> Vec<(String, Checked)> {
-        let statements = self.places.iter().zip(self.routine.statements());
-        statements
+        self.places
+            .iter()
+            .zip(self.routine.statements())
             .map(|(place, sql)| (format!(".{place}"), Checked::Sql(sql.clone())))
             .collect()
     }
@@ -78,9 +83,10 @@ impl Statements {
     pub(super) fn plan(&self, event: &Claimed, lookup: &Lookup<'_>) -> Result<Vec<Cell>, Failure> {
         let read = |(index, (name, parameter)): (usize, &(String, ParameterConfig))| {
             // What no statement asks for need not be there.
-            match self.is_needed(index) {
-                true => read_parameter(event, lookup, name, parameter),
-                false => Ok(Cell::Null),
+            if self.is_needed(index) {
+                read_parameter(event, lookup, name, parameter)
+            } else {
+                Ok(Cell::Null)
             }
         };
         read_all(self.parameters.iter().enumerate().map(read))

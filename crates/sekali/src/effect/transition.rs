@@ -41,8 +41,10 @@ pub(crate) struct PlannedStep {
 
 impl Transition {
     pub(super) fn build(config: &EffectSettings) -> Result<Self, String> {
-        let from = config.state.clone();
-        let from = from.ok_or("state is missing: where the payload says which state is reached")?;
+        let from = config
+            .state
+            .clone()
+            .ok_or("state is missing: where the payload says which state is reached")?;
         let initial = config
             .initial
             .as_deref()
@@ -77,8 +79,10 @@ impl Transition {
     }
 
     pub(super) fn columns(&self) -> impl Iterator<Item = &ColumnConfig> {
-        let key = self.key.iter().map(|(_, column)| column);
-        key.chain(self.on.values().flat_map(Statements::columns))
+        self.key
+            .iter()
+            .map(|(_, column)| column)
+            .chain(self.on.values().flat_map(Statements::columns))
     }
 
     pub(super) fn checks(&self) -> Vec<(String, Checked)> {
@@ -98,7 +102,7 @@ impl Transition {
         if let (Some(column), Some(to)) = (&self.column, &step.to) {
             let from: Vec<&str> = self.machine.before(to).collect();
             let (key, initial) = (values(&step.key), self.machine.initial());
-            if !column.change(conn, &key, (&from, to), initial).await? {
+            if !column.change(conn, &key, &from, to, initial).await? {
                 return Err(DbError::Gone);
             }
         }
@@ -118,9 +122,10 @@ impl Transition {
         lookup: &Lookup<'_>,
     ) -> Result<PlannedStep, Failure> {
         let said = read(event, lookup, "state", &self.state)?.into_text();
-        let to = match self.values.is_empty() {
-            true => said.filter(|state| self.machine.knows(state)),
-            false => said.and_then(|said| self.values.get(&said).cloned()),
+        let to = if self.values.is_empty() {
+            said.filter(|state| self.machine.knows(state))
+        } else {
+            said.and_then(|said| self.values.get(&said).cloned())
         };
         // What belongs to a step need not be there where none is asked for.
         let Some(state) = &to else {
@@ -130,12 +135,15 @@ impl Transition {
                 on: Vec::new(),
             });
         };
-        let on = self.on.get(state);
-        let on = on
+        let on = self
+            .on
+            .get(state)
             .map(|statements| statements.plan(event, lookup))
             .transpose()?;
-        let key = self.key.iter();
-        let key = key.map(|(name, column)| read(event, lookup, name, column));
+        let key = self
+            .key
+            .iter()
+            .map(|(name, column)| read(event, lookup, name, column));
         Ok(PlannedStep {
             key: key.collect::<Result<_, _>>()?,
             on: on.unwrap_or_default(),
@@ -182,9 +190,10 @@ fn on_states(
         );
     }
     let all: Vec<&Statements> = on.values().collect();
-    let unused = match all.is_empty() {
-        true => config.parameters.keys().next().map(String::as_str),
-        false => Statements::unused(&all),
+    let unused = if all.is_empty() {
+        config.parameters.keys().next().map(String::as_str)
+    } else {
+        Statements::unused(&all)
     };
     if let Some(name) = unused {
         return Err(format!("parameters: no statement has a place for :{name}"));

@@ -21,10 +21,10 @@ impl Cell {
                 text.parse().ok().map(Self::Int)
             }
             (ParameterKind::Integer, Self::Int(value)) => Some(Self::Int(value)),
-            (ParameterKind::Decimal, cell) => {
-                let text = cell.into_text().filter(|text| is_decimal(text));
-                text.map(Self::Text)
-            }
+            (ParameterKind::Decimal, cell) => cell
+                .into_text()
+                .filter(|text| is_decimal(text))
+                .map(Self::Text),
             (ParameterKind::Boolean, cell) => match cell.into_text().as_deref() {
                 Some("true" | "1") => Some(Self::Int(1)),
                 Some("false" | "0") => Some(Self::Int(0)),
@@ -78,8 +78,8 @@ pub(super) fn read_parameter(
         (ParameterKind::Json, json) => cell(json).map(|_| Cell::Text(json.to_string())),
         (_, json) => cell(json),
     };
-    let found = read_as(event, lookup, &parameter.column, take);
-    let found = found.map_err(|reason| failure(reason, "parameter", name, &parameter.column))?;
+    let found = read_as(event, lookup, &parameter.column, take)
+        .map_err(|reason| failure(reason, "parameter", name, &parameter.column))?;
     // Only if it is optional: a null amount would turn `balance + :amount` into null.
     if parameter.column.optional
         && !matches!(kind, ParameterKind::Text | ParameterKind::Json)

@@ -28,15 +28,16 @@ impl Teller {
         let (source, headers, received_at) = (&self.source, HeaderMap::new(), self.clock.now_ms());
         let unusable = |problem: String| Error::Conflict { problem };
         let request = Request::post(&headers, body);
-        let verified = source.verify(&request, received_at, &NoDocuments);
-        let verified = verified.map_err(|rejection| unusable(rejection.to_string()))?;
+        let verified = source
+            .verify(&request, received_at, &NoDocuments)
+            .map_err(|rejection| unusable(rejection.to_string()))?;
         let arrival = Arrival {
             headers: &headers,
             url: None,
             now_ms: received_at,
         };
-        let events = identify(source, &verified, arrival);
-        let events = events.map_err(|refusal| unusable(refusal.reason.sentence().into()))?;
+        let events = identify(source, &verified, arrival)
+            .map_err(|refusal| unusable(refusal.reason.sentence().into()))?;
         let Ok([event]) = <[_; 1]>::try_from(events) else {
             return Err(unusable("a body has one event".to_owned()));
         };

@@ -121,10 +121,11 @@ impl<'a> Lookup<'a> {
         })?;
         match scalar {
             None => Ok(None),
-            Some(scalar) => {
-                let at = self.times.read(&scalar);
-                at.map(Some).ok_or(Reason::OccurredAtInvalid)
-            }
+            Some(scalar) => self
+                .times
+                .read(&scalar)
+                .map(Some)
+                .ok_or(Reason::OccurredAtInvalid),
         }
     }
 }

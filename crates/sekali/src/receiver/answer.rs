@@ -57,8 +57,9 @@ impl OwnBody {
     }
 
     fn new(text: &str, content_type: &str) -> Self {
-        let value = HeaderValue::from_str(content_type).ok();
-        let value = value.filter(|_| !text.is_empty());
+        let value = HeaderValue::from_str(content_type)
+            .ok()
+            .filter(|_| !text.is_empty());
         Self {
             bytes: text.to_owned().into_bytes(),
             headers: value

@@ -61,15 +61,19 @@ impl Applications {
         // Whoever writes an address, or the name of this very machine, means it.
         let is_written =
             host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        let rule = match call.allow_private || is_written {
-            true => rule.allow_private(),
-            false => rule,
+        let rule = if call.allow_private || is_written {
+            rule.allow_private()
+        } else {
+            rule
         };
         let mut request = http::Request::new(Full::new(call.body));
         *request.method_mut() = http::Method::POST;
         *request.headers_mut() = call.headers;
-        let answer = self.client.call(&call.url, &Arc::new(rule), request).await;
-        let answer = answer.map_err(|error| crate::error::chain(&error))?;
+        let answer = self
+            .client
+            .call(&call.url, &Arc::new(rule), request)
+            .await
+            .map_err(|error| crate::error::chain(&error))?;
         let (parts, body) = answer.into_parts();
         let header = |(name, value): (&http::HeaderName, &http::HeaderValue)| {
             Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))

@@ -15,9 +15,10 @@ impl Hook<'_> {
     /// Sends a handshake's reply; what it leads to goes on behind.
     fn replied(&self, handshake: &Handshake, reply: Reply) -> Response {
         let name = handshake.name.as_str();
-        let outcome = match reply.is_answered {
-            true => HandshakeOutcome::Answered,
-            false => HandshakeOutcome::Refused,
+        let outcome = if reply.is_answered {
+            HandshakeOutcome::Answered
+        } else {
+            HandshakeOutcome::Refused
         };
         tracing::info!(
             source = &*self.source.id,

@@ -79,8 +79,7 @@ pub(crate) async fn receive(State(app): State<Arc<App>>, request: Request<Body>)
 
 /// Finds the other end of the connection, as the server noted it or as axum does.
 pub(super) fn peer(extensions: &Extensions) -> Option<SocketAddr> {
-    let noted = extensions.get::<SocketAddr>().copied();
-    noted.or_else(|| {
+    extensions.get::<SocketAddr>().copied().or_else(|| {
         extensions
             .get::<ConnectInfo<SocketAddr>>()
             .map(|info| info.0)

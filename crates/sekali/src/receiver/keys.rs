@@ -71,8 +71,8 @@ impl Keys {
         post: Option<&str>,
         hosts: &[String],
     ) -> Result<Request, FetchError> {
-        let rule = Rule::hosts(hosts.iter().map(String::as_str));
-        let mut rule = rule.map_err(|_| FetchError::HostNotAllowed)?;
+        let mut rule = Rule::hosts(hosts.iter().map(String::as_str))
+            .map_err(|_| FetchError::HostNotAllowed)?;
         if self.allow_private {
             rule = rule.allow_private();
         }

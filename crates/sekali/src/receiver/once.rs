@@ -123,7 +123,7 @@ impl Idempotent {
         };
         let body = received.bytes.clone();
         let received_at = app.clock.now_ms();
-        let admitted = self.admit(&parts, &body, (received_at, started)).await;
+        let admitted = self.admit(&parts, &body, received_at, started).await;
         let (receipt, event) = match admitted {
             Ok(admitted) => admitted,
             Err((outcome, reason)) => return self.says(outcome, Some(reason), None),
@@ -152,8 +152,10 @@ impl Idempotent {
                     app.clock.now_ms(),
                 )
             };
-            let kept = app.applier.answer(&source, held, work).await;
-            kept.map(|()| response)
+            app.applier
+                .answer(&source, held, work)
+                .await
+                .map(|()| response)
         });
         match running.await {
             Ok(Ok(Some(response))) => response,
@@ -167,7 +169,8 @@ impl Idempotent {
         &self,
         parts: &Parts,
         body: &Bytes,
-        (received_at, started): (i64, Instant),
+        received_at: i64,
+        started: Instant,
     ) -> Result<(Receipt, NewEvent), (Outcome, Reason)> {
         let app = &self.receiver.app;
         // Whatever the body is, the header names the request.
@@ -178,10 +181,12 @@ impl Idempotent {
             now_ms: received_at,
         };
         let unsigned = sekali_verify::Request::post(&parts.headers, &stand_in);
-        let verified = self.source.verify(&unsigned, received_at, &NoDocuments);
-        let verified = verified.map_err(|_| (Outcome::Malformed, none))?;
-        let events = identify(&self.source, &verified, arrival);
-        let mut events = events.map_err(|refusal| (Outcome::Malformed, refusal.reason))?;
+        let verified = self
+            .source
+            .verify(&unsigned, received_at, &NoDocuments)
+            .map_err(|_| (Outcome::Malformed, none))?;
+        let mut events = identify(&self.source, &verified, arrival)
+            .map_err(|refusal| (Outcome::Malformed, refusal.reason))?;
         let mut event = events.pop().ok_or((Outcome::Malformed, none))?;
         event.payload_hash = Sha256::digest(body).into();
         event.fingerprint = self
@@ -211,8 +216,10 @@ impl Idempotent {
         reason: Option<Reason>,
         stored: Option<StoredAnswer>,
     ) -> Response {
-        let status = stored.as_ref().map(|stored| stored.status);
-        let status = status.unwrap_or_else(|| self.source.http_status(outcome));
+        let status = stored
+            .as_ref()
+            .map(|stored| stored.status)
+            .unwrap_or_else(|| self.source.http_status(outcome));
         let answer = Answer {
             status,
             outcome,

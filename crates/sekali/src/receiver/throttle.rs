@@ -185,8 +185,9 @@ mod tests {
         throttle.fetches.insert("a".into(), bucket);
         let address = |last: u8| Some(IpAddr::from([127, 0, 0, last]));
         let fetched = |last, times| {
-            let allowed = (0..times).filter(|_| throttle.fetch("a", address(last), 0));
-            allowed.count()
+            (0..times)
+                .filter(|_| throttle.fetch("a", address(last), 0))
+                .count()
         };
         assert_eq!((fetched(1, 15), fetched(2, 8), fetched(3, 8)), (10, 8, 2));
         assert!(throttle.fetch("a", address(4), 1000));

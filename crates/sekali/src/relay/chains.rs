@@ -50,9 +50,10 @@ pub(super) fn chains(
             Some(chain) => chain.push_back(message),
             None => {
                 let is_early = |other: &SettledMessage| other.seq == before.seq;
-                let again = match early.iter().any(is_early) {
-                    true => LATER,
-                    false => after(before.status, before.due_at.map(Again::At)),
+                let again = if early.iter().any(is_early) {
+                    LATER
+                } else {
+                    after(before.status, before.due_at.map(Again::At))
                 };
                 early.push(waits(&message, again));
             }

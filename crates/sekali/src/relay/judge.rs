@@ -25,11 +25,12 @@ impl Relay {
         });
         let attempt = u32::try_from(message.attempt).unwrap_or(u32::MAX);
         let failure = answer.failure.as_ref();
-        let again_in = failure.filter(|failure| !failure.is_permanent);
-        let again_in = again_in.and_then(|failure| {
-            let after = place.destination.retry.after(attempt, fastrand::f64());
-            after.map(|after| failure.retry_after.unwrap_or(after))
-        });
+        let again_in = failure
+            .filter(|failure| !failure.is_permanent)
+            .and_then(|failure| {
+                let after = place.destination.retry.after(attempt, fastrand::f64());
+                after.map(|after| failure.retry_after.unwrap_or(after))
+            });
         let status = match (failure, again_in) {
             (None, _) => Status::Processed,
             // Its event was erased.

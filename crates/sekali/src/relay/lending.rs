@@ -145,8 +145,7 @@ impl Pull {
             token,
             lease_ms,
         };
-        let until = counter.claims.store.write(extend).await?;
-        until.ok_or_else(lost)
+        counter.claims.store.write(extend).await?.ok_or_else(lost)
     }
 
     /// Writes what became of a message. Who says the same again, since the answer was lost, is right again.
@@ -189,9 +188,10 @@ impl Pull {
             left: Vec::new(),
             lease_ms: 0,
         };
-        match claims.store.write(settle).await? {
-            true => Ok(()),
-            false => Err(lost()),
+        if claims.store.write(settle).await? {
+            Ok(())
+        } else {
+            Err(lost())
         }
     }
 
@@ -254,9 +254,10 @@ impl Pull {
         if !done.is_empty() && !self.relay.settle(done.into(), &taken).await {
             ready.clear();
         }
-        let lent = match ready.is_empty() {
-            true => Vec::new(),
-            false => lend(claims, &taken, ready, lease).await?,
+        let lent = if ready.is_empty() {
+            Vec::new()
+        } else {
+            lend(claims, &taken, ready, lease).await?
         };
         let left = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
         claims.give_back(left).await;
@@ -302,13 +303,15 @@ async fn lend(
     };
     let written = claims.store.write(lending).await?;
     held(taken).finish(is_lent);
-    let lent = ready.into_iter().zip(written.fences);
-    let lent = lent.map(|((message, outgoing), fence)| Lent {
-        lease: format!("{}-{fence}-{}-{token}", message.seq, written.now),
-        fence,
-        until: written.until,
-        message: outgoing,
-    });
+    let lent = ready
+        .into_iter()
+        .zip(written.fences)
+        .map(|((message, outgoing), fence)| Lent {
+            lease: format!("{}-{fence}-{}-{token}", message.seq, written.now),
+            fence,
+            until: written.until,
+            message: outgoing,
+        });
     Ok(lent.collect())
 }
 
@@ -324,9 +327,11 @@ impl FromStr for Lease {
     fn from_str(text: &str) -> Result<Self> {
         let mut parts = text.splitn(4, '-');
         let mut number = || parts.next()?.parse::<i64>().ok();
-        let numbers = number().zip(number()).zip(number());
-        let lease = numbers.zip(parts.next());
-        let (((seq, fence), since), token) = lease.ok_or_else(lost)?;
+        let (((seq, fence), since), token) = number()
+            .zip(number())
+            .zip(number())
+            .zip(parts.next())
+            .ok_or_else(lost)?;
         Ok(Self {
             seq,
             fence,

@@ -38,8 +38,10 @@ pub(super) fn outgoing(message: &HeldMessage, to: &Destination) -> Result<Messag
     if message.attempt > i64::from(to.retry.max_attempts) {
         return Err(never(Reason::AttemptsExhausted));
     }
-    let body = message.body.clone();
-    let body = body.ok_or_else(|| never(Reason::PayloadMissing))?;
+    let body = message
+        .body
+        .clone()
+        .ok_or_else(|| never(Reason::PayloadMissing))?;
     if message.is_made && to.edit.is_some() {
         // It was made before the destination was one without private values.
         return Err(Answer::refused(

@@ -173,9 +173,10 @@ impl SourceSettings {
     pub(super) fn methods(&self, preset: Option<&Preset>) -> Result<Vec<Method>> {
         let usual = preset.map_or(&[Verb::Post][..], |preset| &preset.methods);
         let methods = self.methods.as_deref().unwrap_or(usual);
-        match methods.is_empty() {
-            true => Err(self.error("methods", "at least one method is needed")),
-            false => Ok(methods.iter().map(|verb| verb.method()).collect()),
+        if methods.is_empty() {
+            Err(self.error("methods", "at least one method is needed"))
+        } else {
+            Ok(methods.iter().map(|verb| verb.method()).collect())
         }
     }
 
@@ -242,13 +243,14 @@ impl SourceSettings {
     pub(super) fn answers(&self, preset: Option<&Preset>) -> Result<Answers> {
         let none = AnswerRules::default();
         let answers = Answers::of(&self.answer, preset.map_or(&none, |preset| &preset.answer));
-        match answers.are_allowed() {
-            true => Ok(answers),
-            false => Err(self.error(
+        if answers.are_allowed() {
+            Ok(answers)
+        } else {
+            Err(self.error(
                 "answer",
                 "status is 200, 201, 202 or 204; inconsistent that of success or 409; in_progress 200, 409 or 429; refused 401, 403, 404, 406 or \
                  410; malformed 400, 403, 406, 410 or 422",
-            )),
+            ))
         }
     }
 
@@ -315,8 +317,8 @@ impl SourceSettings {
                 transitions go with it";
             return Err(self.error("forward", problem));
         }
-        let secret = resolve(&forward.secret);
-        let secret = secret.map_err(|problem| self.error("forward.secret", problem))?;
+        let secret =
+            resolve(&forward.secret).map_err(|problem| self.error("forward.secret", problem))?;
         let built = Forward::build(forward, secret);
         built
             .map(Some)

@@ -73,9 +73,10 @@ impl SourceSettings {
             .collect();
         near.sort_unstable();
         let near: Vec<&str> = near.into_iter().take(3).map(|(_, known)| known).collect();
-        let hint = match near.is_empty() {
-            true => "`sekali providers` lists all".to_owned(),
-            false => format!("did you mean {}?", near.join(" or ")),
+        let hint = if near.is_empty() {
+            "`sekali providers` lists all".to_owned()
+        } else {
+            format!("did you mean {}?", near.join(" or "))
         };
         Err(self.error("preset", format!("{name} is unknown; {hint}")))
     }
@@ -174,12 +175,13 @@ impl SourceSettings {
                     "is a secret; write \"env:NAME\" or \"file:PATH\"",
                 ));
             }
-            let value = match is_reference {
-                true => resolve(text).and_then(|bytes| {
+            let value = if is_reference {
+                resolve(text).and_then(|bytes| {
                     let text = String::from_utf8(bytes).map_err(|_| "is no text".to_owned());
                     text.map(|text| text.trim().to_owned())
-                }),
-                false => Ok(text.clone()),
+                })
+            } else {
+                Ok(text.clone())
             };
             let value =
                 value.map_err(|problem| self.error(&format!("settings.{name}"), problem))?;

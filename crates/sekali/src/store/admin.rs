@@ -62,9 +62,10 @@ impl Redrive {
     async fn arm(&self, conn: &mut Conn<'_>, seq: i64, now: i64) -> Result<()> {
         let found = find(conn, seq).await?;
         let status = self.allows(&found)?;
-        let reason = match self.force {
-            true => Reason::Replayed,
-            false => Reason::Redriven,
+        let reason = if self.force {
+            Reason::Replayed
+        } else {
+            Reason::Redriven
         };
         let values = [
             Value::Text(reason.code()),
@@ -175,8 +176,10 @@ impl Transaction for Erase {
         }
         const BEFORE: &str = "select order_key, seq from webhook_outbox where inbox_seq = ? and order_key is not null";
         let seq = [self.seq.into()];
-        let messages = conn.fetch(BEFORE, &seq, |row| Ok((row.int(0)?, row.int(1)?)));
-        let messages = messages.await.step(Self::STEP)?;
+        let messages = conn
+            .fetch(BEFORE, &seq, |row| Ok((row.int(0)?, row.int(1)?)))
+            .await
+            .step(Self::STEP)?;
         for sql in [
             "delete from webhook_payloads where seq = ?",
             // What went wrong may quote it; what operators said about it stays.

@@ -43,8 +43,10 @@ static ATTEMPTS: Insert = Insert::new(
 
 /// Writes attempt rows.
 pub(crate) async fn insert_attempts(conn: &mut Conn<'_>, attempts: &[Attempt]) -> Result<()> {
-    let written = conn.change_all(&[record(attempts)]).await;
-    written.step("record attempts").map(drop)
+    conn.change_all(&[record(attempts)])
+        .await
+        .step("record attempts")
+        .map(drop)
 }
 
 /// Makes the rows of attempts.

@@ -75,8 +75,10 @@ impl Transaction for Claim {
         for (index, parked) in self.queue.parked.lock_due(conn, &self.shares, now).await? {
             offers[index].parked.push(parked);
         }
-        let shares = self.shares.iter();
-        let shares = shares.map(|share| (&share.source, share.from.parcel, share.most_parcels()));
+        let shares = self
+            .shares
+            .iter()
+            .map(|share| (&share.source, share.from.parcel, share.most_parcels()));
         for (index, parcel) in self.queue.parcels.lock_free(conn, shares, now).await? {
             offers[index].parcels.push(parcel);
         }
@@ -132,8 +134,9 @@ impl Claim {
             parcels.lease(&choice.whole, &lease),
         ];
         conn.change_all(&changes).await.step(Self::STEP)?;
-        let whole = choice.whole.iter();
-        let mut taken: Vec<(i64, Vec<i64>)> = whole
+        let mut taken: Vec<(i64, Vec<i64>)> = choice
+            .whole
+            .iter()
             .map(|parcel| (parcel.id, parcel.seqs.clone()))
             .collect();
         for (parcel, len) in &choice.parts {
@@ -183,8 +186,11 @@ impl Claim {
                 while walk.taken < most && self.has_room(&choice) && walk.take(&mut choice, most) {}
             }
         }
-        let all = walks.iter().zip(offers).zip(&self.shares);
-        let waiting = all.filter(|((walk, offer), share)| walk.has_more() || offer.fills(share));
+        let waiting = walks
+            .iter()
+            .zip(offers)
+            .zip(&self.shares)
+            .filter(|((walk, offer), share)| walk.has_more() || offer.fills(share));
         choice.waiting = waiting.map(|(_, share)| share.source.clone()).collect();
         choice
     }
@@ -263,8 +269,10 @@ impl Transaction for GiveBack {
         let [kept, done] = self.queue.parcels.keep(&left, None);
         let parked = self.queue.parked;
         let parked = parked.give_back(&taken.parked, &taken.token, now);
-        let given = conn.change_all(&[kept, done, parked]).await;
-        given.step(Self::STEP).map(drop)
+        conn.change_all(&[kept, done, parked])
+            .await
+            .step(Self::STEP)
+            .map(drop)
     }
 }
 
@@ -294,8 +302,7 @@ impl Transaction for Renew {
             self.queue.parcels.renew(parcels, &lease),
             self.queue.parked.renew(&self.taken.parked, &lease),
         ];
-        let renewed = conn.change_all(&changes).await;
-        renewed.step(Self::STEP).map(drop)
+        conn.change_all(&changes).await.step(Self::STEP).map(drop)
     }
 }
 
@@ -386,8 +393,9 @@ mod tests {
         let store = Store::open(StoreOptions {
             allow_unsafe_durability: true,
             ..StoreOptions::serving(Database::parse(&url).unwrap())
-        });
-        let store = store.await.unwrap();
+        })
+        .await
+        .unwrap();
         let look = async || {
             let ends = store
                 .read(LookAtEnds {

@@ -31,8 +31,11 @@ pub(super) fn record<'d>(
     let mut rows = Rows::with_capacity(10, admitted.len());
     for (delivery, receipt) in admitted {
         let duration_us = i64::try_from(delivery.started.elapsed().as_micros()).unwrap_or(i64::MAX);
-        let stored = receipt.stored.as_ref().map(|stored| stored.status);
-        let status = stored.unwrap_or_else(|| delivery.source.answers.status(receipt.outcome));
+        let status = receipt
+            .stored
+            .as_ref()
+            .map(|stored| stored.status)
+            .unwrap_or_else(|| delivery.source.answers.status(receipt.outcome));
         rows.push([
             delivery.received_at.into(),
             Value::Text(&delivery.source.id),

@@ -160,10 +160,11 @@ impl Transaction for Ping {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let done = match conn.is_local() {
-            true => conn.fetch_one(LOOK, &[], |_| Ok(())).await.map(drop),
+        let done = if conn.is_local() {
+            conn.fetch_one(LOOK, &[], |_| Ok(())).await.map(drop)
+        } else {
             // A server that only reads refuses it, although it writes nothing.
-            false => conn.execute(WRITE, &[]).await.map(drop),
+            conn.execute(WRITE, &[]).await.map(drop)
         };
         done.step(Self::STEP)
     }

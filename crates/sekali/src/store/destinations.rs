@@ -75,8 +75,10 @@ impl Transaction for PauseDestination {
             now.into(),
             self.reason.as_deref().into(),
         ]);
-        let paused = conn.change(Change::insert(&PAUSE, rows)).await;
-        paused.step(Self::STEP).map(drop)
+        conn.change(Change::insert(&PAUSE, rows))
+            .await
+            .step(Self::STEP)
+            .map(drop)
     }
 }
 

@@ -70,11 +70,14 @@ impl Transaction for NoteHandshake {
     const STEP: &'static str = "record a handshake";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let detail = self.detail.as_deref();
-        let detail = detail.map(|text| &text[..text.floor_char_boundary(MAX_DETAIL_BYTES)]);
+        let detail = self
+            .detail
+            .as_deref()
+            .map(|text| &text[..text.floor_char_boundary(MAX_DETAIL_BYTES)]);
         let secret = self.secret.as_ref().map(Secret::reveal);
-        let secret = secret.filter(|secret| secret.len() <= MAX_DETAIL_BYTES);
-        let secret = secret.map(String::from_utf8_lossy);
+        let secret = secret
+            .filter(|secret| secret.len() <= MAX_DETAIL_BYTES)
+            .map(String::from_utf8_lossy);
         let values = [
             Value::Text(&self.source),
             self.at_ms.into(),

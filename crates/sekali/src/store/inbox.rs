@@ -83,8 +83,11 @@ impl Transaction for Admit {
                     .flatten();
             }
         }
-        let new = seqs.into_iter().zip(firsts);
-        let new: Vec<(i64, usize)> = new.filter_map(|(seq, index)| Some((seq?, index))).collect();
+        let new: Vec<(i64, usize)> = seqs
+            .into_iter()
+            .zip(firsts)
+            .filter_map(|(seq, index)| Some((seq?, index)))
+            .collect();
         let receipts = receipts(conn, all, order, (&new, now)).await?;
         let lease = self.lease.as_ref().map(|lease| Lease {
             until: now.saturating_add(lease.ms),
@@ -347,12 +350,14 @@ fn payloads<'d>(stored: &[(i64, &'d Delivery)]) -> Change<'d> {
 
 /// Finds the positions of events that no worker will look at: the versions behind them must not wait for them.
 fn settled(stored: &[(i64, &Delivery)]) -> Vec<(EntityKey, Option<i64>, i64)> {
-    let settled = stored.iter().filter_map(|(seq, delivery)| {
-        let is_settled = matches!(delivery.event.entry, Entry::Settled(..));
-        let entity = delivery.entity().filter(|_| is_settled)?;
-        Some((entity, delivery.event.position.version, *seq))
-    });
-    settled.collect()
+    stored
+        .iter()
+        .filter_map(|(seq, delivery)| {
+            let is_settled = matches!(delivery.event.entry, Entry::Settled(..));
+            let entity = delivery.entity().filter(|_| is_settled)?;
+            Some((entity, delivery.event.position.version, *seq))
+        })
+        .collect()
 }
 
 /// Gives the requests that apply their new events themselves a lease on them.

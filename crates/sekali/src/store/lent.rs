@@ -63,8 +63,11 @@ impl Transaction for LendMessages {
         let token = &self.token;
         let lease = Lease { until, token };
         let seqs = |is_parked| {
-            let lend = self.lend.iter().filter(|one| one.is_parked == is_parked);
-            lend.map(|one| one.seq).collect::<Vec<_>>()
+            self.lend
+                .iter()
+                .filter(|one| one.is_parked == is_parked)
+                .map(|one| one.seq)
+                .collect::<Vec<_>>()
         };
         let mut attempts = Rows::with_capacity(8, self.lend.len());
         for one in &self.lend {
@@ -94,8 +97,10 @@ impl Transaction for LendMessages {
             return Err(Error::Conflict { problem });
         }
         let numbers: Rows<'_> = self.lend.iter().map(|one| one.seq).collect();
-        let found = conn.select_all(&FENCE, &numbers, |index, row| Ok((index, row.int(0)?)));
-        let mut fences = found.await.step(Self::STEP)?;
+        let mut fences = conn
+            .select_all(&FENCE, &numbers, |index, row| Ok((index, row.int(0)?)))
+            .await
+            .step(Self::STEP)?;
         fences.sort_unstable();
         Ok(LentMessages {
             now,
@@ -141,9 +146,11 @@ impl Transaction for ReadEnd {
         const END: &str =
             "select status from webhook_outbox_attempts where id = ? and message_seq = ?";
         let values = [self.fence.into(), self.seq.into()];
-        let status = conn.fetch_one(END, &values, |row| row.text(0)).await;
-        let status = status.step(Self::STEP)?;
-        let status = status.and_then(|code| Status::from_code(&code));
+        let status = conn
+            .fetch_one(END, &values, |row| row.text(0))
+            .await
+            .step(Self::STEP)?
+            .and_then(|code| Status::from_code(&code));
         Ok(status.filter(|status| *status != Status::Processing))
     }
 }

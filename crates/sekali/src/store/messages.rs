@@ -162,9 +162,10 @@ impl Transaction for ListMessages {
             message_columns!(),
             " where destination = ? and next_attempt_at between ? and ? and seq > ? order by next_attempt_at, seq limit ?"
         );
-        let (from, to) = match self.dead {
-            true => (NEVER_MS, NEVER_MS),
-            false => (0, NEVER_MS - 1),
+        let (from, to) = if self.dead {
+            (NEVER_MS, NEVER_MS)
+        } else {
+            (0, NEVER_MS - 1)
         };
         let values = [
             Value::Text(&self.destination),
@@ -173,8 +174,9 @@ impl Transaction for ListMessages {
             self.after.into(),
             self.limit.into(),
         ];
-        let messages = conn.fetch(UNSENT, &values, message_row).await;
-        messages.step(Self::STEP)
+        conn.fetch(UNSENT, &values, message_row)
+            .await
+            .step(Self::STEP)
     }
 }
 

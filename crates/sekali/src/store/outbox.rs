@@ -146,8 +146,7 @@ async fn insert(
             mark.as_deref().into(),
         ]);
     }
-    let seqs = conn.insert_new(&NEW, 1, &rows).await;
-    seqs.step("write messages")
+    conn.insert_new(&NEW, 1, &rows).await.step("write messages")
 }
 
 /// Puts parcels of messages into their queue.
@@ -233,9 +232,12 @@ impl Transaction for ReadMessages {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Seen<HeldMessage>> {
-        let read = |row: &Row<'_>, token: Option<&str>| match is_held(row, [17, 18, 19], token)? {
-            true => message(row, token).map(Some),
-            false => Ok(None),
+        let read = |row: &Row<'_>, token: Option<&str>| {
+            if is_held(row, [17, 18, 19], token)? {
+                message(row, token).map(Some)
+            } else {
+                Ok(None)
+            }
         };
         let mut seen = see(conn, &self.taken, &HELD, read).await?;
         let ordered: Vec<(usize, i64)> = seen

@@ -175,8 +175,8 @@ impl Table {
         let id = self
             .queue_leased(conn, &[Change::update(&self.keep_free, rows)], &new, lease)
             .await
-            .step(STEP)?;
-        let id = id.ok_or(Error::LostLease { seq: taken[0] })?;
+            .step(STEP)?
+            .ok_or(Error::LostLease { seq: taken[0] })?;
         Ok((id, taken.to_vec()))
     }
 
@@ -225,10 +225,9 @@ impl Table {
 
     /// Lets all leases run out.
     pub(super) async fn expire(&'static self, conn: &mut Conn<'_>, now_ms: i64) -> Result<u64> {
-        let expired = conn
-            .execute(self.expire, &[now_ms.into(), now_ms.into()])
-            .await;
-        expired.step("take leases over")
+        conn.execute(self.expire, &[now_ms.into(), now_ms.into()])
+            .await
+            .step("take leases over")
     }
 
     /// Finds the lowest and the highest id of the parcels that each source has from an id on.
@@ -241,10 +240,11 @@ impl Table {
         for (source, from) in from {
             rows.push([Value::Text(source), from.parcel.into()]);
         }
-        let ends = conn.select_all(&self.ends, &rows, |_, row| {
+        conn.select_all(&self.ends, &rows, |_, row| {
             Ok(row.opt_int(0)?.zip(row.opt_int(1)?))
-        });
-        ends.await.step("look where the queue begins")
+        })
+        .await
+        .step("look where the queue begins")
     }
 }
 

@@ -116,10 +116,9 @@ impl Table {
 
     /// Lets all leases run out.
     pub(super) async fn expire(&'static self, conn: &mut Conn<'_>, now_ms: i64) -> Result<u64> {
-        let expired = conn
-            .execute(self.expire, &[now_ms.into(), now_ms.into()])
-            .await;
-        expired.step("take leases over")
+        conn.execute(self.expire, &[now_ms.into(), now_ms.into()])
+            .await
+            .step("take leases over")
     }
 }
 

@@ -21,8 +21,9 @@ pub(crate) async fn number_of(
     const BY_ID: &str =
         "select seq from webhook_inbox where source = ? and scope = ? and event_id = ?";
     let id = [&*key.source, &key.scope, event_id].map(Value::Text);
-    let found = conn.fetch_one(BY_ID, &id, |row| row.int(0)).await;
-    found.step("find an event by its id")
+    conn.fetch_one(BY_ID, &id, |row| row.int(0))
+        .await
+        .step("find an event by its id")
 }
 
 /// Reads an event with its body, wherever it stands; `None` where it is not kept any more.
@@ -98,9 +99,12 @@ impl Transaction for ReadHad {
         let mut had = HashMap::new();
         for seq in &self.seqs {
             let event = [(*seq).into()];
-            let decisions = conn.fetch(DECISIONS, &event, |row| row.text(0));
-            let decisions = decisions.await.step(Self::STEP)?.into_iter();
-            let told = decisions.flat_map(|text| serde_json::from_str::<Vec<Told>>(&text));
+            let told = conn
+                .fetch(DECISIONS, &event, |row| row.text(0))
+                .await
+                .step(Self::STEP)?
+                .into_iter()
+                .flat_map(|text| serde_json::from_str::<Vec<Told>>(&text));
             let applied = told.flatten().filter(|told| told.decision == "applied");
             had.insert(
                 *seq,
@@ -116,7 +120,10 @@ async fn is_passed(conn: &mut Conn<'_>, event: &Claimed) -> Result<bool> {
         return Ok(false);
     };
     let entity = columns(&entity);
-    let last = conn.fetch_one(STANDS_AT, &entity, |row| row.opt_text(0));
-    let last = last.await.step(ReadPast::STEP)?.flatten();
+    let last = conn
+        .fetch_one(STANDS_AT, &entity, |row| row.opt_text(0))
+        .await
+        .step(ReadPast::STEP)?
+        .flatten();
     Ok(last.is_some_and(|last| last != event.position.event_id))
 }

@@ -73,8 +73,10 @@ impl Transaction for AddToken {
             now.into(),
             self.good_for.map(|span| after(now, span)).into(),
         ];
-        let added = conn.execute(ADD_TOKEN, &values).await;
-        added.step(Self::STEP).map(drop)
+        conn.execute(ADD_TOKEN, &values)
+            .await
+            .step(Self::STEP)
+            .map(drop)
     }
 }
 
@@ -222,8 +224,10 @@ impl Transaction for CloseSession {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         const CLOSE: &str = "delete from webhook_sessions where secret_hash = ?";
-        let closed = conn.execute(CLOSE, &[Value::Bytes(&self.0)]).await;
-        closed.step(Self::STEP).map(drop)
+        conn.execute(CLOSE, &[Value::Bytes(&self.0)])
+            .await
+            .step(Self::STEP)
+            .map(drop)
     }
 }
 
@@ -262,8 +266,10 @@ impl Transaction for Act {
             Value::Text(&subject),
             why.as_deref().into(),
         ];
-        let recorded = conn.execute(RECORD, &values).await;
-        recorded.step(Self::STEP).map(drop)
+        conn.execute(RECORD, &values)
+            .await
+            .step(Self::STEP)
+            .map(drop)
     }
 }
 

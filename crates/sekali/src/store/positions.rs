@@ -36,8 +36,10 @@ pub(crate) async fn note_positions<'k>(
     conn: &mut Conn<'_>,
     events: impl Iterator<Item = Noted<'k>>,
 ) -> Result<()> {
-    let noted = conn.change_all(&[note(events)]).await;
-    noted.step("note positions").map(drop)
+    conn.change_all(&[note(events)])
+        .await
+        .step("note positions")
+        .map(drop)
 }
 
 /// Makes the rows that note which entities events are about.
@@ -106,8 +108,10 @@ pub(crate) async fn conflicting(
             Value::Bytes(&event.fingerprint),
         ]);
     }
-    let seqs = conn.select_all(&CONFLICTING, &rows, |index, _| Ok(versioned[index].1.seq));
-    let seqs = seqs.await.step("look for conflicting versions")?;
+    let seqs = conn
+        .select_all(&CONFLICTING, &rows, |index, _| Ok(versioned[index].1.seq))
+        .await
+        .step("look for conflicting versions")?;
     Ok(seqs.into_iter().collect())
 }
 
@@ -128,8 +132,11 @@ pub(crate) async fn missing_versions(
 ) -> Result<i64> {
     let mut values = columns(key).to_vec();
     values.extend([Value::Int(from), Value::Int(below)]);
-    let passed = conn.fetch_one(PASSED, &values, |row| row.int(0)).await;
-    let passed = passed.step("count the versions before")?.unwrap_or(0);
+    let passed = conn
+        .fetch_one(PASSED, &values, |row| row.int(0))
+        .await
+        .step("count the versions before")?
+        .unwrap_or(0);
     Ok(below.saturating_sub(from).saturating_sub(passed))
 }
 
@@ -146,8 +153,10 @@ pub(crate) async fn waiting_since(
 ) -> Result<Option<i64>> {
     let mut values = columns(key).to_vec();
     values.push(version.into());
-    let since = conn.fetch_one(WAITING_SINCE, &values, |row| row.opt_int(0));
-    since.await.step("find what waits").map(Option::flatten)
+    conn.fetch_one(WAITING_SINCE, &values, |row| row.opt_int(0))
+        .await
+        .step("find what waits")
+        .map(Option::flatten)
 }
 
 const IS_ANY_WAITING: &str = of_entity!(
@@ -218,6 +227,5 @@ async fn wake(
     for seq in waiting.step(STEP)? {
         rows.push([seq.into(), now_ms.into()]);
     }
-    let woken = conn.change(Change::update(&WAKE, rows)).await;
-    woken.step(STEP)
+    conn.change(Change::update(&WAKE, rows)).await.step(STEP)
 }

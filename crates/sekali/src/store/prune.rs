@@ -69,8 +69,10 @@ impl Cursor {
     /// Tells whether there is nothing old any more.
     pub fn is_done(&self) -> bool {
         let audit = [self.deliveries, self.attempts, self.messages, self.sends];
-        let mut all = audit.iter().chain([&self.payloads, &self.keys]);
-        all.all(|walk| walk.is_done)
+        audit
+            .iter()
+            .chain([&self.payloads, &self.keys])
+            .all(|walk| walk.is_done)
     }
 
     /// Goes on where the walks ended. What they passed over, since it was pending or its source keeps it longer, is only met by
@@ -206,13 +208,13 @@ impl Transaction for Prune {
         let (mut pruned, mut next) = (Pruned::default(), self.from);
         let payloads: Keeps = |of| of.payloads_ms;
         let (old, end) = self
-            .old(conn, PAYLOADS, (next.payloads, payloads), now)
+            .old(conn, PAYLOADS, next.payloads, payloads, now)
             .await?;
         next.payloads = end;
         pruned.payloads = delete(conn, &DELETE_PAYLOAD, &old).await?;
         pruned.variants = delete(conn, &DELETE_VARIANTS, &old).await?;
         let (old, end) = self
-            .old(conn, KEYS, (next.keys, |of| of.keys_ms), now)
+            .old(conn, KEYS, next.keys, |of| of.keys_ms, now)
             .await?;
         next.keys = end;
         delete_positions(conn, &old).await?;
@@ -233,7 +235,7 @@ impl Transaction for Prune {
         ];
         let mut gone = [0; 4];
         for ((batch, rows, walk, keeps), gone) in walks.into_iter().zip(&mut gone) {
-            let (old, end) = self.old(conn, batch, (*walk, keeps), now).await?;
+            let (old, end) = self.old(conn, batch, *walk, keeps, now).await?;
             *walk = end;
             *gone = delete(conn, rows, &old).await?;
         }
@@ -262,7 +264,8 @@ impl Prune {
         &self,
         conn: &mut Conn<'_>,
         batch: &'static str,
-        (walk, keeps): (Walk, Keeps),
+        walk: Walk,
+        keeps: Keeps,
         now: i64,
     ) -> Result<(Vec<i64>, Walk)> {
         let before = |of: &Retention| keeps(of).map(|keep| now.saturating_sub(keep));
@@ -289,8 +292,7 @@ impl Prune {
         });
         let rows = rows.await.step(Self::STEP)?;
         let is_whole = i64::try_from(rows.len()).is_ok_and(|len| len == self.batch_len);
-        let last = rows.last();
-        let last = last.filter(|(_, at, _)| is_whole && *at < youngest);
+        let last = rows.last().filter(|(_, at, _)| is_whole && *at < youngest);
         let next = Walk {
             at: last.map_or(walk.at, |(number, ..)| *number),
             is_done: last.is_none(),
@@ -309,11 +311,13 @@ async fn delete(conn: &mut Conn<'_>, delete: &'static Delete, numbers: &[i64]) -
 
 async fn delete_positions(conn: &mut Conn<'_>, numbers: &[i64]) -> Result<()> {
     let rows: Rows<'_> = numbers.iter().copied().collect();
-    let found = conn.select_all(&POSITIONS, &rows, |_, row| {
-        let key = [row.text(0)?, row.text(1)?, row.text(2)?, row.text(3)?];
-        Ok((key, row.int(4)?, row.int(5)?))
-    });
-    let found = found.await.step(Prune::STEP)?;
+    let found = conn
+        .select_all(&POSITIONS, &rows, |_, row| {
+            let key = [row.text(0)?, row.text(1)?, row.text(2)?, row.text(3)?];
+            Ok((key, row.int(4)?, row.int(5)?))
+        })
+        .await
+        .step(Prune::STEP)?;
     let mut rows = Rows::with_capacity(6, found.len());
     for ([entity_id, entity_type, source, scope], version, seq) in &found {
         rows.push([
@@ -325,6 +329,8 @@ async fn delete_positions(conn: &mut Conn<'_>, numbers: &[i64]) -> Result<()> {
             (*seq).into(),
         ]);
     }
-    let deleted = conn.change(Change::delete(&DELETE_POSITIONS, rows)).await;
-    deleted.step(Prune::STEP).map(drop)
+    conn.change(Change::delete(&DELETE_POSITIONS, rows))
+        .await
+        .step(Prune::STEP)
+        .map(drop)
 }

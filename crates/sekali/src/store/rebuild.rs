@@ -32,9 +32,11 @@ impl Transaction for NextEntities {
     const STEP: &'static str = "read entities";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<EntityKey>> {
-        let after = self.after.as_ref();
-        let after = after.map(|key| [&*key.scope, &*key.entity_type, &*key.entity_id]);
-        let [scope, entity_type, entity_id] = after.unwrap_or_default();
+        let [scope, entity_type, entity_id] = self
+            .after
+            .as_ref()
+            .map(|key| [&*key.scope, &*key.entity_type, &*key.entity_id])
+            .unwrap_or_default();
         let mut found = Vec::new();
         for (behind, key) in BEHIND.iter().zip([
             [scope, entity_type, entity_id],

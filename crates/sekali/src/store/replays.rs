@@ -187,11 +187,14 @@ impl Transaction for ChangeReplay {
         conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         let (id, to) = (Value::Text(&self.id), self.to);
-        let stands = conn.fetch_one(STANDS, &[id], |row| row.text(0)).await;
-        let stands = stands.step(Self::STEP)?.ok_or_else(|| Error::NotFound {
-            what: "replay",
-            name: self.id.clone(),
-        })?;
+        let stands = conn
+            .fetch_one(STANDS, &[id], |row| row.text(0))
+            .await
+            .step(Self::STEP)?
+            .ok_or_else(|| Error::NotFound {
+                what: "replay",
+                name: self.id.clone(),
+            })?;
         let is_possible = match to {
             ReplayStatus::Running => stands == ReplayStatus::Paused.code(),
             ReplayStatus::Paused => stands == ReplayStatus::Running.code(),
@@ -207,9 +210,10 @@ impl Transaction for ChangeReplay {
             id,
             Value::Text(&stands),
         ];
-        let changed = match is_possible {
-            true => conn.execute(CHANGE, &values).await.step(Self::STEP)?,
-            false => 0,
+        let changed = if is_possible {
+            conn.execute(CHANGE, &values).await.step(Self::STEP)?
+        } else {
+            0
         };
         match changed {
             1 => Ok(()),
@@ -236,9 +240,10 @@ const MOVE: &str = "update webhook_replays set next_seq = ?, due_at = ?, status 
 
 /// Moves the place of a replay; tells whether it was still there, so that what is between may be done.
 pub(crate) async fn move_replay(conn: &mut Conn<'_>, moved: &Moved, now_ms: i64) -> Result<bool> {
-    let status = match moved.is_end {
-        true => ReplayStatus::Done,
-        false => ReplayStatus::Running,
+    let status = if moved.is_end {
+        ReplayStatus::Done
+    } else {
+        ReplayStatus::Running
     };
     let values = [
         moved.to.into(),
@@ -259,15 +264,18 @@ const COUNT: &str = "update webhook_replays set replayed = replayed + ?, passed_
 pub(crate) async fn count_replayed(
     conn: &mut Conn<'_>,
     id: &str,
-    (replayed, passed_over): (usize, usize),
+    replayed: usize,
+    passed_over: usize,
 ) -> Result<()> {
     let values = [
         i64::try_from(replayed).unwrap_or(i64::MAX).into(),
         i64::try_from(passed_over).unwrap_or(i64::MAX).into(),
         Value::Text(id),
     ];
-    let counted = conn.execute(COUNT, &values).await;
-    counted.step("count what was replayed").map(drop)
+    conn.execute(COUNT, &values)
+        .await
+        .step("count what was replayed")
+        .map(drop)
 }
 
 /// Writes messages and queues them, and notes with each event that it was handed on anew.
@@ -275,11 +283,13 @@ pub(crate) async fn hand_on_again(
     conn: &mut Conn<'_>,
     messages: &[NewMessage<'_>],
     stand: &[(i64, Status)],
-    (note, now_ms): (&str, i64),
+    note: &str,
+    now_ms: i64,
 ) -> Result<()> {
     let written = write_messages(conn, messages, now_ms).await?;
-    let queued = conn.change_all(&[outbox::queue(&written)]).await;
-    queued.step("queue messages")?;
+    conn.change_all(&[outbox::queue(&written)])
+        .await
+        .step("queue messages")?;
     let attempts: Vec<Attempt> = stand
         .iter()
         .map(|(seq, status)| Attempt {

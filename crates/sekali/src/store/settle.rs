@@ -111,9 +111,10 @@ fn settling<'s>(
         let status = answer.map(|(.., status)| i64::from(*status));
         rows.push_both(row, [written.into(), status.into()]);
     }
-    match kept.is_empty() {
-        true => Change::update(&SETTLE, rows),
-        false => Change::update(&SETTLE_ANSWERED, rows),
+    if kept.is_empty() {
+        Change::update(&SETTLE, rows)
+    } else {
+        Change::update(&SETTLE_ANSWERED, rows)
     }
 }
 
@@ -168,8 +169,7 @@ impl Ended<'_> {
             outbox::queue(self.messages),
         ];
         changes.extend(self.entities.map(|states| entities::save(states, now_ms)));
-        let changed = conn.change_all(&changes).await;
-        let changed = changed.step("settle events")?;
+        let changed = conn.change_all(&changes).await.step("settle events")?;
         let is_held = [
             (changed[0], self.settlements.len()),
             (changed[1] + changed[2], self.left.len()),

@@ -52,8 +52,12 @@ impl Transaction for ReadStrains {
         match conn {
             Conn::Sqlite { .. } => Ok(Vec::new()),
             Conn::Postgres { .. } => {
-                let oldest = conn.fetch_one(OLDEST, &[], |row| row.opt_int(0)).await;
-                let seconds = oldest.step(Self::STEP)?.flatten().unwrap_or(0);
+                let seconds = conn
+                    .fetch_one(OLDEST, &[], |row| row.opt_int(0))
+                    .await
+                    .step(Self::STEP)?
+                    .flatten()
+                    .unwrap_or(0);
                 let seconds = u64::try_from(seconds).unwrap_or(0);
                 let old = (seconds >= OLD).then_some(Strain::OldTransaction { seconds });
                 Ok(old.into_iter().collect())
@@ -68,8 +72,10 @@ impl Transaction for ReadStrains {
 
 fn small(settings: &[(String, String)]) -> Vec<Strain> {
     let bytes = |name: &str| {
-        let found = settings.iter().find(|(setting, _)| setting == name);
-        found.and_then(|(_, bytes)| bytes.parse::<u64>().ok())
+        settings
+            .iter()
+            .find(|(setting, _)| setting == name)
+            .and_then(|(_, bytes)| bytes.parse::<u64>().ok())
     };
     let log = match bytes("innodb_redo_log_capacity") {
         Some(bytes) => ("innodb_redo_log_capacity", Some(bytes)),

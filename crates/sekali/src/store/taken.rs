@@ -146,29 +146,32 @@ impl Taken {
     /// Counts how many of these events are held before the first that is not.
     pub(crate) fn holding(&self, seqs: impl Iterator<Item = i64>) -> usize {
         let parked: HashSet<i64> = self.parked.iter().copied().collect();
-        let queued = self.parcels.iter().flat_map(|(_, seqs)| seqs);
-        let queued: HashSet<i64> = queued.copied().collect();
+        let queued: HashSet<i64> = self
+            .parcels
+            .iter()
+            .flat_map(|(_, seqs)| seqs)
+            .copied()
+            .collect();
         seqs.take_while(|seq| parked.contains(seq) || queued.contains(seq))
             .count()
     }
 
     /// Returns what is left of the parcels that some of these events are in, once they are done.
     pub(crate) fn left_after(&self, is_done: impl Fn(i64) -> bool) -> Vec<Left> {
-        let touched = self
-            .parcels
+        self.parcels
             .iter()
-            .filter(|(_, seqs)| seqs.iter().any(|seq| is_done(*seq)));
-        let left = touched.map(|(id, seqs)| {
-            let seqs: Vec<i64> = seqs.iter().copied().filter(|seq| !is_done(*seq)).collect();
-            Left::new(*id, &self.token, &seqs)
-        });
-        left.collect()
+            .filter(|(_, seqs)| seqs.iter().any(|seq| is_done(*seq)))
+            .map(|(id, seqs)| {
+                let seqs: Vec<i64> = seqs.iter().copied().filter(|seq| !is_done(*seq)).collect();
+                Left::new(*id, &self.token, &seqs)
+            })
+            .collect()
     }
 
     /// Returns all parcels as they are held.
     pub(super) fn left(&self) -> Vec<Left> {
-        let parcels = self.parcels.iter();
-        parcels
+        self.parcels
+            .iter()
             .map(|(id, seqs)| Left::new(*id, &self.token, seqs))
             .collect()
     }
@@ -214,15 +217,22 @@ pub(super) async fn see<T: Send>(
     mut read: impl FnMut(&Row<'_>, Option<&str>) -> Result<Option<T>, DbError> + Send,
 ) -> Result<Seen<T>> {
     let queued = taken.parcels.iter().flat_map(|(_, seqs)| seqs);
-    let parked = taken.parked.iter().map(|seq| (*seq, true));
-    let wanted: Vec<(i64, bool)> = parked.chain(queued.map(|seq| (*seq, false))).collect();
+    let wanted: Vec<(i64, bool)> = taken
+        .parked
+        .iter()
+        .map(|seq| (*seq, true))
+        .chain(queued.map(|seq| (*seq, false)))
+        .collect();
     let numbers: Rows<'_> = wanted.iter().map(|(seq, _)| *seq).collect();
-    let found = conn.select_all(rows, &numbers, |index, row| {
-        let token = wanted[index].1.then_some(&*taken.token);
-        Ok((index, read(row, token)?))
-    });
-    let found = found.await.step("read what was claimed")?;
-    let mut found: HashMap<usize, Option<T>> = found.into_iter().collect();
+    let mut found: HashMap<usize, Option<T>> = conn
+        .select_all(rows, &numbers, |index, row| {
+            let token = wanted[index].1.then_some(&*taken.token);
+            Ok((index, read(row, token)?))
+        })
+        .await
+        .step("read what was claimed")?
+        .into_iter()
+        .collect();
     let mut seen = Seen::from(Vec::with_capacity(wanted.len()));
     for (index, (seq, _)) in wanted.into_iter().enumerate() {
         match found.remove(&index) {
@@ -258,9 +268,12 @@ impl Transaction for ReadTaken {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Seen<Claimed>> {
         let taken = &self.taken;
-        let read = |row: &Row<'_>, token: Option<&str>| match is_held(row, [15, 18, 19], token)? {
-            true => claimed(row, token, taken).map(Some),
-            false => Ok(None),
+        let read = |row: &Row<'_>, token: Option<&str>| {
+            if is_held(row, [15, 18, 19], token)? {
+                claimed(row, token, taken).map(Some)
+            } else {
+                Ok(None)
+            }
         };
         let mut events = see(conn, taken, &EVENTS, read).await?;
         let without_body = events.held.iter().filter(|event| event.body.is_none());

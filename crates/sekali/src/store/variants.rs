@@ -20,8 +20,9 @@ pub(super) async fn keep_variant(conn: &mut Conn<'_>, seq: i64, delivery: &Deliv
     const STEP: &str = "keep a variant";
     if !conn.is_local() {
         // Another node may be at the same: nothing is kept twice, and no more than may be.
-        let locked = conn.fetch_one(LOCK, &[seq.into()], |_| Ok(())).await;
-        locked.step(STEP)?;
+        conn.fetch_one(LOCK, &[seq.into()], |_| Ok(()))
+            .await
+            .step(STEP)?;
     }
     let (event, at) = (&delivery.event, delivery.received_at);
     let hash = Value::Bytes(&event.payload_hash);
@@ -50,6 +51,5 @@ pub(super) async fn keep_variant(conn: &mut Conn<'_>, seq: i64, delivery: &Deliv
         Value::Text(&event.headers),
         Value::Bytes(&event.body),
     ];
-    let kept = conn.execute(INSERT, &values).await;
-    kept.step(STEP).map(drop)
+    conn.execute(INSERT, &values).await.step(STEP).map(drop)
 }

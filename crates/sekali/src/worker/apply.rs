@@ -93,11 +93,15 @@ impl Transaction for Apply {
     }
 
     fn routines(&self) -> impl Iterator<Item = &Routine> + Send {
-        let planned = self.events[self.range.clone()].iter().flat_map(|prepared| {
-            let plans = prepared.plans.iter();
-            plans.map(|(effect, _)| &prepared.source.effects[*effect])
-        });
-        planned.flat_map(Effect::routines)
+        self.events[self.range.clone()]
+            .iter()
+            .flat_map(|prepared| {
+                prepared
+                    .plans
+                    .iter()
+                    .map(|(effect, _)| &prepared.source.effects[*effect])
+            })
+            .flat_map(Effect::routines)
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Applied> {
@@ -116,13 +120,17 @@ impl Transaction for Apply {
             if index > 0 && is_full {
                 break;
             }
-            let entity = keys[index].as_ref();
-            let entity = entity.and_then(|key| Some((key, states.get_mut(key)?)));
+            let entity = keys[index]
+                .as_ref()
+                .and_then(|key| Some((key, states.get_mut(key)?)));
             batch.take(conn, (index, prepared), entity).await?;
         }
         batch.flush(conn).await?;
-        let done = batch.done.iter().map(|done| events[done.index].event.seq);
-        let done: HashSet<i64> = done.collect();
+        let done: HashSet<i64> = batch
+            .done
+            .iter()
+            .map(|done| events[done.index].event.seq)
+            .collect();
         let answers = batch.answers();
         let kept = kept(&answers);
         let waited_for = batch.waited_for(events, &self.taken, &answers);
@@ -131,8 +139,9 @@ impl Transaction for Apply {
             .iter()
             .map(|handed| handed.message(&self.in_order))
             .collect();
-        let messages = write_messages(conn, &messages, now).await;
-        let messages = messages.map_err(narrowed)?;
+        let messages = write_messages(conn, &messages, now)
+            .await
+            .map_err(narrowed)?;
         let ended = Ended {
             kept: &kept,
             answers: &waited_for,

@@ -153,9 +153,10 @@ impl<'e> Batch<'e> {
             // Whether its turn has come is asked of the database, which has to know of the events before.
             self.settle(conn).await?;
         }
-        let judged = match self.has_parts {
-            true => self.apply_part(conn, (index, prepared), entity).await?,
-            false => Some(self.apply(conn, (index, prepared), entity).await?),
+        let judged = if self.has_parts {
+            self.apply_part(conn, index, prepared, entity).await?
+        } else {
+            Some(self.apply(conn, index, prepared, entity).await?)
         };
         let Some(judged) = judged else {
             return Ok(());
@@ -203,19 +204,22 @@ impl<'e> Batch<'e> {
             let prepared = &self.events[done.index];
             let mut decisions = untold.decisions;
             let is_unchanged = |effect: &Effect| {
-                let mut all = unchanged.iter();
-                all.any(|(index, other)| *index == done.index && std::ptr::eq(*other, effect))
+                unchanged
+                    .iter()
+                    .any(|(index, other)| *index == done.index && std::ptr::eq(*other, effect))
             };
-            let effects = decisions.iter_mut().zip(&prepared.plans);
-            let left =
-                effects.filter(|(_, (effect, _))| is_unchanged(&prepared.source.effects[*effect]));
-            let left = left.map(|(decision, _)| decision.leave_unchanged()).count();
+            let left = decisions
+                .iter_mut()
+                .zip(&prepared.plans)
+                .filter(|(_, (effect, _))| is_unchanged(&prepared.source.effects[*effect]))
+                .map(|(decision, _)| decision.leave_unchanged())
+                .count();
             if let (Some(verdict), 1..) = (untold.verdict, left) {
                 done.settlement = settlement(prepared, &decisions, verdict);
             }
             let told = serde_json::to_string(&decisions).unwrap_or_default();
             done.took = untold.took + share;
-            let rows = attempt_rows(prepared, &done.settlement, told, (self.now, done.took));
+            let rows = attempt_rows(prepared, &done.settlement, told, self.now, done.took);
             self.attempts.extend(rows);
         }
         Ok(())
@@ -239,15 +243,18 @@ impl<'e> Batch<'e> {
     /// Returns the positions of the events that are done and not noted yet.
     pub(super) fn unnoted(&self) -> Vec<Noted<'e>> {
         let done: HashSet<i64> = self.done.iter().map(|done| done.settlement.seq).collect();
-        let about = self.about.iter();
-        let unnoted = about.filter(|(_, event)| !self.is_noted && done.contains(&event.seq));
-        unnoted.map(noted).collect()
+        self.about
+            .iter()
+            .filter(|(_, event)| !self.is_noted && done.contains(&event.seq))
+            .map(noted)
+            .collect()
     }
 
     async fn apply(
         &mut self,
         conn: &mut Conn<'_>,
-        (index, prepared): (usize, &'e Prepared),
+        index: usize,
+        prepared: &'e Prepared,
         mut entity: Option<(&'e EntityKey, &mut EntityState)>,
     ) -> Result<Judged<'e>> {
         if let Some((key, state)) = &mut entity {
@@ -303,10 +310,10 @@ impl<'e> Batch<'e> {
             let effect = &prepared.source.effects[*effect];
             if let Some(row) = row {
                 self.writes
-                    .add(conn, (index, effect), row, is_guarded)
+                    .add(conn, index, effect, row, is_guarded)
                     .await?;
             } else if let (true, Ok(plan)) = (decision.runs(), plan) {
-                self.run(conn, index, (effect, plan), decision).await?;
+                self.run(conn, index, effect, plan, decision).await?;
             }
         }
         if self.is_careful {
@@ -337,7 +344,8 @@ impl<'e> Batch<'e> {
         &mut self,
         conn: &mut Conn<'_>,
         index: usize,
-        (effect, plan): (&'e Effect, &'e Plan),
+        effect: &'e Effect,
+        plan: &'e Plan,
         decision: &Decision<'_>,
     ) -> Result<()> {
         let of = (index, effect);

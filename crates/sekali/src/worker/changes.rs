@@ -65,7 +65,7 @@ pub async fn changes(
                 continue;
             };
             let open = without_private(&body).into();
-            for (row, only, [cells, shown]) in written(source, &event, ([&body, &open], had)) {
+            for (row, only, [cells, shown]) in written(source, &event, [&body, &open], had) {
                 let told = (event.seq, row);
                 changes.extend(write(&mut rows, told, only, cells, shown));
             }
@@ -78,11 +78,12 @@ pub async fn changes(
 fn written<'s, 'h>(
     source: &'s Source,
     event: &Claimed,
-    (bodies, had): ([&Bytes; 2], &'h AppliedEffects),
+    bodies: [&Bytes; 2],
+    had: &'h AppliedEffects,
 ) -> impl Iterator<Item = (&'s Row, Option<&'h [String]>, [Vec<Cell>; 2])> {
     let kept = headers::read(&event.headers);
     let [all, shown] = bodies.map(|body| {
-        plans(source, &mut event.clone(), (&kept, body), |effect| {
+        plans(source, &mut event.clone(), &kept, body, |effect| {
             effect.row().is_some()
         })
         .0

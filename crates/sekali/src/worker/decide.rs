@@ -89,8 +89,10 @@ impl<'a> Decision<'a> {
 
     /// Returns the state that is reached, where a step is taken.
     pub(super) fn reaches(&self) -> Option<&str> {
-        let step = self.step.as_ref().filter(|_| self.runs());
-        step.map(|[_, to]| to.as_str())
+        self.step
+            .as_ref()
+            .filter(|_| self.runs())
+            .map(|[_, to]| to.as_str())
     }
 }
 
@@ -242,7 +244,8 @@ pub(super) fn attempt_rows(
     prepared: &Prepared,
     settlement: &Settlement,
     decisions: String,
-    (now, took): (i64, Duration),
+    now: i64,
+    took: Duration,
 ) -> Vec<Attempt> {
     let event = &prepared.event;
     let row = Attempt {

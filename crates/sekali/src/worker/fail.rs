@@ -178,12 +178,11 @@ fn retry_or_give_up(event: &Claimed, failure: &Failure, retry: Retry, now_ms: i6
         };
     }
     let attempt = u32::try_from(event.attempt).unwrap_or(u32::MAX);
-    let next_attempt_in = match failure.is_permanent {
-        true => None,
-        false => {
-            let after = retry.after(attempt, fastrand::f64());
-            after.map(|after| failure.retry_after.unwrap_or(after))
-        }
+    let next_attempt_in = if failure.is_permanent {
+        None
+    } else {
+        let after = retry.after(attempt, fastrand::f64());
+        after.map(|after| failure.retry_after.unwrap_or(after))
     };
     let status = match next_attempt_in {
         Some(_) => Status::Failed,

@@ -30,8 +30,9 @@ impl Worker {
         let (began, shares) = (Instant::now(), &self.claims.shares);
         let sources: Vec<Arc<str>> = events.iter().map(|of| of.source.id.clone()).collect();
         let is_time = |_: &Prepared| ready(began.elapsed() < shares.longest());
-        let begun = stream::iter(events).take_while(is_time);
-        let calls = begun.map(|prepared| self.forward(prepared));
+        let calls = stream::iter(events)
+            .take_while(is_time)
+            .map(|prepared| self.forward(prepared));
         let called: Vec<_> = calls.buffered(CALLS_AT_ONCE as usize).collect().await;
         let sources = sources[..called.len()].iter().map(|id| &**id);
         shares.took(sources.clone(), began.elapsed());

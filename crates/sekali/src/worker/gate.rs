@@ -56,7 +56,7 @@ pub(super) async fn gate(
         .as_ref()
         .is_some_and(|position| is_regressed(&event.position, position));
     if verdict.standing == Standing::Newer {
-        match gap(conn, prepared, (key, state), now_ms).await? {
+        match gap(conn, prepared, key, state, now_ms).await? {
             Gap::Closed => {}
             Gap::WaitsUntil(until) => return Ok(Gate::WaitsUntil(until)),
             Gap::TimedOut => verdict.gap_timed_out = true,
@@ -116,7 +116,8 @@ const GIVES_WAY_MS: i64 = 1000;
 async fn gap(
     conn: &mut Conn<'_>,
     prepared: &Prepared,
-    (key, state): (&EntityKey, &EntityState),
+    key: &EntityKey,
+    state: &EntityState,
     now_ms: i64,
 ) -> Result<Gap> {
     let (event, ordering) = (&prepared.event, &prepared.source.ordering);
@@ -138,8 +139,10 @@ async fn gap(
         return Ok(Gap::Closed);
     }
     // The gap is known since the first version behind it came, so that the wait ends for all of them together.
-    let since = waiting_since(conn, key, version).await?;
-    let until = since.unwrap_or(event.received_at).saturating_add(wait_ms);
+    let until = waiting_since(conn, key, version)
+        .await?
+        .unwrap_or(event.received_at)
+        .saturating_add(wait_ms);
     if now_ms < until {
         return Ok(Gap::WaitsUntil(until));
     }

@@ -62,6 +62,7 @@ fn order_key(to: &str, entity: &EntityKey) -> i64 {
         hasher.update(part);
     }
     let hash = hasher.finalize();
-    let first = hash[..8].iter();
-    first.fold(0_i64, |number, byte| number << 8 | i64::from(*byte))
+    hash[..8]
+        .iter()
+        .fold(0_i64, |number, byte| number << 8 | i64::from(*byte))
 }

@@ -170,12 +170,13 @@ impl Worker {
         while let Some(first) = waiting.recv().await {
             // The semaphore is never closed.
             let place = room.clone().acquire_owned().await;
-            let most = match calls {
+            let most = if calls {
                 // One application's answer is not waited for with another's.
-                true => 1,
-                false => self.claims.shares.step(std::iter::repeat(&*source.id)),
+                1
+            } else {
+                self.claims.shares.step(std::iter::repeat(&*source.id))
             };
-            let batch = gather(first, waiting, (most, &under_way)).await;
+            let batch = gather(first, waiting, most, &under_way).await;
             let going = under_way.enter(batch.len());
             let (worker, is_stopped) = (self.clone(), *stop.borrow());
             tokio::spawn(async move {
@@ -221,7 +222,8 @@ impl Worker {
 async fn gather(
     first: Waiting,
     waiting: &mut mpsc::Receiver<Waiting>,
-    (most, under_way): (usize, &UnderWay),
+    most: usize,
+    under_way: &UnderWay,
 ) -> Vec<Waiting> {
     let (mut batch, mut others) = (vec![first], under_way.subscribe());
     let end = tokio::time::Instant::now() + GATHER_WITHIN;

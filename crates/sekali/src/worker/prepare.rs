@@ -122,7 +122,7 @@ fn prepare_for(
     let (kept, body) = (headers::read(&event.headers), Bytes::from(body));
     let len = body.len();
     event.private = Private::of(&body, &source.private);
-    let (mut plans, reading) = plans(source, &mut event, (&kept, &body), is_wanted);
+    let (mut plans, reading) = plans(source, &mut event, &kept, &body, is_wanted);
     if let Some((_, Err(mut failure))) = plans.pop_if(|(_, plan)| is_unfinished(plan)) {
         failure.is_permanent = event.attempt >= FILTER_ATTEMPTS;
         return Err(Box::new((event, failure)));
@@ -162,7 +162,8 @@ fn hide(plan: &mut Result<Plan, Failure>, private: &Private) {
 pub(super) fn plans(
     source: &Source,
     event: &mut Claimed,
-    (kept, body): (&HeaderMap, &Bytes),
+    kept: &HeaderMap,
+    body: &Bytes,
     is_wanted: Wanted,
 ) -> (Plans, Reading) {
     source.mapping.look(kept, body, |lookup| {
@@ -174,9 +175,11 @@ pub(super) fn plans(
             // For `event:occurred_at`, and for an entity that has no event yet.
             event.position.occurred_at = Some(event.received_at.saturating_mul(1_000_000));
         }
-        let effects = source.effects.iter().enumerate();
-        let matching =
-            effects.filter(|(_, effect)| is_wanted(effect) && effect.matches(&event.event_type));
+        let matching = source
+            .effects
+            .iter()
+            .enumerate()
+            .filter(|(_, effect)| is_wanted(effect) && effect.matches(&event.event_type));
         let plan = |(index, effect): (usize, &Effect)| match effect.is_meant(lookup.view.document())
         {
             Ok(true) => Some((index, effect.plan(event, &lookup))),

@@ -145,8 +145,10 @@ impl Worker {
 
     /// Tells whether any source hands events on to a destination.
     fn knows(&self, to: &str) -> bool {
-        let mut effects = self.sources.iter().flat_map(|source| &source.effects);
-        effects.any(|effect| effect.destination() == Some(to))
+        self.sources
+            .iter()
+            .flat_map(|source| &source.effects)
+            .any(|effect| effect.destination() == Some(to))
     }
 
     /// Chooses the events whose bodies are meant, and plans what they are handed on as.
@@ -156,8 +158,10 @@ impl Worker {
         events: impl Iterator<Item = PastEvent>,
         passed_over: &mut usize,
     ) -> Result<Again> {
-        let filter = replay.payload_filter.as_deref().map(Filter::parse);
-        let filter = filter
+        let filter = replay
+            .payload_filter
+            .as_deref()
+            .map(Filter::parse)
             .transpose()
             .map_err(|problem| Error::Conflict { problem })?;
         let (mut seqs, mut planned) = (Vec::new(), Vec::new());
@@ -251,8 +255,10 @@ fn handed<'e>(event: &'e Planned, to: &'e Arc<str>) -> impl Iterator<Item = Hand
 }
 
 fn hands_on(prepared: &Prepared, to: &str) -> bool {
-    let mut plans = prepared.plans.iter();
-    plans.any(|(index, _)| prepared.source.effects[*index].destination() == Some(to))
+    prepared
+        .plans
+        .iter()
+        .any(|(index, _)| prepared.source.effects[*index].destination() == Some(to))
 }
 
 /// Moves a replay on, and does the events that are between its old and its new place.
@@ -279,17 +285,20 @@ impl Transaction for Step {
         let (replayed, refused) = match &self.again {
             Again::Apply(seqs) => self.apply(conn, seqs).await?,
             Again::HandOn { to, events } => {
-                let handed = events.iter().flat_map(|event| handed(event, to));
-                let messages: Vec<_> = handed.map(|one| one.message(&self.in_order)).collect();
-                let stand = events
+                let messages: Vec<_> = events
                     .iter()
-                    .map(|event| (event.prepared.event.seq, event.status));
-                let stand: Vec<_> = stand.collect();
-                hand_on_again(conn, &messages, &stand, (&self.note, now)).await?;
+                    .flat_map(|event| handed(event, to))
+                    .map(|one| one.message(&self.in_order))
+                    .collect();
+                let stand: Vec<_> = events
+                    .iter()
+                    .map(|event| (event.prepared.event.seq, event.status))
+                    .collect();
+                hand_on_again(conn, &messages, &stand, &self.note, now).await?;
                 (events.len(), 0)
             }
         };
-        count_replayed(conn, &self.moved.id, (replayed, refused + self.passed_over)).await?;
+        count_replayed(conn, &self.moved.id, replayed, refused + self.passed_over).await?;
         Ok(true)
     }
 }

@@ -120,15 +120,18 @@ impl Worker {
 
     fn transaction(&self, events: &Arc<[Prepared]>, round: &Round, taken: Taken) -> Apply {
         let range = round.range.clone();
-        let effects = events[range.clone()].iter();
-        let effects = effects.flat_map(|prepared| &prepared.source.effects);
-        let longest = effects.filter_map(Effect::timeout).max();
+        let longest = events[range.clone()]
+            .iter()
+            .flat_map(|prepared| &prepared.source.effects)
+            .filter_map(Effect::timeout)
+            .max();
         let only = (range.len() == 1).then(|| &events[range.start]);
         let is_last_try = only
             .is_some_and(|only| only.event.attempt >= i64::from(only.source.retry.max_attempts));
-        let budget = match self.claims.store.is_alone() {
-            true => self.claims.limits.apply_budget,
-            false => self.claims.limits.lease / 3,
+        let budget = if self.claims.store.is_alone() {
+            self.claims.limits.apply_budget
+        } else {
+            self.claims.limits.lease / 3
         };
         Apply {
             events: events.clone(),
@@ -143,10 +146,11 @@ impl Worker {
                 .unwrap_or_default()
                 .max(self.claims.limits.effect_timeout),
             in_order: self.in_order.clone(),
-            gives_way_after: match is_last_try {
+            gives_way_after: if is_last_try {
                 // Deliveries wait longer for it, once, or it could never be applied under steady load.
-                true => self.claims.limits.effect_timeout / 4,
-                false => self.claims.limits.apply_budget,
+                self.claims.limits.effect_timeout / 4
+            } else {
+                self.claims.limits.apply_budget
             },
         }
     }

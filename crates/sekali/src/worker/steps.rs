@@ -49,7 +49,7 @@ pub(super) async fn judge(
             }
             continue;
         };
-        let met = meet(conn, writes, (index, effect), (transition, step), state).await?;
+        let met = meet(conn, writes, index, effect, transition, step, state).await?;
         let until = prepared
             .event
             .received_at
@@ -85,8 +85,10 @@ pub(super) async fn judge(
 async fn meet(
     conn: &mut Conn<'_>,
     writes: &mut Writes<'_>,
-    (index, effect): (usize, &Effect),
-    (transition, step): (&Transition, &PlannedStep),
+    index: usize,
+    effect: &Effect,
+    transition: &Transition,
+    step: &PlannedStep,
     state: Option<&EntityState>,
 ) -> Result<Met> {
     let initial = || transition.machine.initial().to_owned();

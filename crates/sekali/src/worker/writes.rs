@@ -145,12 +145,15 @@ impl<'e> Writes<'e> {
     pub(super) async fn add(
         &mut self,
         conn: &mut Conn<'_>,
-        (index, effect): (usize, &'e Effect),
+        index: usize,
+        effect: &'e Effect,
         (write, row): (&'e Write, ConvertedRow<'e>),
         is_guarded: bool,
     ) -> Result<()> {
-        let key = row.values().take(write.key_len());
-        let key = key.map(|value| format!("{value:?}"));
+        let key = row
+            .values()
+            .take(write.key_len())
+            .map(|value| format!("{value:?}"));
         let key = (write.table(), key.collect::<Vec<_>>());
         let is_same = |group: &Group<'_>| match group.work {
             Work::Write {
@@ -179,7 +182,7 @@ impl<'e> Writes<'e> {
             is_guarded,
             rows: Vec::new(),
         };
-        if let Work::Write { rows, .. } = self.join(place, (index, effect), work) {
+        if let Work::Write { rows, .. } = self.join(place, index, effect, work) {
             rows.push(row);
         }
         Ok(())
@@ -201,12 +204,13 @@ impl<'e> Writes<'e> {
         let last = self.groups.len().checked_sub(1);
         let last = last.filter(|last| self.groups[*last].is_of(effect));
         let work = Work::Statements(routine, Vec::new());
-        if let Work::Statements(_, rows) = self.join(last, (index, effect), work) {
+        if let Work::Statements(_, rows) = self.join(last, index, effect, work) {
             rows.push(values(cells));
         }
-        match is_kept {
-            true => Ok(()),
-            false => self.flush(conn).await,
+        if is_kept {
+            Ok(())
+        } else {
+            self.flush(conn).await
         }
     }
 
@@ -214,7 +218,8 @@ impl<'e> Writes<'e> {
     fn join(
         &mut self,
         group: Option<usize>,
-        (index, effect): (usize, &'e Effect),
+        index: usize,
+        effect: &'e Effect,
         work: Work<'e>,
     ) -> &mut Work<'e> {
         if self.events.last() != Some(&index) {
@@ -272,16 +277,17 @@ impl<'e> Writes<'e> {
     ) -> Result<StoredAnswer> {
         let began = self.alone(conn, effect).await?;
         let within = effect.timeout().unwrap_or(self.timeout);
-        let handled = match conn.is_local() {
+        let handled = if conn.is_local() {
             // The one writer waits for nothing else.
-            true => match run(handler, event, conn).now_or_never() {
+            match run(handler, event, conn).now_or_never() {
                 Some(handled) => handled,
                 None => Err(Ended::Failed(waited(effect))),
-            },
-            false => match tokio::time::timeout(within, run(handler, event, conn)).await {
+            }
+        } else {
+            match tokio::time::timeout(within, run(handler, event, conn)).await {
                 Ok(handled) => handled,
                 Err(_) => Err(Ended::Database(DbError::TooSlow(within))),
-            },
+            }
         };
         let handled = match handled {
             Ok(answer) => Ok(answer),
@@ -312,8 +318,12 @@ impl<'e> Writes<'e> {
         self.rows.clear();
         let events = std::mem::take(&mut self.events);
         let began = Instant::now();
-        let timeouts = self.groups.iter().map(|group| group.effect.timeout());
-        let timeout = timeouts.map(|own| own.unwrap_or(self.timeout)).max();
+        let timeout = self
+            .groups
+            .iter()
+            .map(|group| group.effect.timeout())
+            .map(|own| own.unwrap_or(self.timeout))
+            .max();
         conn.guard(timeout.unwrap_or(self.timeout), self.gives_way_after);
         for group in std::mem::take(&mut self.groups) {
             let ran = match &group.work {
@@ -325,8 +335,7 @@ impl<'e> Writes<'e> {
                 Work::Statements(routine, rows) => {
                     let ran = routine.run(conn, rows).await;
                     ran.map(|ran| {
-                        let places = group.places.iter().zip(ran);
-                        let unchanged = places.filter(|(_, ran)| !ran);
+                        let unchanged = group.places.iter().zip(ran).filter(|(_, ran)| !ran);
                         self.unchanged
                             .extend(unchanged.map(|(place, _)| (*place, group.effect)));
                         Ran::Done

@@ -42,9 +42,10 @@ async fn a_number_arrives_digit_by_digit_or_is_refused() {
         rig.accept("pay", body).await;
         rig.drain().await;
         let event = rig.event(id).await;
-        let expected = match fits {
-            true => ("processed", None),
-            false => ("dead_letter", Some("value_out_of_range")),
+        let expected = if fits {
+            ("processed", None)
+        } else {
+            ("dead_letter", Some("value_out_of_range"))
         };
         let stands = (event.status.as_str(), event.reason.as_deref());
         assert_eq!(stands, expected, "{value}");

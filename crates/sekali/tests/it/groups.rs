@@ -35,8 +35,11 @@ fn group(rig: &Rig, bodies: &[String]) -> Vec<Delivery> {
 
 /// Admits the array of some bodies.
 async fn admit(rig: &Rig, bodies: &[String]) -> Vec<Receipt> {
-    let admitted = rig.engine.admission().admit_all(group(rig, bodies));
-    admitted.await.unwrap()
+    rig.engine
+        .admission()
+        .admit_all(group(rig, bodies))
+        .await
+        .unwrap()
 }
 
 fn start(rig: &Rig, bodies: &[String]) -> JoinHandle<Result<Vec<Receipt>>> {
@@ -280,8 +283,9 @@ async fn a_group_with_more_rows_than_the_limit_goes_alone() {
     })
     .await;
     let lens = [1, 10, 1, 2, 1, 3, 4, 1];
-    let named = lens.iter().zip('a'..);
-    let groups: Vec<_> = named
+    let groups: Vec<_> = lens
+        .iter()
+        .zip('a'..)
         .map(|(len, name)| updates(&name.to_string(), *len))
         .collect();
     let admitted = admit_together(&rig, &groups).await;

@@ -67,8 +67,8 @@ impl Handler for Ledger {
 }
 
 fn handled() -> Vec<Source> {
-    let sources = sources(SOURCE).into_iter();
-    sources
+    sources(SOURCE)
+        .into_iter()
         .map(|source| source.handled_by(&["credit.*"], Ledger))
         .collect()
 }
@@ -176,9 +176,10 @@ async fn a_handler_that_panics_or_hides_an_error_stops_nobody() {
         assert_eq!(event.reason.as_deref(), Some("handler_failed"));
     }
     // SQLite and MySQL go on after a statement that was refused, and the credit before it counts.
-    let hidden = match super::support::store_name() == "postgres" {
-        true => "failed",
-        false => "processed",
+    let hidden = if super::support::store_name() == "postgres" {
+        "failed"
+    } else {
+        "processed"
     };
     rig.settled("h", hidden).await;
     let expected = if is_sqlite || hidden == "processed" {

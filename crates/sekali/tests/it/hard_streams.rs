@@ -118,11 +118,11 @@ impl Stream {
     pub(crate) fn absent_kinds(&self) -> Vec<&'static str> {
         let pairs = |holds: &dyn Fn(&Event, &Event) -> bool| {
             self.events.iter().any(|a| {
-                let others = self
-                    .events
+                self.events
                     .iter()
-                    .filter(|b| a.entity == b.entity && a != *b);
-                others.into_iter().any(|b| holds(a, b))
+                    .filter(|b| a.entity == b.entity && a != *b)
+                    .into_iter()
+                    .any(|b| holds(a, b))
             })
         };
         let same_place = |a: &Event, b: &Event| a.version == b.version && a.at == b.at;
@@ -207,8 +207,11 @@ impl Stream {
         last: &BTreeMap<String, Event>,
     ) -> Vec<String> {
         let row = |event: &Event| vec![event.title.clone(), event.id.clone()];
-        let live = last.iter().filter(|(_, event)| !event.is_delete());
-        let rows = live.map(|(key, event)| (key.clone(), row(event))).collect();
+        let rows = last
+            .iter()
+            .filter(|(_, event)| !event.is_delete())
+            .map(|(key, event)| (key.clone(), row(event)))
+            .collect();
         let found = rig.query("select entity, title, event from docs").await;
         let mut mismatches = differences("row", &rows, found);
         let entity = |event: &Event| {
@@ -246,8 +249,10 @@ impl Stream {
                 _ => true,
             }
         };
-        let wrong = rows.into_iter().filter(is_wrong);
-        wrong.map(|row| row.join(" ")).collect()
+        rows.into_iter()
+            .filter(is_wrong)
+            .map(|row| row.join(" "))
+            .collect()
     }
 }
 

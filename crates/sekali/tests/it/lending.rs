@@ -149,10 +149,10 @@ async fn a_lease_that_nobody_answers_runs_out_and_its_worker_is_too_late() {
     assert!(matches!(late, Err(Error::Conflict { .. })), "{late:?}");
     done(&rig, &second).await.unwrap();
     let sends = rig.story("e").await.sends;
-    let sends = sends
+    let told: Vec<_> = sends
         .iter()
-        .map(|one| (&*one.status, one.reason.as_deref()));
-    let told: Vec<_> = sends.collect();
+        .map(|one| (&*one.status, one.reason.as_deref()))
+        .collect();
     assert_eq!(
         told,
         [("failed", Some("lease_expired")), ("processed", None)]

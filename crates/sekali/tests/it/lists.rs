@@ -28,9 +28,13 @@ async fn events_are_chosen_by_reason_and_by_when_they_were_received() {
     rig.accept("docs", update("dead", "other", 1)).await;
     rig.settled("dead", "dead_letter").await;
     let list = async |filter: EventFilter| {
-        let page = rig.engine.store().read(newest(9, filter)).await;
-        let events = page.unwrap().events.into_iter();
-        events
+        rig.engine
+            .store()
+            .read(newest(9, filter))
+            .await
+            .unwrap()
+            .events
+            .into_iter()
             .map(|event| event.event_id)
             .collect::<Vec<_>>()
             .join(" ")

@@ -188,9 +188,10 @@ impl Run {
 
     /// Draws where and when a node meets trouble, and what it has to do meanwhile.
     fn trouble(&mut self) -> (Vec<Request>, usize, (Duration, Moment)) {
-        let moment = match self.dice.bool() {
-            true => Moment::Before,
-            false => Moment::After,
+        let moment = if self.dice.bool() {
+            Moment::Before
+        } else {
+            Moment::After
         };
         let after = [0, 0, 1000, 4000][self.dice.usize(..4)];
         let (sent, node) = (self.requests(), self.dice.usize(..world::NODES));
@@ -205,8 +206,7 @@ impl Run {
         let before = self.world.stored();
         let outcomes = by(&mut self.world, sent.clone());
         let after = self.world.stored();
-        self.answers
-            .note_unheard(&sent, &outcomes, (&before, &after));
+        self.answers.note_unheard(&sent, &outcomes, &before, &after);
         self.answers.note(&sent, outcomes);
         self.world.torn(&sent, &before)
     }

@@ -208,9 +208,10 @@ async fn steps_end_the_same_in_every_order_of_arrival() {
                 rig.accept("pay", step(status, status)).await;
             }
             rig.drain().await;
-            let state = match settings.is_empty() {
-                true => rig.column("select state from webhook_entities").await,
-                false => rig.column("select status from orders where id = 'a'").await,
+            let state = if settings.is_empty() {
+                rig.column("select state from webhook_entities").await
+            } else {
+                rig.column("select status from orders where id = 'a'").await
             };
             ends.insert(state);
             for status in order {

@@ -163,10 +163,10 @@ async fn things_are_found_by_id_and_listed_by_type() {
     };
     let ids = async |list: ListEntities| {
         let rows = store.read(list).await.unwrap();
-        let rows = rows
-            .iter()
-            .map(|row| format!("{}:{}", row.entity_type, row.entity_id));
-        rows.collect::<Vec<_>>().join(" ")
+        rows.iter()
+            .map(|row| format!("{}:{}", row.entity_type, row.entity_id))
+            .collect::<Vec<_>>()
+            .join(" ")
     };
     assert_eq!(ids(list(None, 3)).await, "order:a order:b refund:a");
     assert_eq!(ids(list(Some(("refund", "a")), 3)).await, "user:c");

@@ -55,8 +55,10 @@ pub(crate) fn badly_answered(outcomes: &HashMap<String, Vec<Outcome>>) -> Vec<St
         let count = |wanted| outcomes.iter().filter(|found| **found == wanted).count();
         count(Outcome::Accepted) != 1 || count(Outcome::Duplicate) != outcomes.len() - 1
     };
-    let bad = outcomes.iter().filter(|(_, outcomes)| is_bad(outcomes));
-    bad.map(|(id, outcomes)| format!("{id}: {outcomes:?}"))
+    outcomes
+        .iter()
+        .filter(|(_, outcomes)| is_bad(outcomes))
+        .map(|(id, outcomes)| format!("{id}: {outcomes:?}"))
         .collect()
 }
 
@@ -103,8 +105,10 @@ async fn real_events_in_any_order_end_in_the_expected_state() {
 fn assert_every_kind(seeds: std::ops::RangeInclusive<u64>) {
     let absent = seeds.map(|seed| Stream::generate(seed).absent_kinds());
     let in_all = absent.reduce(|in_all, absent| {
-        let still = in_all.into_iter().filter(|kind| absent.contains(kind));
-        still.collect()
+        in_all
+            .into_iter()
+            .filter(|kind| absent.contains(kind))
+            .collect()
     });
     assert_eq!(in_all.expect("a run has streams"), [""; 0]);
 }

@@ -30,8 +30,14 @@ async fn row(rig: &Rig, id: &str) -> ReplayRow {
         status: None,
         limit: 100,
     };
-    let rows = rig.engine.store().read(list).await.unwrap();
-    rows.into_iter().find(|row| row.id == id).unwrap()
+    rig.engine
+        .store()
+        .read(list)
+        .await
+        .unwrap()
+        .into_iter()
+        .find(|row| row.id == id)
+        .unwrap()
 }
 
 async fn done(rig: &Rig, id: &str) -> ReplayRow {
@@ -196,8 +202,9 @@ async fn two_processes_replay_each_event_once() {
         clock: rig.engine.clock().clone(),
         ..EngineOptions::new(Sources::new(sources(&docs(""))).unwrap())
     };
-    let other = Engine::start(rig.engine.store().clone(), others);
-    let other = other.await.unwrap();
+    let other = Engine::start(rig.engine.store().clone(), others)
+        .await
+        .unwrap();
     let id = start(&rig, replay(EventFilter::default())).await;
     let row = done(&rig, &id).await;
     assert_eq!((row.replayed, row.passed_over), (700, 0), "{row:?}");

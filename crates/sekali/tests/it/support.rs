@@ -262,8 +262,11 @@ impl Rig {
 
     pub(crate) async fn story(&self, id: &str) -> Story {
         let (id, source) = (id.to_owned(), None);
-        let shown = self.engine.store().read(ShowEvent { id, source }).await;
-        shown.unwrap()
+        self.engine
+            .store()
+            .read(ShowEvent { id, source })
+            .await
+            .unwrap()
     }
 
     /// Returns an event's status and reason.

@@ -8,9 +8,10 @@ use super::support::{Options, Rig, sources};
 
 /// Makes a source after a preset, which gets ids, types and times from the test.
 fn table(preset: &Preset) -> String {
-    let needed = preset.settings.iter();
-    let needed = needed.filter(|(_, rule)| rule.default.is_none() && !rule.optional);
-    let settings: Vec<String> = needed
+    let settings: Vec<String> = preset
+        .settings
+        .iter()
+        .filter(|(_, rule)| rule.default.is_none() && !rule.optional)
         .map(|(name, _)| format!("{name} = \"env:X\""))
         .collect();
     format!(

@@ -20,8 +20,9 @@ fn subscriptions(settings: &str) -> String {
 
 /// An event of Stripe's; `before` is the status that it changed.
 fn stripe(id: &str, kind: &str, status: &str, before: Option<&str>, at: i64) -> String {
-    let before = before.map(|before| format!(r#","previous_attributes":{{"status":"{before}"}}"#));
-    let before = before.unwrap_or_default();
+    let before = before
+        .map(|before| format!(r#","previous_attributes":{{"status":"{before}"}}"#))
+        .unwrap_or_default();
     format!(
         r#"{{"id":"evt_{id}","type":"customer.subscription.{kind}","created":{at},"data":{{"object":{{"id":"sub_1","object":"subscription","status":"{status}","n":1}}{before}}}}}"#
     )

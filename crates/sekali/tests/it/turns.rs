@@ -47,9 +47,10 @@ impl Handler for Worked {
     async fn handle(&self, event: Event<Work>, _: &mut Tx<'_>) -> Handled {
         // On SQLite nothing may wait for anything but its transaction.
         std::thread::sleep(Duration::from_millis(event.payload.takes_ms));
-        match event.payload.fails {
-            true => Err(HandlerError::retry("the event says so")),
-            false => Ok(StoredAnswer::ok()),
+        if event.payload.fails {
+            Err(HandlerError::retry("the event says so"))
+        } else {
+            Ok(StoredAnswer::ok())
         }
     }
 }
@@ -124,11 +125,12 @@ async fn warm_up(rig: &Rig) {
 
 /// Returns updates of 40 documents, one of which has a title of its own.
 fn last(title: &str) -> impl Iterator<Item = String> {
-    let events = (0..40).map(|number| format!("last{number}"));
-    events.map(move |id| match id.as_str() {
-        "last20" => titled(&id, &id, 1, title),
-        _ => update(&id, &id, 1),
-    })
+    (0..40)
+        .map(|number| format!("last{number}"))
+        .map(move |id| match id.as_str() {
+            "last20" => titled(&id, &id, 1, title),
+            _ => update(&id, &id, 1),
+        })
 }
 
 #[tokio::test]

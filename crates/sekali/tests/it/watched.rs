@@ -73,18 +73,22 @@ async fn what_waits_for_earlier_versions_is_listed_until_they_come() {
     let rig = Rig::start(&docs(settings)).await;
     let list = async |source: Option<&str>| {
         let source = source.map(str::to_owned);
-        let gaps = rig.engine.store().read(ListGaps { source, limit: 10 });
-        let gaps = gaps.await.unwrap().into_iter();
-        gaps.map(|gap| {
-            (
-                gap.entity_id,
-                gap.stands_at,
-                gap.lowest_waiting,
-                gap.waiting,
-                gap.since,
-            )
-        })
-        .collect::<Vec<_>>()
+        rig.engine
+            .store()
+            .read(ListGaps { source, limit: 10 })
+            .await
+            .unwrap()
+            .into_iter()
+            .map(|gap| {
+                (
+                    gap.entity_id,
+                    gap.stands_at,
+                    gap.lowest_waiting,
+                    gap.waiting,
+                    gap.since,
+                )
+            })
+            .collect::<Vec<_>>()
     };
     rig.accept("docs", update("a1", "a", 1)).await;
     for (id, version) in [("a3", 3), ("a4", 4)] {
@@ -173,9 +177,11 @@ async fn an_entity_tells_what_each_of_its_events_changed() {
     rig.drain().await;
     let source = rig.engine.sources().get("docs").unwrap().clone();
     let told = async |edit: fn(&[u8]) -> Vec<u8>| {
-        let told = changes(rig.engine.store(), &source, seqs.clone(), edit);
-        let told = told.await.unwrap().into_iter();
-        let titles = told.filter(|change| change.column == "title");
+        let titles = changes(rig.engine.store(), &source, seqs.clone(), edit)
+            .await
+            .unwrap()
+            .into_iter()
+            .filter(|change| change.column == "title");
         let pair = |change: sekali::ColumnChange| {
             let text = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
             format!("{} {}", text(change.before), text(change.after))

@@ -69,7 +69,7 @@ impl Admin {
             started_by: by.person.name.clone(),
             reason,
         };
-        self.record((by, by.act("replay.start", subject)), change)
+        self.record(by, by.act("replay.start", subject), change)
             .await
     }
 
@@ -89,7 +89,7 @@ impl Admin {
             id: id.to_owned(),
             to,
         };
-        self.record((by, by.act(action, id)), change).await?;
+        self.record(by, by.act(action, id), change).await?;
         Ok(())
     }
 }

@@ -68,7 +68,7 @@ impl Endpoints {
         A: Output,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
-        self.add(Method::GET, (path, about), answer)
+        self.add(Method::GET, path, about, answer)
     }
 
     /// Adds one that changes something; it needs an operator.
@@ -78,13 +78,14 @@ impl Endpoints {
         A: Output,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
-        self.add(Method::POST, (path, about), answer)
+        self.add(Method::POST, path, about, answer)
     }
 
     fn add<Q, A, F>(
         mut self,
         method: Method,
-        (path, about): (&str, &str),
+        path: &str,
+        about: &str,
         answer: fn(Asked<Q>) -> F,
     ) -> Self
     where
@@ -102,9 +103,10 @@ impl Endpoints {
             };
             answered.map_or_else(IntoResponse::into_response, |answer| written(&answer))
         };
-        let filter = match method == Method::POST {
-            true => MethodFilter::POST,
-            false => MethodFilter::GET,
+        let filter = if method == Method::POST {
+            MethodFilter::POST
+        } else {
+            MethodFilter::GET
         };
         self.router = self
             .router
@@ -150,8 +152,9 @@ async fn asked<Q: Input>(admin: Arc<Admin>, request: Request) -> Result<Asked<Q>
     let invalid = |error: String| Problem::invalid(error);
     let (mut parts, body) = request.into_parts();
     let mut by = By::of(person);
-    let path = RawPathParams::from_request_parts(&mut parts, &()).await;
-    let path = path.map_err(|error| invalid(error.to_string()))?;
+    let path = RawPathParams::from_request_parts(&mut parts, &())
+        .await
+        .map_err(|error| invalid(error.to_string()))?;
     let path = path
         .iter()
         .map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -159,8 +162,8 @@ async fn asked<Q: Input>(admin: Arc<Admin>, request: Request) -> Result<Asked<Q>
         let body = whole(body, MAX_BODY_BYTES).await.map_err(invalid)?;
         by.request = request_key(&by.person, &parts, &body)?;
         let text = if body.is_empty() { b"{}" } else { &body[..] };
-        let members = serde_json::from_slice::<Map<String, Value>>(text);
-        let mut members = members.map_err(|error| invalid(error.to_string()))?;
+        let mut members = serde_json::from_slice::<Map<String, Value>>(text)
+            .map_err(|error| invalid(error.to_string()))?;
         members.extend(path.map(|(name, value)| (name, Value::String(value))));
         serde_json::from_value(members.into()).map_err(|error| invalid(error.to_string()))?
     } else {
@@ -178,10 +181,10 @@ fn request_key(person: &Person, parts: &Parts, body: &[u8]) -> Result<Option<Req
     let key = key
         .to_str()
         .ok()
-        .filter(|key| (1..=255).contains(&key.len()));
-    let key = key.ok_or_else(|| {
-        Problem::invalid("Idempotency-Key: write 1 to 255 letters, digits and signs")
-    })?;
+        .filter(|key| (1..=255).contains(&key.len()))
+        .ok_or_else(|| {
+            Problem::invalid("Idempotency-Key: write 1 to 255 letters, digits and signs")
+        })?;
     let asked = Sha256::new()
         .chain_update(parts.uri.path())
         .chain_update([0]);

@@ -129,9 +129,10 @@ impl Admin {
         };
         let mut history = self.store.read(show).await?;
         hide_in_rows(&mut history.events, &self.store, &self.settings.private).await?;
-        let changes = match one.changes {
-            true => Some(self.changes(by, &history).await?),
-            false => None,
+        let changes = if one.changes {
+            Some(self.changes(by, &history).await?)
+        } else {
+            None
         };
         Ok(Entity { history, changes })
     }

@@ -146,8 +146,10 @@ struct Variant {
 
 impl Variant {
     async fn story(&self, admin: &Admin) -> Answer<(Story, i64)> {
-        let number = self.variant.parse();
-        let number = number.map_err(|_| Problem::not_found("variant", &self.variant))?;
+        let number = self
+            .variant
+            .parse()
+            .map_err(|_| Problem::not_found("variant", &self.variant))?;
         Ok((admin.story(&self.id, self.source.as_deref()).await?, number))
     }
 }

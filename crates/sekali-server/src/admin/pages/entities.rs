@@ -20,13 +20,12 @@ use crate::cli::output::{or_dash, time_ns};
 const GAPS: i64 = 50;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown((&admin, &request), "Entities", async |_| {
+    shown(&admin, &request, "Entities", async |_| {
         let fields = query(&request);
         let is_chosen = fields.iter().any(|(name, value)| name == "source" && !value.is_empty());
-        let which = match is_chosen {
-            true => Some(read::<WhichEntities>(fields)?),
-            false => None,
-        };
+        let which = if is_chosen {
+Some(read::<WhichEntities>(fields)?)} else {
+None};
         let found = match &which {
             Some(which) => admin.store.read(which.clone().list()?).await?,
             None => Vec::new(),
@@ -103,7 +102,7 @@ fn waiting(gaps: &[WaitingEntity]) -> Markup {
 }
 
 pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown((&admin, &request), "Entities", async |visitor| {
+    shown(&admin, &request, "Entities", async |visitor| {
         let one: OneEntity = read(query(&request))?;
         let Entity { history: entity, changes } = admin.entity(&visitor.by(), one).await?;
         let page = entity_page(&entity.source, &entity.scope, &entity.entity_type, &entity.entity_id);

@@ -25,14 +25,13 @@ use crate::decision::columns_note;
 const MOST_DIFFERENCES: usize = 200;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown((&admin, &request), "Events", async |visitor| {
+    shown(&admin, &request, "Events", async |visitor| {
         let fields = query(&request);
         let which: Which = read(fields.clone())?;
         let page = admin.events(&visitor.by(), &which).await?;
         let rows: Vec<_> = page.events.iter().map(event_row).collect();
         let older = page.next.map(|next| {
-            let others = fields.iter().filter(|(name, value)| name != "before" && !value.is_empty());
-            let others = others.map(|(name, value)| format!("{}={}&", part(name), part(value)));
+            let others = fields.iter().filter(|(name, value)| name != "before" && !value.is_empty()).map(|(name, value)| format!("{}={}&", part(name), part(value)));
             format!("/events?{}before={next}", others.collect::<String>())
         });
         let is_live = which.before.is_none() && which.text.is_none();
@@ -152,7 +151,7 @@ pub(super) async fn show(
     Path(seq): Path<String>,
     request: Parts,
 ) -> Response {
-    shown((&admin, &request), "Events", async |visitor| {
+    shown(&admin, &request, "Events", async |visitor| {
         let story = admin.story(&format!("#{seq}"), None).await?;
         let is_open = query(&request).iter().any(|(name, _)| name == "body");
         if is_open {
@@ -220,13 +219,17 @@ fn deliveries(story: &Story) -> Vec<Vec<Markup>> {
 
 fn attempts(story: &Story) -> Vec<Vec<Markup>> {
     let decided = |decisions: &serde_json::Value| {
-        let all = decisions.as_array().into_iter().flatten();
-        let all = all.map(|decision| {
-            let parts = ["effect", "decision", "reason"]
-                .map(|name| decision[name].as_str().unwrap_or_default());
-            parts.join(" ").trim().to_owned() + &columns_note(decision)
-        });
-        all.collect::<Vec<_>>().join("; ")
+        decisions
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|decision| {
+                let parts = ["effect", "decision", "reason"]
+                    .map(|name| decision[name].as_str().unwrap_or_default());
+                parts.join(" ").trim().to_owned() + &columns_note(decision)
+            })
+            .collect::<Vec<_>>()
+            .join("; ")
     };
     let rows = story.attempts.iter().map(|attempt| {
         let who = match attempt.attempt {
@@ -277,11 +280,12 @@ fn variants((admin, visitor): (&Admin, &Visitor), story: &Story, is_open: bool) 
             return Vec::new();
         };
         // A long body takes a moment, in which deliveries are answered as well.
-        let rows = tokio::task::block_in_place(|| {
+        tokio::task::block_in_place(|| {
             body::differences([one, other], &admin.settings.private, MOST_DIFFERENCES)
-        });
-        let rows = rows.into_iter();
-        rows.map(|row| row.map(text).to_vec()).collect()
+        })
+        .into_iter()
+        .map(|row| row.map(text).to_vec())
+        .collect()
     };
     let action = |act: &str| format!("/events/{}/{act}", story.event.seq);
     html! {

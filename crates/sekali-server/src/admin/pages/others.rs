@@ -25,7 +25,7 @@ const ACTS: i64 = 100;
 const PER_SECOND: i64 = 200;
 
 pub(super) async fn destinations(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown((&admin, &request), "Destinations", async |visitor| {
+    shown(&admin, &request, "Destinations", async |visitor| {
         let rows = admin.destinations().await?.into_iter().map(|one| {
             let action = |act: &str| format!("/destinations/{}/{act}", part(&one.id));
             let stands = match one.paused_at {
@@ -97,13 +97,12 @@ pub(super) async fn change_destination(
 }
 
 pub(super) async fn replays(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown((&admin, &request), "Replays", async |visitor| {
+    shown(&admin, &request, "Replays", async |visitor| {
         let fields = query(&request);
         let which: Which = read(fields.clone())?;
-        let chosen = match visitor.is_operator() && !fields.is_empty() {
-            true => Some(admin.count(&which).await?),
-            false => None,
-        };
+        let chosen = if visitor.is_operator() && !fields.is_empty() {
+Some(admin.count(&which).await?)} else {
+None};
         let list = ListReplays {
             status: None,
             limit: 50,
@@ -223,7 +222,7 @@ pub(super) async fn change_replay(
 }
 
 pub(super) async fn sources(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown((&admin, &request), "Sources", async |_| {
+    shown(&admin, &request, "Sources", async |_| {
         let rows = admin.sources().into_iter().map(|source| {
             vec![
                 html! { a href={ "/events?source=" (part(&source.id)) } { (source.id) } },
@@ -248,7 +247,7 @@ pub(super) async fn sources(State(admin): State<Arc<Admin>>, request: Parts) -> 
 }
 
 pub(super) async fn variants(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown((&admin, &request), "Variants", async |_| {
+    shown(&admin, &request, "Variants", async |_| {
         let list = ListVariants {
             before: None,
             limit: ACTS,
@@ -273,7 +272,7 @@ pub(super) async fn variants(State(admin): State<Arc<Admin>>, request: Parts) ->
 }
 
 pub(super) async fn audit(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown((&admin, &request), "Record", async |_| {
+    shown(&admin, &request, "Record", async |_| {
         let before = query(&request).into_iter().find(|(name, _)| name == "before");
         let list = ListActs {
             before: before.and_then(|(_, number)| number.parse().ok()),

@@ -14,7 +14,7 @@ use crate::admin::api::Overview;
 use crate::telemetry::MinuteTally;
 
 pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    super::shown((&admin, &request), "Overview", async |_| {
+    super::shown(&admin, &request, "Overview", async |_| {
         let overview = admin.overview().await?;
         Ok(html! {
             h1 { "Overview" }
@@ -59,8 +59,11 @@ fn told(overview: &Overview) -> Markup {
 }
 
 fn sources(overview: &Overview) -> Vec<Vec<Markup>> {
-    let names = overview.sources.keys().chain(overview.inbox.keys());
-    let names: std::collections::BTreeSet<&String> = names.collect();
+    let names: std::collections::BTreeSet<&String> = overview
+        .sources
+        .keys()
+        .chain(overview.inbox.keys())
+        .collect();
     let row = |name: &String| {
         let tally = overview.sources.get(name).cloned().unwrap_or_default();
         let depth = overview.inbox.get(name).cloned().unwrap_or_default();
@@ -69,8 +72,9 @@ fn sources(overview: &Overview) -> Vec<Vec<Markup>> {
             total => format!("{part} ({} %)", part * 100 / total),
         };
         let within = |share| {
-            let within = tally.answered_within_ms(share);
-            within.map_or_else(|| "-".to_owned(), |ms| format!("≤ {ms:.1} ms"))
+            tally
+                .answered_within_ms(share)
+                .map_or_else(|| "-".to_owned(), |ms| format!("≤ {ms:.1} ms"))
         };
         vec![
             html! { a href={ "/events?source=" (super::parts::part(name)) } { (name) } },
@@ -122,8 +126,12 @@ fn chart(minutes: &[MinuteTally]) -> Markup {
             ("bad", tally.forged + tally.refused + tally.unavailable),
         ]
     };
-    let most = minutes.iter().map(|minute| minute.tally.total()).max();
-    let most = most.unwrap_or_default().max(1);
+    let most = minutes
+        .iter()
+        .map(|minute| minute.tally.total())
+        .max()
+        .unwrap_or_default()
+        .max(1);
     let bars = minutes.iter().enumerate().map(|(index, minute)| {
         let mut top = HEIGHT;
         parts(minute).map(|(class, count)| {

@@ -44,15 +44,16 @@ pub(super) async fn report(store: &Store, replies: &[Reply]) -> anyhow::Result<b
         output::line(&format!("WRONG: {problem}"));
     }
     let agrees = problems.is_empty() && accepted == EVENTS.lines().count();
-    output::line(&match agrees {
-        true => format!(
+    output::line(&if agrees {
+        format!(
             "The {} documents in research_documents are exactly the expected ones.",
             found.len()
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "The documents are NOT the expected ones: {} differ, {accepted} events were accepted.",
             problems.len()
-        ),
+        )
     });
     Ok(agrees)
 }
@@ -110,11 +111,12 @@ impl Transaction for Query {
             };
             (0..columns).map(text).collect()
         };
-        let rows = conn.fetch(self.0, &[], read).await;
-        rows.map_err(|source| Error::Store {
-            step: Self::STEP,
-            source,
-        })
+        conn.fetch(self.0, &[], read)
+            .await
+            .map_err(|source| Error::Store {
+                step: Self::STEP,
+                source,
+            })
     }
 }
 

@@ -135,9 +135,10 @@ fn cloud_event(event: &StoredEvent) -> CloudEvent<'_> {
     let row = &event.row;
     let (data, data_base64) = event.body.as_deref().map(embed).unwrap_or_default();
     // Together with the id it names the event.
-    let scope = match row.scope.is_empty() {
-        true => String::new(),
-        false => format!("/{}", row.scope),
+    let scope = if row.scope.is_empty() {
+        String::new()
+    } else {
+        format!("/{}", row.scope)
     };
     CloudEvent {
         specversion: "1.0",

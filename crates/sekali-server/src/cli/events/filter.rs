@@ -49,9 +49,10 @@ fn parse_reason(text: &str) -> Result<Reason, String> {
         let near: Vec<_> = codes
             .filter(|code| words().any(|word| code.contains(word)))
             .collect();
-        match near.is_empty() {
-            true => "there is none of that name; `events list` shows those that occur".to_owned(),
-            false => format!("those like it are {}", near.join(", ")),
+        if near.is_empty() {
+            "there is none of that name; `events list` shows those that occur".to_owned()
+        } else {
+            format!("those like it are {}", near.join(", "))
         }
     })
 }

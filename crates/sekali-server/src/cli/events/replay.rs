@@ -106,7 +106,9 @@ fn check_destination(config: &Config, to: &str) -> anyhow::Result<()> {
 
 /// Returns who is at the terminal, for the record.
 fn operator() -> String {
-    let names = ["SUDO_USER", "USER", "LOGNAME"].into_iter();
-    let name = names.filter_map(environment).find(|name| !name.is_empty());
-    name.unwrap_or_else(|| "somebody".to_owned())
+    ["SUDO_USER", "USER", "LOGNAME"]
+        .into_iter()
+        .filter_map(environment)
+        .find(|name| !name.is_empty())
+        .unwrap_or_else(|| "somebody".to_owned())
 }

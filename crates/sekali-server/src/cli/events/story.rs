@@ -159,8 +159,9 @@ fn tell_attempts(story: &Story) {
             .flatten()
             .map(|decision| {
                 let text = |name: &str| decision[name].as_str().unwrap_or_default().to_owned();
-                let tie = decision["tie"].as_str();
-                let tie = tie.map(|rule| format!("(equal times: {rule} decides)"));
+                let tie = decision["tie"]
+                    .as_str()
+                    .map(|rule| format!("(equal times: {rule} decides)"));
                 let parts = [text("decision"), text("reason"), tie.unwrap_or_default()];
                 let parts = parts.into_iter().filter(|part| !part.is_empty());
                 format!(

@@ -26,9 +26,12 @@ pub(super) struct Chosen {
 impl Chosen {
     /// Begins at the oldest event.
     pub(super) async fn walk<'s>(&self, store: &'s Store) -> anyhow::Result<Walk<'s>> {
-        let payload = self.payload.as_deref().map(PayloadFilter::parse);
-        let payload = payload.transpose();
-        let payload = payload.map_err(|problem| anyhow!("--where: {problem}"))?;
+        let payload = self
+            .payload
+            .as_deref()
+            .map(PayloadFilter::parse)
+            .transpose()
+            .map_err(|problem| anyhow!("--where: {problem}"))?;
         let filter = self.filter.meant()?;
         let span = FindSpan {
             filter: filter.clone(),

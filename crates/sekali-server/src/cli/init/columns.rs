@@ -105,8 +105,8 @@ impl Matcher<'_> {
             }
             None => Some((Likeness::Alias, object.aliased(name)?)),
         };
-        let prefixed = name.strip_prefix(&plain(self.provider)).and_then(find);
-        prefixed
+        name.strip_prefix(&plain(self.provider))
+            .and_then(find)
             .map(|(_, field)| (Likeness::NamesProvider, field))
             .or_else(|| find(&name))
     }

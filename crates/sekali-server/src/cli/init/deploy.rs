@@ -16,9 +16,10 @@ pub(super) fn in_container(config: &str) -> String {
     let listen = format!(
         "[server]\nlisten = \"{LISTEN}\"                # all addresses of the container\n"
     );
-    match config.contains("[server]\n") {
-        true => config.replacen("[server]\n", &listen, 1),
-        false => config.replacen("[store]\n", &format!("{listen}\n[store]\n"), 1),
+    if config.contains("[server]\n") {
+        config.replacen("[server]\n", &listen, 1)
+    } else {
+        config.replacen("[store]\n", &format!("{listen}\n[store]\n"), 1)
     }
 }
 

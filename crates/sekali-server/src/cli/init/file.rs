@@ -115,9 +115,10 @@ fn source(preset: &Preset, secret: &str) -> String {
     }
     for (name, rule) in &preset.settings {
         if rule.default.is_none() && !rule.optional {
-            let value = match rule.secret {
-                true => format!("env:{}", name.to_uppercase()),
-                false => "?".to_owned(),
+            let value = if rule.secret {
+                format!("env:{}", name.to_uppercase())
+            } else {
+                "?".to_owned()
             };
             let _ = writeln!(text, "settings.{name} = \"{value}\"     # {}", rule.about);
         }

@@ -31,9 +31,10 @@ fn c20_in_the_same_second_the_id_decides_and_never_the_arrival() {
             let body = event(&format!("x{entity}"), &format!("s{number}"));
             assert_eq!(hook(&id, body).send(&server).says(), "202 accepted");
             server.wait_applied();
-            let expected = match *number > greatest {
-                true => "processed",
-                false => "ignored_out_of_order",
+            let expected = if *number > greatest {
+                "processed"
+            } else {
+                "ignored_out_of_order"
             };
             assert_eq!(server.status(&id), expected, "{order:?}");
             greatest = greatest.max(*number);

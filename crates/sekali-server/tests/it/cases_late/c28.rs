@@ -37,8 +37,8 @@ fn c28_fifty_connections_beside_retention_and_lists_lose_nothing() {
             .collect();
         let accepted = senders
             .into_iter()
-            .flat_map(|sender| sender.join().unwrap());
-        let accepted = accepted.collect();
+            .flat_map(|sender| sender.join().unwrap())
+            .collect();
         is_over.store(true, Ordering::SeqCst);
         accepted
     });

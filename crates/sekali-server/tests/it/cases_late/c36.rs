@@ -59,11 +59,13 @@ fn every_path(server: &Server) -> String {
         marked_body("no-entity", &format!("{{\"x\":\"{BODY}\"}}")),
         marked_body("big", &big),
     ];
-    let answers = replies.iter().map(|hook| {
-        let reply = hook.send(server);
-        format!("{:?} {}\n", reply.headers, reply.text())
-    });
-    let answers = answers.collect();
+    let answers = replies
+        .iter()
+        .map(|hook| {
+            let reply = hook.send(server);
+            format!("{:?} {}\n", reply.headers, reply.text())
+        })
+        .collect();
     server.wait_applied();
     server.edit("alter table orders rename to hidden");
     assert_eq!(marked("missing", "o-2", 1).send(server).status, 202);

@@ -71,8 +71,10 @@ fn list_goes_through_the_entities_of_a_source() {
         let arguments = [&["entities", "list", "orders", "--json"][..], more].concat();
         let rows = beside(&server, &arguments).json();
         let text = |row: &serde_json::Value, name: &str| row[name].as_str().unwrap().to_owned();
-        let rows = rows.as_array().unwrap().iter();
-        rows.map(|row| text(row, "entity_type") + " " + &text(row, "entity_id"))
+        rows.as_array()
+            .unwrap()
+            .iter()
+            .map(|row| text(row, "entity_type") + " " + &text(row, "entity_id"))
             .collect::<Vec<_>>()
     };
     assert_eq!(list(&[]), ["order o-1", "order o-2", "refund o-1"]);

@@ -14,8 +14,12 @@ fn deliver(server: &Server, id: &str, entity_id: &str, version: i64) {
 }
 
 fn ids(listed: &Value) -> Vec<&str> {
-    let rows = listed.as_array().unwrap().iter();
-    rows.map(|row| row["event_id"].as_str().unwrap()).collect()
+    listed
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|row| row["event_id"].as_str().unwrap())
+        .collect()
 }
 
 #[test]
@@ -151,8 +155,12 @@ fn redrive_gives_a_dead_letter_another_try() {
     let wrong = beside(&server, &["events", "redrive", "--status", "processed"]);
     wrong.assert(1, "events replay");
     let story = beside(&server, &["events", "show", "e1", "--json"]).json();
-    let reasons = story["attempts"].as_array().unwrap().iter();
-    let reasons: Vec<_> = reasons.map(|row| row["reason"].clone()).collect();
+    let reasons: Vec<_> = story["attempts"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|row| row["reason"].clone())
+        .collect();
     assert!(reasons.contains(&"redriven".into()), "{reasons:?}");
 }
 

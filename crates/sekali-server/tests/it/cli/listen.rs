@@ -99,8 +99,9 @@ fn an_application_that_is_not_there_yet_is_waited_for() {
     let right = listen("env:DEV_SECRET");
     let right: Vec<&str> = right.iter().map(String::as_str).collect();
     let mut listener = server.spawn(&right);
-    let said = BufReader::new(listener.0.stderr.take().unwrap()).lines();
-    let mut said = said.map_while(Result::ok);
+    let mut said = BufReader::new(listener.0.stderr.take().unwrap())
+        .lines()
+        .map_while(Result::ok);
     assert!(said.any(|line| line.contains("waiting for the application")));
     let application = Application::at(port, Duration::ZERO);
     eventually("it gets the event", || application.asked().len() == 1);

@@ -79,8 +79,11 @@ fn a_replay_goes_no_faster_than_it_may_and_survives_a_crash() {
         "select started_at from webhook_attempts where reason = 'replayed' order by started_at";
     let db = server.db();
     let mut times = db.prepare(sql).unwrap();
-    let times = times.query_map([], |row| row.get::<_, i64>(0)).unwrap();
-    let times: Vec<i64> = times.map(Result::unwrap).collect();
+    let times: Vec<i64> = times
+        .query_map([], |row| row.get::<_, i64>(0))
+        .unwrap()
+        .map(Result::unwrap)
+        .collect();
     assert_eq!(times.len(), 3, "each once");
     assert!(times[2] - times[0] >= 2000, "{times:?}");
     server.wait_applied();

@@ -29,11 +29,15 @@ fn send(client: &Start, server: &Server, more: &[&str]) -> Ran {
 
 /// Returns how often each answer came, as `status outcome`.
 fn answers(figures: &Value) -> Vec<String> {
-    let answers = figures["answers"].as_array().unwrap().iter().map(|answer| {
-        let outcome = answer["outcome"].as_str().unwrap();
-        format!("{} × {} {outcome}", answer["count"], answer["status"])
-    });
-    answers.collect()
+    figures["answers"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|answer| {
+            let outcome = answer["outcome"].as_str().unwrap();
+            format!("{} × {} {outcome}", answer["count"], answer["status"])
+        })
+        .collect()
 }
 
 fn arrival(server: &Server) -> Vec<String> {

@@ -93,8 +93,7 @@ fn fail_once(desk: &Desk) {
     eventually("the worker had the message", || {
         let lent = ask("lease", r#"{"max": 10}"#.to_owned());
         let lent: Value = serde_json::from_str(&lent).unwrap();
-        let messages = lent["messages"].as_array().unwrap().iter();
-        let failed = messages.map(|message| {
+        let failed = lent["messages"].as_array().unwrap().iter().map(|message| {
             let is_fine = message["event_id"] == "fine";
             let reason = if is_fine {
                 "nobody is called paid"

@@ -8,8 +8,10 @@ use crate::support::Application;
 const SECRET: &str = "whsec_bm90LWEtcmVhbC1zZWNyZXQtZm9yLXRlc3Rz";
 
 fn text(reply: &Value) -> Vec<&str> {
-    let events = reply["events"].as_array().unwrap().iter();
-    events
+    reply["events"]
+        .as_array()
+        .unwrap()
+        .iter()
         .map(|event| event["event_id"].as_str().unwrap())
         .collect()
 }
@@ -127,11 +129,13 @@ fn twins_of_a_request_send_one_message() {
 
 #[test]
 fn a_destination_is_tried_out_beside_what_waits() {
-    let application =
-        Application::answering(0, |asked| match asked["body"].contains("sekali.test") {
-            true => 204,
-            false => 500,
-        });
+    let application = Application::answering(0, |asked| {
+        if asked["body"].contains("sekali.test") {
+            204
+        } else {
+            500
+        }
+    });
     let there = destination("there", application.port());
     let config = format!("{}\n{there}{}", orders(), destination("away", 1));
     let desk = Desk::start_with(&config, &[("THERE_SECRET", SECRET)]);

@@ -79,10 +79,13 @@ fn assert_in_order(server: &Server, taken: impl IntoIterator<Item = String>, giv
     let db = server.db();
     let sql = "select 'msg_' || seq || '_' || nonce, order_key from webhook_outbox where processing_status = 'processed' order by seq";
     let mut statement = db.prepare(sql).unwrap();
-    let rows = statement.query_map([], |row| {
-        Ok((row.get::<_, String>(0)?, row.get::<_, i64>(1)?))
-    });
-    let keys: Vec<(String, i64)> = rows.unwrap().map(Result::unwrap).collect();
+    let keys: Vec<(String, i64)> = statement
+        .query_map([], |row| {
+            Ok((row.get::<_, String>(0)?, row.get::<_, i64>(1)?))
+        })
+        .unwrap()
+        .map(Result::unwrap)
+        .collect();
     assert_eq!(keys.len(), messages() - given_up);
     let mut expected: BTreeMap<i64, Vec<&String>> = BTreeMap::new();
     for (id, key) in &keys {
@@ -113,8 +116,10 @@ fn an_application_that_fails_now_and_then_gets_them_in_their_order() {
         });
     let server = start(&http(application.port()));
     run(&server, || {});
-    let asked = application.asked().into_iter();
-    let taken = asked.filter(|request| request["answered"] == "204");
+    let taken = application
+        .asked()
+        .into_iter()
+        .filter(|request| request["answered"] == "204");
     assert_in_order(
         &server,
         taken.map(|mut one| one.remove("webhook-id").unwrap()),

@@ -139,8 +139,9 @@ impl Fleet {
     pub(super) fn see_redis(&self, is_up: bool) {
         let seen = if is_up { 1.0 } else { 0.0 };
         self.within("every node sees what became of Redis", || {
-            let mut nodes = self.nodes.iter();
-            nodes.all(|node| node.metric("sekali_lock_up ") == seen)
+            self.nodes
+                .iter()
+                .all(|node| node.metric("sekali_lock_up ") == seen)
         });
     }
 
@@ -180,10 +181,12 @@ fn node(url: &str, redis: &str, offset: &str) -> Server {
 
 /// Finds the library that moves a process's clock.
 fn faketime() -> PathBuf {
-    let folders = std::fs::read_dir("/usr/lib").into_iter().flatten();
-    let folders = folders.flatten().map(|folder| folder.path());
-    let mut files = folders.map(|folder| folder.join("faketime/libfaketimeMT.so.1"));
-    files
+    std::fs::read_dir("/usr/lib")
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|folder| folder.path())
+        .map(|folder| folder.join("faketime/libfaketimeMT.so.1"))
         .find(|file| file.is_file())
         .expect("libfaketime is missing: install it with `apt-get install faketime`")
 }

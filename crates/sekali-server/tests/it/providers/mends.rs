@@ -128,9 +128,8 @@ fn record() {
                 );
             }
         }
-        let tables = ["inbox", "payloads", "entities", "positions", "attempts"]
-            .map(|name| format!("webhook_{name}"));
-        let rows: String = tables
+        let rows: String = ["inbox", "payloads", "entities", "positions", "attempts"]
+            .map(|name| format!("webhook_{name}"))
             .into_iter()
             .chain(cases.iter().map(Case::id))
             .flat_map(|table| inserts(&server, &table))

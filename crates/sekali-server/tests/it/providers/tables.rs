@@ -112,8 +112,10 @@ const WITHOUT_JSON: [&str; 6] = [
 const WITHOUT_ROW: [&str; 3] = ["gitlab", "okta", "websub"];
 
 fn table_of(name: &str) -> String {
-    let known = TABLES.iter().find(|(provider, _)| *provider == name);
-    known.map_or_else(|| name.replace('-', "_"), |(_, table)| (*table).to_owned())
+    TABLES
+        .iter()
+        .find(|(provider, _)| *provider == name)
+        .map_or_else(|| name.replace('-', "_"), |(_, table)| (*table).to_owned())
 }
 
 /// Runs `init` for a provider, and returns the source and the schema that it writes.
@@ -162,9 +164,10 @@ fn deliver(server: &Server, preset: &Preset) {
 }
 
 fn has_row(server: &Server, name: &str) -> bool {
-    let value = match WITHOUT_JSON.contains(&name) {
-        true => "event_type",
-        false => "data",
+    let value = if WITHOUT_JSON.contains(&name) {
+        "event_type"
+    } else {
+        "data"
     };
     let sql = format!(
         "select count(*) from {} where {value} is not null \
@@ -192,8 +195,11 @@ fn a_table_of_every_provider_is_kept_current_by_what_init_writes() {
     let able: Vec<&Preset> = all.into_iter().filter(|preset| preset.can_sign()).collect();
     able.iter().for_each(|preset| deliver(&server, preset));
     server.wait_applied();
-    let names = able.iter().map(|preset| preset.name);
-    let without: Vec<&str> = names.filter(|name| !has_row(&server, name)).collect();
+    let without: Vec<&str> = able
+        .iter()
+        .map(|preset| preset.name)
+        .filter(|name| !has_row(&server, name))
+        .collect();
     assert_eq!(without, WITHOUT_ROW);
 }
 
@@ -207,10 +213,9 @@ fn the_types_of_a_provider_fit_its_things() {
         .filter(|preset| !["square", "braintree", "linear", "sentry"].contains(&preset.name))
     {
         let changing = preset.things.changing(&singular(&table_of(preset.name)));
-        let own = VECTORS
+        let types: Vec<&str> = VECTORS
             .iter()
-            .filter(|vector| vector["provider"] == preset.name);
-        let types: Vec<&str> = own
+            .filter(|vector| vector["provider"] == preset.name)
             .filter_map(|vector| vector["event_type"].as_str())
             .collect();
         let fits = |pattern: &String| types.iter().any(|known| matches_pattern(pattern, known));

@@ -80,8 +80,9 @@ fn twilio_calls_by_get_and_signs_with_shared_keys() {
     assert_eq!(send(&server, twilio, by_get("delivered")).status, 204);
     let types = "select count(*) from webhook_inbox where event_type = ? and entity_id = 'SM1'";
     assert_eq!(server.count(types, &[&"delivered"]), 1);
-    let signed = prover(twilio).sign_request(by_get("failed"), crate::support::now_ms());
-    let mut forged = signed.unwrap();
+    let mut forged = prover(twilio)
+        .sign_request(by_get("failed"), crate::support::now_ms())
+        .unwrap();
     forged.url = forged.url.replace("failed", "delivered");
     assert_eq!(send_as_is(&server, &forged).status, 401);
     assert_eq!(stored(&server).len(), 2);

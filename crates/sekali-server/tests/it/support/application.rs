@@ -70,9 +70,11 @@ fn serve(mut stream: TcpStream, kept: &Mutex<Vec<Asked>>, answer: &Answer) {
         let head = read.windows(4).position(|end| end == b"\r\n\r\n");
         let request = head.and_then(|head| {
             let text = String::from_utf8_lossy(&read[..head]).into_owned();
-            let headers = text.lines().filter_map(|line| line.split_once(": "));
-            let headers = headers.map(|(name, value)| (name.to_lowercase(), value.to_owned()));
-            let mut headers: Asked = headers.collect();
+            let mut headers: Asked = text
+                .lines()
+                .filter_map(|line| line.split_once(": "))
+                .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
+                .collect();
             let len: usize = headers["content-length"].parse().unwrap();
             let body = read.get(head + 4..head + 4 + len)?;
             headers.insert("body".into(), String::from_utf8_lossy(body).into_owned());

@@ -110,14 +110,17 @@ impl Hook {
 
     /// Renders everything in front of the body.
     pub(crate) fn head(&self) -> Vec<u8> {
-        let signature = self.signature.clone();
-        let signature = signature.unwrap_or_else(|| self.good_signature().into_bytes());
+        let signature = self
+            .signature
+            .clone()
+            .unwrap_or_else(|| self.good_signature().into_bytes());
         let mut headers = self.headers.clone();
         headers.push(("X-Webhook-Timestamp".into(), self.timestamp.clone().into()));
         headers.push(("X-Webhook-Signature".into(), signature));
-        headers.push(match self.is_chunked {
-            true => ("Transfer-Encoding".into(), b"chunked".to_vec()),
-            false => ("Content-Length".into(), self.body.len().to_string().into()),
+        headers.push(if self.is_chunked {
+            ("Transfer-Encoding".into(), b"chunked".to_vec())
+        } else {
+            ("Content-Length".into(), self.body.len().to_string().into())
         });
         let mut head = format!("POST {} HTTP/1.1\r\nHost: test\r\n", self.path).into_bytes();
         for (name, value) in headers {

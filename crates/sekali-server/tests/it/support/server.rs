@@ -59,8 +59,8 @@ impl Server {
     /// Returns the address of the console.
     pub(crate) fn admin_address(&self) -> String {
         let log = self.log();
-        let address = log.rsplit(" admin=").next();
-        address
+        log.rsplit(" admin=")
+            .next()
             .unwrap()
             .split_whitespace()
             .next()
@@ -83,8 +83,8 @@ impl Server {
     /// Opens the database for reading.
     pub(crate) fn db(&self) -> rusqlite::Connection {
         let path = self.folder().join("sekali.db");
-        let db = rusqlite::Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY);
-        let db = db.unwrap();
+        let db =
+            rusqlite::Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY).unwrap();
         db.busy_timeout(PATIENCE).unwrap();
         db
     }
@@ -98,8 +98,9 @@ impl Server {
     pub(crate) fn column(&self, sql: &str, values: &[&dyn ToSql]) -> Vec<String> {
         let db = self.db();
         let mut statement = db.prepare(sql).unwrap();
-        let rows = statement.query_map(values, |row| row.get::<_, Option<String>>(0));
-        rows.unwrap()
+        statement
+            .query_map(values, |row| row.get::<_, Option<String>>(0))
+            .unwrap()
             .map(|text| text.unwrap().unwrap_or_else(|| "-".into()))
             .collect()
     }
@@ -144,8 +145,11 @@ impl Server {
         let path = format!("/proc/{}/status", self.process.child.id());
         let text = std::fs::read_to_string(path).unwrap();
         let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-        let kib = line.and_then(|line| line.split_whitespace().next());
-        kib.expect("the line of the peak").parse::<usize>().unwrap() * 1024
+        line.and_then(|line| line.split_whitespace().next())
+            .expect("the line of the peak")
+            .parse::<usize>()
+            .unwrap()
+            * 1024
     }
 
     pub(crate) fn pid(&self) -> u32 {

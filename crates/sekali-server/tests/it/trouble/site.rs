@@ -193,8 +193,9 @@ impl Site {
 
     fn new_events(&self, count: usize) -> Vec<String> {
         let mut sent = self.sent.lock().unwrap();
-        let ids = (sent.len()..sent.len() + count).map(|number| format!("e-{number:05}"));
-        let ids: Vec<String> = ids.collect();
+        let ids: Vec<String> = (sent.len()..sent.len() + count)
+            .map(|number| format!("e-{number:05}"))
+            .collect();
         sent.extend(ids.iter().map(|id| (id.clone(), false)));
         ids
     }
@@ -202,8 +203,7 @@ impl Site {
     /// Sends each event over a connection of its own, and returns the status of each answer.
     fn send_at_once(&self, ids: &[String]) -> Vec<(String, u16)> {
         std::thread::scope(|scope| {
-            let sending = ids.iter().map(|id| scope.spawn(|| self.send(id)));
-            let sending: Vec<_> = sending.collect();
+            let sending: Vec<_> = ids.iter().map(|id| scope.spawn(|| self.send(id))).collect();
             let statuses = sending.into_iter().map(|sending| sending.join().unwrap());
             ids.iter().cloned().zip(statuses).collect()
         })

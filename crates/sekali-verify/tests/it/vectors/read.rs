@@ -49,14 +49,16 @@ fn one(case: &Case<'_>, view: View<'_>, lineage: &[&Json<'_>]) -> Result<Event, 
     let inner = bytes.as_deref().and_then(|bytes| Json::parse(bytes).ok());
     let view = view.with_json(lineage, inner.as_ref());
     let read = |places: &Option<Places>| -> Option<String> {
-        let mut found = places.iter().flat_map(|places| &places.0);
-        found.find_map(|place| {
-            view.scalar(place)
-                .unwrap_or(None)
-                .as_ref()
-                .map(Scalar::as_text)
-                .map(str::to_owned)
-        })
+        places
+            .iter()
+            .flat_map(|places| &places.0)
+            .find_map(|place| {
+                view.scalar(place)
+                    .unwrap_or(None)
+                    .as_ref()
+                    .map(Scalar::as_text)
+                    .map(str::to_owned)
+            })
     };
     let ids = map.event_id.clone().unwrap_or_default();
     let places = Places(ids.places().to_vec());

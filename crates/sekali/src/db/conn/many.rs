@@ -81,9 +81,12 @@ impl Conn<'_> {
             Self::MySql { db, .. } => mysql::change_all(db, &wanted).await?,
         };
         let mut changed = changed.into_iter();
-        let count = |change: &Change<'_>| match change.rows.is_empty() {
-            true => 0,
-            false => changed.next().unwrap_or(0),
+        let count = |change: &Change<'_>| {
+            if change.rows.is_empty() {
+                0
+            } else {
+                changed.next().unwrap_or(0)
+            }
         };
         Ok(changes.iter().map(count).collect())
     }
@@ -129,11 +132,13 @@ impl Conn<'_> {
             }
             Self::Postgres { db, .. } => {
                 let answer = postgres::fetch_all(db, &texts.postgres, select.kinds(), rows).await?;
-                let found = answer.iter().map(|row| {
-                    let number = Row::Postgres(row, 0).int(0)?;
-                    map(place(number), &Row::Postgres(row, 1))
-                });
-                found.collect()
+                answer
+                    .iter()
+                    .map(|row| {
+                        let number = Row::Postgres(row, 0).int(0)?;
+                        map(place(number), &Row::Postgres(row, 1))
+                    })
+                    .collect()
             }
             Self::MySql { db, .. } => {
                 let answer = if select.is_by_row_on_mysql() {
@@ -143,11 +148,13 @@ impl Conn<'_> {
                 } else {
                     mysql::fetch_all(db, &texts.mysql, rows).await?
                 };
-                let found = answer.iter().map(|row| {
-                    let number = Row::MySql(row, 0).int(0)?;
-                    map(place(number), &Row::MySql(row, 1))
-                });
-                found.collect()
+                answer
+                    .iter()
+                    .map(|row| {
+                        let number = Row::MySql(row, 0).int(0)?;
+                        map(place(number), &Row::MySql(row, 1))
+                    })
+                    .collect()
             }
         }
     }

@@ -312,8 +312,9 @@ mod tests {
         let store = Store::open(StoreOptions {
             allow_unsafe_durability: true,
             ..StoreOptions::serving(Database::parse(&url).unwrap())
-        });
-        let store = store.await.unwrap();
+        })
+        .await
+        .unwrap();
         let sql = "create table parts (name varchar(9) primary key)".into();
         store.write(Setup { sql }).await.unwrap();
         let parts = |is_given_up| Parts { is_given_up };

@@ -67,8 +67,10 @@ impl Row<'_> {
             // Keys are binary there, so that no collation takes two of them for one.
             Self::MySql(row, start) => {
                 let bytes: Option<Vec<u8>> = row.try_get_unchecked(index + start)?;
-                let text = bytes.map(String::from_utf8).transpose();
-                text.map_err(|error| sqlx::Error::Decode(Box::new(error)))?
+                bytes
+                    .map(String::from_utf8)
+                    .transpose()
+                    .map_err(|error| sqlx::Error::Decode(Box::new(error)))?
             }
         })
     }

@@ -89,8 +89,8 @@ impl<DB: Driver> Lines<DB> {
     pub(super) async fn acquire(&self) -> Result<Held<DB>, DbError> {
         let end = Instant::now() + ACQUIRE_WITHIN;
         let too_slow = |_| DbError::Network(sqlx::Error::PoolTimedOut);
-        let room = timeout_at(end, self.room.clone().acquire_owned()).await;
-        let room = room
+        let room = timeout_at(end, self.room.clone().acquire_owned())
+            .await
             .map_err(too_slow)?
             .map_err(|_| sqlx::Error::PoolClosed)?;
         let free = self.take_free();
@@ -166,9 +166,10 @@ impl<DB: Driver> Held<DB> {
 
     /// Asks a line that rested whether it still leads somewhere.
     pub(super) async fn ask(&mut self) -> Result<(), DbError> {
-        match self.is_new || self.line.used_at.elapsed() < SURE_FOR {
-            true => Ok(()),
-            false => Ok(self.line.db.ping().await?),
+        if self.is_new || self.line.used_at.elapsed() < SURE_FOR {
+            Ok(())
+        } else {
+            Ok(self.line.db.ping().await?)
         }
     }
 

@@ -94,9 +94,10 @@ async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbError> {
             // An index is made behind all transactions that are open, however long they take.
             drop_unfinished(db).await?;
             for statement in statements(sql) {
-                match statement.starts_with("alter table") {
-                    true => in_passing(db, statement).await?,
-                    false => db.execute(sqlx::raw_sql(statement)).await.map(drop)?,
+                if statement.starts_with("alter table") {
+                    in_passing(db, statement).await?
+                } else {
+                    db.execute(sqlx::raw_sql(statement)).await.map(drop)?
                 }
             }
             noted.execute(&mut *db).await?;
@@ -161,8 +162,10 @@ async fn lock_postgres(db: &mut PgConnection) -> Result<(), DbError> {
 /// Takes the statements of a file apart.
 fn statements(sql: &'static str) -> impl Iterator<Item = &'static str> {
     let without_head = sql.split_once('\n').map_or("", |(_, rest)| rest);
-    let statements = without_head.split(";\n").map(str::trim);
-    statements.filter(|statement| !statement.is_empty())
+    without_head
+        .split(";\n")
+        .map(str::trim)
+        .filter(|statement| !statement.is_empty())
 }
 
 pub(super) async fn mysql(db: &mut MySqlConnection) -> Result<()> {
@@ -220,15 +223,12 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
         .enumerate()
         .skip(usize::try_from(known).unwrap_or(0))
     {
-        match sql.starts_with(CONCURRENTLY) {
-            true => {
-                for statement in statements(sql) {
-                    run_again(db, statement).await?;
-                }
+        if sql.starts_with(CONCURRENTLY) {
+            for statement in statements(sql) {
+                run_again(db, statement).await?;
             }
-            false => {
-                db.execute(sqlx::raw_sql(*sql)).await?;
-            }
+        } else {
+            db.execute(sqlx::raw_sql(*sql)).await?;
         }
         let version = i64::try_from(index + 1).unwrap_or(i64::MAX);
         let noted =

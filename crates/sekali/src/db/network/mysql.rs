@@ -67,8 +67,9 @@ impl Driver for MySql {
     }
 
     async fn backend(db: &mut MySqlConnection) -> sqlx::Result<i64> {
-        let told = db.fetch_one("select cast(connection_id() as signed)");
-        told.await?.try_get(0)
+        db.fetch_one("select cast(connection_id() as signed)")
+            .await?
+            .try_get(0)
     }
 
     async fn begin(

@@ -67,16 +67,17 @@ pub(super) async fn reach<DB: Driver>(
             Err(_) => DbError::TooSlow(TRY_WITHIN),
         };
         if Instant::now() + REST >= end {
-            let problem = match within.is_zero() {
-                true => format!(
+            let problem = if within.is_zero() {
+                format!(
                     "the database {database} cannot be reached: {}",
                     chain(&error)
-                ),
-                false => format!(
+                )
+            } else {
+                format!(
                     "the database {database} could not be reached within {}: {}",
                     seconds(within),
                     chain(&error)
-                ),
+                )
             };
             return Err(Error::Unreachable { problem });
         }

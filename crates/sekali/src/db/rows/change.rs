@@ -74,9 +74,10 @@ pub(in crate::db) fn as_one(changes: &[&Change<'_>], binding: Binding) -> String
     for (index, change) in changes.iter().enumerate() {
         let text = renumbered(change.texts().postgres.get(binding), values);
         values += change.kinds().len();
-        let returning = match text.contains(" returning ") {
-            true => "",
-            false => " returning 1",
+        let returning = if text.contains(" returning ") {
+            ""
+        } else {
+            " returning 1"
         };
         parts.push(format!("w{index} as ({text}{returning})"));
         counts.push(format!("(select count(*) from w{index})"));

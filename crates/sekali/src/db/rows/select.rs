@@ -166,9 +166,10 @@ impl Select {
     fn plain_texts(&self) -> Texts {
         let (columns, from, matching) = (self.columns, self.from, self.matching);
         let lock = if self.locks { " for update" } else { "" };
-        let by_key = match self.locks {
-            true => " force index (primary)",
-            false => "",
+        let by_key = if self.locks {
+            " force index (primary)"
+        } else {
+            ""
         };
         let limit = if self.is_enough { " limit 1" } else { "" };
         // What has an offset is no part of a join: it is run for one row after the other, by the index.

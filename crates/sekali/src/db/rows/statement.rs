@@ -109,8 +109,7 @@ impl Insert {
                 ),
                 Known::Becomes { key, columns } => {
                     let set = |new: fn(&str) -> String| {
-                        let sets = columns.iter().map(|name| format!("{name} = {}", new(name)));
-                        sets.collect::<Vec<_>>().join(", ")
+                        columns.iter().map(|name| format!("{name} = {}", new(name))).collect::<Vec<_>>().join(", ")
                     };
                     let excluded = set(|name| format!("excluded.{name}"));
                     (
@@ -281,9 +280,10 @@ impl Delete {
     pub(in crate::db) fn texts(&self) -> &Texts {
         self.texts.get_or_init(|| {
             let (table, matching, kinds) = (self.table, self.matching, self.kinds);
-            let join = match self.is_by_primary_key {
-                true => format!("straight_join {table} force index (primary)"),
-                false => format!("join {table}"),
+            let join = if self.is_by_primary_key {
+                format!("straight_join {table} force index (primary)")
+            } else {
+                format!("join {table}")
             };
             Texts {
                 sqlite: format!("delete from {table} where {}", sqlite(matching)),

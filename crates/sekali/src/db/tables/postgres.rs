@@ -77,8 +77,11 @@ impl<'w> Statement<'w> {
         let columns = &self.write.columns;
         let (table, keys) = (quoted(&columns.table, '"'), &names[..columns.keys.len()]);
         let rows = rows_of(names.len());
-        let version = columns.version.as_ref().filter(|_| self.uses_guard);
-        let version = version.map(|name| quoted(name, '"'));
+        let version = columns
+            .version
+            .as_ref()
+            .filter(|_| self.uses_guard)
+            .map(|name| quoted(name, '"'));
         if self.write.kind == WriteKind::Delete {
             let guard = match (&version, names.last()) {
                 (Some(version), Some(name)) => {

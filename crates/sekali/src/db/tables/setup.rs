@@ -17,8 +17,10 @@ impl Setup {
     /// Tells whether a transaction can take back what the statements did: on MySQL each of them commits, and elsewhere
     /// a file may do so by itself.
     fn can_be_taken_back(&self, database: &Database) -> bool {
-        let mut words = self.sql.split(|c: char| !c.is_alphanumeric() && c != '_');
-        let commits = words.any(|word| word.eq_ignore_ascii_case("commit"));
+        let commits = self
+            .sql
+            .split(|c: char| !c.is_alphanumeric() && c != '_')
+            .any(|word| word.eq_ignore_ascii_case("commit"));
         !commits && !matches!(database, Database::MySql(_))
     }
 }
@@ -64,8 +66,9 @@ impl CheckAll {
         const TAKE_BACK: &str =
             "rollback to savepoint before_setup; release savepoint before_setup";
         if let Some(setup) = &self.setup {
-            let begun = conn.script("savepoint before_setup").await;
-            begun.step(Self::STEP)?;
+            conn.script("savepoint before_setup")
+                .await
+                .step(Self::STEP)?;
             setup.run(conn).await?;
         }
         let mut found = Vec::with_capacity(self.checks.len());

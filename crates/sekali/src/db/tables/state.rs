@@ -32,7 +32,8 @@ impl StateColumn {
         &self,
         conn: &mut Conn<'_>,
         key: &[Value<'_>],
-        (from, to): (&[&str], &str),
+        from: &[&str],
+        to: &str,
         initial: &str,
     ) -> Result<bool, DbError> {
         let spelling = Spelling::of(conn, &self.table).await?;

@@ -79,11 +79,13 @@ impl Client {
     }
 
     async fn ask(&self, request: &Request) -> Result<Bytes, FetchError> {
-        let answer = self.call(&request.url, &request.rule, outgoing(request));
-        let answer = answer.await?;
-        match answer.status().is_success() {
-            true => answer.into_body(),
-            false => Err(FetchError::Status(answer.status().as_u16())),
+        let answer = self
+            .call(&request.url, &request.rule, outgoing(request))
+            .await?;
+        if answer.status().is_success() {
+            answer.into_body()
+        } else {
+            Err(FetchError::Status(answer.status().as_u16()))
         }
     }
 
@@ -151,16 +153,19 @@ impl Client {
 impl Fetch for Client {
     fn fetch(&self, request: Request) -> Fetching<'_> {
         Box::pin(async move {
-            let answer = timeout(self.limits.within, self.ask(&request)).await;
-            answer.unwrap_or(Err(FetchError::Timeout))
+            timeout(self.limits.within, self.ask(&request))
+                .await
+                .unwrap_or(Err(FetchError::Timeout))
         })
     }
 }
 
 /// Connects to the first address of a host that answers. One address that may not be asked spoils the host.
 async fn connect(target: &Target, allows_private: bool) -> Result<TcpStream, FetchError> {
-    let found = lookup_host((target.host.as_str(), target.port)).await;
-    let addresses: Vec<SocketAddr> = found.map_err(connection)?.collect();
+    let addresses: Vec<SocketAddr> = lookup_host((target.host.as_str(), target.port))
+        .await
+        .map_err(connection)?
+        .collect();
     if !allows_private && !addresses.iter().all(|address| is_public(address.ip())) {
         return Err(FetchError::AddressNotAllowed);
     }

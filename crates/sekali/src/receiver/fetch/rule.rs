@@ -117,10 +117,10 @@ impl HostPattern {
             let is_part = |byte: u8| byte.is_ascii_alphanumeric() || b"-_*?".contains(&byte);
             !label.is_empty() && label.bytes().all(is_part)
         });
-        let bracketed = host
+        let is_address = host
             .strip_prefix('[')
-            .and_then(|host| host.strip_suffix(']'));
-        let is_address = bracketed.is_some_and(|host| host.parse::<std::net::Ipv6Addr>().is_ok());
+            .and_then(|host| host.strip_suffix(']'))
+            .is_some_and(|host| host.parse::<std::net::Ipv6Addr>().is_ok());
         // One that ends in a star would allow the hosts of anybody.
         if !(is_name || is_address) || host.ends_with('*') || port == Some(0) {
             return Err(problem());

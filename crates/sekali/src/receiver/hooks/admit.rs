@@ -49,8 +49,10 @@ impl Hook<'_> {
         drift_ms: Option<i64>,
     ) -> Answer {
         let Some(lock) = self.lock(&events).await else {
-            let first = events.first().map(|event| Known::from(Labels::of(event)));
-            let known = first.unwrap_or_default();
+            let known = events
+                .first()
+                .map(|event| Known::from(Labels::of(event)))
+                .unwrap_or_default();
             return self.refuse(Outcome::InProgress, Reason::BeingProcessed, known);
         };
         let answer = self.admit_all(events, only_if_known, drift_ms).await;

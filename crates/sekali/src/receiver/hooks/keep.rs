@@ -97,9 +97,10 @@ impl Hidden {
     fn header(&self, name: &HeaderName, value: &HeaderValue) -> String {
         let is_signature = self.signatures.contains(name);
         let is_named = self.headers.contains(name) || is_credential(name.as_str());
-        match !is_signature && (is_named || self.is_in(value.as_bytes())) {
-            true => digest(value.as_bytes()),
-            false => String::from_utf8_lossy(value.as_bytes()).into(),
+        if !is_signature && (is_named || self.is_in(value.as_bytes())) {
+            digest(value.as_bytes())
+        } else {
+            String::from_utf8_lossy(value.as_bytes()).into()
         }
     }
 
@@ -134,16 +135,18 @@ impl Hidden {
                 || TOKENS.contains(&name)
                 || is_credential(&name.to_ascii_lowercase())
         };
-        match is_token(&known) || self.is_in(&decoded(value)) {
-            true => format!("{name}={}", digest(value.as_bytes())).into(),
-            false => pair.into(),
+        if is_token(&known) || self.is_in(&decoded(value)) {
+            format!("{name}={}", digest(value.as_bytes())).into()
+        } else {
+            pair.into()
         }
     }
 
     fn body(&self, body: &Bytes) -> Bytes {
-        match self.has_body || self.is_in(body) {
-            true => Bytes::new(),
-            false => body.clone(),
+        if self.has_body || self.is_in(body) {
+            Bytes::new()
+        } else {
+            body.clone()
         }
     }
 

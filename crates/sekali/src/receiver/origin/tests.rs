@@ -131,14 +131,14 @@ fn two_headers_that_name_different_senders_name_none() {
 /// Holds URLs against requests, whose headers are written as `proto: https | host: out` without `X-Forwarded-`.
 fn assert_urls(cases: &[(&str, &str)]) {
     for (headers, base) in cases {
-        let named = headers
+        let named: Vec<_> = headers
             .split(" | ")
-            .filter_map(|text| text.split_once(": "));
-        let named = named.map(|(name, value)| match name {
-            "forwarded" => (name.to_owned(), value),
-            _ => (format!("x-forwarded-{name}"), value),
-        });
-        let named: Vec<_> = named.collect();
+            .filter_map(|text| text.split_once(": "))
+            .map(|(name, value)| match name {
+                "forwarded" => (name.to_owned(), value),
+                _ => (format!("x-forwarded-{name}"), value),
+            })
+            .collect();
         let mut headers = vec![("host", "in.example:81")];
         headers.extend(named.iter().map(|(name, value)| (name.as_str(), *value)));
         let expected = format!("{base}/hooks/a?b=%2f");

@@ -9,9 +9,12 @@ use super::{Hop, Proto, is_hidden, is_host, node};
 
 /// Reads all values of the headers; `None` where one of them is malformed.
 pub(super) fn read(headers: &HeaderMap) -> Option<Vec<Hop>> {
-    let addresses = list(headers, "x-forwarded-for", |text| match is_hidden(text) {
-        true => Some(None),
-        false => node(text, true).map(Some),
+    let addresses = list(headers, "x-forwarded-for", |text| {
+        if is_hidden(text) {
+            Some(None)
+        } else {
+            node(text, true).map(Some)
+        }
     })?;
     let protos = list(headers, "x-forwarded-proto", Proto::parse)?;
     let hosts = list(headers, "x-forwarded-host", |text| {

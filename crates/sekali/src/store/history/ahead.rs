@@ -29,8 +29,13 @@ impl Transaction for FindSpan {
     const STEP: &'static str = "find where events begin and end";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<(i64, i64)> {
-        let last = conn.fetch_one(END, &[], |row| row.opt_int(0)).await;
-        let mut end = last.step(Self::STEP)?.flatten().unwrap_or(0) + 1;
+        let mut end = conn
+            .fetch_one(END, &[], |row| row.opt_int(0))
+            .await
+            .step(Self::STEP)?
+            .flatten()
+            .unwrap_or(0)
+            + 1;
         let mut begin = 0;
         if let Some(since_ms) = self.filter.since_ms {
             begin = times::first_since(conn, since_ms).await?;
@@ -64,8 +69,12 @@ impl Transaction for NextEvents {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<(Vec<i64>, i64)> {
         let from = [self.from.into(), ROWS.into()];
-        let end = conn.fetch_one(HIGHEST, &from, |row| row.int(0)).await;
-        let end = end.step(Self::STEP)?.unwrap_or(i64::MAX).min(self.below);
+        let end = conn
+            .fetch_one(HIGHEST, &from, |row| row.int(0))
+            .await
+            .step(Self::STEP)?
+            .unwrap_or(i64::MAX)
+            .min(self.below);
         let last_id = self.filter.id_prefix.as_deref().map(ids::last_with);
         let condition = self.filter.condition(last_id.as_deref());
         let sql = format!(
@@ -75,8 +84,10 @@ impl Transaction for NextEvents {
         let limit = i64::try_from(self.limit).unwrap_or(i64::MAX);
         let between = [self.from.into(), end.into()];
         let values = [&between, &*condition.values, &[limit.into()]].concat();
-        let found = conn.fetch(&sql, &values, |row| row.int(0)).await;
-        let found = found.step(Self::STEP)?;
+        let found = conn
+            .fetch(&sql, &values, |row| row.int(0))
+            .await
+            .step(Self::STEP)?;
         let next = match found.last() {
             Some(last) if found.len() >= self.limit => last + 1,
             _ => end,
@@ -120,14 +131,20 @@ impl Transaction for ReadEvents {
         }
         let looked_at = self.fitting(conn).await?;
         let rows: Rows<'_> = self.seqs[..looked_at].iter().copied().collect();
-        let events = conn.select_all(&EVENTS, &rows, |index, row| Ok((index, event_row(row)?)));
-        let events: BTreeMap<usize, EventRow> =
-            events.await.step(Self::STEP)?.into_iter().collect();
-        let payloads = conn.select_all(&PAYLOADS, &rows, |index, row| {
-            Ok((index, (row.opt_text(0)?, row.opt_bytes(1)?)))
-        });
-        let payloads = payloads.await.step(Self::STEP)?.into_iter();
-        let mut payloads: HashMap<usize, _> = payloads.collect();
+        let events: BTreeMap<usize, EventRow> = conn
+            .select_all(&EVENTS, &rows, |index, row| Ok((index, event_row(row)?)))
+            .await
+            .step(Self::STEP)?
+            .into_iter()
+            .collect();
+        let mut payloads: HashMap<usize, _> = conn
+            .select_all(&PAYLOADS, &rows, |index, row| {
+                Ok((index, (row.opt_text(0)?, row.opt_bytes(1)?)))
+            })
+            .await
+            .step(Self::STEP)?
+            .into_iter()
+            .collect();
         let event = |(index, row)| {
             let (headers, body) = payloads.remove(&index).unwrap_or_default();
             StoredEvent {
@@ -144,9 +161,12 @@ impl ReadEvents {
     /// Says how many of the first events fit.
     async fn fitting(&self, conn: &mut Conn<'_>) -> Result<usize> {
         let rows: Rows<'_> = self.seqs.iter().copied().collect();
-        let lengths = conn.select_all(&LENGTHS, &rows, |index, row| Ok((index, row.opt_int(0)?)));
-        let lengths: HashMap<usize, Option<i64>> =
-            lengths.await.step(Self::STEP)?.into_iter().collect();
+        let lengths: HashMap<usize, Option<i64>> = conn
+            .select_all(&LENGTHS, &rows, |index, row| Ok((index, row.opt_int(0)?)))
+            .await
+            .step(Self::STEP)?
+            .into_iter()
+            .collect();
         let mut bytes = 0;
         let fits = |index: &usize| {
             let fits = bytes < MAX_BYTES;

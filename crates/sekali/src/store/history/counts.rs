@@ -38,8 +38,12 @@ impl Transaction for CountStatuses {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<StatusCounts> {
         let counted = [COUNTED.into()];
-        let counts = conn.fetch(COUNTS, &counted, |row| Ok((row.text(0)?, row.int(1)?)));
-        let counts = counts.await.step(Self::STEP)?.into_iter().collect();
+        let counts = conn
+            .fetch(COUNTS, &counted, |row| Ok((row.text(0)?, row.int(1)?)))
+            .await
+            .step(Self::STEP)?
+            .into_iter()
+            .collect();
         let mut counted = StatusCounts {
             counts,
             is_cut: false,

@@ -83,19 +83,16 @@ pub(super) async fn find(
 /// Lists sources with their scopes, at most one more than are looked into.
 async fn scopes(conn: &mut Conn<'_>, source: Option<&str>) -> Result<Vec<(String, String)>> {
     let [first, last] = [source.unwrap_or(""), source.unwrap_or(HIGHEST)].map(Value::Text);
-    let scopes = match conn.skips_by_itself() {
-        true => {
-            let values = [first, last, (MAX_SCOPES + 1).into()];
-            let distinct = conn.fetch(DISTINCT_SCOPES, &values, |row| {
-                Ok((row.text(0)?, row.text(1)?))
-            });
-            distinct.await
-        }
-        false => {
-            let values = [first, last, last, MAX_SCOPES.into()];
-            conn.fetch(SCOPES, &values, |row| Ok((row.text(0)?, row.text(1)?)))
-                .await
-        }
+    let scopes = if conn.skips_by_itself() {
+        let values = [first, last, (MAX_SCOPES + 1).into()];
+        conn.fetch(DISTINCT_SCOPES, &values, |row| {
+            Ok((row.text(0)?, row.text(1)?))
+        })
+        .await
+    } else {
+        let values = [first, last, last, MAX_SCOPES.into()];
+        conn.fetch(SCOPES, &values, |row| Ok((row.text(0)?, row.text(1)?)))
+            .await
     };
     scopes.step(STEP)
 }

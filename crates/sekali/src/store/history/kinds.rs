@@ -161,6 +161,7 @@ async fn next_type(
         Some(_) => NEXT_TYPE,
         None => FIRST_TYPE,
     };
-    let found = conn.fetch_one(statement, &values, |row| row.text(0));
-    found.await.step("find a type of entities")
+    conn.fetch_one(statement, &values, |row| row.text(0))
+        .await
+        .step("find a type of entities")
 }

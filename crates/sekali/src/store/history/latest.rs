@@ -34,11 +34,15 @@ impl Transaction for ReadLatest {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let source = [Value::Text(&self.source)];
-        let stands = conn.fetch(STANDS, &source, |row| {
-            let (version, body) = (row.opt_int(2)?, None);
-            Ok(((row.text(0)?, row.text(1)?), Latest { version, body }))
-        });
-        let mut latest: Self::Output = stands.await.step(Self::STEP)?.into_iter().collect();
+        let mut latest: Self::Output = conn
+            .fetch(STANDS, &source, |row| {
+                let (version, body) = (row.opt_int(2)?, None);
+                Ok(((row.text(0)?, row.text(1)?), Latest { version, body }))
+            })
+            .await
+            .step(Self::STEP)?
+            .into_iter()
+            .collect();
         let newest = conn.fetch(NEWEST, &source, |row| {
             let (version, body) = (row.opt_int(2)?, row.opt_bytes(3)?);
             Ok(((row.text(0)?, row.text(1)?), Latest { version, body }))

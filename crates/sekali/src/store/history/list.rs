@@ -108,8 +108,12 @@ impl Search<'_> {
     /// Looks at so many rows more.
     async fn read_back(&mut self, conn: &mut Conn<'_>, rows: i64) -> Result<()> {
         let values = [self.below.into(), (rows - 1).into()];
-        let lowest = conn.fetch_one(LOWEST, &values, |row| row.int(0)).await;
-        let lowest = lowest.step(ListEvents::STEP)?.unwrap_or(0).max(self.floor);
+        let lowest = conn
+            .fetch_one(LOWEST, &values, |row| row.int(0))
+            .await
+            .step(ListEvents::STEP)?
+            .unwrap_or(0)
+            .max(self.floor);
         let between = [lowest.into(), self.below.into()];
         self.fetch(conn, "seq >= ? and seq < ?", &between).await?;
         self.go_on_below(lowest);

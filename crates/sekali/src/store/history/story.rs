@@ -139,10 +139,13 @@ impl Transaction for ShowEvent {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Story> {
         let event = self.find(conn).await?;
         let seq = [event.seq.into()];
-        let payload = conn.fetch_one(PAYLOAD, &seq, |row| {
-            Ok((row.opt_text(0)?, row.opt_bytes(1)?))
-        });
-        let (headers, body) = payload.await.step(Self::STEP)?.unwrap_or_default();
+        let (headers, body) = conn
+            .fetch_one(PAYLOAD, &seq, |row| {
+                Ok((row.opt_text(0)?, row.opt_bytes(1)?))
+            })
+            .await
+            .step(Self::STEP)?
+            .unwrap_or_default();
         let deliveries = conn
             .fetch(DELIVERIES, &seq, delivery_row)
             .await
@@ -232,8 +235,7 @@ impl ShowEvent {
             return self.by_numbers(conn, &seqs).await;
         }
         let values = [Value::Text(&self.id), source.into(), source.into()];
-        let found = conn.fetch(BY_ID, &values, event_row).await;
-        found.step(Self::STEP)
+        conn.fetch(BY_ID, &values, event_row).await.step(Self::STEP)
     }
 }
 

@@ -50,7 +50,7 @@ pub(super) async fn meet(
     now_ms: i64,
 ) -> Result<Receipt> {
     match (known, delivery.only_if_known) {
-        (known, Some(reason)) => late_retry(conn, delivery, (known, reason), now_ms).await,
+        (known, Some(reason)) => late_retry(conn, delivery, known, reason, now_ms).await,
         (Some(known), None) => admit_known(conn, delivery, known, now_ms).await,
         (None, None) => admit_replay(conn, delivery).await,
     }
@@ -107,7 +107,7 @@ async fn repeated(
     };
     let token = request_token();
     let lease = now_ms.saturating_add(lease_ms);
-    if is_free && take_up(conn, (seq, standing), lease, token).await? {
+    if is_free && take_up(conn, seq, standing, lease, token).await? {
         return Ok(Receipt {
             lease: Some(RequestLease {
                 // One that ended its process each time is given up again, until a person redrives it.
@@ -127,7 +127,8 @@ const TAKE_UP: &str = "update webhook_inbox set processing_status = 'processing'
 /// Leases an event anew as long as it stands as it was seen.
 async fn take_up(
     conn: &mut Conn<'_>,
-    (seq, standing): (i64, &Standing),
+    seq: i64,
+    standing: &Standing,
     until: i64,
     token: &str,
 ) -> Result<bool> {
@@ -156,7 +157,8 @@ async fn admit_replay(conn: &mut Conn<'_>, delivery: &Delivery) -> Result<Receip
 async fn late_retry(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
-    (known, reason): (Option<&Known>, Reason),
+    known: Option<&Known>,
+    reason: Reason,
     now_ms: i64,
 ) -> Result<Receipt> {
     let is_same =
@@ -264,8 +266,8 @@ pub(super) async fn find_by_replay_key(
 const READ_BODY: &str = "select body from webhook_payloads where seq = ?";
 
 pub(in crate::store) async fn read_body(conn: &mut Conn<'_>, seq: i64) -> Result<Option<Vec<u8>>> {
-    let body = conn
-        .fetch_one(READ_BODY, &[seq.into()], |row| row.opt_bytes(0))
-        .await;
-    body.step("read a payload").map(Option::flatten)
+    conn.fetch_one(READ_BODY, &[seq.into()], |row| row.opt_bytes(0))
+        .await
+        .step("read a payload")
+        .map(Option::flatten)
 }

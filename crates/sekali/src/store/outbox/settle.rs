@@ -139,14 +139,20 @@ pub(in crate::store) async fn wake(
     for (key, seq) in done {
         rows.push([(*key).into(), (*seq).into(), WOKEN.into()]);
     }
-    let next = conn.select_all(&NEXT, &rows, |_, row| row.int(0));
-    let next: BTreeSet<i64> = next.await.step(STEP)?.into_iter().collect();
+    let next: BTreeSet<i64> = conn
+        .select_all(&NEXT, &rows, |_, row| row.int(0))
+        .await
+        .step(STEP)?
+        .into_iter()
+        .collect();
     let mut rows = Rows::with_capacity(2, next.len());
     for seq in next {
         rows.push([seq.into(), now_ms.into()]);
     }
-    let woken = conn.change(Change::update(&WAKE, rows)).await;
-    woken.step(STEP).map(drop)
+    conn.change(Change::update(&WAKE, rows))
+        .await
+        .step(STEP)
+        .map(drop)
 }
 
 /// Looks again at what the messages that were just parked wait for. A predecessor that ends while its follower is still

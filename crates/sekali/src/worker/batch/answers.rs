@@ -18,9 +18,14 @@ impl Batch<'_> {
                 let standing = (settlement.status, settlement.reason);
                 let event_id = &prepared.event.position.event_id;
                 let own = || StoredAnswer::of(answers, standing, event_id);
-                let given = self.given.iter().find(|(seq, _)| *seq == settlement.seq);
-                let given = given.map(|(_, answer)| answer).or(prepared.answer.as_ref());
-                let answer = given.cloned().unwrap_or_else(own);
+                let answer = self
+                    .given
+                    .iter()
+                    .find(|(seq, _)| *seq == settlement.seq)
+                    .map(|(_, answer)| answer)
+                    .or(prepared.answer.as_ref())
+                    .cloned()
+                    .unwrap_or_else(own);
                 (settlement.seq, answer)
             })
         });
@@ -50,7 +55,8 @@ impl Batch<'_> {
 
 /// Writes answers as they are kept.
 pub(in crate::worker) fn kept(answers: &[(i64, StoredAnswer)]) -> Vec<Kept> {
-    let kept = answers.iter();
-    kept.map(|(seq, answer)| (*seq, answer.to_bytes(), answer.status))
+    answers
+        .iter()
+        .map(|(seq, answer)| (*seq, answer.to_bytes(), answer.status))
         .collect()
 }

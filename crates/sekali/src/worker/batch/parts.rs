@@ -22,14 +22,15 @@ impl<'e> Batch<'e> {
     pub(super) async fn apply_part(
         &mut self,
         conn: &mut Conn<'_>,
-        (index, prepared): (usize, &'e Prepared),
+        index: usize,
+        prepared: &'e Prepared,
         entity: Option<(&'e EntityKey, &mut EntityState)>,
     ) -> Result<Option<Judged<'e>>> {
         let began = Instant::now();
         let is_first = self.done.is_empty() && self.undone.is_empty();
         conn.begin_part(is_first).await.step("apply events")?;
         let (handed, given) = (self.handed.len(), self.given.len());
-        let failure = match self.apply(conn, (index, prepared), entity).await {
+        let failure = match self.apply(conn, index, prepared, entity).await {
             Err(Error::Effect { failure, .. }) if !failure.reason.is_interruption() => failure,
             judged => return judged.map(Some),
         };

@@ -32,10 +32,10 @@ pub(super) async fn convert_rows<'e>(
                 let (write, cells) = match &decision.columns {
                     None => (&row.write, Cow::from(cells)),
                     Some(columns) => {
-                        let reset = source
+                        let write = source
                             .kept_table(table)
-                            .and_then(|table| table.resets.get(index));
-                        let write = reset.unwrap_or(&row.write);
+                            .and_then(|table| table.resets.get(index))
+                            .unwrap_or(&row.write);
                         let version = update.and_then(|update| update.row_version(table));
                         (
                             write,

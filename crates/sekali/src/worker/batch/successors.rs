@@ -71,7 +71,7 @@ impl Batch<'_> {
             for ((effect, _), row) in later.plans.iter().zip(rows) {
                 if let Some(row) = row {
                     writes
-                        .add(conn, (index, &source.effects[*effect]), row, true)
+                        .add(conn, index, &source.effects[*effect], row, true)
                         .await?;
                 }
             }

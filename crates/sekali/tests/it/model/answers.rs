@@ -57,10 +57,14 @@ impl Answers {
         &mut self,
         sent: &[Request],
         outcomes: &[Option<Vec<Outcome>>],
-        (before, after): (&BTreeSet<String>, &BTreeSet<String>),
+        before: &BTreeSet<String>,
+        after: &BTreeSet<String>,
     ) {
-        let unheard = sent.iter().zip(outcomes).filter(|(_, of)| of.is_none());
-        let bodies = unheard.flat_map(|((_, bodies), _)| bodies);
+        let bodies = sent
+            .iter()
+            .zip(outcomes)
+            .filter(|(_, of)| of.is_none())
+            .flat_map(|((_, bodies), _)| bodies);
         for body in bodies.filter(|body| !before.contains(&body.id)) {
             self.unheard[usize::from(after.contains(&body.id))] += 1;
         }
@@ -73,8 +77,9 @@ impl Answers {
             // Of an event that is known somebody accepted a delivery, or never heard that it was.
             answered.accepted > 1 || (known > 0 && answered.accepted + answered.unknown == 0)
         };
-        let wrong = self.by_id.iter().filter(|(_, answered)| is_wrong(answered));
-        wrong
+        self.by_id
+            .iter()
+            .filter(|(_, answered)| is_wrong(answered))
             .map(|(id, _)| format!("{id} was answered wrongly"))
             .collect()
     }
@@ -84,8 +89,9 @@ impl Answers {
         let is_answered = |answered: &Answered| {
             answered.accepted + answered.duplicates + answered.inconsistent > 0
         };
-        let answered = self.by_id.iter();
-        let answered = answered.filter(move |(_, of_id)| is_answered(of_id));
-        answered.map(|(id, of_id)| (id.as_str(), of_id.body.as_deref()))
+        self.by_id
+            .iter()
+            .filter(move |(_, of_id)| is_answered(of_id))
+            .map(|(id, of_id)| (id.as_str(), of_id.body.as_deref()))
     }
 }

@@ -17,8 +17,10 @@ pub(super) struct Seen {
 
 impl World {
     pub(super) fn stored(&self) -> BTreeSet<String> {
-        let ids = self.rows("select event_id from webhook_inbox").concat();
-        ids.into_iter().collect()
+        self.rows("select event_id from webhook_inbox")
+            .concat()
+            .into_iter()
+            .collect()
     }
 
     /// Lists what does not hold.
@@ -84,8 +86,10 @@ impl World {
         let is_new = |id: &str| !before.contains(id) && times(id) == 1;
         let mut torn = Vec::new();
         for (_, bodies) in sent {
-            let there = bodies.iter().filter(|body| stored.contains(&body.id));
-            let there = there.count();
+            let there = bodies
+                .iter()
+                .filter(|body| stored.contains(&body.id))
+                .count();
             let is_torn = there > 0 && there < bodies.len();
             if is_torn && bodies.iter().all(|body| is_new(&body.id)) {
                 torn.push(format!("of {bodies:?} only {there} are stored"));
@@ -96,10 +100,11 @@ impl World {
 
     /// Lists in what the user's table and the events' ends differ from the model.
     pub(super) fn unlike(&self, events: &Events) -> Vec<String> {
-        let bodies = self
+        let stored: BTreeSet<String> = self
             .rows("select cast(body as text) from webhook_payloads")
-            .concat();
-        let stored: BTreeSet<String> = bodies.into_iter().collect();
+            .concat()
+            .into_iter()
+            .collect();
         let mut unlike = Vec::new();
         let rows = self.rows("select entity, event, title from docs");
         let mut expected = events.expected(&stored);

@@ -22,9 +22,10 @@ pub(super) struct Body {
 
 impl Body {
     pub(super) fn json(&self) -> String {
-        let kind = match self.is_delete {
-            true => "doc.deleted",
-            false => "doc.updated",
+        let kind = if self.is_delete {
+            "doc.deleted"
+        } else {
+            "doc.updated"
         };
         serde_json::json!({
             "id": self.id, "type": kind, "entity": self.entity, "version": self.version, "title": self.title,
@@ -95,14 +96,19 @@ impl Events {
                 *known = body;
             }
         }
-        let left = greatest.into_iter().filter(|(_, body)| !body.is_delete);
-        left.map(|(entity, body)| (entity.to_owned(), [body.id.clone(), body.title.clone()]))
+        greatest
+            .into_iter()
+            .filter(|(_, body)| !body.is_delete)
+            .map(|(entity, body)| (entity.to_owned(), [body.id.clone(), body.title.clone()]))
             .collect()
     }
 
     /// Lists the bodies that must be in the dead letter unless a newer one came first.
     pub(super) fn refused(&self) -> BTreeSet<&str> {
-        let refused = self.bodies.iter().filter(|body| body.is_refused());
-        refused.map(|body| &*body.id).collect()
+        self.bodies
+            .iter()
+            .filter(|body| body.is_refused())
+            .map(|body| &*body.id)
+            .collect()
     }
 }

@@ -220,8 +220,10 @@ impl World {
             let node = &self.nodes[self.index(node)];
             let source = node.engine.sources().get("model").unwrap();
             let now_ms = node.clock.now_ms();
-            let deliveries = bodies.iter().map(|body| delivery(source, body, now_ms));
-            let deliveries = deliveries.collect();
+            let deliveries = bodies
+                .iter()
+                .map(|body| delivery(source, body, now_ms))
+                .collect();
             let (admission, errors) = (node.engine.admission().clone(), self.errors.clone());
             node.runtime.spawn(async move {
                 match admission.admit_all(deliveries).await {

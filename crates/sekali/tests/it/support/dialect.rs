@@ -16,9 +16,10 @@ pub(super) fn translated(sql: &str) -> Vec<String> {
     let mut rest = sql.trim();
     let mut out = Vec::new();
     while !rest.is_empty() {
-        let end = match rest.starts_with("create trigger") {
-            true => rest.find("; end").map(|at| at + "; end".len()),
-            false => rest.find(';'),
+        let end = if rest.starts_with("create trigger") {
+            rest.find("; end").map(|at| at + "; end".len())
+        } else {
+            rest.find(';')
         };
         let (statement, after) = rest.split_at(end.unwrap_or(rest.len()));
         rest = after.trim_start_matches(';').trim();

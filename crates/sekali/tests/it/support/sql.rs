@@ -32,9 +32,10 @@ impl Rig {
 pub(crate) async fn query(store: &Store, sql: &str) -> Vec<Vec<String>> {
     let sql = super::dialect::query(sql);
     // What it says to PostgreSQL first counts for one transaction.
-    let rows = match store.is_alone() {
-        true => store.read(Query { sql }).await,
-        false => store.write(Query { sql }).await,
+    let rows = if store.is_alone() {
+        store.read(Query { sql }).await
+    } else {
+        store.write(Query { sql }).await
     };
     rows.unwrap()
 }
@@ -60,11 +61,12 @@ impl Transaction for Query {
             let all = "set local enable_seqscan = on";
             conn.script(all).await.unwrap();
         }
-        let rows = conn.fetch(&self.sql, &[], |row| Ok(texts(row))).await;
-        rows.map_err(|source: DbError| sekali::Error::Store {
-            step: Self::STEP,
-            source,
-        })
+        conn.fetch(&self.sql, &[], |row| Ok(texts(row)))
+            .await
+            .map_err(|source: DbError| sekali::Error::Store {
+                step: Self::STEP,
+                source,
+            })
     }
 }
 
