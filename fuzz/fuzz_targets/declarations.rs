@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use libfuzzer_sys::fuzz_target;
 use sekali_fuzz::{Input, NOW_MS, WINDOW, is_unproven, read, secrets};
 use sekali_verify::{
-    Handshake, Map, NoDocuments, Outgoing, Pattern, Place, Preset, Prove as _, Prover, Request,
+    Handshake, Map, NoDocuments, Outgoing, Pattern, ValueSource, Preset, Verify as _, Verifier, Request,
     Scheme, Settings,
 };
 
@@ -67,20 +67,20 @@ fn use_schemes(schemes: &[Scheme], handshakes: &[Handshake]) {
     let named = ["query", "public_key", "audience", "email", "a"];
     let settings: Settings = named.iter().map(|name| (*name, "fake")).collect();
     let secrets = secrets(schemes, &settings);
-    let Ok(prover) = Prover::new(schemes, &secrets, settings, WINDOW) else {
+    let Ok(verifier) = Verifier::new(schemes, &secrets, settings, WINDOW) else {
         return;
     };
     let _ = (
-        prover.coverage(),
-        prover.signs_time(),
-        prover.fetches_keys(),
+        verifier.coverage(),
+        verifier.signs_time(),
+        verifier.fetches_keys(),
     );
     for request in requests() {
-        let verified = prover.verify(&request, NOW_MS, &NoDocuments);
+        let verified = verifier.verify(&request, NOW_MS, &NoDocuments);
         let rejection = verified.expect_err("nobody signed it");
         assert!(is_unproven(&rejection), "{rejection:?}");
-        if let Some(handshake) = prover.handshake(handshakes, &request) {
-            let _ = prover.answer(handshake, &request, NOW_MS, &NoDocuments);
+        if let Some(handshake) = verifier.handshake(handshakes, &request) {
+            let _ = verifier.answer(handshake, &request, NOW_MS, &NoDocuments);
         }
         let outgoing = Outgoing {
             method: request.method.clone(),
@@ -89,8 +89,8 @@ fn use_schemes(schemes: &[Scheme], handshakes: &[Handshake]) {
             headers: request.headers.clone(),
             body: request.body.clone(),
         };
-        if let Ok(signed) = prover.sign_request(outgoing, NOW_MS) {
-            let _ = prover.verify(&signed.request(), NOW_MS, &NoDocuments);
+        if let Ok(signed) = verifier.sign_request(outgoing, NOW_MS) {
+            let _ = verifier.verify(&signed.request(), NOW_MS, &NoDocuments);
         }
     }
 }
@@ -98,14 +98,14 @@ fn use_schemes(schemes: &[Scheme], handshakes: &[Handshake]) {
 /// A place is printed as it was read.
 fn use_place(text: &str) {
     let _ = Pattern::try_from(text.to_owned());
-    let Ok(place) = text.parse::<Place>() else {
+    let Ok(place) = text.parse::<ValueSource>() else {
         return;
     };
     let printed = place.to_string();
-    let again: Place = printed.parse().expect("what is printed can be read");
+    let again: ValueSource = printed.parse().expect("what is printed can be read");
     assert_eq!(again, place, "{printed}");
     let map = Map {
-        scope: Some(sekali_verify::Places(vec![place])),
+        scope: Some(sekali_verify::ValueSources(vec![place])),
         ..Map::default()
     };
     requests().for_each(|request| read(&map, &[], &request));

@@ -12,7 +12,7 @@ use http::HeaderMap;
 use libfuzzer_sys::fuzz_target;
 use sekali_fuzz::expected;
 use sekali_verify::{
-    Decode, Json, JsonError, Path, Pattern, Place, Pointer, Request, TooManyElements, View,
+    Decode, Json, JsonError, Path, Pattern, ValueSource, Pointer, Request, TooManyElements, View,
     elements,
 };
 
@@ -128,7 +128,7 @@ fn look_up(word: &str, text: &[u8], json: &Json<'_>) {
             assert!(word.starts_with(ambiguous.at()));
         }
     }
-    let Ok(place) = word.parse::<Place>() else {
+    let Ok(place) = word.parse::<ValueSource>() else {
         return;
     };
     let (headers, body) = (HeaderMap::new(), Bytes::copy_from_slice(text));
@@ -138,7 +138,7 @@ fn look_up(word: &str, text: &[u8], json: &Json<'_>) {
     let view = View::whole(&headers, Some(request), &opening, &body).with_json(&lineage, None);
     let found = view.json_at(&place);
     // A plain path is the pointer.
-    if let Place::Body(Path::Plain(pointer)) = &place {
+    if let ValueSource::Body(Path::Plain(pointer)) = &place {
         assert_eq!(found, json.get(pointer));
     }
     let _ = view.scalar(&place);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use sekali_fuzz::{Input, NOW_MS, Source, WINDOW, is_unproven, read};
 use sekali_verify::{
-    Coverage, NoDocuments, Outgoing, Prove as _, Request, Secret, Suspect, diagnose,
+    Coverage, NoDocuments, Outgoing, Verify as _, Request, Secret, Suspect, diagnose,
 };
 
 /// The search for causes tries some hundred requests.
@@ -22,14 +22,14 @@ fuzz_target!(|data: &[u8]| {
     };
     let (source, request) = (Source::of(input.number), input.request());
     let verified = source
-        .prover
+        .verifier
         .verify(&request, input.now_ms(), &input.documents);
     let name = source.preset.name;
     let rejection = verified.expect_err("nobody signed it");
     assert!(is_unproven(&rejection), "{name} took it: {rejection:?}");
-    if let Some(handshake) = source.prover.handshake(&source.preset.handshakes, &request) {
+    if let Some(handshake) = source.verifier.handshake(&source.preset.handshakes, &request) {
         let _ = source
-            .prover
+            .verifier
             .answer(handshake, &request, input.now_ms(), &input.documents);
     }
     read(&source.preset.map, &source.preset.batch, &request);
@@ -44,9 +44,9 @@ fn find_no_cause(source: &Source, input: &Input) {
     let other = Secret::new("fake-secret-of-another-source").expect("long enough");
     let suspect = Suspect {
         schemes: &source.preset.schemes,
-        secrets: &source.prover.secrets(),
+        secrets: &source.verifier.secrets(),
         others: &[("other".to_owned(), other)],
-        settings: source.prover.settings(),
+        settings: source.verifier.settings(),
         window: WINDOW,
     };
     let diagnosis = diagnose(&suspect, &input.request(), input.now_ms(), &input.documents);
@@ -59,7 +59,7 @@ fn find_no_cause(source: &Source, input: &Input) {
 }
 
 fn sign_and_change(source: &Source, request: &Request<'_>, number: usize) {
-    let (preset, prover) = (source.preset, &source.prover);
+    let (preset, verifier) = (source.preset, &source.verifier);
     let outgoing = Outgoing {
         method: request.method.clone(),
         url: request.url.to_owned(),
@@ -67,10 +67,10 @@ fn sign_and_change(source: &Source, request: &Request<'_>, number: usize) {
         headers: request.headers.clone(),
         body: request.body.clone(),
     };
-    let Ok(signed) = prover.sign_request(outgoing, NOW_MS) else {
+    let Ok(signed) = verifier.sign_request(outgoing, NOW_MS) else {
         return;
     };
-    let Ok(verified) = prover.verify(&signed.request(), NOW_MS, &NoDocuments) else {
+    let Ok(verified) = verifier.verify(&signed.request(), NOW_MS, &NoDocuments) else {
         return;
     };
     assert_eq!(verified.body(), &signed.body);
@@ -84,7 +84,7 @@ fn sign_and_change(source: &Source, request: &Request<'_>, number: usize) {
             body: Bytes::from(changed),
             ..signed
         };
-        let verified = prover.verify(&changed.request(), NOW_MS, &NoDocuments);
+        let verified = verifier.verify(&changed.request(), NOW_MS, &NoDocuments);
         let rejection = verified.expect_err("the body was changed");
         assert!(is_unproven(&rejection), "{}: {rejection:?}", preset.name);
     }

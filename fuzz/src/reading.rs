@@ -1,7 +1,7 @@
 //! Reads everything that a map names out of a request, as if it had been proven.
 
 use sekali_verify::{
-    Decode, Element, Json, Map, Pattern, Place, Request, View, elements, parse_any,
+    Decode, Element, Json, Map, Pattern, ValueSource, Request, View, elements, parse_any,
 };
 
 /// More elements than these add nothing.
@@ -39,7 +39,7 @@ pub fn read(map: &Map, batch: &[Pattern], request: &Request<'_>) {
 struct Reader<'m> {
     map: &'m Map,
     decode: &'m Decode,
-    places: Vec<&'m Place>,
+    places: Vec<&'m ValueSource>,
 }
 
 impl Reader<'_> {
@@ -57,7 +57,7 @@ impl Reader<'_> {
             let _ = view.json_at(place);
             if let Ok(Some(scalar)) = view.scalar(place) {
                 let _ = parse_any(scalar.as_text(), unit, Some(offset));
-                if let Place::Join(pieces) = place {
+                if let ValueSource::Join(pieces) = place {
                     let parts = view.join(pieces).ok().flatten().expect("it was just read");
                     assert_eq!(parts.concat(), scalar.as_text());
                 }
@@ -66,7 +66,7 @@ impl Reader<'_> {
     }
 }
 
-fn places(map: &Map) -> Vec<&Place> {
+fn places(map: &Map) -> Vec<&ValueSource> {
     let all = [
         &map.event_id_same_as,
         &map.scope,

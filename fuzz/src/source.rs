@@ -5,7 +5,7 @@
 
 use std::sync::LazyLock;
 
-use sekali_verify::{Preset, Prover, Rejection, Scheme, Secret, Settings, Window};
+use sekali_verify::{Preset, Verifier, Rejection, Scheme, Secret, Settings, Window};
 
 /// The window of every source.
 pub const WINDOW: Window = Window {
@@ -37,7 +37,7 @@ pub struct Source {
     /// The preset.
     pub preset: &'static Preset,
     /// Its schemes with the secrets.
-    pub prover: Prover,
+    pub verifier: Verifier,
 }
 
 static SOURCES: LazyLock<Vec<Source>> = LazyLock::new(|| Preset::all().map(Source::new).collect());
@@ -51,10 +51,10 @@ impl Source {
     fn new(preset: &'static Preset) -> Self {
         let settings = settings(preset);
         let secrets = secrets(&preset.schemes, &settings);
-        let prover = Prover::new(&preset.schemes, &secrets, settings, WINDOW).unwrap_or_else(|problem| panic!("{}: {problem}", preset.name));
+        let verifier = Verifier::new(&preset.schemes, &secrets, settings, WINDOW).unwrap_or_else(|problem| panic!("{}: {problem}", preset.name));
         // A scheme without a key would never be tried.
-        assert_eq!(prover.schemes(), preset.schemes, "{}", preset.name);
-        Self { preset, prover }
+        assert_eq!(verifier.schemes(), preset.schemes, "{}", preset.name);
+        Self { preset, verifier }
     }
 }
 
@@ -65,7 +65,7 @@ pub fn secrets(schemes: &[Scheme], settings: &Settings) -> Vec<Secret> {
         let alone = std::slice::from_ref(scheme);
         let is_usable = |secret: &Secret| {
             let secrets = std::slice::from_ref(secret);
-            Prover::new(alone, secrets, settings.clone(), WINDOW).is_ok()
+            Verifier::new(alone, secrets, settings.clone(), WINDOW).is_ok()
         };
         let mut all = SECRETS.iter().flat_map(|text| Secret::new(*text));
         chosen.extend(

@@ -15,7 +15,7 @@ use sekali::{Destination, Sources, Store};
 use tokio::sync::Semaphore;
 
 use crate::config::{AdminConfig, Config};
-use crate::http::App;
+use crate::http::ServerState;
 use crate::telemetry::Metrics;
 
 mod acts;
@@ -47,7 +47,7 @@ pub(crate) struct Admin {
 impl Admin {
     /// Collects what pages and API share.
     pub(crate) fn new(
-        app: &App,
+        app: &ServerState,
         destinations: Vec<Destination>,
         config: &Config,
         settings: AdminConfig,

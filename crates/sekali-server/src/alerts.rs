@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use sekali::engine::Teller;
+use sekali::engine::AlertEmitter;
 use sekali::store::{
-    Concern, Latest, LineDepth, PausedDestinations, ReadClock, ReadConcerns, ReadDepth, ReadLatest,
+    AlertCondition, Latest, PausedDestinations, QueueDepth, ReadAlertConditions, ReadClock,
+    ReadDepth, ReadLatest,
 };
 use sekali::{Outcome, Store, chain};
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,7 @@ use crate::config::{ALERTS, AlertsConfig, Config};
 /// What people hear of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Kind {
+enum AlertKind {
     EventDeadLetter,
     EventBacklog,
     InconsistentDuplicate,
@@ -33,7 +34,7 @@ enum Kind {
     SecretEnded,
 }
 
-impl Kind {
+impl AlertKind {
     /// Says it in a sentence.
     fn sentence(self, subject: &str, count: i64) -> String {
         let (things, stand, wait) = match count {
@@ -70,7 +71,7 @@ impl Kind {
 /// Whether a condition holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum State {
+enum AlertState {
     /// It holds since now.
     Raised,
     /// It still holds, and there is something new about it.
@@ -82,12 +83,12 @@ enum State {
 /// What an alert says about its condition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct About {
-    kind: Kind,
+    kind: AlertKind,
     /// The source or destination that has it.
     subject: String,
     /// How often this condition was told of before, and once more.
     number: i64,
-    state: State,
+    state: AlertState,
     /// How many events or messages it is about.
     count: i64,
     /// When the last of them came to it; for a backlog since when the oldest waits, for a secret its end.
@@ -109,16 +110,21 @@ struct Alert {
 const RESTS: Duration = Duration::from_secs(300);
 
 /// Conditions that hold, by what they are and who has them: how much there is, and the time that belongs to it.
-type Found = BTreeMap<(Kind, String), Concern>;
+type ActiveConditions = BTreeMap<(AlertKind, String), AlertCondition>;
 
 /// Alerts that were told last, by what they are about.
-type Told = BTreeMap<(Kind, String), (i64, Option<Alert>)>;
+type SentAlerts = BTreeMap<(AlertKind, String), (i64, Option<Alert>)>;
 
 /// Looks for what people should hear of, and tells it, until it is dropped.
-pub(crate) async fn watch(store: Store, teller: Teller, config: Config, settings: AlertsConfig) {
+pub(crate) async fn watch(
+    store: Store,
+    emitter: AlertEmitter,
+    config: Config,
+    settings: AlertsConfig,
+) {
     loop {
         tokio::time::sleep(settings.every.into()).await;
-        if let Err(error) = look(&store, &teller, &config, &settings).await {
+        if let Err(error) = look(&store, &emitter, &config, &settings).await {
             let error = chain(&error);
             tracing::warn!(error, "could not look for what people should hear of");
         }
@@ -127,7 +133,7 @@ pub(crate) async fn watch(store: Store, teller: Teller, config: Config, settings
 
 async fn look(
     store: &Store,
-    teller: &Teller,
+    emitter: &AlertEmitter,
     config: &Config,
     settings: &AlertsConfig,
 ) -> sekali::Result<()> {
@@ -140,7 +146,7 @@ async fn look(
         // Numbers, words and texts have a JSON form.
         let body = Bytes::from(serde_json::to_vec(&alert).unwrap_or_default());
         // Another node may have been there first.
-        if teller.tell(&body).await?.outcome == Outcome::Accepted {
+        if emitter.emit(&body).await?.outcome == Outcome::Accepted {
             tracing::info!(alert = alert.id, text = alert.text, "told people");
         }
     }
@@ -153,27 +159,31 @@ async fn find(
     config: &Config,
     settings: &AlertsConfig,
     now_ms: i64,
-    told: &Told,
-) -> sekali::Result<Found> {
+    told: &SentAlerts,
+) -> sekali::Result<ActiveConditions> {
     let (concerns, depth) = (
-        store.read(ReadConcerns).await?,
+        store.read(ReadAlertConditions).await?,
         store.read(ReadDepth).await?,
     );
     let paused = store.read(PausedDestinations).await?;
     let is_left_alone = |id: &String| paused.iter().any(|row| row.id == *id);
     let counted = [
-        (Kind::DestinationUnavailable, concerns.unreachable),
-        (Kind::InconsistentDuplicate, concerns.variants),
+        (AlertKind::DestinationUnavailable, concerns.unreachable),
+        (AlertKind::InconsistentDuplicate, concerns.variants),
     ];
-    let mut found = Found::new();
+    let mut found = ActiveConditions::new();
     for (kind, subjects) in counted {
         found.extend(subjects.into_iter().map(|(id, of)| ((kind, id), of)));
     }
     let waiting = [
-        (Kind::EventBacklog, Kind::EventDeadLetter, depth.sources),
         (
-            Kind::MessageBacklog,
-            Kind::MessageDeadLetter,
+            AlertKind::EventBacklog,
+            AlertKind::EventDeadLetter,
+            depth.sources,
+        ),
+        (
+            AlertKind::MessageBacklog,
+            AlertKind::MessageDeadLetter,
             depth.destinations,
         ),
     ];
@@ -191,7 +201,7 @@ async fn find(
             found.extend(backlog(&line, now_ms - longest).map(|waits| (key, waits)));
         }
     }
-    found.retain(|(kind, id), _| *kind != Kind::MessageBacklog || !is_left_alone(id));
+    found.retain(|(kind, id), _| *kind != AlertKind::MessageBacklog || !is_left_alone(id));
     for source in &config.source {
         let ends: Vec<_> = source
             .secrets
@@ -205,36 +215,41 @@ async fn find(
     Ok(found)
 }
 
-fn backlog(line: &LineDepth, since: i64) -> Option<Concern> {
+fn backlog(line: &QueueDepth, since: i64) -> Option<AlertCondition> {
     let oldest = line.oldest_received_at.filter(|oldest| *oldest < since)?;
-    Some(Concern {
+    Some(AlertCondition {
         count: line.pending,
         latest_at: oldest,
     })
 }
 
-fn dead_letters(line: &LineDepth) -> Option<Concern> {
-    (line.dead_letters > 0).then(|| Concern {
+fn dead_letters(line: &QueueDepth) -> Option<AlertCondition> {
+    (line.dead_letters > 0).then(|| AlertCondition {
         count: line.dead_letters,
         latest_at: line.last_dead_at.unwrap_or_default(),
     })
 }
 
 /// Says whether one of a source's secrets ends within some time, or all have ended; each comes with its end, if it has any.
-fn secrets(ends: &[Option<i64>], now_ms: i64, within_ms: i64) -> Option<(Kind, Concern)> {
+fn secrets(
+    ends: &[Option<i64>],
+    now_ms: i64,
+    within_ms: i64,
+) -> Option<(AlertKind, AlertCondition)> {
     let soon = now_ms.saturating_add(within_ms);
     let next = ends.iter().flatten().filter(|end| **end > now_ms).min();
     let has_ended = |end: &Option<i64>| end.is_some_and(|end| end <= now_ms);
     let (kind, latest_at) = match next {
-        Some(next) if *next < soon => (Kind::SecretEnding, *next),
-        None if ends.iter().all(has_ended) => {
-            (Kind::SecretEnded, ends.iter().flatten().max().copied()?)
-        }
+        Some(next) if *next < soon => (AlertKind::SecretEnding, *next),
+        None if ends.iter().all(has_ended) => (
+            AlertKind::SecretEnded,
+            ends.iter().flatten().max().copied()?,
+        ),
         _ => return None,
     };
     Some((
         kind,
-        Concern {
+        AlertCondition {
             count: 1,
             latest_at,
         },
@@ -242,7 +257,7 @@ fn secrets(ends: &[Option<i64>], now_ms: i64, within_ms: i64) -> Option<(Kind, C
 }
 
 /// Reads which alerts were told last; of one whose body is gone only its number is known.
-fn told(latest: BTreeMap<(String, String), Latest>) -> Told {
+fn told(latest: BTreeMap<(String, String), Latest>) -> SentAlerts {
     let read = |((kind, subject), latest): ((String, String), Latest)| {
         let kind = serde_json::from_value(kind.into()).ok()?;
         let alert = latest
@@ -254,22 +269,22 @@ fn told(latest: BTreeMap<(String, String), Latest>) -> Told {
 }
 
 /// Tells whether the last word about a condition was that it holds.
-fn is_on(told: &Told, key: &(Kind, String)) -> bool {
+fn is_on(told: &SentAlerts, key: &(AlertKind, String)) -> bool {
     let alert = told.get(key).and_then(|(_, alert)| alert.as_ref());
-    alert.is_some_and(|alert| alert.data.state != State::Resolved)
+    alert.is_some_and(|alert| alert.data.state != AlertState::Resolved)
 }
 
 /// Says what is to be told now.
-fn due(found: &Found, told: &Told, now_ms: i64, again_ms: i64) -> Vec<Alert> {
+fn due(found: &ActiveConditions, told: &SentAlerts, now_ms: i64, again_ms: i64) -> Vec<Alert> {
     let mut alerts = Vec::new();
     // What is over comes first: that a secret ends soon is, once it has ended.
-    let is_over = |key: &&(Kind, String)| is_on(told, key) && !found.contains_key(key);
+    let is_over = |key: &&(AlertKind, String)| is_on(told, key) && !found.contains_key(key);
     for key in told.keys().filter(is_over) {
-        let nothing = Concern {
+        let nothing = AlertCondition {
             count: 0,
             latest_at: now_ms,
         };
-        alerts.push(alert(key, (State::Resolved, nothing), told, now_ms));
+        alerts.push(alert(key, (AlertState::Resolved, nothing), told, now_ms));
     }
     for (key, concern) in found {
         let last = told.get(key).and_then(|(_, alert)| alert.as_ref());
@@ -281,10 +296,10 @@ fn due(found: &Found, told: &Told, now_ms: i64, again_ms: i64) -> Vec<Alert> {
                 if !is_more(key.0, concern, &last.data) || rests(last, again_ms) {
                     continue;
                 }
-                State::Continued
+                AlertState::Continued
             }
             Some(last) if rests(last, ms(RESTS).min(again_ms)) => continue,
-            _ => State::Raised,
+            _ => AlertState::Raised,
         };
         alerts.push(alert(key, (state, *concern), told, now_ms));
     }
@@ -292,16 +307,16 @@ fn due(found: &Found, told: &Told, now_ms: i64, again_ms: i64) -> Vec<Alert> {
 }
 
 /// Tells whether there is more of something than when it was told of last.
-fn is_more(kind: Kind, now: &Concern, then: &About) -> bool {
+fn is_more(kind: AlertKind, now: &AlertCondition, then: &About) -> bool {
     // The time of a backlog is that of its oldest, which moves on where there is less of it.
-    let is_backlog = matches!(kind, Kind::EventBacklog | Kind::MessageBacklog);
+    let is_backlog = matches!(kind, AlertKind::EventBacklog | AlertKind::MessageBacklog);
     now.count > then.count || (!is_backlog && time(now.latest_at) > then.at)
 }
 
 fn alert(
-    key: &(Kind, String),
-    (state, concern): (State, Concern),
-    told: &Told,
+    key: &(AlertKind, String),
+    (state, concern): (AlertState, AlertCondition),
+    told: &SentAlerts,
     now_ms: i64,
 ) -> Alert {
     let (kind, subject) = (key.0, key.1.clone());
@@ -311,7 +326,7 @@ fn alert(
     let name = word(serde_json::json!(kind));
     let becomes = word(serde_json::json!(state));
     let text = match (state, told.get(key)) {
-        (State::Resolved, Some((_, Some(last)))) => format!("over: {}", last.text),
+        (AlertState::Resolved, Some((_, Some(last)))) => format!("over: {}", last.text),
         _ => kind.sentence(&subject, concern.count),
     };
     Alert {
@@ -344,13 +359,13 @@ mod tests {
 
     const HOUR: i64 = 3_600_000;
 
-    fn found(count: i64, latest_at: i64) -> Found {
-        let key = (Kind::EventDeadLetter, "orders".to_owned());
-        Found::from([(key, Concern { count, latest_at })])
+    fn found(count: i64, latest_at: i64) -> ActiveConditions {
+        let key = (AlertKind::EventDeadLetter, "orders".to_owned());
+        ActiveConditions::from([(key, AlertCondition { count, latest_at })])
     }
 
     /// Tells what is due, as an inbox would keep it.
-    fn tell(told: &mut Told, found: &Found, now_ms: i64) -> Vec<String> {
+    fn tell(told: &mut SentAlerts, found: &ActiveConditions, now_ms: i64) -> Vec<String> {
         let alerts = due(found, told, now_ms, HOUR);
         let types = alerts
             .iter()
@@ -367,7 +382,7 @@ mod tests {
 
     #[test]
     fn a_condition_is_told_when_it_begins_gets_worse_and_ends() {
-        let mut told = Told::new();
+        let mut told = SentAlerts::new();
         assert_eq!(
             tell(&mut told, &found(1, 5), 10),
             ["event_dead_letter.raised"]
@@ -389,8 +404,8 @@ mod tests {
         );
         assert_eq!(tell(&mut told, &worse, HOUR * 4), [""; 0]);
         let over = "event_dead_letter.resolved";
-        assert_eq!(tell(&mut told, &Found::new(), HOUR * 4), [over]);
-        assert_eq!(tell(&mut told, &Found::new(), HOUR * 4), [""; 0]);
+        assert_eq!(tell(&mut told, &ActiveConditions::new(), HOUR * 4), [over]);
+        assert_eq!(tell(&mut told, &ActiveConditions::new(), HOUR * 4), [""; 0]);
         assert_eq!(
             tell(&mut told, &found(1, HOUR), HOUR * 5),
             ["event_dead_letter.raised"]
@@ -399,12 +414,12 @@ mod tests {
 
     #[test]
     fn what_comes_and_goes_is_not_told_all_the_time() {
-        let mut told = Told::new();
+        let mut told = SentAlerts::new();
         let mut types = Vec::new();
         for second in 0..300 {
             let now = match second % 2 {
                 0 => found(1, second),
-                _ => Found::new(),
+                _ => ActiveConditions::new(),
             };
             types.extend(tell(&mut told, &now, second * 1000));
         }
@@ -417,8 +432,14 @@ mod tests {
         let kind = |ends: &[Option<i64>], now| secrets(ends, now, HOUR).map(|(kind, _)| kind);
         assert_eq!(kind(&[None], 5), None);
         assert_eq!(kind(&[Some(HOUR * 2)], 5), None);
-        assert_eq!(kind(&[Some(HOUR * 2)], HOUR + 1), Some(Kind::SecretEnding));
-        assert_eq!(kind(&[Some(HOUR * 2)], HOUR * 3), Some(Kind::SecretEnded));
+        assert_eq!(
+            kind(&[Some(HOUR * 2)], HOUR + 1),
+            Some(AlertKind::SecretEnding)
+        );
+        assert_eq!(
+            kind(&[Some(HOUR * 2)], HOUR * 3),
+            Some(AlertKind::SecretEnded)
+        );
         assert_eq!(kind(&[Some(HOUR * 2), None], HOUR * 3), None);
         assert_eq!(kind(&[], 5), None, "it is not signed");
     }
@@ -426,17 +447,20 @@ mod tests {
     #[test]
     fn the_last_word_about_a_secret_is_that_it_has_ended() {
         let ends = |kind| {
-            let concern = Concern {
+            let concern = AlertCondition {
                 count: 1,
                 latest_at: 5,
             };
-            Found::from([((kind, "orders".to_owned()), concern)])
+            ActiveConditions::from([((kind, "orders".to_owned()), concern)])
         };
-        let mut told = Told::new();
-        for alert in due(&ends(Kind::SecretEnding), &told, 0, HOUR) {
-            told.insert((Kind::SecretEnding, "orders".to_owned()), (1, Some(alert)));
+        let mut told = SentAlerts::new();
+        for alert in due(&ends(AlertKind::SecretEnding), &told, 0, HOUR) {
+            told.insert(
+                (AlertKind::SecretEnding, "orders".to_owned()),
+                (1, Some(alert)),
+            );
         }
-        let types: Vec<_> = due(&ends(Kind::SecretEnded), &told, HOUR, HOUR)
+        let types: Vec<_> = due(&ends(AlertKind::SecretEnded), &told, HOUR, HOUR)
             .into_iter()
             .map(|alert| alert.event_type)
             .collect();
@@ -445,9 +469,9 @@ mod tests {
 
     #[test]
     fn one_whose_words_are_gone_is_told_anew_under_the_next_number() {
-        let key = (Kind::EventDeadLetter, "orders".to_owned());
-        let mut told = Told::from([(key, (7, None))]);
-        assert_eq!(tell(&mut told, &Found::new(), 10), [""; 0]);
+        let key = (AlertKind::EventDeadLetter, "orders".to_owned());
+        let mut told = SentAlerts::from([(key, (7, None))]);
+        assert_eq!(tell(&mut told, &ActiveConditions::new(), 10), [""; 0]);
         assert_eq!(
             tell(&mut told, &found(1, 5), 10),
             ["event_dead_letter.raised"]

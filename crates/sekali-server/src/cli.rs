@@ -136,12 +136,12 @@ enum Command {
     Providers(providers::Providers),
     /// Look at events, and give them another try
     #[command(subcommand)]
-    Events(events::Events),
+    Events(events::EventsCommand),
     /// Look at replays, and pause or cancel them
     #[command(subcommand)]
     Replays(replays::Replays),
     /// Build a table that effects keep anew from the stored events
-    Rebuild(rebuild::Rebuild),
+    Rebuild(rebuild::RebuildArgs),
     /// Look at entities, and clear their position
     #[command(subcommand)]
     Entities(entities::Entities),
@@ -153,7 +153,7 @@ enum Command {
     Messages(messages::Messages),
     /// Say who may use the console and the API
     #[command(subcommand)]
-    Token(token::Token),
+    Token(token::TokenCommand),
     /// Remove what has outlived its retention
     Prune(store::PruneArgs),
     /// Write completions for a shell

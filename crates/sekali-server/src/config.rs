@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use sekali::effect::FilterSandbox;
 use sekali::lock::Lock;
-use sekali::receiver::{KeyOptions, PublicUrl, ReceiverOptions};
+use sekali::receive::{KeyOptions, PublicUrl, ReceiverOptions};
 use sekali::source::{Addresses, RateLimit, Span};
 use sekali::{Error, Limits, Source, SourceSettings, Sources};
 use sekali_verify::Pointer;

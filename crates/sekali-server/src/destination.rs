@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 use sekali::outbox::{Answer, Message};
-use sekali::receiver::tls_connector;
+use sekali::receive::tls_connector;
 
 mod json;
 mod lines;
@@ -14,16 +14,16 @@ mod rabbitmq;
 mod redis;
 #[cfg(feature = "sqs")]
 mod sqs;
-mod trial;
+mod test_delivery;
 
 pub(crate) use json::{MessageJson, embed};
-pub(crate) use lines::Lines;
+pub(crate) use lines::JsonLines;
 pub(crate) use nats::Nats;
 pub(crate) use rabbitmq::RabbitMq;
 pub(crate) use redis::Redis;
 #[cfg(feature = "sqs")]
 pub(crate) use sqs::Sqs;
-pub(crate) use trial::{Trial, try_out};
+pub(crate) use test_delivery::{TestDelivery, try_out};
 
 /// The certificates of a private authority. Some clients take the path, others the content.
 pub(crate) struct CaFile {

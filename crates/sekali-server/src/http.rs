@@ -8,7 +8,7 @@ use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::routing::get;
 use sekali::Engine;
-use sekali::receiver::Receiver;
+use sekali::receive::Receiver;
 
 use crate::telemetry::Metrics;
 
@@ -21,30 +21,30 @@ mod tls;
 
 pub(crate) use descriptors::ConnectionLimits;
 pub(crate) use listener::{Listener, Routes};
-pub(crate) use pull::Counter;
+pub(crate) use pull::PullApi;
 pub(crate) use tls::Tls;
 
 /// How long the body of a request may take that people, scripts and workers send.
 const BODY_WITHIN: Duration = Duration::from_secs(10);
 
 /// What all requests share.
-pub(crate) struct App {
+pub(crate) struct ServerState {
     pub(crate) receiver: Receiver,
     pub(crate) sources: sekali::Sources,
     pub(crate) store: sekali::Store,
     pub(crate) clock: sekali::Clock,
     pub(crate) metrics: Arc<Metrics>,
     /// Where workers fetch messages.
-    pub(crate) counter: Counter,
+    pub(crate) counter: PullApi,
 }
 
-impl App {
+impl ServerState {
     /// Collects what requests share.
     pub(crate) fn new(
         engine: &Engine,
         metrics: Arc<Metrics>,
         receiver: Receiver,
-        counter: Counter,
+        counter: PullApi,
     ) -> Self {
         Self {
             counter,
@@ -58,7 +58,7 @@ impl App {
 }
 
 /// What the public sees.
-pub(crate) fn public(app: Arc<App>) -> Router {
+pub(crate) fn public(app: Arc<ServerState>) -> Router {
     let receiver = app.receiver.clone();
     let health = Router::new()
         .route("/healthz", get(health::live))
@@ -72,7 +72,7 @@ pub(crate) fn public(app: Arc<App>) -> Router {
 }
 
 /// What operators see.
-pub(crate) fn internal(app: Arc<App>) -> Router {
+pub(crate) fn internal(app: Arc<ServerState>) -> Router {
     Router::new()
         .route("/metrics", get(health::metrics))
         .route("/healthz", get(health::live))

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
 use http::{HeaderMap, HeaderValue, header};
 use sekali_verify::{
-    NoDocuments, Outgoing, Preset, Prove as _, Prover, Scheme, Secret, Settings, Window,
+    NoDocuments, Outgoing, Preset, Scheme, Secret, Settings, Verifier, Verify as _, Window,
 };
 use sha1::Sha1;
 use sha2::{Digest, Sha256};
@@ -33,7 +33,7 @@ const SECRET: &str = "fake-secret-of-the-bench";
 /// A signed request, and the text that its signature is of.
 struct Case {
     name: &'static str,
-    prover: Prover,
+    verifier: Verifier,
     signed: Outgoing,
     text: Vec<Bytes>,
     is_sha1: bool,
@@ -216,7 +216,7 @@ impl Case {
             future_ms: 300_000,
         };
         let secrets = [Secret::new(secret).unwrap()];
-        let prover = Prover::new(schemes, &secrets, settings, window).ok()?;
+        let verifier = Verifier::new(schemes, &secrets, settings, window).ok()?;
         let kind = match name {
             "twilio" => "application/x-www-form-urlencoded",
             _ => "application/json",
@@ -226,8 +226,8 @@ impl Case {
         let request = Outgoing::post(URL, headers, body.clone());
         Some(Self {
             name,
-            signed: prover.sign_request(request, NOW_MS).ok()?,
-            prover,
+            signed: verifier.sign_request(request, NOW_MS).ok()?,
+            verifier,
             text: Vec::new(),
             is_sha1: name == "twilio",
         })
@@ -237,7 +237,7 @@ impl Case {
     fn once(&self, calls: usize) -> f64 {
         nanoseconds(calls, || {
             let request = black_box(&self.signed).request();
-            let verified = self.prover.verify(&request, NOW_MS, &NoDocuments);
+            let verified = self.verifier.verify(&request, NOW_MS, &NoDocuments);
             assert!(black_box(verified).is_ok());
         })
     }
@@ -245,7 +245,10 @@ impl Case {
     /// Makes sure that the bare hash is taken of what is signed.
     fn check(&self) {
         let request = self.signed.request();
-        let verified = self.prover.verify(&request, NOW_MS, &NoDocuments).unwrap();
+        let verified = self
+            .verifier
+            .verify(&request, NOW_MS, &NoDocuments)
+            .unwrap();
         let mut digest = Sha256::new();
         self.text.iter().for_each(|piece| digest.update(piece));
         let digest: [u8; 32] = digest.finalize().into();

@@ -20,11 +20,11 @@ const MAX_SIBLINGS: usize = 1000;
 #[serde(try_from = "String")]
 pub struct Pattern {
     text: String,
-    steps: Vec<Step>,
+    steps: Vec<PatternStep>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Step {
+enum PatternStep {
     Key(String),
     Each,
 }
@@ -46,11 +46,11 @@ impl TryFrom<String> for Pattern {
             ));
         };
         let step = |step: &str| match step {
-            "*" => Step::Each,
-            key => Step::Key(key.replace("~1", "/").replace("~0", "~")),
+            "*" => PatternStep::Each,
+            key => PatternStep::Key(key.replace("~1", "/").replace("~0", "~")),
         };
-        let steps: Vec<Step> = rest.split('/').map(step).collect();
-        if steps.contains(&Step::Each) {
+        let steps: Vec<PatternStep> = rest.split('/').map(step).collect();
+        if steps.contains(&PatternStep::Each) {
             Ok(Self { text, steps })
         } else {
             Err(format!(
@@ -99,7 +99,7 @@ pub fn elements(
     body: &[u8],
     patterns: &[Pattern],
 ) -> Result<Option<Vec<Element>>, TooManyElements> {
-    let mut walk = Walk {
+    let mut walk = ElementSearch {
         body,
         at: 0,
         is_batch: false,
@@ -110,12 +110,12 @@ pub fn elements(
     if body.starts_with(b"\xef\xbb\xbf") {
         walk.at = 3;
     }
-    let active: Vec<&[Step]> = patterns.iter().map(|pattern| &pattern.steps[..]).collect();
+    let active: Vec<&[PatternStep]> = patterns.iter().map(|pattern| &pattern.steps[..]).collect();
     walk.value(&active)?;
     Ok(walk.is_batch.then_some(walk.found))
 }
 
-struct Walk<'b> {
+struct ElementSearch<'b> {
     body: &'b [u8],
     at: usize,
     is_batch: bool,
@@ -123,9 +123,9 @@ struct Walk<'b> {
     way: Vec<usize>,
 }
 
-impl Walk<'_> {
+impl ElementSearch<'_> {
     /// Walks over one value; `active` are the rests of the patterns that lead here.
-    fn value(&mut self, active: &[&[Step]]) -> Result<(), TooManyElements> {
+    fn value(&mut self, active: &[&[PatternStep]]) -> Result<(), TooManyElements> {
         self.skip_blanks();
         let start = self.at;
         let goes_on = active.iter().any(|steps| !steps.is_empty());
@@ -151,7 +151,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn object(&mut self, active: &[&[Step]]) -> Result<(), TooManyElements> {
+    fn object(&mut self, active: &[&[PatternStep]]) -> Result<(), TooManyElements> {
         self.at += 1;
         let mut position = 0;
         let found_before = self.found.len();
@@ -171,8 +171,7 @@ impl Walk<'_> {
             let key = key.as_ref().and_then(Json::as_str);
             self.skip_blanks();
             self.at += 1; // the colon
-            let matches =
-                |step: &Step| matches!(step, Step::Key(name) if Some(name.as_str()) == key);
+            let matches = |step: &PatternStep| matches!(step, PatternStep::Key(name) if Some(name.as_str()) == key);
             self.child(active, position, matches)?;
             position += 1;
         }
@@ -184,8 +183,8 @@ impl Walk<'_> {
         }
     }
 
-    fn array(&mut self, active: &[&[Step]]) -> Result<(), TooManyElements> {
-        let is_list = |steps: &&[Step]| matches!(steps.first(), Some(Step::Each));
+    fn array(&mut self, active: &[&[PatternStep]]) -> Result<(), TooManyElements> {
+        let is_list = |steps: &&[PatternStep]| matches!(steps.first(), Some(PatternStep::Each));
         self.is_batch |= active.iter().any(is_list);
         self.at += 1;
         let mut position = 0;
@@ -195,7 +194,7 @@ impl Walk<'_> {
                 None | Some(b']') => break,
                 Some(b',') => self.at += 1,
                 Some(_) => {
-                    self.child(active, position, |step| *step == Step::Each)?;
+                    self.child(active, position, |step| *step == PatternStep::Each)?;
                     position += 1;
                 }
             }
@@ -206,11 +205,11 @@ impl Walk<'_> {
 
     fn child(
         &mut self,
-        active: &[&[Step]],
+        active: &[&[PatternStep]],
         position: usize,
-        matches: impl Fn(&Step) -> bool,
+        matches: impl Fn(&PatternStep) -> bool,
     ) -> Result<(), TooManyElements> {
-        let inner: Vec<&[Step]> = active
+        let inner: Vec<&[PatternStep]> = active
             .iter()
             .filter_map(|steps| steps.split_first())
             .filter(|(first, _)| matches(first))

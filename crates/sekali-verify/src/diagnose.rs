@@ -11,14 +11,14 @@ use http::HeaderName;
 use crate::documents::KeyDocuments;
 use crate::preset::Preset;
 use crate::problem::SignatureProblem;
-use crate::prover::Prover;
 use crate::rejection::Rejection;
 use crate::request::Request;
-use crate::scheme::{Scheme, Spot};
+use crate::scheme::{RequestField, Scheme};
 use crate::secret::Secret;
 use crate::settings::Settings;
 use crate::timestamp::Window;
-use crate::verify::Prove as _;
+use crate::verifier::Verifier;
+use crate::verify::Verify as _;
 
 mod bodies;
 mod secrets;
@@ -144,8 +144,8 @@ impl Case<'_> {
         now_ms: i64,
     ) -> Option<Rejection> {
         let settings = self.suspect.settings.clone();
-        match Prover::new(schemes, secrets, settings, self.suspect.window) {
-            Ok(prover) => prover.verify(request, now_ms, self.documents).err(),
+        match Verifier::new(schemes, secrets, settings, self.suspect.window) {
+            Ok(verifier) => verifier.verify(request, now_ms, self.documents).err(),
             Err(_) => Some(SignatureProblem::WrongSignature.into()),
         }
     }
@@ -174,7 +174,7 @@ impl Case<'_> {
             let time = scheme.time.as_ref().map(|time| &time.spot);
             let spots = std::iter::once(&scheme.signature.spot).chain(time);
             missing.extend(spots.filter_map(|spot| match spot {
-                Spot::Header(name) if !headers.contains_key(name) => Some(name),
+                RequestField::Header(name) if !headers.contains_key(name) => Some(name),
                 _ => None,
             }));
         }

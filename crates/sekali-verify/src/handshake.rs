@@ -9,22 +9,22 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use serde::Deserialize;
 
+use crate::context::{SigningInputs, VerificationContext};
 use crate::documents::KeyDocuments;
 use crate::json::{Json, Text};
 use crate::problem::SignatureProblem;
-use crate::prover::Prover;
 use crate::rejection::Rejection;
 use crate::request::{Opened, Request};
-use crate::scene::{Known, Scene};
-use crate::scheme::{Condition, Part, Scheme, Spot, SpotDeclaration};
+use crate::scheme::{Condition, FieldDeclaration, Part, RequestField, Scheme};
 use crate::secret::Secret;
 use crate::settings::Settings;
 use crate::signature::encode;
-use crate::verify::Prove as _;
+use crate::verifier::Verifier;
+use crate::verify::Verify as _;
 
 /// A question that a provider asks.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "Declaration")]
+#[serde(try_from = "HandshakeDeclaration")]
 pub struct Handshake {
     /// Its name.
     pub name: String,
@@ -33,15 +33,15 @@ pub struct Handshake {
     when: Vec<Condition>,
     require: Vec<Condition>,
     refuse: u16,
-    self_key: Option<Spot>,
+    self_key: Option<RequestField>,
     reply: ReplyDeclaration,
-    confirm: Option<(Spot, Vec<String>)>,
-    show: Option<Spot>,
+    confirm: Option<(RequestField, Vec<String>)>,
+    show: Option<RequestField>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Declaration {
+struct HandshakeDeclaration {
     name: String,
     #[serde(default)]
     methods: Vec<String>,
@@ -52,11 +52,11 @@ struct Declaration {
     require: Vec<Condition>,
     #[serde(default = "forbidden")]
     refuse: u16,
-    self_key: Option<SpotDeclaration>,
+    self_key: Option<FieldDeclaration>,
     #[serde(default)]
     reply: ReplyDeclaration,
     confirm: Option<ConfirmDeclaration>,
-    show: Option<SpotDeclaration>,
+    show: Option<FieldDeclaration>,
 }
 
 fn forbidden() -> u16 {
@@ -88,15 +88,15 @@ impl Default for ReplyDeclaration {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ConfirmDeclaration {
-    url: SpotDeclaration,
+    url: FieldDeclaration,
     hosts: Vec<String>,
 }
 
-impl TryFrom<Declaration> for Handshake {
+impl TryFrom<HandshakeDeclaration> for Handshake {
     type Error = String;
 
-    fn try_from(declared: Declaration) -> Result<Self, String> {
-        let spot = |spot: SpotDeclaration| spot.spot().map_err(|unfit| unfit.to_string());
+    fn try_from(declared: HandshakeDeclaration) -> Result<Self, String> {
+        let spot = |spot: FieldDeclaration| spot.spot().map_err(|unfit| unfit.to_string());
         let methods: Result<Vec<Method>, _> = declared
             .methods
             .iter()
@@ -184,7 +184,9 @@ impl Condition {
     /// Names the setting that the value is held against.
     pub(crate) fn setting(&self) -> Option<&str> {
         match &self.test {
-            crate::scheme::Test::Setting(name) | crate::scheme::Test::InSetting(name) => Some(name),
+            crate::scheme::Predicate::Setting(name) | crate::scheme::Predicate::InSetting(name) => {
+                Some(name)
+            }
             _ => None,
         }
     }
@@ -193,15 +195,15 @@ impl Condition {
 /// Tells whether all conditions hold for a request; settings are none.
 pub fn all_hold(conditions: &[Condition], request: &Request<'_>) -> bool {
     let (opened, settings) = (Opened::new(*request), Settings::default());
-    let scene = Scene {
+    let context = VerificationContext {
         opened: &opened,
         element: None,
         settings: &settings,
     };
-    conditions.iter().all(|condition| scene.holds(condition))
+    conditions.iter().all(|condition| context.holds(condition))
 }
 
-impl Prover {
+impl Verifier {
     /// Finds the handshake that a request is, if it is one.
     pub fn handshake<'h>(
         &self,
@@ -215,12 +217,12 @@ impl Prover {
         // Most deliveries end here: nothing is parsed for them.
         asked.peek()?;
         let opened = Opened::new(*request);
-        let scene = self.scene(&opened);
+        let context = self.context(&opened);
         asked.find(|handshake| {
             handshake
                 .when
                 .iter()
-                .all(|condition| scene.holds(condition))
+                .all(|condition| context.holds(condition))
         })
     }
 
@@ -233,19 +235,23 @@ impl Prover {
         documents: &dyn KeyDocuments,
     ) -> Result<Reply, Rejection> {
         let opened = Opened::new(*request);
-        let scene = self.scene(&opened);
+        let context = self.context(&opened);
         if let Some(spot) = &handshake.self_key {
-            let key = scene.value(spot)?.ok_or(SignatureProblem::Missing)?;
+            let key = context.value(spot)?.ok_or(SignatureProblem::Missing)?;
             self.with_key(&key)?.verify(request, now_ms, documents)?;
             // Anybody can sign with a key of their own; once the operator has the right one, only that counts.
-            if self.lanes.iter().any(|lane| !lane.keys.is_empty()) {
+            if self
+                .keyed_schemes
+                .iter()
+                .any(|keyed| !keyed.keys.is_empty())
+            {
                 self.verify(request, now_ms, documents)?;
             }
         }
         if !handshake
             .require
             .iter()
-            .all(|condition| scene.holds(condition))
+            .all(|condition| context.holds(condition))
         {
             return Ok(Reply {
                 status: handshake.refuse,
@@ -256,9 +262,9 @@ impl Prover {
                 show: None,
             });
         }
-        let mut reply = self.write(&handshake.reply, &scene)?;
-        let text = |spot: &Spot| -> Option<String> {
-            String::from_utf8(scene.value(spot).ok()??.into_owned()).ok()
+        let mut reply = self.write(&handshake.reply, &context)?;
+        let text = |spot: &RequestField| -> Option<String> {
+            String::from_utf8(context.value(spot).ok()??.into_owned()).ok()
         };
         if let Some((spot, hosts)) = &handshake.confirm {
             reply.confirm = text(spot).map(|url| (url, hosts.clone()));
@@ -268,39 +274,47 @@ impl Prover {
         Ok(reply)
     }
 
-    fn scene<'o, 'a>(&'o self, opened: &'o Opened<'a>) -> Scene<'o, 'a> {
-        Scene {
+    fn context<'o, 'a>(&'o self, opened: &'o Opened<'a>) -> VerificationContext<'o, 'a> {
+        VerificationContext {
             opened,
             element: None,
             settings: &self.settings,
         }
     }
 
-    /// Makes a prover for a key that the request itself brings.
-    fn with_key(&self, key: &[u8]) -> Result<Prover, Rejection> {
-        let schemes: Vec<Scheme> = self.lanes.iter().map(|lane| lane.scheme.clone()).collect();
+    /// Makes a verifier for a key that the request itself brings.
+    fn with_key(&self, key: &[u8]) -> Result<Verifier, Rejection> {
+        let schemes: Vec<Scheme> = self
+            .keyed_schemes
+            .iter()
+            .map(|keyed| keyed.scheme.clone())
+            .collect();
         let secrets = [Secret::of_any_length(key)];
-        Prover::new(&schemes, &secrets, self.settings.clone(), self.window())
+        Verifier::new(&schemes, &secrets, self.settings.clone(), self.window())
             .map_err(|_| SignatureProblem::Malformed.into())
     }
 
-    fn write(&self, reply: &ReplyDeclaration, scene: &Scene<'_, '_>) -> Result<Reply, Rejection> {
+    fn write(
+        &self,
+        reply: &ReplyDeclaration,
+        context: &VerificationContext<'_, '_>,
+    ) -> Result<Reply, Rejection> {
         let mut headers = HeaderMap::new();
         for (name, part) in &reply.headers {
             let Ok(name) = name.parse::<HeaderName>() else {
                 continue;
             };
-            if let Ok(value) = HeaderValue::from_bytes(&self.reply_piece(part, scene)?) {
+            if let Ok(value) = HeaderValue::from_bytes(&self.reply_piece(part, context)?) {
                 headers.insert(name, value);
             }
         }
         let (body, default_type) = match &reply.json {
-            Some(members) => (self.reply_json(members, scene)?, Some("application/json")),
+            Some(members) => (self.reply_json(members, context)?, Some("application/json")),
             None => {
                 let pieces = reply
                     .text
                     .iter()
-                    .map(|part| self.reply_piece(part, scene))
+                    .map(|part| self.reply_piece(part, context))
                     .collect::<Result<Vec<_>, _>>()?;
                 (
                     pieces.concat(),
@@ -325,33 +339,40 @@ impl Prover {
     fn reply_json(
         &self,
         members: &BTreeMap<String, Part>,
-        scene: &Scene<'_, '_>,
+        context: &VerificationContext<'_, '_>,
     ) -> Result<Vec<u8>, Rejection> {
         let text = |bytes: &[u8]| Text::Unescaped(String::from_utf8_lossy(bytes).into_owned());
         let member = |(name, part): (&String, &Part)| {
-            let value = self.reply_piece(part, scene)?;
+            let value = self.reply_piece(part, context)?;
             Ok((text(name.as_bytes()), Json::String(text(&value))))
         };
         let members: Result<Vec<_>, Rejection> = members.iter().map(member).collect();
         Ok(Json::Object(members?).to_string().into_bytes())
     }
 
-    fn reply_piece(&self, part: &Part, scene: &Scene<'_, '_>) -> Result<Bytes, Rejection> {
-        let url = scene.opened.request.url;
-        let known = Known {
+    fn reply_piece(
+        &self,
+        part: &Part,
+        context: &VerificationContext<'_, '_>,
+    ) -> Result<Bytes, Rejection> {
+        let url = context.opened.request.url;
+        let known = SigningInputs {
             url,
-            ..Known::default()
+            ..SigningInputs::default()
         };
         let Part::Mac(inner) = part else {
-            let piece = scene.pieces(std::slice::from_ref(part), known)?.pop();
+            let piece = context.pieces(std::slice::from_ref(part), known)?.pop();
             return Ok(piece.unwrap_or_default());
         };
-        let text = scene.pieces(std::slice::from_ref(&**inner), known)?;
-        let lane = self.lanes.first().ok_or(SignatureProblem::Missing)?;
-        let (_, key) = lane.keys.last().ok_or(SignatureProblem::Missing)?;
-        let mac = key
-            .sign(lane.scheme.algorithm, &text)
+        let text = context.pieces(std::slice::from_ref(&**inner), known)?;
+        let keyed = self
+            .keyed_schemes
+            .first()
             .ok_or(SignatureProblem::Missing)?;
-        Ok(encode(lane.scheme.signature.encoding, &mac).into())
+        let (_, key) = keyed.keys.last().ok_or(SignatureProblem::Missing)?;
+        let mac = key
+            .sign(keyed.scheme.algorithm, &text)
+            .ok_or(SignatureProblem::Missing)?;
+        Ok(encode(keyed.scheme.signature.encoding, &mac).into())
     }
 }

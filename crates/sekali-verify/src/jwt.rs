@@ -19,7 +19,7 @@ use crate::scheme::{Algorithm, JwtRules};
 use crate::settings::Settings;
 
 /// A token in its three parts, of which none is believed yet.
-pub(crate) struct Token {
+pub(crate) struct Jwt {
     header: Vec<u8>,
     claims: Vec<u8>,
     signed: Vec<u8>,
@@ -32,7 +32,7 @@ pub(crate) struct Header {
     pub(crate) kid: String,
 }
 
-impl Token {
+impl Jwt {
     pub(crate) fn split(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
         let (signed, signature) = text.rsplit_once('.')?;

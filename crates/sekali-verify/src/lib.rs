@@ -1,32 +1,34 @@
 //! Proves who sent a webhook: signature schemes as data, pure and synchronous.
 //!
 //! A [`Scheme`] says what a provider signs and where it puts the signature, a [`Preset`] everything about a
-//! provider, a [`Prover`] holds requests against the schemes of one source, and only a [`Verified`] comes out
+//! provider, a [`Verifier`] holds requests against the schemes of one source, and only a [`Verified`] comes out
 //! of that. A [`View`] reads ids and times out of it, with the strict [`json`] reader underneath. The crate does
 //! no input or output, keeps no state, and never looks at a clock: now is an argument, and keys that have to be
 //! fetched are asked for ([`KeyDocuments`]).
 //!
 //! ```
 //! use bytes::Bytes;
-//! use sekali_verify::{NoDocuments, Preset, Prove, Prover, Request, Secret, Settings, Window};
+//! use sekali_verify::{NoDocuments, Preset, Verify, Verifier, Request, Secret, Settings, Window};
 //!
 //! let github = Preset::find("github").ok_or("no such preset")?;
 //! let secrets = [Secret::new("a-secret-that-both-sides-know")?];
 //! let window = Window { past_ms: 300_000, future_ms: 300_000 };
-//! let prover = Prover::new(&github.schemes, &secrets, Settings::default(), window)?;
+//! let verifier = Verifier::new(&github.schemes, &secrets, Settings::default(), window)?;
 //! let now_ms = 1_767_225_600_000;
 //!
 //! // The sender.
 //! let body = Bytes::from_static(br#"{"action":"opened"}"#);
-//! let headers = prover.sign(&body, now_ms)?;
+//! let headers = verifier.sign(&body, now_ms)?;
 //!
 //! // The receiver.
-//! let verified = prover.verify(&Request::post(&headers, &body), now_ms, &NoDocuments)?;
+//! let verified = verifier.verify(&Request::post(&headers, &body), now_ms, &NoDocuments)?;
 //! assert!(verified.covers_whole_body());
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
 mod batch;
+mod compat;
+mod context;
 mod diagnose;
 mod documents;
 mod handshake;
@@ -39,10 +41,8 @@ mod outside;
 mod place;
 mod preset;
 mod problem;
-mod prover;
 mod rejection;
 mod request;
-mod scene;
 mod scheme;
 mod secret;
 mod settings;
@@ -52,29 +52,31 @@ mod span;
 mod structured;
 mod times;
 mod timestamp;
+mod verifier;
 mod verify;
 mod view;
 
 pub use batch::{Element, MAX_ELEMENTS, Pattern, TooManyElements, elements};
+pub use compat::*;
 pub use diagnose::{Diagnosis, Finding, Suspect, diagnose};
 pub use documents::{KeyDocument, KeyDocuments, NoDocuments};
 pub use handshake::{Handshake, Reply, all_hold};
 pub use json::{Ambiguous, Json, JsonError, Pointer, PointerError, Text};
 pub use map::{Change, EventIds, Map, Sequence, TimeOffset, VersionIs};
 pub use outside::{is_allowed, matches_label};
-pub use place::{OneOrMany, Path, PathStep, Piece, Place, Places};
+pub use place::{OneOrMany, Path, PathStep, Piece, ValueSource, ValueSources};
 pub use preset::{
-    AnswerRules, FieldKind, MapRule, Missing, PayloadObject, Payloads, Preset, PresetRules,
-    Repeats, Retries, RetryTimestamp, Revision, SettingRule, Things, Tick, Unusable, Vectors, Verb,
-    signs_places, singular,
+    AnswerRules, EntityNaming, FieldKind, MapRule, Missing, PayloadObject, Payloads, Preset,
+    PresetRules, Repeats, Retries, RetryTimestamp, Revision, SettingRule, Tick, Unusable, Vectors,
+    Verb, signs_places, singular,
 };
 pub use problem::{SignatureProblem, TimestampProblem};
-pub use prover::{CannotProve, Prover};
 pub use rejection::Rejection;
 pub use request::{Request, payload};
 pub use scheme::{
     Algorithm, Condition, Coverage, Encoding, Entries, HeaderList, JwtRules, KeyForm, KeyUrl,
-    MessageParameter, MessageRules, OutsideKeys, Part, Scheme, Signature, Spot, Time, TimeUnit,
+    MessageParameter, MessageRules, OutsideKeys, Part, RequestField, Scheme, Signature, Time,
+    TimeUnit,
 };
 pub use secret::{Secret, WeakSecret};
 pub use settings::Settings;
@@ -83,5 +85,6 @@ pub use span::Span;
 pub use times::{NumberUnit, WrittenTime, parse_any, parse_time};
 pub use timestamp::Stale;
 pub use timestamp::{StaleReason, Window};
-pub use verify::{Proof, Prove, Verified};
+pub use verifier::{CannotVerify, Verifier};
+pub use verify::{Proof, Verified, Verify};
 pub use view::{Decode, DocumentField, InnerPlace, Opening, Scalar, Unreadable, View};

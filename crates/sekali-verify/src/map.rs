@@ -3,7 +3,7 @@
 use serde::{Deserialize, Deserializer, de};
 
 use crate::json::Pointer;
-use crate::place::{OneOrMany, Place, Places};
+use crate::place::{OneOrMany, ValueSource, ValueSources};
 use crate::times::NumberUnit;
 use crate::view::{Decode, DocumentField, InnerPlace};
 
@@ -14,29 +14,29 @@ pub struct Map {
     /// Where the event id is, or `"none"`.
     pub event_id: Option<EventIds>,
     /// Places that must hold the same id where they hold one.
-    pub event_id_same_as: Option<Places>,
+    pub event_id_same_as: Option<ValueSources>,
     /// Where the tenant is.
-    pub scope: Option<Places>,
+    pub scope: Option<ValueSources>,
     /// Where the event type is.
-    pub event_type: Option<Places>,
+    pub event_type: Option<ValueSources>,
     /// Where the entity's type is.
-    pub entity_type: Option<Places>,
+    pub entity_type: Option<ValueSources>,
     /// Where the entity's id is.
-    pub entity_id: Option<Places>,
+    pub entity_id: Option<ValueSources>,
     /// Where the version is.
-    pub version: Option<Places>,
+    pub version: Option<ValueSources>,
     /// Where the time of the event is.
-    pub occurred_at: Option<Places>,
+    pub occurred_at: Option<ValueSources>,
     /// What tells the order of events that happened at one time.
     pub sequence: Option<Sequence>,
     /// Where the time of the delivery is.
-    pub delivered_at: Option<Places>,
+    pub delivered_at: Option<ValueSources>,
     /// Where the producer is.
-    pub producer: Option<Places>,
+    pub producer: Option<ValueSources>,
     /// Where the address of the content is.
-    pub source_url: Option<Places>,
+    pub source_url: Option<ValueSources>,
     /// Where the hash of the content is.
-    pub content_hash: Option<Places>,
+    pub content_hash: Option<ValueSources>,
     /// What a version is.
     pub version_is: Option<VersionIs>,
     /// What a number counts that stands for a time.
@@ -89,7 +89,7 @@ impl Map {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum EventIds {
     /// Out of the delivery.
-    From(Places),
+    From(ValueSources),
     /// The sender has none: one is minted for every delivery, so that it is at least once.
     #[default]
     Minted,
@@ -97,7 +97,7 @@ pub enum EventIds {
 
 impl EventIds {
     /// Gives the places that are asked.
-    pub fn places(&self) -> &[Place] {
+    pub fn places(&self) -> &[ValueSource] {
         match self {
             Self::From(places) => &places.0,
             Self::Minted => &[],
@@ -116,9 +116,10 @@ impl<'de> Deserialize<'de> for EventIds {
                 "event_id names no place; write \"none\" if the sender has no ids",
             ));
         }
-        let places: Result<Vec<Place>, String> = texts.iter().map(|text| text.parse()).collect();
+        let places: Result<Vec<ValueSource>, String> =
+            texts.iter().map(|text| text.parse()).collect();
         places
-            .map(|places| Self::From(Places(places)))
+            .map(|places| Self::From(ValueSources(places)))
             .map_err(de::Error::custom)
     }
 }
@@ -131,7 +132,7 @@ impl<'de> Deserialize<'de> for EventIds {
 )]
 pub enum Sequence {
     /// A value that rises from event to event.
-    Rises(Places),
+    Rises(ValueSources),
     /// What was there before: the event whose previous values are the other's current ones comes later.
     Follows(Change),
 }

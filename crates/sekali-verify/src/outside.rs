@@ -10,24 +10,24 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
+use crate::context::VerificationContext;
 use crate::documents::{KeyDocument, KeyDocuments};
 use crate::problem::SignatureProblem;
 use crate::rejection::Rejection;
 use crate::request::split_authority;
-use crate::scene::Scene;
 use crate::scheme::{KeyUrl, OutsideKeys};
 
 /// Says which document a request's key stands in.
 pub(crate) fn document(
     rules: &OutsideKeys,
-    scene: &Scene<'_, '_>,
+    context: &VerificationContext<'_, '_>,
     kid: &str,
 ) -> Result<KeyDocument, SignatureProblem> {
     let untrusted = SignatureProblem::UntrustedKey;
     let url = match &rules.url {
-        KeyUrl::Fixed(text) => scene.settings.expand(text).ok_or(untrusted)?,
+        KeyUrl::Fixed(text) => context.settings.expand(text).ok_or(untrusted)?,
         KeyUrl::At(spot) => {
-            let value = scene.value(spot)?.ok_or(SignatureProblem::Missing)?;
+            let value = context.value(spot)?.ok_or(SignatureProblem::Missing)?;
             String::from_utf8(value.into_owned()).map_err(|_| untrusted)?
         }
     };
@@ -40,7 +40,7 @@ pub(crate) fn document(
     if !is_plain || !has_suffix || !is_allowed(&url, &rules.hosts) || !is_key_id(kid) {
         return Err(untrusted);
     }
-    let mut settings = scene.settings.clone();
+    let mut settings = context.settings.clone();
     settings.insert("kid", kid);
     let member = |(name, text): (&String, &String)| Some((name.clone(), settings.expand(text)?));
     let post = if rules.post.is_empty() {

@@ -16,7 +16,7 @@ pub use path::{Path, PathStep};
 /// Where one value comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Place {
+pub enum ValueSource {
     /// A place in the JSON document, or in the element of a batch.
     Body(Path),
     /// A place that many levels above the element of a batch.
@@ -46,7 +46,7 @@ pub enum Place {
     /// The SHA-256 of the body, or of the element.
     HashBody,
     /// The SHA-256 of what stands at a place.
-    Hash(Box<Place>),
+    Hash(Box<ValueSource>),
     /// Several places and texts joined.
     Join(Vec<Piece>),
     /// The SHA-256 of a form without one field.
@@ -59,22 +59,22 @@ pub enum Piece {
     /// A fixed text.
     Text(String),
     /// A place without which there is no value.
-    Needed(Place),
+    Needed(ValueSource),
     /// A place that may be missing.
-    Optional(Place),
+    Optional(ValueSource),
 }
 
 /// A value's place with its fall-backs: the first that is there and not null counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Places(pub Vec<Place>);
+pub struct ValueSources(pub Vec<ValueSource>);
 
-impl Places {
+impl ValueSources {
     /// Iterates over all places, those inside of joins included.
-    pub fn all(&self) -> impl Iterator<Item = &Place> {
-        fn inner(place: &Place) -> Vec<&Place> {
+    pub fn all(&self) -> impl Iterator<Item = &ValueSource> {
+        fn inner(place: &ValueSource) -> Vec<&ValueSource> {
             let pieces = match place {
-                Place::Hash(place) => return inner(place),
-                Place::Join(pieces) => pieces,
+                ValueSource::Hash(place) => return inner(place),
+                ValueSource::Join(pieces) => pieces,
                 place => return vec![place],
             };
             pieces
@@ -90,10 +90,11 @@ impl Places {
     }
 }
 
-impl<'de> Deserialize<'de> for Places {
+impl<'de> Deserialize<'de> for ValueSources {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let texts = OneOrMany::deserialize(deserializer)?.0;
-        let places: Result<Vec<Place>, String> = texts.iter().map(|text| text.parse()).collect();
+        let places: Result<Vec<ValueSource>, String> =
+            texts.iter().map(|text| text.parse()).collect();
         places.map(Self).map_err(de::Error::custom)
     }
 }
@@ -139,12 +140,12 @@ mod tests {
     #[test]
     fn braces_are_steps_where_a_path_stands() {
         for text in ["inner:/a/{/b}/c", "key:/a/{/b}", "hash:/a/{/b}"] {
-            let place: Place = text.parse().unwrap();
-            assert!(!matches!(place, Place::Join(_)), "{text}");
+            let place: ValueSource = text.parse().unwrap();
+            assert!(!matches!(place, ValueSource::Join(_)), "{text}");
             assert_eq!(place.to_string(), text);
         }
         let joined = "{/a}:{/b}".parse();
-        assert!(matches!(joined, Ok(Place::Join(_))));
+        assert!(matches!(joined, Ok(ValueSource::Join(_))));
     }
 
     #[test]
@@ -171,8 +172,8 @@ mod tests {
     #[test]
     fn a_place_without_steps_can_be_printed() {
         let whole: Path = "".parse().unwrap();
-        assert_eq!(Place::Above(2, whole.clone()).to_string(), "../../");
-        assert_eq!(Place::Count(1, whole).to_string(), "count:../");
+        assert_eq!(ValueSource::Above(2, whole.clone()).to_string(), "../../");
+        assert_eq!(ValueSource::Count(1, whole).to_string(), "count:../");
     }
 
     #[test]
@@ -197,7 +198,7 @@ mod tests {
             "{/a}:{header:x}-{/b?}",
             "{/payload/{/contains/0}/id}:x",
         ] {
-            let place: Place = text.parse().unwrap();
+            let place: ValueSource = text.parse().unwrap();
             assert_eq!(place.to_string(), text.to_ascii_lowercase());
         }
         for text in [
@@ -211,7 +212,7 @@ mod tests {
             "query:",
             "nonsense:x",
         ] {
-            assert!(text.parse::<Place>().is_err(), "{text}");
+            assert!(text.parse::<ValueSource>().is_err(), "{text}");
         }
     }
 }

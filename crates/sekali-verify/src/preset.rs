@@ -13,23 +13,23 @@ use crate::batch::Pattern;
 use crate::handshake::Handshake;
 use crate::json::Pointer;
 use crate::map::Map;
-use crate::place::{Place, Places};
+use crate::place::{ValueSource, ValueSources};
 use crate::scheme::{Condition, Coverage, Scheme};
 use crate::settings::Settings;
 use crate::sign::can_sign;
 use crate::span::Span;
 use crate::timestamp::Window;
 
+mod entities;
 mod files;
 mod generic;
 mod payloads;
 mod rules;
-mod things;
 
+pub use entities::{EntityNaming, singular};
 use files::FILES;
 pub use payloads::{FieldKind, Missing, PayloadObject, Payloads};
 pub use rules::{MapRule, PresetRules, Repeats, Revision};
-pub use things::{Things, singular};
 
 /// Everything that is known about a provider.
 #[derive(Clone, Debug, Deserialize)]
@@ -86,7 +86,7 @@ pub struct Preset {
     pub vectors: Vectors,
     /// How the types of its events name what they are about.
     #[serde(default)]
-    pub things: Things,
+    pub things: EntityNaming,
     /// The values that can or must be configured beside the secrets.
     #[serde(default)]
     pub settings: BTreeMap<String, SettingRule>,
@@ -327,22 +327,24 @@ impl Preset {
 /// Tells whether the value that is read from these places is signed, whichever of the schemes proves it.
 ///
 /// The hash of a body is not asked: where it stands in for an id there is nothing else.
-pub fn signs_places(schemes: &[Scheme], places: &[Place]) -> bool {
+pub fn signs_places(schemes: &[Scheme], places: &[ValueSource]) -> bool {
     schemes.iter().all(|scheme| signs_in_order(scheme, places))
 }
 
 /// Later places are only read where the earlier ones are missing, which a signed header never is.
-fn signs_in_order(scheme: &Scheme, places: &[Place]) -> bool {
+fn signs_in_order(scheme: &Scheme, places: &[ValueSource]) -> bool {
     for (index, place) in places.iter().enumerate() {
-        let leaves = Places(vec![place.clone()]);
-        let is_signed = |leaf: &Place| match leaf {
-            Place::Literal(_) => true,
-            Place::HashBody | Place::HashFormWithout(_) => index > 0 || scheme.covers_whole_body(),
+        let leaves = ValueSources(vec![place.clone()]);
+        let is_signed = |leaf: &ValueSource| match leaf {
+            ValueSource::Literal(_) => true,
+            ValueSource::HashBody | ValueSource::HashFormWithout(_) => {
+                index > 0 || scheme.covers_whole_body()
+            }
             leaf => scheme.signs_place(leaf),
         };
         match place {
-            Place::Header(name) if scheme.needs_absent(name) => {}
-            Place::Header(name) if scheme.signs_header(name) => return true,
+            ValueSource::Header(name) if scheme.needs_absent(name) => {}
+            ValueSource::Header(name) if scheme.signs_header(name) => return true,
             _ if leaves.all().all(is_signed) => {}
             _ => return false,
         }

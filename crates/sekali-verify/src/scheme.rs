@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::batch::Pattern;
 use crate::json::Pointer;
-use crate::place::Place;
+use crate::place::ValueSource;
 
 mod algorithm;
 mod consistency;
@@ -21,15 +21,15 @@ mod message;
 mod outside;
 
 pub use algorithm::{Algorithm, Coverage, Encoding, KeyForm};
-pub(crate) use declaration::{SpotDeclaration, Unfit};
+pub(crate) use declaration::{FieldDeclaration, Unfit};
 pub use message::{MessageParameter, MessageRules};
 pub use outside::{JwtRules, KeyUrl, OutsideKeys};
 
-use declaration::Declaration;
+use declaration::SchemeDeclaration;
 
 /// A signature scheme, read from its declaration and known to be consistent.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "Declaration")]
+#[serde(try_from = "SchemeDeclaration")]
 pub struct Scheme {
     pub(crate) when: Vec<Condition>,
     pub(crate) signed: Arc<[Part]>,
@@ -40,7 +40,7 @@ pub struct Scheme {
     pub(crate) signature: Signature,
     pub(crate) time: Option<Time>,
     pub(crate) url_ports: bool,
-    pub(crate) body_hash: Option<Spot>,
+    pub(crate) body_hash: Option<RequestField>,
     pub(crate) each: Option<Pattern>,
     pub(crate) jwt: Option<JwtRules>,
     pub(crate) keys: Option<OutsideKeys>,
@@ -88,7 +88,8 @@ impl Scheme {
     /// Tells whether it applies to requests by GET alone.
     fn is_for_get(&self) -> bool {
         self.when.iter().any(|condition| {
-            condition.spot == Spot::Method && condition.test == Test::OneOf(vec!["GET".to_owned()])
+            condition.spot == RequestField::Method
+                && condition.test == Predicate::OneOf(vec!["GET".to_owned()])
         })
     }
 
@@ -109,7 +110,8 @@ impl Scheme {
     /// Tells whether it applies only where a header is absent.
     pub(crate) fn needs_absent(&self, name: &HeaderName) -> bool {
         let is_absent = |condition: &Condition| {
-            condition.test == Test::Absent && condition.spot == Spot::Header(name.clone())
+            condition.test == Predicate::Absent
+                && condition.spot == RequestField::Header(name.clone())
         };
         self.when.iter().any(is_absent)
     }
@@ -120,7 +122,7 @@ impl Scheme {
     }
 
     /// Gives the place that the signature, or the token, stands in.
-    pub fn signature_spot(&self) -> &Spot {
+    pub fn signature_field(&self) -> &RequestField {
         &self.signature.spot
     }
 
@@ -138,7 +140,7 @@ impl Scheme {
     }
 
     /// Tells whether a value's place is inside of what is signed.
-    pub fn signs_place(&self, place: &Place) -> bool {
+    pub fn signs_place(&self, place: &ValueSource) -> bool {
         let is_url = |part: &Part| matches!(part, Part::Url | Part::UrlUnescaped | Part::Target);
         let has_url = self.signed.iter().any(is_url)
             || self.message.as_ref().is_some_and(MessageRules::covers_url);
@@ -150,14 +152,14 @@ impl Scheme {
             self.signed.contains(&needed) || self.signed.contains(&optional)
         };
         match place {
-            Place::Header(name) | Place::DecodedHeader(name) => self.signs_header(name),
-            Place::Query(_) => has_url,
-            Place::Tail(_) => has_url || self.signed.contains(&Part::Path),
-            Place::Nonce => self.message.is_some(),
-            Place::Form(name) => {
+            ValueSource::Header(name) | ValueSource::DecodedHeader(name) => self.signs_header(name),
+            ValueSource::Query(_) => has_url,
+            ValueSource::Tail(_) => has_url || self.signed.contains(&Part::Path),
+            ValueSource::Nonce => self.message.is_some(),
+            ValueSource::Form(name) => {
                 self.covers_whole_body() || self.signed.contains(&Part::Form(name.clone()))
             }
-            Place::Body(path) => {
+            ValueSource::Body(path) => {
                 let is_line = |pointer: &Pointer| {
                     let name = pointer.tokens().first();
                     self.signed.iter().any(|part| {
@@ -262,7 +264,7 @@ pub struct HeaderList {
 /// Where something stands in a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Spot {
+pub enum RequestField {
     /// Is a header.
     Header(HeaderName),
     /// Is every header with this name and a number behind it, counted from 1.
@@ -298,7 +300,7 @@ pub struct Entries {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signature {
     /// The place in the request.
-    pub spot: Spot,
+    pub spot: RequestField,
     /// How signatures stand in it.
     pub entries: Entries,
     /// The encoding of the bytes.
@@ -309,7 +311,7 @@ pub struct Signature {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Time {
     /// The place in the request.
-    pub spot: Spot,
+    pub spot: RequestField,
     /// How the time stands in it.
     pub entries: Entries,
     /// The unit of the number in it.
@@ -333,13 +335,13 @@ pub enum TimeUnit {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "declaration::ConditionDeclaration")]
 pub struct Condition {
-    pub(crate) spot: Spot,
-    pub(crate) test: Test,
+    pub(crate) spot: RequestField,
+    pub(crate) test: Predicate,
 }
 
 /// What a condition asks of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Test {
+pub(crate) enum Predicate {
     Present,
     Absent,
     OneOf(Vec<String>),

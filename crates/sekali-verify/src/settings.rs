@@ -23,8 +23,8 @@ impl Settings {
         let mut expanded = String::with_capacity(text.len());
         for piece in pieces(text) {
             match piece {
-                Piece::Text(text) => expanded.push_str(text),
-                Piece::Name(name) => expanded.push_str(self.get(name)?),
+                TemplatePiece::Text(text) => expanded.push_str(text),
+                TemplatePiece::Name(name) => expanded.push_str(self.get(name)?),
             }
         }
         Some(expanded)
@@ -33,8 +33,8 @@ impl Settings {
     /// Lists the names that a text refers to.
     pub fn names(text: &str) -> impl Iterator<Item = &str> {
         pieces(text).filter_map(|piece| match piece {
-            Piece::Name(name) => Some(name),
-            Piece::Text(_) => None,
+            TemplatePiece::Name(name) => Some(name),
+            TemplatePiece::Text(_) => None,
         })
     }
 }
@@ -54,13 +54,13 @@ impl fmt::Debug for Settings {
     }
 }
 
-enum Piece<'t> {
+enum TemplatePiece<'t> {
     Text(&'t str),
     Name(&'t str),
 }
 
 /// Splits a text at its `{name}`s; a brace that never closes is text.
-fn pieces(text: &str) -> impl Iterator<Item = Piece<'_>> {
+fn pieces(text: &str) -> impl Iterator<Item = TemplatePiece<'_>> {
     let mut rest = text;
     std::iter::from_fn(move || {
         if rest.is_empty() {
@@ -70,12 +70,12 @@ fn pieces(text: &str) -> impl Iterator<Item = Piece<'_>> {
             && let Some((name, after)) = inner.split_once('}')
         {
             rest = after;
-            return Some(Piece::Name(name));
+            return Some(TemplatePiece::Name(name));
         }
         let end = rest[1..].find('{').map_or(rest.len(), |found| found + 1);
         let (text, after) = rest.split_at(end);
         rest = after;
-        Some(Piece::Text(text))
+        Some(TemplatePiece::Text(text))
     })
 }
 

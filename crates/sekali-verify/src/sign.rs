@@ -1,6 +1,6 @@
 //! Signs a request the way its sender does, for tests, demos and the command line.
 //!
-//! The counterpart of [`crate::Prover`], and judged by it where there are several schemes. It sends nothing itself. Where a provider signs inside of the body, the body is printed again with the signature in it.
+//! The counterpart of [`crate::Verifier`], and judged by it where there are several schemes. It sends nothing itself. Where a provider signs inside of the body, the body is printed again with the signature in it.
 
 use bytes::Bytes;
 use http::{HeaderMap, Method};
@@ -8,14 +8,14 @@ use sha2::{Digest, Sha256};
 use thiserror::Error;
 
 use crate::batch::elements;
+use crate::context::{SigningInputs, VerificationContext};
 use crate::documents::NoDocuments;
 use crate::json::Json;
-use crate::prover::{Lane, Prover};
 use crate::request::{Opened, Request};
-use crate::scene::{Known, Scene};
 use crate::scheme::{Scheme, TimeUnit};
 use crate::signature::encode;
-use crate::verify::Prove as _;
+use crate::verifier::{KeyedScheme, Verifier};
+use crate::verify::Verify as _;
 
 mod draft;
 mod message;
@@ -73,7 +73,7 @@ pub enum CannotSign {
     Body,
 }
 
-impl Prover {
+impl Verifier {
     /// Makes the headers that prove a body; times before 1970 count as its start.
     pub fn sign(&self, body: &Bytes, at_ms: i64) -> Result<HeaderMap, CannotSign> {
         let request = Outgoing::post("", HeaderMap::new(), body.clone());
@@ -84,17 +84,17 @@ impl Prover {
     /// Signs a request with the first scheme that it can be proven by.
     pub fn sign_request(&self, request: Outgoing, at_ms: i64) -> Result<Outgoing, CannotSign> {
         let at_ms = at_ms.max(0);
-        let able = |lane: &&Lane| !lane.scheme.is_asymmetric() && !lane.keys.is_empty();
-        let mut lanes = self.lanes.iter().filter(able).peekable();
-        if lanes.peek().is_none() {
+        let able = |keyed: &&KeyedScheme| !keyed.scheme.is_asymmetric() && !keyed.keys.is_empty();
+        let mut keyed_schemes = self.keyed_schemes.iter().filter(able).peekable();
+        if keyed_schemes.peek().is_none() {
             return Err(CannotSign::NotOurKey);
         }
-        for lane in lanes {
-            let Some(signed) = self.try_lane(lane, request.clone(), at_ms) else {
+        for keyed in keyed_schemes {
+            let Some(signed) = self.try_lane(keyed, request.clone(), at_ms) else {
                 continue;
             };
             // A scheme without conditions applies to every request: it need not be asked.
-            if lane.scheme.when.is_empty() || self.takes(&signed, at_ms) {
+            if keyed.scheme.when.is_empty() || self.takes(&signed, at_ms) {
                 return Ok(signed);
             }
         }
@@ -105,11 +105,11 @@ impl Prover {
         self.prove(&signed.request(), at_ms, &NoDocuments).is_ok()
     }
 
-    fn try_lane(&self, lane: &Lane, request: Outgoing, at_ms: i64) -> Option<Outgoing> {
-        let scheme = &lane.scheme;
+    fn try_lane(&self, keyed: &KeyedScheme, request: Outgoing, at_ms: i64) -> Option<Outgoing> {
+        let scheme = &keyed.scheme;
         let id = format!("id_{}", hex::encode(&Sha256::digest(&request.body)[..12]));
         if let Some(rules) = &scheme.message {
-            return message::sign(lane, rules, &self.settings, request, &id, at_ms);
+            return message::sign(keyed, rules, &self.settings, request, &id, at_ms);
         }
         let time = scheme.time.as_ref().map(|time| written(time.unit, at_ms));
         let mut draft = Draft {
@@ -120,7 +120,7 @@ impl Prover {
         draft.complete(&id, time.as_deref())?;
         let texts = match (&scheme.each, &scheme.jwt) {
             (_, Some(rules)) => {
-                let secret = lane.keys.last()?.1.plain()?;
+                let secret = keyed.keys.last()?.1.plain()?;
                 let told = (&draft.request, at_ms);
                 vec![token::sign(rules, secret, &self.settings, told)?]
             }
@@ -132,7 +132,7 @@ impl Prover {
                     .map(|element| element.lineage(&json))
                     .map(|lineage| {
                         self.signature(
-                            lane,
+                            keyed,
                             &draft.request,
                             lineage.last().copied(),
                             time.as_deref(),
@@ -140,34 +140,34 @@ impl Prover {
                     });
                 signed.collect::<Option<Vec<_>>>()?
             }
-            (None, None) => vec![self.signature(lane, &draft.request, None, time.as_deref())?],
+            (None, None) => vec![self.signature(keyed, &draft.request, None, time.as_deref())?],
         };
-        draft.place(&lane.label, &texts, time.as_deref())?;
+        draft.place(&keyed.label, &texts, time.as_deref())?;
         Some(draft.request)
     }
 
     fn signature(
         &self,
-        lane: &Lane,
+        keyed: &KeyedScheme,
         request: &Outgoing,
         element: Option<&Json<'_>>,
         time: Option<&str>,
     ) -> Option<String> {
-        let (_, key) = lane.keys.last()?;
+        let (_, key) = keyed.keys.last()?;
         let opened = Opened::new(request.request());
-        let scene = Scene {
+        let context = VerificationContext {
             opened: &opened,
             element,
             settings: &self.settings,
         };
-        let known = Known {
+        let known = SigningInputs {
             timestamp: time.unwrap_or_default().as_bytes(),
             url: &request.url,
             key: key.plain(),
         };
-        let text = scene.pieces(&lane.scheme.signed, known).ok()?;
-        let bytes = key.sign(lane.scheme.algorithm, &text)?;
-        String::from_utf8(encode(lane.scheme.signature.encoding, &bytes)).ok()
+        let text = context.pieces(&keyed.scheme.signed, known).ok()?;
+        let bytes = key.sign(keyed.scheme.algorithm, &text)?;
+        String::from_utf8(encode(keyed.scheme.signature.encoding, &bytes)).ok()
     }
 }
 
@@ -200,8 +200,8 @@ mod tests {
             future_ms: 1,
         };
         let secrets = [Secret::new("a-long-secret").unwrap()];
-        let prover = Prover::new(&[scheme], &secrets, Settings::default(), window).unwrap();
-        let headers = prover.sign(&Bytes::from_static(b"{}"), at_ms).unwrap();
+        let verifier = Verifier::new(&[scheme], &secrets, Settings::default(), window).unwrap();
+        let headers = verifier.sign(&Bytes::from_static(b"{}"), at_ms).unwrap();
         let pair = |(name, value): (&HeaderName, &HeaderValue)| {
             (name.to_string(), value.to_str().unwrap().to_owned())
         };

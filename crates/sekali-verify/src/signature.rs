@@ -5,10 +5,10 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 
+use crate::context::VerificationContext;
 use crate::key::decode_base64;
 use crate::problem::SignatureProblem;
-use crate::scene::Scene;
-use crate::scheme::{Algorithm, Encoding, Entries, Signature, Spot};
+use crate::scheme::{Algorithm, Encoding, Entries, RequestField, Signature};
 
 /// Rotation needs two entries, a few versions side by side some more; beyond that it is an attack.
 const MAX_ENTRIES: usize = 16;
@@ -18,18 +18,18 @@ const MAX_NUMBERED: usize = 100;
 
 /// Collects the well-formed signatures of one request.
 pub(crate) fn find(
-    scene: &Scene<'_, '_>,
+    context: &VerificationContext<'_, '_>,
     signature: &Signature,
     label: &str,
     algorithm: Algorithm,
 ) -> Result<Vec<Vec<u8>>, SignatureProblem> {
     let limit = match signature.spot {
-        Spot::Numbered(_) => MAX_NUMBERED,
+        RequestField::Numbered(_) => MAX_NUMBERED,
         _ => MAX_ENTRIES,
     };
     let mut found = Vec::with_capacity(1);
     let (mut seen, mut is_missing, mut is_of_another) = (0, true, false);
-    for value in scene.values(&signature.spot)? {
+    for value in context.values(&signature.spot)? {
         // A blank value is as good as none.
         is_missing &= value.trim_ascii().is_empty();
         for entry in entries(&signature.entries, &value) {

@@ -57,7 +57,7 @@ impl fmt::Display for StaleReason {
 
 /// A readable signed time, held against now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Reading {
+pub(crate) struct SignedTime {
     pub(crate) signed_at_ms: i64,
     pub(crate) drift_ms: i64,
     /// Is none inside of the window.
@@ -70,7 +70,7 @@ pub(crate) fn read(
     unit: TimeUnit,
     window: Window,
     now_ms: i64,
-) -> Result<Reading, TimestampProblem> {
+) -> Result<SignedTime, TimestampProblem> {
     let now = i128::from(now_ms);
     // 128 bits: no product of 18 digits and a unit, and no difference to now, can overflow.
     let (signed_at, number) = match unit {
@@ -91,7 +91,7 @@ pub(crate) fn read(
         return Err(TimestampProblem::Unit);
     }
     let signed_at_ms = i64::try_from(signed_at).map_err(|_| TimestampProblem::OutOfRange)?;
-    Ok(Reading {
+    Ok(SignedTime {
         signed_at_ms,
         drift_ms: now_ms.saturating_sub(signed_at_ms),
         stale,
@@ -137,13 +137,13 @@ fn fits_another_unit(number: i128, now: i128) -> bool {
 #[error("{reason}")]
 pub struct Stale {
     body: Bytes,
-    reading: Reading,
+    reading: SignedTime,
     reason: StaleReason,
 }
 
 impl Stale {
     /// Keeps a body whose signature is genuine; only verification does.
-    pub(crate) fn new(body: Bytes, reading: Reading, reason: StaleReason) -> Self {
+    pub(crate) fn new(body: Bytes, reading: SignedTime, reason: StaleReason) -> Self {
         Self {
             body,
             reading,
@@ -191,11 +191,11 @@ mod tests {
         future_ms: 200_000,
     };
 
-    fn seconds(text: &str) -> Result<Reading, TimestampProblem> {
+    fn seconds(text: &str) -> Result<SignedTime, TimestampProblem> {
         read(text.as_bytes(), TimeUnit::UnixSeconds, WINDOW, NOW)
     }
 
-    fn millis(text: &str) -> Result<Reading, TimestampProblem> {
+    fn millis(text: &str) -> Result<SignedTime, TimestampProblem> {
         read(text.as_bytes(), TimeUnit::UnixMillis, WINDOW, NOW)
     }
 

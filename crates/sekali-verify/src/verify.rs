@@ -2,7 +2,7 @@
 //!
 //! Only this module makes a [`Verified`], so whoever has one has proof. It works on the bytes
 //! that were received and never on a re-printed form, and it does not store the body. A scheme that is
-//! no data can be written in Rust as a [`Prove`].
+//! no data can be written in Rust as a [`Verify`].
 
 use std::fmt;
 
@@ -13,10 +13,10 @@ use crate::documents::KeyDocuments;
 use crate::rejection::Rejection;
 use crate::request::Request;
 use crate::scheme::Coverage;
-use crate::timestamp::{Reading, Stale};
+use crate::timestamp::{SignedTime, Stale};
 
-/// Proves who sent a request; [`crate::Prover`] does it for schemes that are data.
-pub trait Prove: Send + Sync + fmt::Debug {
+/// Proves who sent a request; [`crate::Verifier`] does it for schemes that are data.
+pub trait Verify: Send + Sync + fmt::Debug {
     /// Holds a request against everything that its sender must know, at a time in milliseconds since 1970.
     fn prove(
         &self,
@@ -59,7 +59,7 @@ pub trait Prove: Send + Sync + fmt::Debug {
 pub struct Proof {
     pub(crate) signed: Vec<Bytes>,
     pub(crate) coverage: Coverage,
-    pub(crate) reading: Option<Reading>,
+    pub(crate) reading: Option<SignedTime>,
 }
 
 impl Proof {
@@ -74,7 +74,7 @@ impl Proof {
 
     /// States when it was signed, inside of the tolerated window.
     pub fn signed_at(self, signed_at_ms: i64, now_ms: i64) -> Self {
-        let reading = Reading {
+        let reading = SignedTime {
             signed_at_ms,
             drift_ms: now_ms.saturating_sub(signed_at_ms),
             stale: None,
@@ -139,7 +139,7 @@ impl Verified {
         self.proof.is_some()
     }
 
-    fn reading(&self) -> Option<Reading> {
+    fn reading(&self) -> Option<SignedTime> {
         self.proof.as_ref()?.reading
     }
 }
@@ -160,11 +160,11 @@ impl fmt::Debug for Verified {
 mod tests {
     use super::*;
     use crate::documents::NoDocuments;
-    use crate::prover::Prover;
     use crate::scheme::Scheme;
     use crate::secret::Secret;
     use crate::settings::Settings;
     use crate::timestamp::{StaleReason, Window};
+    use crate::verifier::Verifier;
 
     const NOW: i64 = 1_767_225_600_000;
     const WINDOW: Window = Window {
@@ -175,10 +175,10 @@ mod tests {
     fn delivered_at(now_ms: i64) -> Result<Verified, Rejection> {
         let secrets = [Secret::new("a-long-secret").unwrap()];
         let body = Bytes::from_static(b"{\"private\":1}");
-        let prover =
-            Prover::new(&[Scheme::standard()], &secrets, Settings::default(), WINDOW).unwrap();
-        let headers = prover.sign(&body, NOW).unwrap();
-        prover.verify(&Request::post(&headers, &body), now_ms, &NoDocuments)
+        let verifier =
+            Verifier::new(&[Scheme::standard()], &secrets, Settings::default(), WINDOW).unwrap();
+        let headers = verifier.sign(&body, NOW).unwrap();
+        verifier.verify(&Request::post(&headers, &body), now_ms, &NoDocuments)
     }
 
     #[test]

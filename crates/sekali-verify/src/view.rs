@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 use crate::batch::Element;
 use crate::json::{Ambiguous, Json, JsonError};
-use crate::place::{Path, Piece, Place};
+use crate::place::{Path, Piece, ValueSource};
 use crate::problem::SignatureProblem;
 use crate::request::{Pairs, Request, only};
 use crate::structured::{self, dictionary};
@@ -231,11 +231,11 @@ impl<'v> View<'v> {
     }
 
     /// Gives the value at a place in the JSON, of whatever kind it is.
-    pub fn json_at(&self, place: &Place) -> Result<Option<&'v Json<'v>>, Ambiguous> {
+    pub fn json_at(&self, place: &ValueSource) -> Result<Option<&'v Json<'v>>, Ambiguous> {
         let (document, path) = match place {
-            Place::Body(path) => (self.json(), path),
-            Place::Above(levels, path) => (self.above(*levels), path),
-            Place::Inner(path) => (self.inner, path),
+            ValueSource::Body(path) => (self.json(), path),
+            ValueSource::Above(levels, path) => (self.above(*levels), path),
+            ValueSource::Inner(path) => (self.inner, path),
             _ => return Ok(None),
         };
         let Some(document) = document else {
@@ -250,22 +250,24 @@ impl<'v> View<'v> {
     }
 
     /// Gives the text or number at a place; nothing where there is nothing, or null.
-    pub fn scalar(&self, place: &Place) -> Result<Option<Scalar<'v>>, Unreadable> {
+    pub fn scalar(&self, place: &ValueSource) -> Result<Option<Scalar<'v>>, Unreadable> {
         let text = |text: Option<Cow<'v, str>>| Ok(text.map(Scalar::Text));
         match place {
-            Place::Body(_) | Place::Above(..) | Place::Inner(_) => match self.json_at(place)? {
-                None | Some(Json::Null) => Ok(None),
-                Some(Json::Number(number)) => Ok(Some(Scalar::Number(number))),
-                Some(value) => match value.as_str() {
-                    Some(value) => text(Some(value.into())),
-                    None => Err(Unreadable::NoScalar),
-                },
-            },
-            Place::Key(path) => self
+            ValueSource::Body(_) | ValueSource::Above(..) | ValueSource::Inner(_) => {
+                match self.json_at(place)? {
+                    None | Some(Json::Null) => Ok(None),
+                    Some(Json::Number(number)) => Ok(Some(Scalar::Number(number))),
+                    Some(value) => match value.as_str() {
+                        Some(value) => text(Some(value.into())),
+                        None => Err(Unreadable::NoScalar),
+                    },
+                }
+            }
+            ValueSource::Key(path) => self
                 .key(path)
                 .map(|key| key.map(|key| Scalar::Text(key.into()))),
-            Place::Header(name) => text(self.header(name)?.map(Cow::Borrowed)),
-            Place::DecodedHeader(name) => {
+            ValueSource::Header(name) => text(self.header(name)?.map(Cow::Borrowed)),
+            ValueSource::DecodedHeader(name) => {
                 let decode = |value: &'v str| match self.unquotes.then(|| unquote(value)).flatten()
                 {
                     Some(inner) => percent_decode_str(&inner)
@@ -276,13 +278,15 @@ impl<'v> View<'v> {
                 let decoded = self.header(name)?.map(decode).transpose();
                 text(decoded.map_err(|_| Unreadable::NoScalar)?)
             }
-            Place::Form(name) => {
+            ValueSource::Form(name) => {
                 let value = only(&self.opening.form, name).map_err(|_| Unreadable::Repeated)?;
                 text(value.map(Cow::Borrowed))
             }
-            Place::Query(name) => text(self.query(name)?),
-            Place::Tail(index) => text(self.url.and_then(|request| request.tail_segment(*index))),
-            Place::Xml(steps) => {
+            ValueSource::Query(name) => text(self.query(name)?),
+            ValueSource::Tail(index) => {
+                text(self.url.and_then(|request| request.tail_segment(*index)))
+            }
+            ValueSource::Xml(steps) => {
                 let found = self
                     .opening
                     .xml
@@ -290,11 +294,11 @@ impl<'v> View<'v> {
                     .and_then(|xml| xml::find(xml, steps));
                 text(found.map(Cow::Owned))
             }
-            Place::Nonce => text(nonce(self.headers)?.map(Cow::Owned)),
-            Place::Literal(literal) => text(Some(Cow::Owned(literal.clone()))),
-            Place::Count(levels, path) => self.count(*levels, path),
-            Place::HashBody => text(Some(hash(self.body))),
-            Place::HashFormWithout(name) => {
+            ValueSource::Nonce => text(nonce(self.headers)?.map(Cow::Owned)),
+            ValueSource::Literal(literal) => text(Some(Cow::Owned(literal.clone()))),
+            ValueSource::Count(levels, path) => self.count(*levels, path),
+            ValueSource::HashBody => text(Some(hash(self.body))),
+            ValueSource::HashFormWithout(name) => {
                 let prefix = format!("{name}=");
                 let kept: Vec<_> = self
                     .body
@@ -303,11 +307,13 @@ impl<'v> View<'v> {
                     .collect();
                 text(Some(hash(&kept.join(&b'&'))))
             }
-            Place::Hash(place) => text(
+            ValueSource::Hash(place) => text(
                 self.scalar(place)?
                     .map(|value| hash(value.as_text().as_bytes())),
             ),
-            Place::Join(pieces) => text(self.join(pieces)?.map(|parts| parts.concat().into())),
+            ValueSource::Join(pieces) => {
+                text(self.join(pieces)?.map(|parts| parts.concat().into()))
+            }
         }
     }
 

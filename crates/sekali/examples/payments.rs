@@ -14,7 +14,7 @@ use axum::Router;
 use sekali::db::Setup;
 use sekali::event::StoredAnswer;
 use sekali::handler::{Event, Handled, Handler, Tx};
-use sekali::receiver::{Receiver, ReceiverOptions};
+use sekali::receive::{Receiver, ReceiverOptions};
 use sekali::{
     Database, Engine, EngineOptions, Source, SourceSettings, Sources, Store, StoreSettings,
 };

@@ -16,9 +16,10 @@ use std::time::Duration;
 
 use sqlx::ConnectOptions as _;
 
-use crate::error::{Error, Result};
-use crate::supervisor::Supervisor;
-use crate::warning::Warning;
+pub use crate::compat::db::*;
+use crate::model::error::{Error, Result};
+use crate::model::supervisor::Supervisor;
+use crate::model::warning::Warning;
 
 /// The mark at the beginning of a transaction on MySQL, without which it is not the same one any more.
 macro_rules! savepoint {
@@ -33,28 +34,28 @@ mod convert;
 mod exact;
 mod guard;
 mod network;
-mod routine;
 pub(crate) mod rows;
 mod settings;
 mod sql;
 mod sqlite;
+mod statement_batch;
 mod tables;
 
 pub use compat::{Column, DescribeTable, StoreOptions};
-pub use conn::{Conn, Done, Row, Value};
+pub use conn::{Conn, QueryOutput, Row, Value};
 pub(crate) use convert::Cell;
 pub use guard::Interruption;
-use network::Frame;
-pub(crate) use network::Heard;
-pub(crate) use routine::Routine;
+use network::CommitMode;
+pub(crate) use network::ListenerEvent;
 pub use rows::Kind;
 pub use settings::{Pooler, Safeguard, Schema, StoreSettings};
 pub use sql::ParameterKind;
 pub(crate) use sql::Sql;
+pub(crate) use statement_batch::StatementBatch;
 pub use tables::{Check, CheckAll, ListTables, ReadTable, Setup, Table, TableColumn, UniqueIndex};
 pub(crate) use tables::{
-    Checked, Columns, ConvertedRow, CopyRows, Ran, Sample, StateColumn, TableCopy, Write,
-    WriteKind, quoted,
+    Checked, Columns, ConvertedRow, CopyRows, ExpectedValue, StateColumn, TableCopy, Write,
+    WriteKind, WriteOutcome, quoted,
 };
 
 /// One unit of work against the database; it commits or rolls back as a whole.
@@ -77,7 +78,7 @@ pub trait Transaction: Send + Sync + 'static {
     }
 
     /// Returns the user's statements that it runs, so that the session can be told before.
-    fn routines(&self) -> impl Iterator<Item = &Routine> + Send {
+    fn routines(&self) -> impl Iterator<Item = &StatementBatch> + Send {
         std::iter::empty()
     }
 
@@ -157,10 +158,10 @@ impl fmt::Debug for Database {
 /// A handle on the database; clones share it.
 #[derive(Clone)]
 pub struct Store {
-    inner: Arc<Inner>,
+    inner: Arc<StoreState>,
 }
 
-struct Inner {
+struct StoreState {
     backend: Backend,
     options: StoreSettings,
     /// Whether an engine works on it already.
@@ -176,7 +177,7 @@ enum Backend {
 
 /// Which line a transaction stands in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
+enum Priority {
     First,
     Later,
 }
@@ -200,7 +201,7 @@ impl Store {
             Database::MySql(url) => Backend::MySql(network::MySqlStore::open(url, &options).await?),
         };
         Ok(Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(StoreState {
                 backend,
                 options,
                 is_used: AtomicBool::new(false),
@@ -216,24 +217,27 @@ impl Store {
 
     /// Runs a transaction that writes.
     pub async fn write<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
-        self.run(transaction, Turn::Later, Frame::Whole).await
+        self.run(transaction, Priority::Later, CommitMode::Whole)
+            .await
     }
 
     /// Runs a transaction that writes, before all others that wait.
     pub(crate) async fn write_first<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
-        self.run(transaction, Turn::First, Frame::Whole).await
+        self.run(transaction, Priority::First, CommitMode::Whole)
+            .await
     }
 
     /// Runs a transaction of a single statement before all others that wait, where the database has statements of its own.
     pub(crate) async fn write_at_once<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
-        self.run(transaction, Turn::First, Frame::Apart).await
+        self.run(transaction, Priority::First, CommitMode::Apart)
+            .await
     }
 
     async fn run<T: Transaction>(
         &self,
         transaction: T,
-        turn: Turn,
-        frame: Frame,
+        turn: Priority,
+        frame: CommitMode,
     ) -> Result<T::Output> {
         match &self.inner.backend {
             Backend::Sqlite(store) => store.run(transaction, turn).await,
@@ -247,7 +251,8 @@ impl Store {
         match &self.inner.backend {
             Backend::Sqlite(store) => store.read(transaction).await,
             Backend::Postgres(_) | Backend::MySql(_) => {
-                self.run(transaction, Turn::Later, Frame::Apart).await
+                self.run(transaction, Priority::Later, CommitMode::Apart)
+                    .await
             }
         }
     }
@@ -258,22 +263,22 @@ impl Store {
     }
 
     /// Tells whether processes on the database can give each other hints.
-    pub(crate) fn carries_hints(&self) -> bool {
+    pub(crate) fn has_notifications(&self) -> bool {
         matches!(&self.inner.backend, Backend::Postgres(store) if !store.is_pooled())
     }
 
     /// Tells the other processes that there are events to work on.
-    pub(crate) async fn give_hint(&self, sender: &str) -> Result<()> {
+    pub(crate) async fn notify_nodes(&self, sender: &str) -> Result<()> {
         match &self.inner.backend {
-            Backend::Postgres(store) => store.give_hint(sender).await,
+            Backend::Postgres(store) => store.notify_nodes(sender).await,
             Backend::Sqlite(_) | Backend::MySql(_) => Ok(()),
         }
     }
 
     /// Calls back for each hint; ends at once where the database carries none.
-    pub(crate) async fn hear_hints(&self, heard: impl FnMut(Heard<'_>) + Send) {
+    pub(crate) async fn listen(&self, heard: impl FnMut(ListenerEvent<'_>) + Send) {
         if let Backend::Postgres(store) = &self.inner.backend {
-            store.hear_hints(heard).await;
+            store.listen(heard).await;
         }
     }
 

@@ -8,27 +8,28 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::admission::{Admission, AdmissionTasks};
-use crate::claims::{Claims, IdleWorkers, Line, Shares};
-use crate::clock::Clock;
+use crate::admit::admission::{Admission, AdmissionTasks};
+use crate::apply::{Applier, Watchdog, Worker, lines, longest_lease};
+pub use crate::compat::engine::*;
 use crate::db::{Conn, Store, Transaction};
-use crate::error::{Error, Result};
-use crate::forward::Forwarder;
-use crate::limits::Limits;
-use crate::observer::{Observer, Silent};
-use crate::outbox::Destination;
-use crate::poller::Poller;
-use crate::relay::{self, Pull, Relay};
-use crate::source::{Entrance, Sources};
+use crate::deliver::{self, Pull, Relay};
+use crate::model::clock::Clock;
+use crate::model::error::{Error, Result};
+use crate::model::limits::Limits;
+use crate::model::observer::{Observer, Silent};
+use crate::queue::claims::{FairScheduler, IdleWorkers, QueueConsumer, SourceQueue};
+use crate::queue::poller::Poller;
+use crate::queue::wake::Wake;
+use crate::sources::forward::Forwarder;
+use crate::sources::outbox::Destination;
+use crate::sources::source::{Entrance, Sources};
 use crate::store::{
     EVENTS, MESSAGES, PendingDestinations, PendingSources, WorkKind, take_over_all,
 };
-use crate::wake::Wake;
-use crate::worker::{Applier, Watchdog, Worker, lines, longest_lease};
 
-mod teller;
+mod emitter;
 
-pub use teller::Teller;
+pub use emitter::AlertEmitter;
 
 /// What an engine is made of.
 pub struct EngineOptions {
@@ -82,9 +83,9 @@ pub struct Engine {
     workers: Vec<JoinHandle<()>>,
     pull: Option<Pull>,
     /// Ends what looks for work.
-    rest: End,
+    rest: StopSignal,
     /// Ends what works for requests that wait.
-    stop: End,
+    stop: StopSignal,
     wake: Wake,
     /// They carry hints between processes.
     hints: Vec<JoinHandle<()>>,
@@ -96,17 +97,18 @@ impl Engine {
     /// An engine may be started while another one works on the same store, as where a process changes its configuration.
     pub async fn start(store: Store, options: EngineOptions) -> Result<Self> {
         for warning in store.warnings() {
-            tracing::warn!("{warning}");
+            tracing::warn!(target: "sekali::engine", "{warning}");
         }
         check(&store, &options).await?;
         if store.claim_first() && store.is_alone() {
             store.write(TakeOver).await?;
         }
-        let (wake, (stop, stopped), (rest, rested)) = (Wake::new(), End::new(), End::new());
-        let handing = Handing::new(&options, &wake);
+        let (wake, (stop, stopped), (rest, rested)) =
+            (Wake::new(), StopSignal::new(), StopSignal::new());
+        let handing = DeliverySetup::new(&options, &wake);
         let works = (options.workers > 0).then(|| wake.clone());
-        let hands_on = handing.woken().into_iter().filter(|_| options.relays);
-        let woken = works.into_iter().chain(hands_on);
+        let has_messages = handing.woken().into_iter().filter(|_| options.relays);
+        let woken = works.into_iter().chain(has_messages);
         let hints = wake.start_hints(&store, woken.collect());
         let worker = worker(&store, &options, &wake, &handing, stopped);
         let (applier, applying) = Applier::start(&worker);
@@ -168,11 +170,11 @@ impl Engine {
     }
 
     /// Returns what takes in the events that this process tells itself, for a source that is kept [`inside`](crate::Source::inside).
-    pub fn teller(&self, source: &str) -> Option<Teller> {
+    pub fn emitter(&self, source: &str) -> Option<AlertEmitter> {
         let source = self.sources.get(source);
         source
             .filter(|source| source.entrance == Entrance::Inside)
-            .map(|source| Teller {
+            .map(|source| AlertEmitter {
                 source: source.clone(),
                 admission: self.admission.clone(),
                 clock: self.clock.clone(),
@@ -186,12 +188,12 @@ impl Engine {
 
     /// Has the workers look at once instead of at their next poll.
     pub fn wake(&self) {
-        self.wake.all_local();
+        self.wake.notify_all();
     }
 
     /// Looks for no more work: what is under way is finished, and whoever fetches messages gets none. Deliveries are taken as before;
     /// another engine applies them.
-    pub fn rest(&self) {
+    pub fn pause(&self) {
         self.rest.now();
     }
 
@@ -209,7 +211,7 @@ impl Engine {
         for worker in self.workers.into_iter().chain(self.applying) {
             let _ = tokio::time::timeout_at(end, worker).await;
         }
-        if self.store.carries_hints() {
+        if self.store.has_notifications() {
             // Idle nodes take over what was admitted last or given back.
             let _ = tokio::time::timeout_at(end, self.wake.send_hint(&self.store)).await;
         }
@@ -217,9 +219,9 @@ impl Engine {
 }
 
 /// Tells tasks to end: at the latest when it is dropped, so that nobody works on for an engine that is gone.
-struct End(watch::Sender<bool>);
+struct StopSignal(watch::Sender<bool>);
 
-impl End {
+impl StopSignal {
     fn new() -> (Self, watch::Receiver<bool>) {
         let (end, ended) = watch::channel(false);
         (Self(end), ended)
@@ -230,26 +232,26 @@ impl End {
     }
 }
 
-impl Drop for End {
+impl Drop for StopSignal {
     fn drop(&mut self) {
         self.now();
     }
 }
 
 /// Who hands messages on, as far as that is known before anything starts.
-struct Handing {
+struct DeliverySetup {
     /// What is sent, by the destinations.
-    lines: Vec<Line>,
+    lines: Vec<SourceQueue>,
     relay: Wake,
     /// Those whose messages workers fetch.
     fetched: Vec<(Arc<str>, Wake)>,
 }
 
-impl Handing {
+impl DeliverySetup {
     fn new(options: &EngineOptions, wake: &Wake) -> Self {
         let fetched = options.destinations.iter().filter(|of| of.outlet.is_none());
         Self {
-            lines: relay::lines(&options.destinations, &options.retired),
+            lines: deliver::lines(&options.destinations, &options.retired),
             relay: wake.sibling(),
             fetched: fetched.map(|of| (of.id.clone(), wake.sibling())).collect(),
         }
@@ -269,9 +271,9 @@ impl Handing {
     fn relay(&self, worker: &Worker, options: &EngineOptions) -> (Relay, bool) {
         let lines = self.lines.clone();
         let is_needed = !lines.is_empty();
-        let claims = Claims {
+        let claims = QueueConsumer {
             queue: &MESSAGES,
-            shares: Shares::new(lines, options.limits, options.limits.lease),
+            scheduler: FairScheduler::new(lines, options.limits, options.limits.lease),
             wake: self.relay.clone(),
             store_error: Arc::default(),
             idle: IdleWorkers::default(),
@@ -286,10 +288,10 @@ impl Handing {
 /// Starts the tasks that look for work, and the poller that wakes them.
 fn start_tasks(
     worker: &Worker,
-    handing: Handing,
+    handing: DeliverySetup,
     options: &EngineOptions,
 ) -> (Vec<JoinHandle<()>>, Option<Pull>) {
-    let Claims {
+    let QueueConsumer {
         store,
         wake,
         limits,
@@ -352,15 +354,15 @@ fn worker(
     store: &Store,
     options: &EngineOptions,
     wake: &Wake,
-    handing: &Handing,
+    handing: &DeliverySetup,
     stop: watch::Receiver<bool>,
 ) -> Worker {
     let (sources, limits) = (&options.sources, options.limits);
     let in_order = options.destinations.iter().filter(|of| of.in_order);
     Worker {
-        claims: Claims {
+        claims: QueueConsumer {
             queue: &EVENTS,
-            shares: Shares::new(
+            scheduler: FairScheduler::new(
                 lines(sources, &options.retired),
                 limits,
                 longest_lease(sources, &limits),
@@ -404,7 +406,7 @@ async fn check(store: &Store, options: &EngineOptions) -> Result<()> {
 async fn check_effects(store: &Store, sources: &Sources) -> Result<()> {
     for check in sources.iter().flat_map(|source| source.checks()) {
         for doubt in store.write(check).await? {
-            tracing::warn!("{doubt}");
+            tracing::warn!(target: "sekali::engine", "{doubt}");
         }
     }
     Ok(())

@@ -30,60 +30,50 @@
 //! let store = Store::open(StoreSettings::serving(Database::parse("sqlite:shop.db")?)).await?;
 //! let engine = Engine::start(store, EngineOptions::new(sources)).await?;
 //! # #[cfg(feature = "axum")]
-//! let app: axum::Router = sekali::receiver::Receiver::new(&engine, Default::default())?.router();
+//! let app: axum::Router = sekali::receive::Receiver::new(&engine, Default::default())?.router();
 //! # Ok(())
 //! # }
 //! ```
 
-pub mod admission;
-mod answers;
-mod claims;
-pub mod clock;
+mod admit;
+mod apply;
+mod compat;
 pub mod db;
-pub mod effect;
+mod deliver;
 pub mod engine;
-pub mod error;
-pub mod event;
-mod fingerprint;
-pub mod forward;
-pub mod handler;
-pub mod headers;
-pub mod identify;
-pub mod limits;
-#[cfg(feature = "redis-lock")]
-pub mod lock;
-pub mod machine;
-mod mapping;
-pub mod observer;
-pub mod order;
-pub mod outbox;
-mod pattern;
-mod poller;
-mod predecessor;
-pub mod private;
-pub mod reason;
+mod model;
+mod queue;
 #[cfg(feature = "axum")]
-pub mod receiver;
-mod relay;
-pub mod retry;
-pub mod source;
+pub mod receive;
+mod sources;
+#[doc(hidden)]
 pub mod store;
-mod supervisor;
-mod under_way;
-mod wake;
-mod warning;
-mod worker;
 
+pub use admit::{admission, identify};
+#[cfg(feature = "axum")]
+#[doc(no_inline)]
+pub use compat::receiver;
+pub use model::{clock, error, event, limits, machine, observer, order, private, reason, retry};
+#[cfg(feature = "redis-lock")]
+pub use queue::lock;
+pub use sources::{effect, forward, handler, outbox, source};
+
+// Only the server needs these.
+#[doc(hidden)]
+pub use apply::{ColumnChange, changes, null_columns};
+#[doc(hidden)]
+pub use model::headers;
+
+pub use apply::{Applier, Held, Rebuild, Rebuilt};
 pub use clock::Clock;
 pub use db::{Database, Schema, Store, StoreOptions, StoreSettings};
+pub use deliver::{Ask, Lent, Pull};
 pub use engine::{Engine, EngineOptions};
 pub use error::{Error, Result, chain};
 pub use limits::Limits;
+pub use model::supervisor::Supervisor;
+pub use model::warning::{Warning, WarningCode};
 pub use observer::Observer;
 pub use outbox::Destination;
 pub use reason::{Outcome, Reason, Status};
-pub use relay::{Ask, Lent, Pull};
 pub use source::{Source, SourceConfig, SourceSettings, Sources};
-pub use supervisor::Supervisor;
-pub use warning::{Warning, WarningCode};
-pub use worker::{Applier, ColumnChange, Held, Rebuild, Rebuilt, changes, null_columns};

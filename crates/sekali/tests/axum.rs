@@ -15,7 +15,7 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use http_body_util::BodyExt as _;
 use sekali::event::StoredAnswer;
 use sekali::handler::{Event, Handled, Handler, Tx};
-use sekali::receiver::{Receiver, ReceiverOptions};
+use sekali::receive::{Receiver, ReceiverOptions};
 use sekali::{Database, Engine, EngineOptions, Source, SourceConfig, Sources, Store, StoreOptions};
 use sekali_testkit::postgres::Postgres;
 use serde_json::{Value, json};

@@ -9,7 +9,9 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::routing::post;
 use http::{HeaderMap, StatusCode};
-use sekali_verify::{NoDocuments, Prove as _, Prover, Request, Scheme, Secret, Settings, Window};
+use sekali_verify::{
+    NoDocuments, Request, Scheme, Secret, Settings, Verifier, Verify as _, Window,
+};
 
 use crate::quiet::Usage;
 use crate::request::SECRET;
@@ -58,7 +60,7 @@ pub(crate) fn run() -> crate::Result<()> {
                 future_ms: 300_000,
             };
             let schemes = [Scheme::standard()];
-            let prover = Prover::new(
+            let verifier = Verifier::new(
                 &schemes,
                 &[Secret::new(SECRET)?],
                 Settings::default(),
@@ -66,7 +68,7 @@ pub(crate) fn run() -> crate::Result<()> {
             )?;
             let router = axum::Router::new()
                 .route("/hooks/research", post(answer))
-                .with_state(Arc::new(prover));
+                .with_state(Arc::new(verifier));
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
             println!("{}", listener.local_addr()?);
             axum::serve(listener, router).await?;
@@ -74,9 +76,13 @@ pub(crate) fn run() -> crate::Result<()> {
         })
 }
 
-async fn answer(State(prover): State<Arc<Prover>>, headers: HeaderMap, body: Bytes) -> StatusCode {
+async fn answer(
+    State(verifier): State<Arc<Verifier>>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> StatusCode {
     let now_ms = sekali::Clock::System.now_ms();
-    match prover.verify(&Request::post(&headers, &body), now_ms, &NoDocuments) {
+    match verifier.verify(&Request::post(&headers, &body), now_ms, &NoDocuments) {
         Ok(_) => StatusCode::ACCEPTED,
         Err(_) => StatusCode::UNAUTHORIZED,
     }

@@ -1,6 +1,6 @@
 //! One delivery on the wire: a signed event of about 1 KB, written as bytes so that sending costs little, and its answer.
 
-use sekali_verify::{Prover, Scheme, Secret, Settings, Window};
+use sekali_verify::{Scheme, Secret, Settings, Verifier, Window};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -73,7 +73,7 @@ pub(crate) fn source(number: usize) -> String {
 
 /// Signs events.
 pub(crate) struct Signer {
-    prover: Prover,
+    verifier: Verifier,
 }
 
 impl Signer {
@@ -85,13 +85,13 @@ impl Signer {
         let schemes = [Scheme::standard()];
         let secrets = [Secret::new(SECRET)?];
         Ok(Self {
-            prover: Prover::new(&schemes, &secrets, Settings::default(), window)?,
+            verifier: Verifier::new(&schemes, &secrets, Settings::default(), window)?,
         })
     }
 
     /// Writes a request over what the buffer had.
     pub(crate) fn write(&self, request: &mut Vec<u8>, event: &Event, now_ms: i64) {
-        let headers = self.prover.sign(&event.body, now_ms).unwrap_or_default();
+        let headers = self.verifier.sign(&event.body, now_ms).unwrap_or_default();
         request.clear();
         let head = format!(
             "POST /hooks/{} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n",

@@ -7,9 +7,9 @@ use sekali::ColumnChange;
 use sekali::db::Transaction;
 use sekali::identify::restore;
 use sekali::store::{
-    AcceptVariant, Act, ChangeMessages, DismissVariant, EntityHistory, EventFilter, FindRequest,
-    Finished, ListMessages, MessageAct, Once, PauseDestination, Person, Recorded, Redrive,
-    RequestKey, ResumeDestination, ShowEvent, Story,
+    AcceptVariant, AuditEntry, ChangeMessages, DismissVariant, EntityHistory, EventFilter,
+    FindRequest, Finished, IdempotentChange, ListMessages, MessageAct, PauseDestination, Person,
+    Recorded, Redrive, RequestKey, ResumeDestination, ShowEvent, Story,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,27 +18,27 @@ use super::Admin;
 use super::input::Which;
 use super::problem::Problem;
 use crate::body::without_private;
-use crate::destination::{Trial, try_out};
+use crate::destination::{TestDelivery, try_out};
 use crate::hidden::hide_in;
 use crate::redrive::{expect_unfinished, redrive_all};
 
 mod replays;
 
-pub(super) use replays::Again;
+pub(super) use replays::ReplayTarget;
 
 /// How many messages one transaction changes.
 const AT_ONCE: i64 = 200;
 
 /// Who changes something, and why.
 #[derive(Clone)]
-pub(super) struct By {
+pub(super) struct Actor {
     pub(super) person: Person,
     pub(super) why: Option<String>,
     /// The request that asks for it, where that may be repeated.
     pub(super) request: Option<RequestKey>,
 }
 
-impl By {
+impl Actor {
     /// Says who it is; the reason and the request come later.
     pub(super) fn of(person: Person) -> Self {
         Self {
@@ -53,8 +53,8 @@ impl By {
         Self { why, ..self }
     }
 
-    fn act(&self, action: &'static str, subject: impl Into<String>) -> Act {
-        Act {
+    fn act(&self, action: &'static str, subject: impl Into<String>) -> AuditEntry {
+        AuditEntry {
             person: self.person.clone(),
             action,
             subject: subject.into(),
@@ -85,14 +85,14 @@ impl Admin {
     /// Changes something with the line that tells of it, once for each request.
     async fn record<T: Transaction>(
         &self,
-        by: &By,
-        act: Act,
+        by: &Actor,
+        act: AuditEntry,
         change: T,
     ) -> Result<T::Output, Problem>
     where
         T::Output: Serialize + DeserializeOwned + Sync,
     {
-        let change = Once {
+        let change = IdempotentChange {
             request: by.request.clone(),
             change: Recorded { act, change },
         };
@@ -120,7 +120,7 @@ impl Admin {
     /// Does what takes more than one transaction, and keeps what it came to. Where it breaks off, a repetition does what is left.
     async fn in_steps<T>(
         &self,
-        by: &By,
+        by: &Actor,
         work: impl AsyncFnOnce() -> Result<T, Problem>,
     ) -> Result<T, Problem>
     where
@@ -133,7 +133,7 @@ impl Admin {
         if let Some(known) = self.known(request).await? {
             return Ok(known);
         }
-        let end = Once {
+        let end = IdempotentChange {
             request: by.request.clone(),
             change: Finished(work().await?),
         };
@@ -169,14 +169,14 @@ impl Admin {
     }
 
     /// Notes that somebody looks at what an event brought.
-    pub(super) async fn note_look(&self, by: &By, story: &Story) -> Result<(), Problem> {
+    pub(super) async fn note_look(&self, by: &Actor, story: &Story) -> Result<(), Problem> {
         let event = &story.event;
         let subject = format!("#{} {} of {}", event.seq, event.event_id, event.source);
         Ok(self.store.write(by.act("event.look", subject)).await?)
     }
 
     /// Notes that somebody looks for what events brought; not for what, since the record outlives their bodies.
-    pub(super) async fn note_search(&self, by: &By, among: &EventFilter) -> Result<(), Problem> {
+    pub(super) async fn note_search(&self, by: &Actor, among: &EventFilter) -> Result<(), Problem> {
         let among = serde_json::to_string(among).unwrap_or_default();
         Ok(self.store.write(by.act("events.search", among)).await?)
     }
@@ -184,7 +184,7 @@ impl Admin {
     /// Tells what each event of an entity changed in the rows that effects keep, and notes that somebody looks at that.
     pub(super) async fn changes(
         &self,
-        by: &By,
+        by: &Actor,
         entity: &EntityHistory,
     ) -> Result<Vec<ColumnChange>, Problem> {
         let source = self.sources.get(&entity.source);
@@ -200,7 +200,12 @@ impl Admin {
     }
 
     /// Gives an event another try; `force` applies one again that is finished.
-    pub(super) async fn redrive_one(&self, by: &By, seq: i64, force: bool) -> Result<(), Problem> {
+    pub(super) async fn redrive_one(
+        &self,
+        by: &Actor,
+        seq: i64,
+        force: bool,
+    ) -> Result<(), Problem> {
         let (action, verb) = if force {
             ("event.replay", "replayed")
         } else {
@@ -217,7 +222,7 @@ impl Admin {
     }
 
     /// Gives all events that are meant another try, and tells how many those were.
-    pub(super) async fn redrive_all(&self, by: &By, which: &Which) -> Result<usize, Problem> {
+    pub(super) async fn redrive_all(&self, by: &Actor, which: &Which) -> Result<usize, Problem> {
         let mut page = which.page()?;
         expect_unfinished(&mut page.filter).map_err(Problem::invalid)?;
         let subject = serde_json::to_string(&page.filter).unwrap_or_default();
@@ -237,7 +242,7 @@ impl Admin {
     /// Makes a variant an event of its own.
     pub(super) async fn accept(
         &self,
-        by: &By,
+        by: &Actor,
         story: &Story,
         variant: i64,
     ) -> Result<i64, Problem> {
@@ -261,7 +266,7 @@ impl Admin {
     /// Says that a variant is nothing to act on.
     pub(super) async fn dismiss(
         &self,
-        by: &By,
+        by: &Actor,
         story: &Story,
         variant: i64,
     ) -> Result<(), Problem> {
@@ -282,7 +287,7 @@ impl Admin {
     }
 
     /// Has a destination left alone.
-    pub(super) async fn pause(&self, by: &By, id: &str) -> Result<(), Problem> {
+    pub(super) async fn pause(&self, by: &Actor, id: &str) -> Result<(), Problem> {
         self.expect_destination(id)?;
         let change = PauseDestination {
             id: id.to_owned(),
@@ -293,7 +298,7 @@ impl Admin {
     }
 
     /// Has a destination get its messages again.
-    pub(super) async fn resume(&self, by: &By, id: &str) -> Result<(), Problem> {
+    pub(super) async fn resume(&self, by: &Actor, id: &str) -> Result<(), Problem> {
         self.expect_destination(id)?;
         let change = ResumeDestination { id: id.to_owned() };
         self.record(by, by.act("destination.resume", id), change)
@@ -302,7 +307,7 @@ impl Admin {
     }
 
     /// Has the messages of a destination that were given up sent anew, and tells how many those were.
-    pub(super) async fn redrive_messages(&self, by: &By, id: &str) -> Result<usize, Problem> {
+    pub(super) async fn redrive_messages(&self, by: &Actor, id: &str) -> Result<usize, Problem> {
         self.expect_destination(id)?;
         let redrive = async || {
             let (mut count, mut after) = (0, 0);
@@ -330,7 +335,7 @@ impl Admin {
     }
 
     /// Sends a message to a destination, beside everything that waits, to see that it arrives.
-    pub(super) async fn try_out(&self, by: &By, id: &str) -> Result<Trial, Problem> {
+    pub(super) async fn try_out(&self, by: &Actor, id: &str) -> Result<TestDelivery, Problem> {
         self.expect_destination(id)?;
         let tried = async || {
             self.store.write(by.act("destination.test", id)).await?;

@@ -8,17 +8,17 @@ use schemars::JsonSchema;
 use sekali::reason::ReplayStatus;
 use sekali::source::SecretRef;
 use sekali::store::{
-    ActRow, Answered, CountStatuses, LineDepth, ListActs, ListReplays, ListVariants, OpenVariant,
-    PausedDestinations, ReadDepth, ReadLatency, ReadWrongSignatures, ReplayRow, Stall,
+    ActRow, AnswerLatency, CountStatuses, ListActs, ListReplays, ListVariants, OpenVariant,
+    PausedDestinations, QueueDepth, ReadDepth, ReadLatency, ReadWrongSignatures, ReplayRow, Stall,
     WrongSignatures, read_stalls,
 };
 use serde::{Deserialize, Serialize};
 
 use super::Admin;
-use super::acts::Again;
+use super::acts::ReplayTarget;
 use super::input::{Which, rows};
 use super::problem::Problem;
-use crate::destination::Trial;
+use crate::destination::TestDelivery;
 use crate::telemetry::{MinuteTally, Tally};
 
 mod endpoint;
@@ -28,7 +28,7 @@ mod events;
 use endpoint::{Asked, Endpoints};
 pub(super) use entities::{Entity, OneEntity, WhichEntities};
 
-type Answer<T> = Result<T, Problem>;
+type ApiResult<T> = Result<T, Problem>;
 
 /// Makes the routes of the API.
 pub(super) fn routes() -> Router<Arc<Admin>> {
@@ -109,9 +109,9 @@ pub(super) struct Overview {
     /// The sources whose secret is probably wrong.
     pub(super) wrong_signatures: Vec<WrongSignatures>,
     /// What waits and what was given up, by source; one without anything is left out.
-    pub(super) inbox: BTreeMap<String, LineDepth>,
+    pub(super) inbox: BTreeMap<String, QueueDepth>,
     /// The same of messages, by destination.
-    pub(super) outbox: BTreeMap<String, LineDepth>,
+    pub(super) outbox: BTreeMap<String, QueueDepth>,
     /// Where the newest events stand, by status.
     pub(super) statuses: BTreeMap<String, i64>,
     /// What came within the last hour by way of this process, by source.
@@ -119,12 +119,12 @@ pub(super) struct Overview {
     /// The same minute by minute.
     pub(super) minutes: Vec<MinuteTally>,
     /// How the newest deliveries were answered, whichever process did it, by source.
-    pub(super) answered: BTreeMap<String, Answered>,
+    pub(super) answered: BTreeMap<String, AnswerLatency>,
 }
 
 impl Admin {
     /// Tells how it stands.
-    pub(super) async fn overview(&self) -> Answer<Overview> {
+    pub(super) async fn overview(&self) -> ApiResult<Overview> {
         let depth = self.store.read(ReadDepth).await?;
         let counted = self.store.read(CountStatuses).await?;
         let (sources, minutes) = self.metrics.last_hour();
@@ -141,7 +141,7 @@ impl Admin {
     }
 }
 
-async fn overview(asked: Asked<Nothing>) -> Answer<Overview> {
+async fn overview(asked: Asked<Nothing>) -> ApiResult<Overview> {
     asked.admin.overview().await
 }
 
@@ -188,7 +188,7 @@ impl Admin {
     }
 }
 
-async fn sources(asked: Asked<Nothing>) -> Answer<Vec<SourceView>> {
+async fn sources(asked: Asked<Nothing>) -> ApiResult<Vec<SourceView>> {
     Ok(asked.admin.sources())
 }
 
@@ -198,7 +198,7 @@ pub(super) struct DestinationView {
     /// Its stable id.
     pub(super) id: String,
     /// What waits for it.
-    pub(super) depth: LineDepth,
+    pub(super) depth: QueueDepth,
     /// Since when an operator has it left alone, in milliseconds UTC.
     pub(super) paused_at: Option<i64>,
     /// Why.
@@ -207,7 +207,7 @@ pub(super) struct DestinationView {
 
 impl Admin {
     /// Lists where events are handed on to.
-    pub(super) async fn destinations(&self) -> Answer<Vec<DestinationView>> {
+    pub(super) async fn destinations(&self) -> ApiResult<Vec<DestinationView>> {
         let mut depth = self.store.read(ReadDepth).await?.destinations;
         let paused = self.store.read(PausedDestinations).await?;
         let view = |id: &String| {
@@ -224,7 +224,7 @@ impl Admin {
     }
 }
 
-async fn destinations(asked: Asked<Nothing>) -> Answer<Vec<DestinationView>> {
+async fn destinations(asked: Asked<Nothing>) -> ApiResult<Vec<DestinationView>> {
     asked.admin.destinations().await
 }
 
@@ -238,31 +238,31 @@ struct Named {
     why: Option<String>,
 }
 
-async fn pause(asked: Asked<Named>) -> Answer<Changed> {
+async fn pause(asked: Asked<Named>) -> ApiResult<Changed> {
     let Named { id, why } = asked.input;
     asked.admin.pause(&asked.by.because(why), &id).await?;
     Ok(Changed { count: 1 })
 }
 
-async fn resume(asked: Asked<Named>) -> Answer<Changed> {
+async fn resume(asked: Asked<Named>) -> ApiResult<Changed> {
     let Named { id, why } = asked.input;
     asked.admin.resume(&asked.by.because(why), &id).await?;
     Ok(Changed { count: 1 })
 }
 
-async fn redrive_messages(asked: Asked<Named>) -> Answer<Changed> {
+async fn redrive_messages(asked: Asked<Named>) -> ApiResult<Changed> {
     let Named { id, why } = asked.input;
     let by = asked.by.because(why);
     let count = asked.admin.redrive_messages(&by, &id).await?;
     Ok(Changed { count })
 }
 
-async fn test_destination(asked: Asked<Named>) -> Answer<Trial> {
+async fn test_destination(asked: Asked<Named>) -> ApiResult<TestDelivery> {
     let Named { id, why } = asked.input;
     asked.admin.try_out(&asked.by.because(why), &id).await
 }
 
-async fn replays(asked: Asked<Nothing>) -> Answer<Vec<ReplayRow>> {
+async fn replays(asked: Asked<Nothing>) -> ApiResult<Vec<ReplayRow>> {
     let list = ListReplays {
         status: None,
         limit: 100,
@@ -270,7 +270,7 @@ async fn replays(asked: Asked<Nothing>) -> Answer<Vec<ReplayRow>> {
     Ok(asked.admin.store.read(list).await?)
 }
 
-async fn preview(asked: Asked<Which>) -> Answer<Changed> {
+async fn preview(asked: Asked<Which>) -> ApiResult<Changed> {
     let count = asked.admin.count(&asked.input).await?;
     Ok(Changed { count })
 }
@@ -298,7 +298,7 @@ struct Called {
     id: String,
 }
 
-async fn replay(asked: Asked<NewReplay>) -> Answer<Called> {
+async fn replay(asked: Asked<NewReplay>) -> ApiResult<Called> {
     let NewReplay {
         which,
         why,
@@ -307,7 +307,7 @@ async fn replay(asked: Asked<NewReplay>) -> Answer<Called> {
         per_second,
     } = asked.input;
     let by = asked.by.because(Some(why));
-    let again = Again {
+    let again = ReplayTarget {
         destination,
         force,
         per_second: per_second.unwrap_or(200),
@@ -329,7 +329,7 @@ struct ReplayStep {
 }
 
 /// Reads a change of a replay.
-pub(super) fn replay_step(step: &str) -> Answer<ReplayStatus> {
+pub(super) fn replay_step(step: &str) -> ApiResult<ReplayStatus> {
     match step {
         "pause" => Ok(ReplayStatus::Paused),
         "resume" => Ok(ReplayStatus::Running),
@@ -338,7 +338,7 @@ pub(super) fn replay_step(step: &str) -> Answer<ReplayStatus> {
     }
 }
 
-async fn change_replay(asked: Asked<ReplayStep>) -> Answer<Changed> {
+async fn change_replay(asked: Asked<ReplayStep>) -> ApiResult<Changed> {
     let ReplayStep { id, step, why } = asked.input;
     let (by, to) = (asked.by.because(why), replay_step(&step)?);
     asked.admin.change_replay(&by, &id, to).await?;
@@ -356,7 +356,7 @@ struct Past {
     limit: Option<i64>,
 }
 
-async fn variants(asked: Asked<Past>) -> Answer<Vec<OpenVariant>> {
+async fn variants(asked: Asked<Past>) -> ApiResult<Vec<OpenVariant>> {
     let list = ListVariants {
         before: asked.input.before,
         limit: rows(asked.input.limit)?,
@@ -364,7 +364,7 @@ async fn variants(asked: Asked<Past>) -> Answer<Vec<OpenVariant>> {
     Ok(asked.admin.store.read(list).await?)
 }
 
-async fn audit(asked: Asked<Past>) -> Answer<Vec<ActRow>> {
+async fn audit(asked: Asked<Past>) -> ApiResult<Vec<ActRow>> {
     let list = ListActs {
         before: asked.input.before,
         limit: rows(asked.input.limit)?,

@@ -18,7 +18,7 @@ use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
 use super::Admin;
-use super::acts::By;
+use super::acts::Actor;
 use super::input::fields;
 use super::people::{Visitor, login_key};
 use super::problem::Problem;
@@ -83,22 +83,22 @@ fn file(kind: &'static str, text: &'static str) -> Response {
 }
 
 /// What a page is made of, or where the browser goes instead.
-type Shown = Result<Markup, Away>;
+type PageResult = Result<Markup, PageError>;
 
 /// Why there is no page.
-enum Away {
+enum PageError {
     /// Nobody has a session: a token is asked for first.
     LogIn,
     Problem(Problem),
 }
 
-impl<T: Into<Problem>> From<T> for Away {
+impl<T: Into<Problem>> From<T> for PageError {
     fn from(problem: T) -> Self {
         Self::Problem(problem.into())
     }
 }
 
-impl IntoResponse for Away {
+impl IntoResponse for PageError {
     fn into_response(self) -> Response {
         match self {
             Self::LogIn => Redirect::to("/login").into_response(),
@@ -136,14 +136,17 @@ async fn shown(
     admin: &Admin,
     request: &Parts,
     title: &str,
-    make: impl AsyncFnOnce(&Visitor) -> Shown,
+    make: impl AsyncFnOnce(&Visitor) -> PageResult,
 ) -> Response {
     let made = async {
-        let visitor = admin.visitor(&request.headers).await?.ok_or(Away::LogIn)?;
+        let visitor = admin
+            .visitor(&request.headers)
+            .await?
+            .ok_or(PageError::LogIn)?;
         let main = make(&visitor).await?;
-        Ok::<_, Away>(written(&page(Some(&visitor), title, main)))
+        Ok::<_, PageError>(written(&page(Some(&visitor), title, main)))
     };
-    made.await.unwrap_or_else(Away::into_response)
+    made.await.unwrap_or_else(PageError::into_response)
 }
 
 /// Reads the query of a request.
@@ -166,8 +169,8 @@ impl Form {
         value.filter(|value| !value.is_empty()).map(str::to_owned)
     }
 
-    fn by(&self) -> By {
-        By {
+    fn by(&self) -> Actor {
+        Actor {
             request: self.request.clone(),
             ..self.visitor.by().because(self.get("why"))
         }
@@ -183,9 +186,9 @@ async fn done(
     let acted = async {
         let form = form(admin, request).await?;
         let to = act(&form).await?;
-        Ok::<_, Away>(Redirect::to(&to).into_response())
+        Ok::<_, PageError>(Redirect::to(&to).into_response())
     };
-    acted.await.unwrap_or_else(Away::into_response)
+    acted.await.unwrap_or_else(PageError::into_response)
 }
 
 /// Does what a form asks for, and shows what came of it.
@@ -193,18 +196,21 @@ async fn answered(
     admin: &Admin,
     request: Request,
     title: &str,
-    act: impl AsyncFnOnce(&Form) -> Shown,
+    act: impl AsyncFnOnce(&Form) -> PageResult,
 ) -> Response {
     let acted = async {
         let form = form(admin, request).await?;
         let main = act(&form).await?;
-        Ok::<_, Away>(written(&page(Some(&form.visitor), title, main)))
+        Ok::<_, PageError>(written(&page(Some(&form.visitor), title, main)))
     };
-    acted.await.unwrap_or_else(Away::into_response)
+    acted.await.unwrap_or_else(PageError::into_response)
 }
 
-async fn form(admin: &Admin, request: Request) -> Result<Form, Away> {
-    let visitor = admin.visitor(request.headers()).await?.ok_or(Away::LogIn)?;
+async fn form(admin: &Admin, request: Request) -> Result<Form, PageError> {
+    let visitor = admin
+        .visitor(request.headers())
+        .await?
+        .ok_or(PageError::LogIn)?;
     let path = request.uri().path().to_owned();
     let mut fields: HashMap<_, _> = body(request).await?.into_iter().collect();
     let key = fields.remove("form").unwrap_or_default();
@@ -278,7 +284,7 @@ async fn same_origin_form(
 async fn ask_for_token(
     State(admin): State<Arc<Admin>>,
     headers: HeaderMap,
-) -> Result<Response, Away> {
+) -> Result<Response, PageError> {
     let (key, cookie) = admin.issue_login_key(&headers)?;
     Ok(with_cookie(written(&login_page(Some(&key), None)), &cookie))
 }
@@ -319,7 +325,7 @@ async fn log_in(State(admin): State<Arc<Admin>>, request: Request) -> Response {
             "This token is not known.".to_owned(),
         ),
         Err(problem) if problem.status == StatusCode::FORBIDDEN => {
-            return Away::Problem(problem).into_response();
+            return PageError::Problem(problem).into_response();
         }
         Err(problem) => (problem.status, problem.detail),
     };
@@ -341,7 +347,7 @@ async fn log_out(State(admin): State<Arc<Admin>>, request: Request) -> Response 
     match logged_out.await {
         Ok(Some(cookie)) => with_cookie(away, &cookie),
         Ok(None) => away,
-        Err(problem) => Away::Problem(problem).into_response(),
+        Err(problem) => PageError::Problem(problem).into_response(),
     }
 }
 

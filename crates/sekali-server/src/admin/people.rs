@@ -10,7 +10,7 @@ use sekali::store::{AddToken, CloseSession, FindPerson, OpenSession, Person, Pro
 use sha2::{Digest as _, Sha256};
 
 use super::Admin;
-use super::acts::By;
+use super::acts::Actor;
 use super::problem::Problem;
 
 /// For how long a session is good.
@@ -84,8 +84,8 @@ impl Visitor {
     }
 
     /// Says that he looks at something, or changes it.
-    pub(super) fn by(&self) -> By {
-        By::of(self.person.clone())
+    pub(super) fn by(&self) -> Actor {
+        Actor::of(self.person.clone())
     }
 
     /// Tells whether he may change something.

@@ -6,7 +6,7 @@
 use sekali::store::{EventPage, ReadEvents, StoredEvent};
 
 use super::Admin;
-use super::acts::By;
+use super::acts::Actor;
 use super::input::Which;
 use super::problem::Problem;
 use crate::body::shown;
@@ -21,7 +21,7 @@ const LONGEST: usize = 200;
 
 impl Admin {
     /// Lists events, newest first; to search bodies is to look at them, and is recorded.
-    pub(super) async fn events(&self, by: &By, which: &Which) -> Result<EventPage, Problem> {
+    pub(super) async fn events(&self, by: &Actor, which: &Which) -> Result<EventPage, Problem> {
         let private = &self.settings.private;
         let Some(text) = &which.text else {
             let mut page = self.store.read(which.page()?).await?;

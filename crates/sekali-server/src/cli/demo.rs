@@ -15,7 +15,7 @@ use sekali::{Store, reason};
 use tokio::sync::oneshot;
 
 use super::output;
-use super::traffic::{Pace, Target, progress, send};
+use super::traffic::{SendRate, SendTarget, progress, send};
 use super::{DONE, FAILED};
 use crate::admin::make_token;
 use crate::config::Config;
@@ -26,7 +26,7 @@ mod check;
 mod trouble;
 
 use check::{expected, report};
-use trouble::Trouble;
+use trouble::DemoTraffic;
 
 const CONFIG: &str = include_str!("../../demo/sekali.toml");
 const SCHEMA: &str = include_str!("../../demo/schema.sql");
@@ -51,7 +51,7 @@ pub(crate) struct Demo {
 }
 
 /// A server that runs beside the demo.
-struct Running {
+struct DemoServer {
     store: Store,
     url: String,
     /// Where the console is.
@@ -63,7 +63,7 @@ struct Running {
 impl Demo {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let folder = self.folder()?;
-        let trouble = Trouble::new(EVENTS, self.seed)?;
+        let trouble = DemoTraffic::new(EVENTS, self.seed)?;
         let running = start(&folder, trouble.secret()).await?;
         output::line(&format!(
             "A receiver runs at {} and keeps its data in {}.",
@@ -75,10 +75,10 @@ impl Demo {
             trouble.events(),
             expected()?.len()
         ));
-        let target = Target::parse(&running.url)?;
+        let target = SendTarget::parse(&running.url)?;
         let requests = trouble.requests();
         let bar = progress(Some(requests.len()));
-        let pace = Pace {
+        let pace = SendRate {
             concurrency: 8,
             per_second: None,
         };
@@ -123,7 +123,7 @@ impl Demo {
 }
 
 /// Writes the example's files into the folder and starts the server that they describe.
-async fn start(folder: &Path, secret: &str) -> anyhow::Result<Running> {
+async fn start(folder: &Path, secret: &str) -> anyhow::Result<DemoServer> {
     let listen = async || {
         tokio::net::TcpListener::bind("127.0.0.1:0")
             .await
@@ -163,7 +163,7 @@ async fn start(folder: &Path, secret: &str) -> anyhow::Result<Running> {
         let orders = run::Orders { stop, reload: None };
         run::run(config, Role::All, served, listeners, orders).await
     });
-    Ok(Running {
+    Ok(DemoServer {
         store,
         url: format!("http://{address}/hooks/research"),
         console: format!("http://{console}"),
@@ -185,7 +185,7 @@ async fn applied(store: &Store) -> anyhow::Result<()> {
         .context("events were still waiting after a minute")?
 }
 
-async fn keep(folder: &Path, running: &Running, trouble: &Trouble) -> anyhow::Result<()> {
+async fn keep(folder: &Path, running: &DemoServer, trouble: &DemoTraffic) -> anyhow::Result<()> {
     let config = folder.join("sekali.toml");
     let config = config.display();
     let known = trouble.an_event_with_variants();

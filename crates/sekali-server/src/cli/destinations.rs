@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use sekali::forward::Forwarder;
-use sekali::receiver::Applications;
+use sekali::receive::Applications;
 use sekali::store::{PauseDestination, PausedDestinations, ReadDepth, ResumeDestination};
 use sekali::{Clock, Error};
 use serde::Serialize;
@@ -20,13 +20,13 @@ use crate::run;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Destinations {
     /// List the destinations, and how much waits for each
-    List(List),
+    List(ListDestinationsArgs),
     /// Send nothing to a destination until it is resumed; its messages wait
     Pause(Pause),
     /// Send to a destination again
     Resume(Resume),
     /// Send a message of the type sekali.test to a destination, to see that it arrives
-    Test(Test),
+    Test(TestDestinationArgs),
 }
 
 impl Destinations {
@@ -41,7 +41,7 @@ impl Destinations {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct List {
+pub(crate) struct ListDestinationsArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Print JSON
@@ -51,7 +51,7 @@ pub(crate) struct List {
 
 /// A destination, as it is listed.
 #[derive(Serialize)]
-struct Row {
+struct DestinationLine {
     id: String,
     state: &'static str,
     pending: i64,
@@ -61,7 +61,7 @@ struct Row {
     reason: Option<String>,
 }
 
-impl List {
+impl ListDestinationsArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
         let store = run::open_store(&config).await?;
@@ -76,7 +76,7 @@ impl List {
             .collect();
         let rows = ids.into_iter().map(|id| {
             let (depth, paused) = (depth.get(id), paused.iter().find(|row| row.id == id));
-            Row {
+            DestinationLine {
                 id: id.to_owned(),
                 state: match paused {
                     Some(_) => "paused",
@@ -90,7 +90,7 @@ impl List {
                 reason: paused.and_then(|row| row.reason.clone()),
             }
         });
-        let rows: Vec<Row> = rows.collect();
+        let rows: Vec<DestinationLine> = rows.collect();
         if self.json {
             output::json(&rows)?;
             return Ok(DONE);
@@ -182,14 +182,14 @@ impl Resume {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Test {
+pub(crate) struct TestDestinationArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// The destination's id
     id: String,
 }
 
-impl Test {
+impl TestDestinationArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
         let destinations = self.config.load()?.destinations(&forwarder)?;

@@ -11,12 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::HeaderMap;
 use sekali::store::{
-    Ping, ReadClock, ReadStrains, ReadWrongSignatures, Strain, WrongSignatures, read_stalls,
+    DatabaseWarning, Ping, ReadClock, ReadDatabaseWarnings, ReadWrongSignatures, WrongSignatures,
+    read_stalls,
 };
 use sekali::{Clock, Database, Source, Sources, Store, WarningCode, chain, null_columns};
 use sekali_verify::NoDocuments;
 
-use super::traffic::{Outgoing, Pace, Reply, Target, progress, send};
+use super::traffic::{SendRate, SendReply, SendTarget, SignedRequest, progress, send};
 use super::{DONE, FAILED, output};
 use crate::config::{Config, LockConfig};
 use crate::run;
@@ -31,7 +32,7 @@ const ENDS_WITHIN_MS: i64 = 14 * 24 * 3600 * 1000;
 const ROOM_BYTES: u64 = 1 << 30;
 
 /// What was found out.
-enum Finding {
+enum DoctorFinding {
     Good(String),
     /// Something that may become a problem, and what to do about it.
     Doubt(String, &'static str),
@@ -39,13 +40,13 @@ enum Finding {
     Bad(String, &'static str),
 }
 
-use Finding::{Bad, Doubt, Good};
+use DoctorFinding::{Bad, Doubt, Good};
 
 /// Looks at everything, and tells each finding when it is known.
 pub(crate) async fn doctor(config: Config) -> anyhow::Result<u8> {
     let sources = config.sources()?;
     let mut is_well = true;
-    let mut tell = |finding: Finding| {
+    let mut tell = |finding: DoctorFinding| {
         let (mark, text, remedy) = match finding {
             Good(text) => ("fine ", text, None),
             Doubt(text, remedy) => ("doubt", text, Some(remedy)),
@@ -99,9 +100,9 @@ pub(crate) async fn doctor(config: Config) -> anyhow::Result<u8> {
 }
 
 /// Signs a request as the sender would, and holds it against the source.
-fn signature(source: &Source) -> Finding {
+fn signature(source: &Source) -> DoctorFinding {
     let id = &source.id;
-    let Some(prover) = source.prover() else {
+    let Some(verifier) = source.verifier() else {
         let remedy = "give it secrets, or let only the sender's addresses in with allow_from";
         return Doubt(
             format!("source {id} is not signed: anybody can send to it"),
@@ -110,7 +111,7 @@ fn signature(source: &Source) -> Finding {
     };
     let (body, now_ms) = (Bytes::from_static(b"{}"), Clock::System.now_ms());
     let request = sekali_verify::Outgoing::post("https://localhost/", HeaderMap::new(), body);
-    let Ok(signed) = prover.sign_request(request, now_ms) else {
+    let Ok(signed) = verifier.sign_request(request, now_ms) else {
         // Its sender has the key, or signs fields that this body lacks.
         return Good(format!(
             "source {id}: its keys are set up; only a request of its sender shows whether they fit"
@@ -129,7 +130,7 @@ fn signature(source: &Source) -> Finding {
 }
 
 /// Tells of secrets that end soon, or have ended.
-fn secrets(config: &Config) -> Vec<Finding> {
+fn secrets(config: &Config) -> Vec<DoctorFinding> {
     let now_ms = Clock::System.now_ms();
     let mut findings = Vec::new();
     for source in &config.source {
@@ -154,7 +155,7 @@ fn secrets(config: &Config) -> Vec<Finding> {
 }
 
 /// Asks the database for a write, for its time, and for what slows it down.
-async fn database(store: &Store) -> Vec<Finding> {
+async fn database(store: &Store) -> Vec<DoctorFinding> {
     if let Err(error) = store.read(Ping).await {
         let remedy = "its log says why; a standby or a full disk takes no writes";
         return vec![Bad(
@@ -200,7 +201,7 @@ Doubt(
     for suspect in store.read(ReadWrongSignatures).await.unwrap_or_default() {
         findings.push(Doubt(suspect.to_string(), WrongSignatures::ADVICE));
     }
-    match store.read(ReadStrains).await {
+    match store.read(ReadDatabaseWarnings).await {
         Ok(strains) => findings.extend(strains.into_iter().map(strain)),
         Err(error) => findings.push(Doubt(
             format!("the database's settings: {}", chain(&error)),
@@ -210,7 +211,7 @@ Doubt(
     findings
 }
 
-async fn columns(store: &Store, sources: &Sources, config: &Config) -> Vec<Finding> {
+async fn columns(store: &Store, sources: &Sources, config: &Config) -> Vec<DoctorFinding> {
     if config.check.accept.contains(&WarningCode::AlwaysNull) {
         return Vec::new();
     }
@@ -228,9 +229,9 @@ async fn columns(store: &Store, sources: &Sources, config: &Config) -> Vec<Findi
     }
 }
 
-fn strain(strain: Strain) -> Finding {
+fn strain(strain: DatabaseWarning) -> DoctorFinding {
     match strain {
-        Strain::Small {
+        DatabaseWarning::Small {
             setting,
             bytes,
             should_be,
@@ -242,7 +243,7 @@ fn strain(strain: Strain) -> Finding {
             ),
             "raise it in the server's configuration, and start the server again",
         ),
-        Strain::OldTransaction { seconds } => Doubt(
+        DatabaseWarning::OldTransaction { seconds } => Doubt(
             format!(
                 "a transaction on the database has been open for {} minutes: what changes often gets slower until it ends",
                 seconds / 60
@@ -253,7 +254,7 @@ fn strain(strain: Strain) -> Finding {
 }
 
 /// Asks how much room there is beside a file.
-fn room(path: &Path) -> Finding {
+fn room(path: &Path) -> DoctorFinding {
     let folder = path
         .parent()
         .filter(|folder| !folder.as_os_str().is_empty());
@@ -277,7 +278,7 @@ fn room(path: &Path) -> Finding {
     }
 }
 
-async fn redis(lock: &LockConfig) -> anyhow::Result<Finding> {
+async fn redis(lock: &LockConfig) -> anyhow::Result<DoctorFinding> {
     let lock = lock.start()?;
     let is_up = async {
         while !lock.stats().is_up {
@@ -294,7 +295,7 @@ async fn redis(lock: &LockConfig) -> anyhow::Result<Finding> {
 }
 
 /// Opens a connection, and says nothing over it.
-async fn reach(what: &str, address: &str) -> Finding {
+async fn reach(what: &str, address: &str) -> DoctorFinding {
     let remedy = "start it, or correct its url; messages wait meanwhile";
     let found = address.to_owned();
     let found =
@@ -312,24 +313,24 @@ async fn reach(what: &str, address: &str) -> Finding {
 }
 
 /// Sends a delivery that is not signed to the address that senders know: this receiver refuses it.
-async fn public(source: &Source, url: &str) -> Finding {
+async fn public(source: &Source, url: &str) -> DoctorFinding {
     const REMEDY: &str =
         "start `sekali serve`, and have the proxy of that address pass everything on to it";
-    let target = match Target::parse(url) {
+    let target = match SendTarget::parse(url) {
         Ok(target) => target,
         Err(error) => return Bad(format!("{url}: {error:#}"), REMEDY),
     };
-    let requests = std::iter::once(Ok(Outgoing {
+    let requests = std::iter::once(Ok(SignedRequest {
         headers: HeaderMap::new(),
         body: Bytes::from_static(b"{}"),
         path: None,
         kind: "asked",
     }));
-    let pace = Pace {
+    let pace = SendRate {
         concurrency: 1,
         per_second: None,
     };
-    let (bar, mut replies) = (progress(Some(0)), Vec::<Reply>::new());
+    let (bar, mut replies) = (progress(Some(0)), Vec::<SendReply>::new());
     let asked = send(&target, requests, identity, pace, &bar, &mut replies);
     // Any failure leaves `replies` empty.
     let _ = tokio::time::timeout(ASKS_FOR, asked).await;

@@ -18,9 +18,9 @@ use crate::run;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Entities {
     /// List the entities of a source, by type and id
-    List(List),
+    List(ListEntitiesArgs),
     /// Show where an entity stands, its events and its gaps
-    Show(Show),
+    Show(ShowEntityArgs),
     /// List entities whose events wait for earlier versions
     Gaps(Gaps),
     /// Clear an entity's position, so that a restored producer may start again from a lower version
@@ -40,7 +40,7 @@ impl Entities {
 
 /// One entity.
 #[derive(Debug, Args)]
-struct One {
+struct EntityArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// The source's id
@@ -53,7 +53,7 @@ struct One {
     scope: String,
 }
 
-impl One {
+impl EntityArgs {
     fn id(&self) -> &str {
         self.entity.last().map_or("", String::as_str)
     }
@@ -126,7 +126,7 @@ fn listed(types: &[String]) -> String {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct List {
+pub(crate) struct ListEntitiesArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// The source's id
@@ -148,7 +148,7 @@ pub(crate) struct List {
     json: bool,
 }
 
-impl List {
+impl ListEntitiesArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load_about(Some(&self.source))?).await?;
         let after = self.after.map(|mut after| {
@@ -190,15 +190,15 @@ impl List {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Show {
+pub(crate) struct ShowEntityArgs {
     #[command(flatten)]
-    one: One,
+    one: EntityArgs,
     /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
-impl Show {
+impl ShowEntityArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let config = self.one.config.load_about(Some(&self.one.source))?;
         let store = run::open_store(&config).await?;
@@ -324,7 +324,7 @@ impl Gaps {
 #[derive(Debug, Args)]
 pub(crate) struct Reset {
     #[command(flatten)]
-    one: One,
+    one: EntityArgs,
     /// Reset without asking
     #[arg(long)]
     yes: bool,

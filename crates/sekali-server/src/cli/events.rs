@@ -19,21 +19,21 @@ mod walk;
 
 use act::{Accept, EraseArgs, RedriveArgs};
 use export::Export;
-use filter::Filter;
+use filter::FilterArgs;
 pub(crate) use filter::parse_time;
 use replay::Replay;
-use story::Show;
-use tail::Tail;
+use story::ShowEventArgs;
+use tail::TailArgs;
 
 /// Look at events, and give them another try.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Events {
+pub(crate) enum EventsCommand {
     /// List events, newest first
-    List(List),
+    List(ListEventsArgs),
     /// Show events as they come, until it is interrupted
-    Tail(Tail),
+    Tail(TailArgs),
     /// Tell the whole story of an event
-    Show(Show),
+    Show(ShowEventArgs),
     /// Give events in the dead letter, or waiting for a retry, another try
     Redrive(RedriveArgs),
     /// Apply events again, or hand them on anew; order and guards count as always
@@ -46,7 +46,7 @@ pub(crate) enum Events {
     Erase(EraseArgs),
 }
 
-impl Events {
+impl EventsCommand {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         match self {
             Self::List(args) => args.run().await,
@@ -62,11 +62,11 @@ impl Events {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct List {
+pub(crate) struct ListEventsArgs {
     #[command(flatten)]
     config: ConfigArgs,
     #[command(flatten)]
-    filter: Filter,
+    filter: FilterArgs,
     /// How many events at most
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(i64).range(1..=10_000))]
     limit: i64,
@@ -78,7 +78,7 @@ pub(crate) struct List {
     json: bool,
 }
 
-impl List {
+impl ListEventsArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load_about(self.filter.source.as_deref())?;
         let store = run::open_store(&config).await?;
@@ -143,7 +143,7 @@ fn list_row(event: &EventRow) -> Vec<String> {
 
 /// One event.
 #[derive(Debug, Args)]
-struct One {
+struct EventArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// The event's id, or `#` and its number
@@ -153,7 +153,7 @@ struct One {
     source: Option<String>,
 }
 
-impl One {
+impl EventArgs {
     async fn find(&self) -> anyhow::Result<(Store, Story)> {
         let store = run::open_store(&self.config.load_about(self.source.as_deref())?).await?;
         let story = store

@@ -16,8 +16,8 @@ use sekali::Clock;
 use sekali::effect::{Filter, matches_pattern};
 use sekali::event::StoredAnswer;
 use sekali::forward::{Call, Forwarder as _};
-use sekali::receiver::Applications;
-use sekali_verify::{Outgoing, Prover};
+use sekali::receive::Applications;
+use sekali_verify::{Outgoing, Verifier};
 use serde::Deserialize;
 
 use super::output;
@@ -69,11 +69,11 @@ pub(crate) struct Listen {
 /// Events, as the server lends them.
 #[derive(Deserialize)]
 struct Fetched {
-    messages: Vec<Message>,
+    messages: Vec<FetchedMessage>,
 }
 
 #[derive(Deserialize)]
-struct Message {
+struct FetchedMessage {
     lease: String,
     id: String,
     source: String,
@@ -84,10 +84,10 @@ struct Message {
 }
 
 /// Somebody who listens.
-struct Listener {
+struct ListenSession {
     options: Listen,
     secret: HeaderValue,
-    signer: Option<Prover>,
+    signer: Option<Verifier>,
     filter: Option<Filter>,
     client: Applications,
 }
@@ -102,7 +102,7 @@ impl Listen {
             _ => None,
         };
         let filter = self.payload.as_deref().map(Filter::parse).transpose();
-        let listener = Listener {
+        let listener = ListenSession {
             secret: HeaderValue::from_bytes(&secret).context("--secret fits into no header")?,
             signer,
             filter: filter.map_err(|problem| anyhow!("--where: {problem}"))?,
@@ -113,7 +113,7 @@ impl Listen {
     }
 }
 
-impl Listener {
+impl ListenSession {
     /// Hands events on until the process is ended, or the server does not want it any more.
     async fn listen(&self) -> anyhow::Result<u8> {
         let ask = format!(r#"{{"hold": "{HOLD}", "wait": "30s", "raw": true}}"#);
@@ -152,7 +152,7 @@ impl Listener {
         }
     }
 
-    async fn hand_on(&self, message: &Message) -> anyhow::Result<()> {
+    async fn hand_on(&self, message: &FetchedMessage) -> anyhow::Result<()> {
         let body = STANDARD.decode(&message.body_base64);
         let body = Bytes::from(body.context("the server sent a body that cannot be read")?);
         let delivered = if self.is_meant(message, &body) {
@@ -173,7 +173,7 @@ impl Listener {
         let Some((answer, took)) = delivered else {
             return Ok(());
         };
-        let Message {
+        let FetchedMessage {
             event_type,
             event_id,
             ..
@@ -186,7 +186,7 @@ impl Listener {
         Ok(())
     }
 
-    fn is_meant(&self, message: &Message, body: &[u8]) -> bool {
+    fn is_meant(&self, message: &FetchedMessage, body: &[u8]) -> bool {
         let Listen { source, types, .. } = &self.options;
         let mut patterns = types.iter();
         source
@@ -199,7 +199,7 @@ impl Listener {
     /// Gives an event to the application, once that is there.
     async fn deliver(
         &self,
-        message: &Message,
+        message: &FetchedMessage,
         body: &Bytes,
     ) -> anyhow::Result<(StoredAnswer, Duration)> {
         let mut is_told = false;
@@ -220,7 +220,7 @@ impl Listener {
         }
     }
 
-    fn request(&self, message: &Message, body: &Bytes) -> anyhow::Result<Call> {
+    fn request(&self, message: &FetchedMessage, body: &Bytes) -> anyhow::Result<Call> {
         let mut headers = HeaderMap::new();
         let about = [
             ("idempotency-key", &message.id),

@@ -14,11 +14,11 @@ use crate::run;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Messages {
     /// List the messages to a destination that wait for another try, or that were given up
-    List(List),
+    List(ListMessagesArgs),
     /// Send messages anew that failed or were given up
-    Redrive(Change),
+    Redrive(ChangeMessagesArgs),
     /// Have messages never sent that failed or were given up, so that those behind them may go
-    Discard(Change),
+    Discard(ChangeMessagesArgs),
 }
 
 impl Messages {
@@ -33,7 +33,7 @@ impl Messages {
 
 /// Messages to one destination.
 #[derive(Debug, Args)]
-struct Chosen {
+struct MessageSelection {
     #[command(flatten)]
     config: ConfigArgs,
     /// Only messages to this destination
@@ -41,7 +41,7 @@ struct Chosen {
     to: Option<String>,
 }
 
-impl Chosen {
+impl MessageSelection {
     /// Lists the destinations that are meant; one that nobody knows is a typing error.
     fn destinations(&self, config: &Config) -> anyhow::Result<Vec<String>> {
         Ok(match &self.to {
@@ -56,9 +56,9 @@ impl Chosen {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct List {
+pub(crate) struct ListMessagesArgs {
     #[command(flatten)]
-    chosen: Chosen,
+    chosen: MessageSelection,
     /// Those that were given up, and not those that wait
     #[arg(long)]
     dead: bool,
@@ -70,7 +70,7 @@ pub(crate) struct List {
     json: bool,
 }
 
-impl List {
+impl ListMessagesArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let config = self.chosen.config.load()?;
         let store = run::open_store(&config).await?;
@@ -160,9 +160,9 @@ pub(super) fn tell_sends(sends: &[SendRow]) {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Change {
+pub(crate) struct ChangeMessagesArgs {
     #[command(flatten)]
-    chosen: Chosen,
+    chosen: MessageSelection,
     /// Numbers of messages, as `messages list` gives them
     #[arg(required_unless_present = "all")]
     numbers: Vec<String>,
@@ -174,7 +174,7 @@ pub(crate) struct Change {
     dry_run: bool,
 }
 
-impl Change {
+impl ChangeMessagesArgs {
     async fn run(self, act: MessageAct) -> anyhow::Result<u8> {
         let config = self.chosen.config.load()?;
         let store = run::open_store(&config).await?;
@@ -205,7 +205,7 @@ impl Change {
     }
 }
 
-impl Change {
+impl ChangeMessagesArgs {
     /// Changes everything that was given up at a destination; what is given up meanwhile is not met twice.
     async fn change_dead(
         &self,

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use clap::Args;
-use sekali_verify::{EventIds, Place, Places, Preset, Sequence};
+use sekali_verify::{EventIds, Preset, Sequence, ValueSource, ValueSources};
 use serde_json::{Value, json};
 
 use super::{DONE, output};
@@ -147,13 +147,13 @@ fn ties(preset: &Preset) -> String {
     rules.join(", then ")
 }
 
-fn places(list: &Option<Places>) -> String {
+fn places(list: &Option<ValueSources>) -> String {
     list.as_ref()
         .map_or_else(|| "-".to_owned(), |list| list_of(&list.0))
 }
 
-fn list_of(list: &[Place]) -> String {
-    let texts: Vec<String> = list.iter().map(Place::to_string).collect();
+fn list_of(list: &[ValueSource]) -> String {
+    let texts: Vec<String> = list.iter().map(ValueSource::to_string).collect();
     texts.join(", ")
 }
 
@@ -206,9 +206,9 @@ fn section(preset: &Preset) -> String {
     text
 }
 
-type Line = (String, String);
+type ProviderLine = (String, String);
 
-fn proof(preset: &Preset) -> Vec<Line> {
+fn proof(preset: &Preset) -> Vec<ProviderLine> {
     let mut lines = vec![("secret".to_owned(), preset.secret.clone())];
     for (name, rule) in &preset.settings {
         let kind = match (&rule.default, rule.optional) {
@@ -233,7 +233,7 @@ fn proof(preset: &Preset) -> Vec<Line> {
     lines
 }
 
-fn mapping(preset: &Preset) -> [Line; 10] {
+fn mapping(preset: &Preset) -> [ProviderLine; 10] {
     let signed = if preset.id_signed {
         "signed"
     } else {
@@ -279,7 +279,7 @@ fn mapping(preset: &Preset) -> [Line; 10] {
     ]
 }
 
-fn delivery(preset: &Preset) -> [Line; 7] {
+fn delivery(preset: &Preset) -> [ProviderLine; 7] {
     let retries = &preset.retries;
     let repeated = format!(
         "{}; window {}; signed time: {}",

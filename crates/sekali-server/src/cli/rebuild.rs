@@ -16,7 +16,7 @@ const FEW: u64 = 200;
 
 /// Build a table of yours anew from the stored events.
 #[derive(Debug, Args)]
-pub(crate) struct Rebuild {
+pub(crate) struct RebuildArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// The table that `upsert` and `delete` effects keep
@@ -35,7 +35,7 @@ pub(crate) struct Rebuild {
     events_only: bool,
 }
 
-impl Rebuild {
+impl RebuildArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
         let (store, sources) = (run::open_store(&config).await?, config.sources()?);

@@ -12,13 +12,13 @@ use crate::run;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Replays {
     /// List replays, newest first, and how far they are
-    List(List),
+    List(ListReplaysArgs),
     /// Have a replay rest
-    Pause(One),
+    Pause(ReplayIdArgs),
     /// Go on with a replay that was paused
-    Resume(One),
+    Resume(ReplayIdArgs),
     /// End a replay; what was done stays so
-    Cancel(One),
+    Cancel(ReplayIdArgs),
 }
 
 impl Replays {
@@ -33,7 +33,7 @@ impl Replays {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct List {
+pub(crate) struct ListReplaysArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// How many at most
@@ -44,7 +44,7 @@ pub(crate) struct List {
     json: bool,
 }
 
-impl List {
+impl ListReplaysArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         let list = ListReplays {
@@ -91,14 +91,14 @@ fn row(replay: &ReplayRow) -> Vec<String> {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct One {
+pub(crate) struct ReplayIdArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// What the replay is called, as `replays list` gives it
     id: String,
 }
 
-impl One {
+impl ReplayIdArgs {
     async fn change(self, to: ReplayStatus) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         let id = self.id.clone();

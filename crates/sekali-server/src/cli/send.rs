@@ -11,20 +11,20 @@ use clap::Args;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use sekali::Clock;
 use sekali_verify::{
-    Outgoing as Request, Pointer, Preset, Prover, Scheme, Secret, Settings, Window,
+    Outgoing as Request, Pointer, Preset, Scheme, Secret, Settings, Verifier, Window,
 };
 
 use super::output;
-use super::traffic::{Figures, Outgoing, Pace, Target, progress, send};
+use super::traffic::{Figures, SendRate, SendTarget, SignedRequest, progress, send};
 use super::{ConfigArgs, DONE, FAILED};
 use crate::config::{files, resolve_secret};
 
 mod ids;
 mod input;
 
-use ids::Ids;
+use ids::IdLocation;
 pub(super) use ids::event_id;
-use input::Input;
+use input::EventInput;
 
 /// Sign events and send them, as a provider would.
 #[derive(Debug, Args)]
@@ -117,8 +117,8 @@ type Requests = Box<dyn Iterator<Item = anyhow::Result<Request>> + std::marker::
 
 /// What signs the events.
 struct Signer {
-    prover: Prover,
-    ids: Ids,
+    verifier: Verifier,
+    ids: IdLocation,
     /// The URL as the receiver knows it, which may be signed.
     url: String,
 }
@@ -133,14 +133,14 @@ impl Send {
         let mut requests = requests.peekable();
         if let Some(Ok(first)) = requests.peek() {
             signer
-                .prover
+                .verifier
                 .sign_request(first.clone(), Clock::System.now_ms())?;
         }
         let (signer, path) = (Arc::new(signer), target.path().to_owned());
         let sign = move |request: Request| outgoing(&signer, &path, &request);
         let bar = progress(len);
         let started = Instant::now();
-        let pace = Pace {
+        let pace = SendRate {
             concurrency: usize::from(self.concurrency),
             per_second: self.rate,
         };
@@ -164,31 +164,31 @@ impl Send {
         Ok(if all_taken { DONE } else { FAILED })
     }
 
-    fn signer(&self) -> anyhow::Result<(Target, Signer)> {
+    fn signer(&self) -> anyhow::Result<(SendTarget, Signer)> {
         let Some(id) = &self.source else {
             let url = self.url.clone().unwrap_or_default();
             let secret = self.secret.as_deref().unwrap_or_default();
-            let (ids, prover) = match &self.preset {
+            let (ids, verifier) = match &self.preset {
                 Some(name) => {
-                    let (preset, prover) = provider(name, &self.settings, secret)?;
+                    let (preset, verifier) = provider(name, &self.settings, secret)?;
                     let ids = preset.map.event_id.as_ref();
                     let ids = ids.map_or(&[][..], |ids| ids.places());
-                    (Ids::among(ids.iter()), prover)
+                    (IdLocation::among(ids.iter()), verifier)
                 }
                 None => {
                     let schemes: Vec<Scheme> =
                         Scheme::generic(&self.scheme).cloned().into_iter().collect();
                     let secret = read_secret(secret)?;
-                    let prover = Prover::new(&schemes, &[secret], Settings::default(), WINDOW)?;
-                    (Ids::usual()?, prover)
+                    let verifier = Verifier::new(&schemes, &[secret], Settings::default(), WINDOW)?;
+                    (IdLocation::usual()?, verifier)
                 }
             };
             let roots = self.ca_file.as_deref().map(|path| {
                 files::read(path).with_context(|| format!("could not read {}", path.display()))
             });
-            let target = Target::trusting(&url, roots.transpose()?.as_deref())?;
+            let target = SendTarget::trusting(&url, roots.transpose()?.as_deref())?;
             let url = self.public_url.clone().unwrap_or(url);
-            return Ok((target, Signer { prover, ids, url }));
+            return Ok((target, Signer { verifier, ids, url }));
         };
         let config = self.config.load()?;
         let sources = config.sources()?;
@@ -197,8 +197,8 @@ impl Send {
             what: "source",
             name,
         })?;
-        let prover = source
-            .prover()
+        let verifier = source
+            .verifier()
             .with_context(|| format!("source {id} is not signed; send with any HTTP client"))?;
         let scheme = if config.tls.is_some() {
             "https"
@@ -206,10 +206,10 @@ impl Send {
             "http"
         };
         let address = format!("{scheme}://{}/hooks/{}", config.server.listen, source.path);
-        let target = Target::parse(&address)?;
+        let target = SendTarget::parse(&address)?;
         let signer = Signer {
-            prover: prover.clone(),
-            ids: Ids::among(source.mapping.all_id_places()),
+            verifier: verifier.clone(),
+            ids: IdLocation::among(source.mapping.all_id_places()),
             url: source.public_url.clone().unwrap_or(address),
         };
         Ok((target, signer))
@@ -235,7 +235,7 @@ impl Send {
             }
             anyhow::Ok(Request::post(&url, headers, body))
         };
-        let mut input = Input::open(&self.file)?;
+        let mut input = EventInput::open(&self.file)?;
         let copies = self.duplicates.saturating_add(1);
         if let Some(seed) = self.shuffle {
             let requests = input.shuffled(seed, copies, prepare)?;
@@ -304,7 +304,7 @@ pub(super) fn provider(
     name: &str,
     settings: &[(String, String)],
     secret: &str,
-) -> anyhow::Result<(&'static Preset, Prover)> {
+) -> anyhow::Result<(&'static Preset, Verifier)> {
     let preset = Preset::find(name)
         .with_context(|| format!("the preset {name} is unknown; `sekali providers` lists all"))?;
     let mut all = preset.defaults();
@@ -312,14 +312,14 @@ pub(super) fn provider(
         all.insert(name, value);
     }
     let secret = read_secret(secret)?;
-    let prover = Prover::new(&preset.schemes, &[secret], all, WINDOW)?;
-    Ok((preset, prover))
+    let verifier = Verifier::new(&preset.schemes, &[secret], all, WINDOW)?;
+    Ok((preset, verifier))
 }
 
 /// Makes what signs with the scheme `timestamped`.
-pub(super) fn standard_prover(secret: &str) -> anyhow::Result<Prover> {
+pub(super) fn standard_verifier(secret: &str) -> anyhow::Result<Verifier> {
     let secret = Secret::new(secret)?;
-    Ok(Prover::new(
+    Ok(Verifier::new(
         &[Scheme::standard()],
         &[secret],
         Settings::default(),
@@ -328,15 +328,15 @@ pub(super) fn standard_prover(secret: &str) -> anyhow::Result<Prover> {
 }
 
 /// Signs a request now, for the path that it is sent to.
-fn outgoing(signer: &Signer, path: &str, request: &Request) -> Outgoing {
+fn outgoing(signer: &Signer, path: &str, request: &Request) -> SignedRequest {
     // The first one was signed before anything was sent, so that these can be.
     let signed = signer
-        .prover
+        .verifier
         .sign_request(request.clone(), Clock::System.now_ms())
         .unwrap_or_else(|_| request.clone());
     // What the provider adds to the URL: a token in the query or behind the path.
     let added = signed.url.strip_prefix(&signer.url).unwrap_or_default();
-    Outgoing {
+    SignedRequest {
         path: (!added.is_empty()).then(|| format!("{path}{added}")),
         headers: signed.headers,
         body: signed.body,
@@ -347,7 +347,7 @@ fn outgoing(signer: &Signer, path: &str, request: &Request) -> Outgoing {
 fn print_requests(signer: &Signer, requests: Requests) -> anyhow::Result<u8> {
     for request in requests {
         let signed = signer
-            .prover
+            .verifier
             .sign_request(request?, Clock::System.now_ms())?;
         let headers: serde_json::Map<String, serde_json::Value> = signed
             .headers

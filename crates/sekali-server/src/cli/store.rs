@@ -8,7 +8,7 @@ use clap::Args;
 use sekali::db::{CheckAll, Setup, Transaction as _};
 use sekali::engine::check_retired;
 use sekali::forward::Forwarder;
-use sekali::receiver::Applications;
+use sekali::receive::Applications;
 use sekali::store::Cursor;
 use sekali::{Database, Destination, Error, Source, Sources, Store, Warning, WarningCode};
 

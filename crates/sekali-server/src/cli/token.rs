@@ -12,16 +12,16 @@ use crate::run;
 
 /// Say who may use the console and the API.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Token {
+pub(crate) enum TokenCommand {
     /// Make a token, and print it once
     Create(Create),
     /// List the tokens, without their secrets
-    List(List),
+    List(ListTokensArgs),
     /// Take a token back; its sessions end at once
     Revoke(Revoke),
 }
 
-impl Token {
+impl TokenCommand {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         match self {
             Self::Create(args) => args.run().await,
@@ -68,7 +68,7 @@ impl Create {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct List {
+pub(crate) struct ListTokensArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Print JSON
@@ -76,7 +76,7 @@ pub(crate) struct List {
     json: bool,
 }
 
-impl List {
+impl ListTokensArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         let tokens = store.read(ListTokens).await?;

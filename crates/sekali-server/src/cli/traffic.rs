@@ -11,7 +11,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
 use indicatif::{ProgressBar, ProgressStyle};
-use sekali::receiver::tls_connector;
+use sekali::receive::tls_connector;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, mpsc};
@@ -29,7 +29,7 @@ const TIME_BITS: u32 = 11;
 
 /// Where webhooks are sent.
 #[derive(Clone)]
-pub(crate) struct Target {
+pub(crate) struct SendTarget {
     /// The address to connect to.
     authority: String,
     /// What the header says.
@@ -39,7 +39,7 @@ pub(crate) struct Target {
     tls: Option<(ServerName<'static>, TlsConnector)>,
 }
 
-impl Target {
+impl SendTarget {
     /// Gives the path and query that is sent to.
     pub(crate) fn path(&self) -> &str {
         &self.path
@@ -85,7 +85,7 @@ impl Target {
 
 /// One request, signed and ready.
 #[derive(Clone, Debug)]
-pub(crate) struct Outgoing {
+pub(crate) struct SignedRequest {
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
     /// The path and query, where it is not the target's.
@@ -96,7 +96,7 @@ pub(crate) struct Outgoing {
 
 /// What came back.
 #[derive(Clone, Debug)]
-pub(crate) struct Reply {
+pub(crate) struct SendReply {
     pub(crate) kind: &'static str,
     /// `None` where there was no answer.
     pub(crate) status: Option<u16>,
@@ -107,7 +107,7 @@ pub(crate) struct Reply {
 
 /// How requests are sent.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct SendRate {
     /// Connections at once.
     pub(crate) concurrency: usize,
     /// Requests a second in all; as fast as possible without.
@@ -119,12 +119,12 @@ pub(crate) struct Pace {
 /// `requests` may block, and is read ahead by one request per connection. Its first error is returned once all earlier
 /// requests are answered. `sign` runs right before a request is sent, because a signed time must be fresh.
 pub(crate) async fn send<T: Send + 'static>(
-    target: &Target,
+    target: &SendTarget,
     requests: impl Iterator<Item = anyhow::Result<T>> + Send + 'static,
-    sign: impl Fn(T) -> Outgoing + Clone + Send + 'static,
-    pace: Pace,
+    sign: impl Fn(T) -> SignedRequest + Clone + Send + 'static,
+    pace: SendRate,
     progress: &ProgressBar,
-    replies: &mut (impl Extend<Reply> + Default + Send + 'static),
+    replies: &mut (impl Extend<SendReply> + Default + Send + 'static),
 ) -> anyhow::Result<()> {
     let concurrency = pace.concurrency.max(1);
     let (sender, queue) = mpsc::channel(concurrency);
@@ -183,7 +183,11 @@ fn feed<T>(
 
 type Connection = Option<SendRequest<Full<Bytes>>>;
 
-async fn send_one(connection: &mut Connection, target: &Target, request: &Outgoing) -> Reply {
+async fn send_one(
+    connection: &mut Connection,
+    target: &SendTarget,
+    request: &SignedRequest,
+) -> SendReply {
     let started = Instant::now();
     let exchange = tokio::time::timeout(ANSWER_WITHIN, exchange(connection, target, request)).await;
     let (status, outcome) = match exchange {
@@ -197,7 +201,7 @@ async fn send_one(connection: &mut Connection, target: &Target, request: &Outgoi
             (None, "no answer in time".to_owned())
         }
     };
-    Reply {
+    SendReply {
         kind: request.kind,
         status,
         outcome,
@@ -207,8 +211,8 @@ async fn send_one(connection: &mut Connection, target: &Target, request: &Outgoi
 
 async fn exchange(
     connection: &mut Connection,
-    target: &Target,
-    request: &Outgoing,
+    target: &SendTarget,
+    request: &SignedRequest,
 ) -> anyhow::Result<(u16, String)> {
     // A connection that the server closed in between is opened again; the request was not read then.
     let is_usable = match connection.as_mut() {
@@ -244,7 +248,7 @@ async fn exchange(
     Ok((status, answer["outcome"].as_str().unwrap_or("-").to_owned()))
 }
 
-async fn connect(target: &Target) -> anyhow::Result<SendRequest<Full<Bytes>>> {
+async fn connect(target: &SendTarget) -> anyhow::Result<SendRequest<Full<Bytes>>> {
     let stream = TcpStream::connect(&target.authority)
         .await
         .with_context(|| format!("could not connect to {}", target.authority))?;
@@ -313,8 +317,8 @@ impl Figures {
     }
 }
 
-impl Extend<Reply> for Figures {
-    fn extend<I: IntoIterator<Item = Reply>>(&mut self, replies: I) {
+impl Extend<SendReply> for Figures {
+    fn extend<I: IntoIterator<Item = SendReply>>(&mut self, replies: I) {
         for reply in replies {
             let micros = reply.took.as_micros() as u64;
             let dropped = (u64::BITS - micros.leading_zeros()).saturating_sub(TIME_BITS);
@@ -338,7 +342,7 @@ mod tests {
     #[test]
     fn percentiles_do_not_need_every_time() {
         let mut figures = Figures::default();
-        figures.extend((0..=100_000).map(|micros| Reply {
+        figures.extend((0..=100_000).map(|micros| SendReply {
             kind: "sent",
             status: Some(202),
             outcome: String::new(),

@@ -266,25 +266,25 @@ fn against_source(config: &Config, id: &str) -> anyhow::Result<Against> {
         what: "source",
         name,
     })?;
-    let prover = source
-        .prover()
+    let verifier = source
+        .verifier()
         .with_context(|| format!("source {id} is not signed: everything is let through"))?;
     let others = sources
         .iter()
         .filter(|other| *other.id != *id)
         .flat_map(|other| {
             other
-                .prover()
+                .verifier()
                 .into_iter()
-                .flat_map(sekali_verify::Prover::secrets)
+                .flat_map(sekali_verify::Verifier::secrets)
                 .map(|secret| (other.id.to_string(), secret))
         });
     Ok(Against {
-        schemes: prover.schemes(),
-        secrets: prover.secrets(),
+        schemes: verifier.schemes(),
+        secrets: verifier.secrets(),
         others: others.collect(),
-        settings: prover.settings().clone(),
-        window: prover.window(),
+        settings: verifier.settings().clone(),
+        window: verifier.window(),
         public_url: source.public_url.clone(),
     })
 }

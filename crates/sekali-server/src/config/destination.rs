@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali::forward::{ForwardConfig, Forwarder, HeaderEncoding};
-use sekali::outbox::{Edit, Endpoint, Outlet};
-use sekali::receiver::Applications;
+use sekali::outbox::{Edit, Endpoint, Publisher};
+use sekali::receive::Applications;
 use sekali::retry::Retry;
 use sekali::source::{RetryConfig, Span};
 use sekali::{Clock, Destination, Error, Result};
@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use super::{Config, environment, resolve_secret};
 use crate::body::without_private;
-use crate::destination::{CaFile, Lines, Nats, RabbitMq, Redis};
+use crate::destination::{CaFile, JsonLines, Nats, RabbitMq, Redis};
 
 /// The shortest secret that workers may show.
 const MIN_TOKEN_BYTES: usize = 16;
@@ -163,7 +163,7 @@ impl DestinationConfig {
     fn build(&self, config: &Config, forwarder: &Arc<dyn Forwarder>) -> Result<Destination> {
         self.check()?;
         let ca = self.ca_file(config)?;
-        let outlet: Arc<dyn Outlet> = match self.kind {
+        let outlet: Arc<dyn Publisher> = match self.kind {
             DestinationKind::Pull => {
                 self.token(config)?;
                 return self.with_settings(Destination::fetched(&self.id), config);
@@ -189,7 +189,7 @@ impl DestinationConfig {
                 self.broker(|url, timeout| Redis::new(url, self.keep, replicas, ca, timeout))?
             }
             DestinationKind::Sqs => self.sqs(ca)?,
-            DestinationKind::Stdout => Arc::new(Lines::to_stdout()),
+            DestinationKind::Stdout => Arc::new(JsonLines::to_stdout()),
             DestinationKind::File => {
                 let path = self.path.as_ref();
                 let path = path.ok_or_else(|| self.error("path", "write the name of the file"))?;
@@ -200,7 +200,7 @@ impl DestinationConfig {
                     let folder = folder.display();
                     return Err(self.error("path", format!("there is no folder {folder}")));
                 }
-                Arc::new(Lines::to_file(path))
+                Arc::new(JsonLines::to_file(path))
             }
         };
         self.with_settings(Destination::new(&self.id, outlet), config)
@@ -312,21 +312,21 @@ impl DestinationConfig {
     }
 
     #[cfg(feature = "sqs")]
-    fn sqs(&self, ca: Option<CaFile>) -> Result<Arc<dyn Outlet>> {
+    fn sqs(&self, ca: Option<CaFile>) -> Result<Arc<dyn Publisher>> {
         self.broker(|url, timeout| crate::destination::Sqs::new(url, ca, timeout))
     }
 
     #[cfg(not(feature = "sqs"))]
-    fn sqs(&self, _: Option<CaFile>) -> Result<Arc<dyn Outlet>> {
+    fn sqs(&self, _: Option<CaFile>) -> Result<Arc<dyn Publisher>> {
         let problem = "this binary has no SQS; build it with: cargo install --locked --path crates/sekali-server --features sqs";
         Err(self.error("kind", problem))
     }
 
     /// Makes what sends to a broker, whose address may hold a password and is in no message.
-    fn broker<O: Outlet + 'static>(
+    fn broker<O: Publisher + 'static>(
         &self,
         make: impl FnOnce(&str, Duration) -> Result<O, String>,
-    ) -> Result<Arc<dyn Outlet>> {
+    ) -> Result<Arc<dyn Publisher>> {
         let url = self.url()?;
         let timeout = self.timeout.map_or(Duration::from_secs(10), Duration::from);
         let made = make(&url, timeout).map_err(|problem| self.error("url", problem))?;

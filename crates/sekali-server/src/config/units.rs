@@ -35,8 +35,8 @@ impl FromStr for Size {
 
 impl<'de> Deserialize<'de> for Size {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Visitor;
-        impl de::Visitor<'_> for Visitor {
+        struct SizeVisitor;
+        impl de::Visitor<'_> for SizeVisitor {
             type Value = Size;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a size such as 1048576 or \"5MiB\"")
@@ -52,7 +52,7 @@ impl<'de> Deserialize<'de> for Size {
                     .ok_or_else(|| E::custom("a size is above 0"))
             }
         }
-        deserializer.deserialize_any(Visitor)
+        deserializer.deserialize_any(SizeVisitor)
     }
 }
 

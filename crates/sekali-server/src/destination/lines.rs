@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sekali::outbox::{Answer, Message, Outlet, Sending};
+use sekali::outbox::{Answer, Message, Publisher, Sending};
 use tokio::sync::Mutex;
 
 use super::{MessageJson, within};
@@ -22,13 +22,13 @@ enum To {
 }
 
 /// Writes a line for each message.
-pub(crate) struct Lines {
+pub(crate) struct JsonLines {
     to: To,
     /// One line at a time, whole.
     turn: Arc<Mutex<()>>,
 }
 
-impl Lines {
+impl JsonLines {
     /// Appends to a file, which is made where it is missing.
     pub(crate) fn to_file(path: PathBuf) -> Self {
         Self::new(To::File(path))
@@ -69,7 +69,7 @@ impl Lines {
     }
 }
 
-impl Outlet for Lines {
+impl Publisher for JsonLines {
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a> {
         Box::pin(within(WITHIN, self.write(message)))
     }

@@ -8,7 +8,7 @@ use async_nats::jetstream::context::{PublishError, PublishErrorKind};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::{ConnectOptions, HeaderMap, ServerAddr};
 use sekali::chain;
-use sekali::outbox::{Answer, Message, Outlet, Sending};
+use sekali::outbox::{Answer, Message, Publisher, Sending};
 use tokio::sync::OnceCell;
 
 use super::{CaFile, about, decoded, within};
@@ -101,7 +101,7 @@ impl Nats {
     }
 }
 
-impl Outlet for Nats {
+impl Publisher for Nats {
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a> {
         Box::pin(within(self.timeout, self.publish(message)))
     }

@@ -18,7 +18,7 @@ use amqprs::error::Error;
 use amqprs::security::SecurityCredentials;
 use amqprs::tls::TlsAdaptor;
 use amqprs::{Ack, BasicProperties, Cancel, CloseChannel, FieldTable, FieldValue, Nack, Return};
-use sekali::outbox::{Answer, Message, Outlet, Sending};
+use sekali::outbox::{Answer, Message, Publisher, Sending};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
@@ -59,7 +59,7 @@ struct OpenChannel {
     channel: Channel,
     /// The number that the broker gives the next message.
     next: u64,
-    under_way: Arc<UnderWay>,
+    under_way: Arc<Unconfirmed>,
 }
 
 impl OpenChannel {
@@ -87,9 +87,9 @@ fn ended() -> Answer {
 
 /// What the broker has not confirmed yet, by number.
 #[derive(Default)]
-struct UnderWay(Mutex<BTreeMap<u64, Waiting>>);
+struct Unconfirmed(Mutex<BTreeMap<u64, PendingConfirm>>);
 
-struct Waiting {
+struct PendingConfirm {
     id: String,
     since: Instant,
     len: usize,
@@ -149,8 +149,10 @@ impl RabbitMq {
             (opened, _) => opened?,
         };
         let channel = connection.open_channel(None).await?;
-        let under_way = Arc::new(UnderWay::default());
-        channel.register_callback(Heard(under_way.clone())).await?;
+        let under_way = Arc::new(Unconfirmed::default());
+        channel
+            .register_callback(ChannelListener(under_way.clone()))
+            .await?;
         channel
             .confirm_select(ConfirmSelectArguments::default())
             .await?;
@@ -191,7 +193,7 @@ impl RabbitMq {
             None => self.connect().await?,
         };
         let (tell, told) = oneshot::channel();
-        let waiting = Waiting {
+        let waiting = PendingConfirm {
             id: message.id.clone(),
             since: Instant::now(),
             len: message.body.len(),
@@ -260,7 +262,7 @@ impl RabbitMq {
     }
 }
 
-impl Outlet for RabbitMq {
+impl Publisher for RabbitMq {
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a> {
         Box::pin(self.send_within(message))
     }
@@ -291,8 +293,8 @@ fn properties(message: &Message) -> BasicProperties {
     properties.finish()
 }
 
-impl UnderWay {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<u64, Waiting>> {
+impl Unconfirmed {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<u64, PendingConfirm>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -323,10 +325,10 @@ impl UnderWay {
 }
 
 /// Hears what the broker says about a channel.
-struct Heard(Arc<UnderWay>);
+struct ChannelListener(Arc<Unconfirmed>);
 
 #[async_trait::async_trait]
-impl ChannelCallback for Heard {
+impl ChannelCallback for ChannelListener {
     async fn close(&mut self, _: &Channel, close: CloseChannel) -> Result<(), Error> {
         const NOT_FOUND: u16 = 404;
         let mut said = format!("the broker closed the channel: {}", close.reply_text());

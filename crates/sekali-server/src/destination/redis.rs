@@ -6,7 +6,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{
     AsyncConnectionConfig, Client, Cmd, ErrorKind, RedisError, ServerErrorKind, TlsCertificates,
 };
-use sekali::outbox::{Answer, Message, Outlet, Sending};
+use sekali::outbox::{Answer, Message, Publisher, Sending};
 use tokio::sync::Mutex;
 
 use super::{CaFile, about, within};
@@ -128,7 +128,7 @@ impl Redis {
     }
 }
 
-impl Outlet for Redis {
+impl Publisher for Redis {
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a> {
         Box::pin(within(self.timeout, self.add(message)))
     }

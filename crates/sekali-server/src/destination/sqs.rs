@@ -19,7 +19,7 @@ use aws_smithy_http_client::tls::{Provider, TlsContext, TrustStore};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sekali::chain;
-use sekali::outbox::{Answer, Message, Outlet, Sending};
+use sekali::outbox::{Answer, Message, Publisher, Sending};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::OnceCell;
 
@@ -137,7 +137,7 @@ impl Sqs {
     }
 }
 
-impl Outlet for Sqs {
+impl Publisher for Sqs {
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a> {
         Box::pin(within(self.timeout, self.put(message)))
     }

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
-use sekali::receiver::{MemoryBudget, MemoryShare};
+use sekali::receive::{MemoryBudget, MemoryShare};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Every connection has a buffer of this size. Providers' heads fit into it, so they pass even if the budget is used up.
@@ -16,9 +16,9 @@ const FREE_BYTES: usize = 8 << 10;
 
 /// Measures the heads of one connection. Its share is kept until the connection ends, as the buffer is.
 #[derive(Clone)]
-pub(super) struct HeadMeter(Arc<Mutex<State>>);
+pub(super) struct HeadMeter(Arc<Mutex<MeterState>>);
 
-struct State {
+struct MeterState {
     /// How much of a head was read. `None` while a request is being answered.
     read: Option<usize>,
     share: Option<MemoryShare>,
@@ -26,7 +26,7 @@ struct State {
 
 impl HeadMeter {
     pub(super) fn new(budget: Option<&MemoryBudget>) -> Self {
-        Self(Arc::new(Mutex::new(State {
+        Self(Arc::new(Mutex::new(MeterState {
             read: Some(0),
             share: budget.map(MemoryBudget::hold),
         })))
@@ -45,7 +45,7 @@ impl HeadMeter {
         Paused(self.clone())
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, MeterState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -71,7 +71,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let Self { stream, meter } = self.get_mut();
-        let State { read, share } = &mut *meter.state();
+        let MeterState { read, share } = &mut *meter.state();
         // The free part of the buffer is allocated, too.
         if let (Some(read @ FREE_BYTES..), Some(share)) = (*read, share)
             && !share.grow_to(read + buffer.remaining())

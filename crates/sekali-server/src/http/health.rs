@@ -8,7 +8,7 @@ use http::{StatusCode, header};
 use sekali::error::{DbErrorKind, Error};
 use sekali::store::{ReadDepth, read_stalls};
 
-use super::App;
+use super::ServerState;
 
 /// Says that the process runs.
 pub(crate) async fn live() -> &'static str {
@@ -16,7 +16,7 @@ pub(crate) async fn live() -> &'static str {
 }
 
 /// Says whether deliveries can be taken in.
-pub(crate) async fn ready(State(app): State<Arc<App>>) -> Response {
+pub(crate) async fn ready(State(app): State<Arc<ServerState>>) -> Response {
     match app.receiver.ready().await {
         Ok(()) => "ready\n".into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
@@ -24,7 +24,7 @@ pub(crate) async fn ready(State(app): State<Arc<App>>) -> Response {
 }
 
 /// Shows all numbers.
-pub(crate) async fn metrics(State(app): State<Arc<App>>) -> Response {
+pub(crate) async fn metrics(State(app): State<Arc<ServerState>>) -> Response {
     let (depth, stalls) = tokio::join!(app.store.read(ReadDepth), read_stalls(&app.store));
     app.metrics.set_stalls(&app.sources, |source| match &stalls {
         Ok(stalls) => stalls.iter().any(|stall| stall.source == source),

@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::{App, BODY_WITHIN};
+use super::{BODY_WITHIN, ServerState};
 use crate::destination::MessageJson;
 
 /// The largest request: it holds no more than a reason.
@@ -34,7 +34,7 @@ const RETRY_AFTER: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_se
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
 
 /// Gives messages to those who may have them.
-pub(crate) struct Counter {
+pub(crate) struct PullApi {
     /// `None` where this process hands nothing on.
     pull: Option<Pull>,
     /// What workers have to show, as a digest.
@@ -44,7 +44,7 @@ pub(crate) struct Counter {
 /// Asks for messages.
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Lease {
+struct LeaseRequest {
     max: usize,
     hold: Span,
     wait: Span,
@@ -52,7 +52,7 @@ struct Lease {
     raw: bool,
 }
 
-impl Default for Lease {
+impl Default for LeaseRequest {
     fn default() -> Self {
         Self {
             max: 1,
@@ -81,7 +81,7 @@ struct Ack {
 /// Says that a message could not be worked on.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Fail {
+struct FailRequest {
     lease: String,
     reason: Option<String>,
     /// When it is tried again; else the destination's `retry` says.
@@ -128,9 +128,9 @@ impl<'m> LentJson<'m> {
 }
 
 /// Why a request is not answered as it was meant.
-struct Refusal(StatusCode, &'static str, String);
+struct PullError(StatusCode, &'static str, String);
 
-impl IntoResponse for Refusal {
+impl IntoResponse for PullError {
     fn into_response(self) -> Response {
         let Self(status, code, message) = self;
         json(
@@ -140,7 +140,7 @@ impl IntoResponse for Refusal {
     }
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for PullError {
     fn from(error: Error) -> Self {
         match error {
             Error::Conflict { problem } => Self(StatusCode::CONFLICT, "lease_lost", problem),
@@ -153,7 +153,7 @@ impl From<Error> for Refusal {
     }
 }
 
-impl Counter {
+impl PullApi {
     /// Makes what serves workers that show the secrets of their destinations.
     pub(crate) fn new(pull: Option<Pull>, tokens: HashMap<String, Vec<u8>>) -> Self {
         let digest = |(id, token): (String, Vec<u8>)| (id, Sha256::digest(token).into());
@@ -164,10 +164,10 @@ impl Counter {
     }
 
     /// Checks who asks, and what for.
-    fn admit(&self, destination: &str, headers: &HeaderMap) -> Result<&Pull, Refusal> {
+    fn admit(&self, destination: &str, headers: &HeaderMap) -> Result<&Pull, PullError> {
         let expected = self.tokens.get(destination).ok_or_else(|| {
             let problem = format!("no destination of kind = \"pull\" is called {destination}");
-            Refusal(StatusCode::NOT_FOUND, "unknown_destination", problem)
+            PullError(StatusCode::NOT_FOUND, "unknown_destination", problem)
         })?;
         let shown = headers
             .get(header::AUTHORIZATION)
@@ -175,7 +175,7 @@ impl Counter {
         // Digests, so that the time this takes tells nothing about the secret.
         if shown.is_none_or(|token| Sha256::digest(token)[..] != expected[..]) {
             let problem = "show the secret of the destination: Authorization: Bearer SECRET";
-            return Err(Refusal(
+            return Err(PullError(
                 StatusCode::UNAUTHORIZED,
                 "unauthorized",
                 problem.into(),
@@ -183,7 +183,7 @@ impl Counter {
         }
         self.pull.as_ref().ok_or_else(|| {
             let problem = "this process only receives; ask one that applies events";
-            Refusal(
+            PullError(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "unavailable",
                 problem.into(),
@@ -193,7 +193,7 @@ impl Counter {
 }
 
 /// The routes for workers.
-pub(super) fn routes() -> Router<Arc<App>> {
+pub(super) fn routes() -> Router<Arc<ServerState>> {
     Router::new()
         .route("/pull/{destination}/lease", post(lease))
         .route("/pull/{destination}/extend", post(extend))
@@ -203,16 +203,16 @@ pub(super) fn routes() -> Router<Arc<App>> {
 }
 
 /// A request of somebody who may ask.
-struct Worker {
+struct PullClient {
     pull: Pull,
     destination: String,
     body: Bytes,
 }
 
-impl FromRequest<Arc<App>> for Worker {
+impl FromRequest<Arc<ServerState>> for PullClient {
     type Rejection = Response;
 
-    async fn from_request(request: Request, app: &Arc<App>) -> Result<Self, Response> {
+    async fn from_request(request: Request, app: &Arc<ServerState>) -> Result<Self, Response> {
         let (mut parts, body) = request.into_parts();
         let Path(destination) = Path::<String>::from_request_parts(&mut parts, app)
             .await
@@ -233,9 +233,9 @@ impl FromRequest<Arc<App>> for Worker {
     }
 }
 
-async fn lease(worker: Worker) -> Result<Response, Refusal> {
-    let asked: Lease = if worker.body.is_empty() {
-        Lease::default()
+async fn lease(worker: PullClient) -> Result<Response, PullError> {
+    let asked: LeaseRequest = if worker.body.is_empty() {
+        LeaseRequest::default()
     } else {
         read(&worker.body)?
     };
@@ -253,7 +253,7 @@ async fn lease(worker: Worker) -> Result<Response, Refusal> {
     Ok(json(StatusCode::OK, &answer))
 }
 
-async fn extend(worker: Worker) -> Result<Response, Refusal> {
+async fn extend(worker: PullClient) -> Result<Response, PullError> {
     let Extend { lease, hold } = read(&worker.body)?;
     let hold = within("hold", hold.0, &HOLD)?;
     let until = worker
@@ -263,13 +263,13 @@ async fn extend(worker: Worker) -> Result<Response, Refusal> {
     Ok(json(StatusCode::OK, &BTreeMap::from([("until", until)])))
 }
 
-async fn ack(worker: Worker) -> Result<StatusCode, Refusal> {
+async fn ack(worker: PullClient) -> Result<StatusCode, PullError> {
     let Ack { lease } = read(&worker.body)?;
     worker.answer(&lease, Answer::taken(None)).await
 }
 
-async fn fail(worker: Worker) -> Result<StatusCode, Refusal> {
-    let failed: Fail = read(&worker.body)?;
+async fn fail(worker: PullClient) -> Result<StatusCode, PullError> {
+    let failed: FailRequest = read(&worker.body)?;
     let reason = failed.reason;
     let reason = reason.unwrap_or_else(|| "the worker gave no reason".to_owned());
     let retry_after = failed.retry_after.map(|Span(wait)| wait);
@@ -282,27 +282,27 @@ async fn fail(worker: Worker) -> Result<StatusCode, Refusal> {
     worker.answer(&failed.lease, answer).await
 }
 
-impl Worker {
-    async fn answer(&self, lease: &str, answer: Answer) -> Result<StatusCode, Refusal> {
+impl PullClient {
+    async fn answer(&self, lease: &str, answer: Answer) -> Result<StatusCode, PullError> {
         let destination = &self.destination;
         self.pull.answer(destination, lease, answer).await?;
         Ok(StatusCode::NO_CONTENT)
     }
 }
 
-fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, PullError> {
     serde_json::from_slice(body).map_err(|error| invalid(error.to_string()))
 }
 
-fn invalid(problem: String) -> Refusal {
-    Refusal(StatusCode::BAD_REQUEST, "invalid_request", problem)
+fn invalid(problem: String) -> PullError {
+    PullError(StatusCode::BAD_REQUEST, "invalid_request", problem)
 }
 
 fn within<T: PartialOrd + Debug>(
     name: &str,
     given: T,
     range: &RangeInclusive<T>,
-) -> Result<T, Refusal> {
+) -> Result<T, PullError> {
     if range.contains(&given) {
         Ok(given)
     } else {

@@ -12,7 +12,7 @@ use sekali::engine::check_retired;
 use sekali::forward::Forwarder;
 use sekali::lock::Lock;
 use sekali::observer::Observer;
-use sekali::receiver::{Applications, Receiver};
+use sekali::receive::{Applications, Receiver};
 use sekali::{Clock, Destination, Engine, EngineOptions, Store, chain};
 use tokio::task::JoinHandle;
 
@@ -20,7 +20,7 @@ use super::prune;
 use crate::admin::{self, Admin};
 use crate::alerts;
 use crate::config::{ALERTS, Config, LockConfig};
-use crate::http::{self, App, Counter, Routes};
+use crate::http::{self, PullApi, Routes, ServerState};
 use crate::role::Role;
 use crate::telemetry::{Metrics, Traces};
 
@@ -94,8 +94,8 @@ impl Serving {
         for warning in config.missing_event_ids().chain(config.writable_secrets()) {
             tracing::warn!("{warning}");
         }
-        let counter = Counter::new(engine.pull().cloned(), tokens);
-        let app = App::new(&engine, base.metrics.clone(), receiver.clone(), counter);
+        let counter = PullApi::new(engine.pull().cloned(), tokens);
+        let app = ServerState::new(&engine, base.metrics.clone(), receiver.clone(), counter);
         let app = Arc::new(app);
         let admin = config.admin.clone().map_or_else(Router::new, |settings| {
             let admin = Admin::new(&app, destinations.clone(), config, settings);
@@ -104,11 +104,11 @@ impl Serving {
         let mut beside = Vec::new();
         if base.role.applies() {
             let (store, config) = (base.store.clone(), config.clone());
-            let alerts = config.alerts.clone().zip(engine.teller(ALERTS));
+            let alerts = config.alerts.clone().zip(engine.emitter(ALERTS));
             let (supervisor, state) = (base.store.supervisor(), (store, config));
-            beside.extend(alerts.map(|(settings, teller)| {
+            beside.extend(alerts.map(|(settings, emitter)| {
                 supervisor.spawn("alerts", state.clone(), move |(store, config)| {
-                    alerts::watch(store, teller.clone(), config, settings.clone())
+                    alerts::watch(store, emitter.clone(), config, settings.clone())
                 })
             }));
             beside.push(supervisor.spawn("pruning", state, |(store, config)| {
@@ -136,7 +136,7 @@ impl Serving {
     /// Finishes what was begun, within the time that there is for that; requests come to others by now, or to none.
     pub(super) fn end(self) -> impl Future<Output = ()> + Send {
         // Whoever comes after applies and hands on all that is not begun: by the configuration that counts.
-        self.engine.rest();
+        self.engine.pause();
         self.beside.iter().for_each(JoinHandle::abort);
         let answered = self.receiver.gone();
         drop(self.receiver);

@@ -4,7 +4,7 @@ use std::backtrace::Backtrace;
 use std::io::IsTerminal as _;
 
 use anyhow::Context as _;
-use sekali::observer::{HandedOn, Received, Settled};
+use sekali::observer::{DeliveryAttempt, Received, Settled};
 use sekali::{Outcome, Status};
 use tracing_subscriber::EnvFilter;
 
@@ -94,7 +94,7 @@ pub(super) fn log_attempt(settled: &Settled<'_>) {
     }
 }
 
-pub(super) fn log_message(handed_on: &HandedOn<'_>) {
+pub(super) fn log_message(handed_on: &DeliveryAttempt<'_>) {
     macro_rules! line {
         ($level:ident) => {
             tracing::$level!(

@@ -15,8 +15,8 @@ use sekali::{Clock, Outcome, Sources};
 
 use super::lock::LockNumbers;
 use super::recent::{MinuteTally, Recent, Tally};
-use super::types::Types;
-use super::waiting::Waiting;
+use super::types::TypeLabels;
+use super::waiting::QueueGauges;
 
 mod told;
 
@@ -68,15 +68,15 @@ pub(crate) struct Metrics {
     applied_len: Histogram,
     rolled_back: Counter,
     due_to_claimed: Histograms,
-    inbox: Waiting,
+    inbox: QueueGauges,
     stalled: Family<LabelSet<1>, Gauge>,
     messages: Counters<3>,
     sending: Histograms,
     received_to_sent: Histograms,
-    outbox: Waiting,
+    outbox: QueueGauges,
     /// The destinations that were heard of.
     destinations: Mutex<HashSet<Arc<str>>>,
-    types: Types,
+    types: TypeLabels,
     recent: Recent,
     /// When the next secret of a source ends, where one does.
     secret_ends: Family<LabelSet<1>, Gauge>,
@@ -127,16 +127,16 @@ impl Metrics {
             applied_len: Histogram::new(exponential_buckets(1.0, 2.0, 7)),
             rolled_back: Counter::default(),
             due_to_claimed: Family::new_with_constructor(long),
-            inbox: Waiting::default(),
+            inbox: QueueGauges::default(),
             stalled: Family::default(),
             messages: Family::default(),
             sending: Family::new_with_constructor(seconds),
             received_to_sent: Family::new_with_constructor(|| {
                 Histogram::new(exponential_buckets(0.005, 3.0, 15))
             }),
-            outbox: Waiting::default(),
+            outbox: QueueGauges::default(),
             destinations: Mutex::default(),
-            types: Types::default(),
+            types: TypeLabels::default(),
             recent: Recent::default(),
             secret_ends: Family::default(),
             hot: RwLock::default(),

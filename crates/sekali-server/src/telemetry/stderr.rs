@@ -36,7 +36,7 @@ impl LogQueue {
 
     fn write_out(&self, lines: mpsc::Receiver<Vec<u8>>, format: LogFormat) {
         let has_colours = format == LogFormat::Human && io::stderr().is_terminal();
-        let mut stderr = Tail { last: b'\n' };
+        let mut stderr = TrackedStderr { last: b'\n' };
         for line in lines {
             // A write that failed may have left half a line.
             let start = if stderr.last == b'\n' { "" } else { "\n" };
@@ -75,11 +75,11 @@ impl Write for &LogQueue {
 }
 
 /// Standard error, with the last byte that reached it.
-struct Tail {
+struct TrackedStderr {
     last: u8,
 }
 
-impl Write for Tail {
+impl Write for TrackedStderr {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = io::stderr().write(bytes)?;
         self.last = bytes[..written].last().copied().unwrap_or(self.last);

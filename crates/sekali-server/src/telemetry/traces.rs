@@ -22,8 +22,8 @@ use opentelemetry_sdk::trace::{
     BatchSpanProcessor, SpanData, SpanEvents, SpanLinks, SpanProcessor as _,
 };
 use sekali::forward::{Call, Forwarder as _};
-use sekali::observer::{HandedOn, Observer, Received, Settled};
-use sekali::receiver::Applications;
+use sekali::observer::{DeliveryAttempt, Observer, Received, Settled};
+use sekali::receive::Applications;
 use sekali::{Clock, Status};
 use tokio::runtime::Handle;
 
@@ -50,7 +50,7 @@ impl Traces {
         let headers: HashMap<String, String> = trace.headers(config)?.into_iter().collect();
         let exporter = SpanExporter::builder()
             .with_http()
-            .with_http_client(Client {
+            .with_http_client(ExportClient {
                 runtime: Handle::current(),
                 client: Arc::new(Applications::new()?),
             })
@@ -78,7 +78,7 @@ impl Traces {
     }
 
     /// Adds a span that ended some time ago, where its trace is wanted; returns its context.
-    fn add(&self, span: Span<'_>) {
+    fn add(&self, span: TraceSpan<'_>) {
         let (context, parent) = match span.own {
             Some(own) => (own, span.parent),
             None => {
@@ -129,7 +129,7 @@ fn seconds(seconds: f64) -> Duration {
 }
 
 /// A span as it is described here.
-struct Span<'s> {
+struct TraceSpan<'s> {
     name: String,
     kind: SpanKind,
     /// Its own context, where others know it already; it is a child of `parent` otherwise.
@@ -195,7 +195,7 @@ impl Observer for Traces {
             return;
         };
         let text = |text: Option<&'static str>| Cow::Borrowed(text.unwrap_or_default());
-        self.add(Span {
+        self.add(TraceSpan {
             name: format!("receive {}", received.source),
             kind: SpanKind::Server,
             own: Some(own),
@@ -224,7 +224,7 @@ impl Observer for Traces {
             ]
         };
         let kind = SpanKind::Internal;
-        self.add(Span {
+        self.add(TraceSpan {
             name: "wait".to_owned(),
             kind: kind.clone(),
             own: None,
@@ -239,7 +239,7 @@ impl Observer for Traces {
         let reason = settled.reason.map_or("", |reason| reason.code());
         about.push(("reason", reason.into()));
         let has_failed = matches!(settled.status, Status::Failed | Status::DeadLetter);
-        self.add(Span {
+        self.add(TraceSpan {
             name: format!("apply {}", settled.source),
             kind,
             own: None,
@@ -251,9 +251,9 @@ impl Observer for Traces {
         });
     }
 
-    fn handed_on(&self, handed_on: HandedOn<'_>) {
+    fn handed_on(&self, handed_on: DeliveryAttempt<'_>) {
         let reason = handed_on.reason.map_or("", |reason| reason.code());
-        self.add(Span {
+        self.add(TraceSpan {
             name: format!("send {}", handed_on.destination),
             kind: SpanKind::Producer,
             own: None,
@@ -275,19 +275,19 @@ impl Observer for Traces {
 }
 
 /// Sends requests on the runtime of the process, whatever thread asks.
-struct Client {
+struct ExportClient {
     runtime: Handle,
     client: Arc<Applications>,
 }
 
-impl fmt::Debug for Client {
+impl fmt::Debug for ExportClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Client")
     }
 }
 
 #[async_trait::async_trait]
-impl HttpClient for Client {
+impl HttpClient for ExportClient {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let (parts, body) = request.into_parts();
         let call = Call {

@@ -8,11 +8,11 @@ const MAX_TYPES: usize = 200;
 
 /// Bounds the types that a source can make us count.
 #[derive(Default)]
-pub(super) struct Types {
+pub(super) struct TypeLabels {
     seen: Mutex<HashSet<(Arc<str>, Arc<str>)>>,
 }
 
-impl Types {
+impl TypeLabels {
     /// Returns the name that a type is counted under.
     pub(super) fn name(&self, source: &Arc<str>, event_type: &str) -> Arc<str> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);

@@ -5,19 +5,19 @@ use std::sync::atomic::AtomicU64;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use sekali::store::LineDepth;
+use sekali::store::QueueDepth;
 
 use super::metrics::LabelSet;
 
 /// The numbers of one queue.
 #[derive(Default)]
-pub(super) struct Waiting {
+pub(super) struct QueueGauges {
     pending: Family<LabelSet<1>, Gauge>,
     oldest_age: Family<LabelSet<1>, Gauge<f64, AtomicU64>>,
     dead_letters: Family<LabelSet<1>, Gauge>,
 }
 
-impl Waiting {
+impl QueueGauges {
     /// Registers the numbers of a queue, which has a name and things in it.
     pub(super) fn register(&self, registry: &mut Registry, queue: &str, [waits, dead]: [&str; 2]) {
         registry.register(format!("{queue}_pending"), waits, self.pending.clone());
@@ -34,8 +34,8 @@ impl Waiting {
     }
 
     /// Notes how much waits in one line; nothing where it is not told.
-    pub(super) fn set(&self, label: (&'static str, &str), depth: Option<&LineDepth>, now_ms: i64) {
-        let (none, label) = (LineDepth::default(), LabelSet([(label.0, label.1.into())]));
+    pub(super) fn set(&self, label: (&'static str, &str), depth: Option<&QueueDepth>, now_ms: i64) {
+        let (none, label) = (QueueDepth::default(), LabelSet([(label.0, label.1.into())]));
         let depth = depth.unwrap_or(&none);
         self.pending.get_or_create(&label).set(depth.pending);
         let dead_letters = self.dead_letters.get_or_create(&label);

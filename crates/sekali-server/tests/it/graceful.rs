@@ -46,7 +46,7 @@ fn a_stop_finishes_what_was_begun_and_answers_503_to_what_is_new() {
     }
     let held = "select count(*) from webhook_inbox where processing_status = 'processing' or lease_token is not null";
     assert_eq!(server.count(held, &[]), 0, "leases were not given back");
-    assert!(!server.holds_parcels(), "parcels were not given back");
+    assert!(!server.holds_chunks(), "parcels were not given back");
     server.restart();
     server.wait_applied();
     let written = server.count("select count(*) from order_writes", &[]);

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use sekali_verify::{Outgoing, Preset, Prover, Secret, Window};
+use sekali_verify::{Outgoing, Preset, Secret, Verifier, Window};
 use serde_json::Value;
 
 use crate::support::{Connection, Reply, Server, Start, now_ms};
@@ -109,7 +109,7 @@ fn preset(name: &str) -> &'static Preset {
 }
 
 /// Signs like the provider, for the address under test.
-fn prover(preset: &Preset) -> Prover {
+fn verifier(preset: &Preset) -> Verifier {
     let mut all = preset.defaults();
     for (name, value) in settings(preset) {
         all.insert(name, value);
@@ -119,7 +119,7 @@ fn prover(preset: &Preset) -> Prover {
         past_ms: 1000,
         future_ms: 1000,
     };
-    Prover::new(&preset.schemes, &secrets, all, window).unwrap()
+    Verifier::new(&preset.schemes, &secrets, all, window).unwrap()
 }
 
 /// A request to a source of a server, not signed yet.
@@ -137,7 +137,7 @@ fn request(server: &Server, name: &str, body: &str) -> Outgoing {
 
 /// Signs a request now and sends it.
 fn send(server: &Server, preset: &Preset, request: Outgoing) -> Reply {
-    let signed = prover(preset).sign_request(request, now_ms()).unwrap();
+    let signed = verifier(preset).sign_request(request, now_ms()).unwrap();
     send_as_is(server, &signed)
 }
 

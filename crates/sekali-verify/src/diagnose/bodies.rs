@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::json::{Json, Text};
 
-type Variant = (&'static str, &'static str, Bytes);
+type BodyVariant = (&'static str, &'static str, Bytes);
 
 const LINE_END: &str =
     "a line end was added to or taken from the end of the body: pass the raw bytes on";
@@ -17,8 +17,8 @@ const PRINTED: &str =
 const DECODED: &str = "the escapes in the body were decoded or written anew: verify the raw bytes";
 
 /// Lists changed bodies, the likeliest first.
-pub(super) fn variants(body: &Bytes) -> Vec<Variant> {
-    let mut all: Vec<Variant> = Vec::new();
+pub(super) fn variants(body: &Bytes) -> Vec<BodyVariant> {
+    let mut all: Vec<BodyVariant> = Vec::new();
     let with = |end: &[u8]| Bytes::from([body, end].concat());
     for end in [&b"\n"[..], b"\r\n"] {
         all.push(("body_line_end", LINE_END, with(end)));

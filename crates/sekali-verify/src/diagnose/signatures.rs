@@ -4,7 +4,7 @@ use http::{HeaderMap, HeaderValue};
 
 use super::{Case, Finding, finding};
 use crate::request::Request;
-use crate::scheme::{Algorithm, Encoding, Scheme, Spot, TimeUnit};
+use crate::scheme::{Algorithm, Encoding, RequestField, Scheme, TimeUnit};
 
 impl Case<'_> {
     pub(super) fn signature_forms(&self) -> Vec<Finding> {
@@ -67,7 +67,8 @@ impl Case<'_> {
         let changed = |digits: &dyn Fn(&str) -> Option<String>| -> Option<HeaderMap> {
             let mut headers = self.request.headers.clone();
             for scheme in self.suspect.schemes {
-                let Some(Spot::Header(name)) = scheme.time.as_ref().map(|time| &time.spot) else {
+                let Some(RequestField::Header(name)) = scheme.time.as_ref().map(|time| &time.spot)
+                else {
                     continue;
                 };
                 let text = headers.get(name)?.to_str().ok()?;

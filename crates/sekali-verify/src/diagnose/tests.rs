@@ -18,9 +18,9 @@ fn secret(text: &str) -> Secret {
     Secret::of_any_length(text.as_bytes())
 }
 
-fn prover(schemes: &[Scheme], secret: &Secret) -> Prover {
+fn verifier(schemes: &[Scheme], secret: &Secret) -> Verifier {
     let secrets = std::slice::from_ref(secret);
-    Prover::new(schemes, secrets, Settings::default(), WINDOW).unwrap()
+    Verifier::new(schemes, secrets, Settings::default(), WINDOW).unwrap()
 }
 
 struct Setting {
@@ -63,7 +63,7 @@ impl Setting {
 fn signed(preset: &str, secret_text: &str, body: &str) -> HeaderMap {
     let schemes = &Preset::find(preset).unwrap().schemes;
     let body = Bytes::copy_from_slice(body.as_bytes());
-    prover(schemes, &secret(secret_text))
+    verifier(schemes, &secret(secret_text))
         .sign(&body, NOW)
         .unwrap()
 }
@@ -143,7 +143,9 @@ fn wrong_forms_of_the_secret_are_recognized() {
     schemes[0].key = KeyForm::Text;
     schemes[0].key_prefix = None;
     let body = Bytes::copy_from_slice(BODY.as_bytes());
-    let headers = prover(&schemes, &secret(&whsec)).sign(&body, NOW).unwrap();
+    let headers = verifier(&schemes, &secret(&whsec))
+        .sign(&body, NOW)
+        .unwrap();
     let codes = Setting::of("standard-webhooks", &whsec).codes(&headers, BODY);
     assert_eq!(codes.first(), Some(&"secret_as_text"));
 }
@@ -170,7 +172,7 @@ fn wrong_forms_of_the_signature_are_recognized() {
         let mut schemes = setting.schemes.clone();
         schemes.iter_mut().for_each(change);
         let body = Bytes::copy_from_slice(BODY.as_bytes());
-        prover(&schemes, &secret("fake-secret"))
+        verifier(&schemes, &secret("fake-secret"))
             .sign(&body, NOW)
             .unwrap()
     };
@@ -190,7 +192,7 @@ fn times_are_explained() {
     let setting = Setting::of("slack", "fake-secret");
     let schemes = &setting.schemes;
     let body = Bytes::copy_from_slice(BODY.as_bytes());
-    let late = prover(schemes, &secret("fake-secret"))
+    let late = verifier(schemes, &secret("fake-secret"))
         .sign(&body, NOW - 3_600_000)
         .unwrap();
     let diagnosis = setting.diagnose(&late, "", BODY);
@@ -234,7 +236,7 @@ fn proxies_are_recognized() {
         ),
     ] {
         let request = crate::sign::Outgoing::post(called, HeaderMap::new(), body.clone());
-        let sender = prover(&setting.schemes, &secret("fake-secret"));
+        let sender = verifier(&setting.schemes, &secret("fake-secret"));
         let mut headers = sender.sign_request(request, NOW).unwrap().headers;
         headers.insert("host", "hooks.example.test".parse().unwrap());
         let found = setting.diagnose(&headers, seen, BODY).findings;

@@ -2,7 +2,7 @@
 
 use crate::request::{Request, split_authority};
 
-type Variant = (&'static str, &'static str, String);
+type UrlVariant = (&'static str, &'static str, String);
 
 const SCHEME: &str = "a proxy in front speaks https: set public_url, or list it in trusted_proxies";
 const HOST: &str =
@@ -11,10 +11,10 @@ const PATH: &str = "a proxy in front changes the path: set the source's public_u
 const PORT: &str = "the port is part of what was signed: set public_url";
 
 /// Lists other URLs, the likeliest first.
-pub(super) fn variants(request: &Request<'_>) -> Vec<Variant> {
+pub(super) fn variants(request: &Request<'_>) -> Vec<UrlVariant> {
     let url = request.url;
     let (front, target) = split_authority(url);
-    let mut all: Vec<Variant> = Vec::new();
+    let mut all: Vec<UrlVariant> = Vec::new();
     let swapped = match front.strip_prefix("http://") {
         Some(authority) => format!("https://{authority}"),
         None => front.replacen("https://", "http://", 1),

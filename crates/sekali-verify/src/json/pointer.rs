@@ -38,7 +38,7 @@ impl Pointer {
         for (index, step) in self.steps.iter().enumerate() {
             let next = match found {
                 Json::Object(members) => {
-                    member(members, step).map_err(|Repeated| self.ambiguous(index))?
+                    member(members, step).map_err(|OnDuplicateKey| self.ambiguous(index))?
                 }
                 Json::Array(items) => array_index(step).and_then(|index| items.get(index)),
                 _ => None,
@@ -124,17 +124,17 @@ pub enum PointerError {
     BadEscape(String),
 }
 
-struct Repeated;
+struct OnDuplicateKey;
 
 fn member<'j, 'a>(
     members: &'j [(super::Text<'a>, Json<'a>)],
     key: &str,
-) -> Result<Option<&'j Json<'a>>, Repeated> {
+) -> Result<Option<&'j Json<'a>>, OnDuplicateKey> {
     let mut named = members
         .iter()
         .filter(|(name, _)| name.as_bytes() == key.as_bytes());
     match (named.next(), named.next()) {
-        (_, Some(_)) => Err(Repeated),
+        (_, Some(_)) => Err(OnDuplicateKey),
         (first, None) => Ok(first.map(|(_, value)| value)),
     }
 }

@@ -5,9 +5,9 @@ use std::str::FromStr;
 
 use http::HeaderName;
 
-use super::{Path, Piece, Place};
+use super::{Path, Piece, ValueSource};
 
-impl FromStr for Place {
+impl FromStr for ValueSource {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -59,7 +59,7 @@ impl FromStr for Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ValueSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let above = |levels: &usize| "../".repeat(*levels);
         // Only the first slash is ours: a step may be empty.
@@ -109,7 +109,7 @@ fn above(text: &str) -> Result<(usize, Path), String> {
     Ok((levels, format!("/{rest}").parse()?))
 }
 
-fn joined(text: &str) -> Result<Place, String> {
+fn joined(text: &str) -> Result<ValueSource, String> {
     let mut pieces = Vec::new();
     let mut rest = text;
     while let Some((front, after)) = rest.split_once('{') {
@@ -128,7 +128,7 @@ fn joined(text: &str) -> Result<Place, String> {
     if !rest.is_empty() {
         pieces.push(Piece::Text(rest.to_owned()));
     }
-    Ok(Place::Join(pieces))
+    Ok(ValueSource::Join(pieces))
 }
 
 fn closing(text: &str) -> Option<usize> {

@@ -174,7 +174,7 @@ impl Preset {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::place::Place;
+    use crate::place::ValueSource;
 
     #[test]
     fn every_description_has_a_source_and_names_only_its_own_fields() {
@@ -184,7 +184,9 @@ mod tests {
             for object in payloads.objects.values() {
                 for (field, _) in object.fields() {
                     assert!(
-                        format!("{}{field}", object.at).parse::<Place>().is_ok(),
+                        format!("{}{field}", object.at)
+                            .parse::<ValueSource>()
+                            .is_ok(),
                         "{name}: {field}"
                     );
                 }

@@ -6,7 +6,7 @@
 
 use serde::Deserialize;
 
-use crate::place::Places;
+use crate::place::ValueSources;
 
 /// The part of a preset that goes beyond its map.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -63,29 +63,29 @@ pub struct MapRule {
     /// The types that it is for, as the preset's map reads them. All if there are none.
     pub types: Vec<String>,
     /// If set, it is only for events with a value at one of these places.
-    pub has: Option<Places>,
+    pub has: Option<ValueSources>,
     /// The revision that it belongs to.
     pub revision: Revision,
     /// Where the event type is.
-    pub event_type: Option<Places>,
+    pub event_type: Option<ValueSources>,
     /// Where the entity's type is.
-    pub entity_type: Option<Places>,
+    pub entity_type: Option<ValueSources>,
     /// Where the entity's id is.
-    pub entity_id: Option<Places>,
+    pub entity_id: Option<ValueSources>,
     /// Whether `decoded-header:` removes the quotes around a value, except in the event id.
     pub quoted_headers: bool,
     /// Further types under which an entity with this id may be stored.
     pub former_entity_types: Vec<String>,
     /// Where the version is.
-    pub version: Option<Places>,
+    pub version: Option<ValueSources>,
     /// Where the time of the event is.
-    pub occurred_at: Option<Places>,
+    pub occurred_at: Option<ValueSources>,
     /// Whether an event without version and time is placed right behind its entity's last one.
     pub untimed: bool,
     /// Whether the event undoes an untimed one, even if it happened before that one arrived.
     pub restores: bool,
     /// What is appended to the event id, after an `@`.
-    pub event_id_suffix: Option<Places>,
+    pub event_id_suffix: Option<ValueSources>,
     /// Why different events can have equal bodies.
     pub repeats: Option<Repeats>,
 }

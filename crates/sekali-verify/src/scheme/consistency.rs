@@ -1,7 +1,9 @@
 //! Whether the parts of a declaration fit each other.
 
 use super::declaration::Unfit;
-use super::{Algorithm, Entries, JwtRules, KeyForm, OutsideKeys, Part, Signature, Spot, Time};
+use super::{
+    Algorithm, Entries, JwtRules, KeyForm, OutsideKeys, Part, RequestField, Signature, Time,
+};
 
 pub(super) fn check_signed(signed: &[Part], algorithm: Algorithm) -> Result<(), Unfit> {
     let is_fixed = |part: &Part| matches!(part, Part::Literal(_) | Part::Setting(_) | Part::Key);
@@ -15,11 +17,11 @@ pub(super) fn check_signed(signed: &[Part], algorithm: Algorithm) -> Result<(), 
 
 pub(super) fn check_time(time: &Time, signed: &[Part], signature: &Signature) -> Result<(), Unfit> {
     let is_covered = match &time.spot {
-        Spot::Claim(_) => true,
-        Spot::Json(pointer) => {
+        RequestField::Claim(_) => true,
+        RequestField::Json(pointer) => {
             signed.contains(&Part::Body) || signed.contains(&Part::Json(pointer.clone()))
         }
-        Spot::Header(name) => signed.iter().any(|part| part.lists(name)),
+        RequestField::Header(name) => signed.iter().any(|part| part.lists(name)),
         _ => false,
     };
     if !is_covered && !signed.contains(&Part::Timestamp) {

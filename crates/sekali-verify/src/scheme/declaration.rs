@@ -7,7 +7,7 @@ use thiserror::Error;
 use super::consistency::{check_key, check_label, check_outside, check_signed, check_time};
 use super::{
     Algorithm, Condition, Encoding, Entries, JwtRules, KeyForm, MessageRules, OutsideKeys, Part,
-    Scheme, Signature, Spot, Test, Time, TimeUnit,
+    Predicate, RequestField, Scheme, Signature, Time, TimeUnit,
 };
 use crate::batch::Pattern;
 use crate::json::Pointer;
@@ -69,23 +69,23 @@ pub(crate) struct Fields {
 
 impl Fields {
     /// Finds the one place that is written.
-    pub(crate) fn spot(self) -> Result<Spot, Unfit> {
+    pub(crate) fn spot(self) -> Result<RequestField, Unfit> {
         const NAMES: &str =
             "header, numbered, query, json, form, claim, tail, method or content_type";
         let header = match self.header {
-            Some(name) => Some(Spot::Header(header(&name)?)),
+            Some(name) => Some(RequestField::Header(header(&name)?)),
             None => None,
         };
         let all = [
             header,
-            self.numbered.map(Spot::Numbered),
-            self.query.map(Spot::Query),
-            self.json.map(Spot::Json),
-            self.form.map(Spot::Form),
-            self.claim.map(Spot::Claim),
-            self.tail.map(Spot::Tail),
-            self.method.then_some(Spot::Method),
-            self.content_type.then_some(Spot::ContentType),
+            self.numbered.map(RequestField::Numbered),
+            self.query.map(RequestField::Query),
+            self.json.map(RequestField::Json),
+            self.form.map(RequestField::Form),
+            self.claim.map(RequestField::Claim),
+            self.tail.map(RequestField::Tail),
+            self.method.then_some(RequestField::Method),
+            self.content_type.then_some(RequestField::ContentType),
         ];
         let mut written = all.into_iter().flatten();
         match (written.next(), written.next()) {
@@ -102,7 +102,7 @@ fn header(name: &str) -> Result<HeaderName, Unfit> {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Declaration {
+pub(super) struct SchemeDeclaration {
     #[serde(default)]
     when: Vec<Condition>,
     #[serde(default)]
@@ -117,14 +117,14 @@ pub(super) struct Declaration {
     time: Option<TimeDeclaration>,
     #[serde(default)]
     url_ports: bool,
-    body_hash: Option<SpotDeclaration>,
+    body_hash: Option<FieldDeclaration>,
     each: Option<Pattern>,
     jwt: Option<JwtRules>,
     keys: Option<OutsideKeys>,
     message: Option<MessageRules>,
 }
 
-impl Declaration {
+impl SchemeDeclaration {
     /// Completes a scheme after RFC 9421, in which the sender says what is signed and where everything stands.
     fn message(self, rules: MessageRules) -> Result<Scheme, Unfit> {
         rules.check()?;
@@ -154,7 +154,7 @@ impl Declaration {
             key_prefix: self.key_prefix,
             key_prefix_needed: self.key_prefix_needed,
             signature: Signature {
-                spot: Spot::Header(HeaderName::from_static("signature")),
+                spot: RequestField::Header(HeaderName::from_static("signature")),
                 entries: Entries::default(),
                 encoding: Encoding::Base64,
             },
@@ -172,7 +172,7 @@ impl Declaration {
 /// A place alone.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SpotDeclaration {
+pub(crate) struct FieldDeclaration {
     header: Option<String>,
     query: Option<String>,
     json: Option<Pointer>,
@@ -180,8 +180,8 @@ pub(crate) struct SpotDeclaration {
     claim: Option<String>,
 }
 
-impl SpotDeclaration {
-    pub(crate) fn spot(self) -> Result<Spot, Unfit> {
+impl FieldDeclaration {
+    pub(crate) fn spot(self) -> Result<RequestField, Unfit> {
         let fields = Fields {
             header: self.header,
             query: self.query,
@@ -251,18 +251,20 @@ impl TryFrom<ConditionDeclaration> for Condition {
 
     fn try_from(declared: ConditionDeclaration) -> Result<Self, Unfit> {
         let tests = [
-            declared.is.map(|text| Test::OneOf(vec![text])),
-            declared.one_of.map(Test::OneOf),
-            declared.absent.then_some(Test::Absent),
-            declared.setting.map(Test::Setting),
-            declared.in_setting.map(Test::InSetting),
-            declared.hex.map(|(min, max)| Test::Hex(min, max)),
-            declared.not_hex.map(|(min, max)| Test::NotHex(min, max)),
+            declared.is.map(|text| Predicate::OneOf(vec![text])),
+            declared.one_of.map(Predicate::OneOf),
+            declared.absent.then_some(Predicate::Absent),
+            declared.setting.map(Predicate::Setting),
+            declared.in_setting.map(Predicate::InSetting),
+            declared.hex.map(|(min, max)| Predicate::Hex(min, max)),
+            declared
+                .not_hex
+                .map(|(min, max)| Predicate::NotHex(min, max)),
         ];
         let mut written = tests.into_iter().flatten();
         let test = match (written.next(), written.next()) {
             (_, Some(_)) => return Err(Unfit::Tests),
-            (test, None) => test.unwrap_or(Test::Present),
+            (test, None) => test.unwrap_or(Predicate::Present),
         };
         let fields = Fields {
             header: declared.header,
@@ -331,10 +333,10 @@ impl TryFrom<TimeDeclaration> for Time {
     }
 }
 
-impl TryFrom<Declaration> for Scheme {
+impl TryFrom<SchemeDeclaration> for Scheme {
     type Error = Unfit;
 
-    fn try_from(mut declared: Declaration) -> Result<Self, Unfit> {
+    fn try_from(mut declared: SchemeDeclaration) -> Result<Self, Unfit> {
         if let Some(rules) = declared.message.take() {
             return declared.message(rules);
         }
@@ -364,7 +366,7 @@ impl TryFrom<Declaration> for Scheme {
             signature,
             time,
             url_ports: declared.url_ports,
-            body_hash: declared.body_hash.map(SpotDeclaration::spot).transpose()?,
+            body_hash: declared.body_hash.map(FieldDeclaration::spot).transpose()?,
             each: declared.each,
             jwt: declared.jwt,
             keys: declared.keys,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::declaration::SpotDeclaration;
-use super::{Spot, Unfit};
+use super::declaration::FieldDeclaration;
+use super::{RequestField, Unfit};
 
 /// The rules for a JSON Web Token after RFC 7519; `exp` and `nbf` always count.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -49,7 +49,7 @@ pub enum KeyUrl {
     /// Is fixed, with settings in it.
     Fixed(String),
     /// Stands in the request.
-    At(Spot),
+    At(RequestField),
 }
 
 #[derive(Deserialize)]
@@ -70,7 +70,7 @@ struct OutsideDeclaration {
 #[serde(untagged, expecting = "an address, or the place where one stands")]
 enum UrlDeclaration {
     Fixed(String),
-    At(SpotDeclaration),
+    At(FieldDeclaration),
 }
 
 impl TryFrom<OutsideDeclaration> for OutsideKeys {

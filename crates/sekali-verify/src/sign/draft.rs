@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use super::Outgoing;
 use crate::batch::elements;
 use crate::json::{Json, Pointer, Text};
-use crate::scheme::{Part, Scheme, Spot};
+use crate::scheme::{Part, RequestField, Scheme};
 use crate::settings::Settings;
 
 /// A request that gets what its scheme signs, and then the signature.
@@ -20,13 +20,13 @@ pub(super) struct Draft<'s> {
 impl Draft<'_> {
     /// Adds what is signed and missing: the time, ids in headers and in the body, the hash of the body.
     pub(super) fn complete(&mut self, id: &str, time: Option<&str>) -> Option<()> {
-        if let (Spot::Form(_), false) = (&self.scheme.signature.spot, self.is_form()) {
+        if let (RequestField::Form(_), false) = (&self.scheme.signature.spot, self.is_form()) {
             self.wrap_in_form()?;
         }
         if let (Some(time), Some(text)) = (&self.scheme.time, time) {
             match &time.spot {
-                Spot::Json(pointer) => self.set_json(pointer, text)?,
-                Spot::Header(name) if !self.is_in_signature(&time.spot) => {
+                RequestField::Json(pointer) => self.set_json(pointer, text)?,
+                RequestField::Header(name) if !self.is_in_signature(&time.spot) => {
                     let value = format!("{}{text}", time.entries.label);
                     self.set_header(name, &value)?;
                 }
@@ -51,7 +51,7 @@ impl Draft<'_> {
                 _ => {}
             }
         }
-        if let Some(Spot::Query(name)) = &self.scheme.body_hash {
+        if let Some(RequestField::Query(name)) = &self.scheme.body_hash {
             let hash = hex::encode(Sha256::digest(&self.request.body));
             self.add_query(name, &hash);
         }
@@ -68,7 +68,7 @@ impl Draft<'_> {
         let scheme = self.scheme;
         let first = format!("{label}{}", texts.first()?);
         match &scheme.signature.spot {
-            Spot::Header(name) => {
+            RequestField::Header(name) => {
                 let front = match (&scheme.time, time) {
                     (Some(at), Some(text)) if self.is_in_signature(&at.spot) => {
                         let separator = scheme.signature.entries.separator.get(..1)?;
@@ -78,18 +78,20 @@ impl Draft<'_> {
                 };
                 self.set_header(name, &format!("{front}{first}"))
             }
-            Spot::Numbered(front) => self.set_header(&format!("{front}1").parse().ok()?, &first),
-            Spot::Query(name) => {
+            RequestField::Numbered(front) => {
+                self.set_header(&format!("{front}1").parse().ok()?, &first)
+            }
+            RequestField::Query(name) => {
                 let name = self.settings.expand(name)?;
                 self.add_query(&name, &first);
                 Some(())
             }
-            Spot::Tail(_) => {
+            RequestField::Tail(_) => {
                 self.request.url = format!("{}/{first}", self.request.url);
                 self.request.tail.clone_from(&first);
                 Some(())
             }
-            Spot::Form(name) => {
+            RequestField::Form(name) => {
                 let mut form = form_urlencoded::Serializer::new(String::new());
                 form.append_pair(name, &first);
                 let others = form_urlencoded::parse(&self.request.body);
@@ -97,13 +99,13 @@ impl Draft<'_> {
                 self.request.body = form.finish().into();
                 Some(())
             }
-            Spot::Json(pointer) if scheme.each.is_none() => self.set_json(pointer, &first),
-            Spot::Json(pointer) => self.set_in_each(pointer, texts),
+            RequestField::Json(pointer) if scheme.each.is_none() => self.set_json(pointer, &first),
+            RequestField::Json(pointer) => self.set_in_each(pointer, texts),
             _ => None,
         }
     }
 
-    fn is_in_signature(&self, spot: &Spot) -> bool {
+    fn is_in_signature(&self, spot: &RequestField) -> bool {
         *spot == self.scheme.signature.spot
     }
 

@@ -7,16 +7,16 @@ use sha2::{Digest, Sha256};
 
 use super::Outgoing;
 use crate::message;
-use crate::prover::Lane;
 use crate::scheme::{MessageParameter, MessageRules};
 use crate::settings::Settings;
+use crate::verifier::KeyedScheme;
 
 /// How long a signature counts that has to say it, in seconds.
 const LIFE_S: i64 = 300;
 
 /// Adds the digest of the body, what else is signed and missing, and the signature.
 pub(super) fn sign(
-    lane: &Lane,
+    keyed: &KeyedScheme,
     rules: &MessageRules,
     settings: &Settings,
     mut request: Outgoing,
@@ -57,9 +57,9 @@ pub(super) fn sign(
             input.push_str(&format!(";{name}=\"{text}\""));
         }
     }
-    let (_, key) = lane.keys.last()?;
+    let (_, key) = keyed.keys.last()?;
     let base = message::base(&request.request(), &message::input(&input)?).ok()?;
-    let signature = BASE64_STANDARD.encode(key.sign(lane.scheme.algorithm, &[base])?);
+    let signature = BASE64_STANDARD.encode(key.sign(keyed.scheme.algorithm, &[base])?);
     set(&mut request, "signature-input", &format!("sig1={input}"))?;
     set(&mut request, "signature", &format!("sig1=:{signature}:"))?;
     Some(request)

@@ -4,7 +4,7 @@ use http::{HeaderMap, HeaderValue};
 use proptest::prelude::*;
 use sekali_verify::{Rejection, Scheme, Secret, SignatureProblem, Verified, Window};
 
-use crate::{prover, signed, verify_at};
+use crate::{signed, verifier, verify_at};
 
 const WIDE: Window = Window {
     past_ms: i64::MAX,
@@ -14,7 +14,7 @@ const WIDE: Window = Window {
 fn check(headers: &HeaderMap, body: Vec<u8>, now_ms: i64) -> Result<Verified, Rejection> {
     let secrets = [Secret::new("another-secret").unwrap(), crate::secret()];
     verify_at(
-        &prover(&Scheme::standard(), &secrets, WIDE),
+        &verifier(&Scheme::standard(), &secrets, WIDE),
         now_ms,
         headers,
         &body,
@@ -41,11 +41,11 @@ proptest! {
             let (scheme, secrets) = (Scheme::generic(name).unwrap(), [Secret::new(&*text).unwrap()]);
             let headers = signed(scheme, &secrets[0], &body, at_ms);
             let window = Window { past_ms: 1000, future_ms: 1000 };
-            let prover = prover(scheme, &secrets, window);
-            let verified = verify_at(&prover, at_ms, &headers, &body).unwrap();
+            let verifier = verifier(scheme, &secrets, window);
+            let verified = verify_at(&verifier, at_ms, &headers, &body).unwrap();
             prop_assert_eq!(verified.body(), &body);
             // No now, however far, may end in a panic.
-            let _ = verify_at(&prover, now_ms, &headers, &body);
+            let _ = verify_at(&verifier, now_ms, &headers, &body);
         }
     }
 

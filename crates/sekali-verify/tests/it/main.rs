@@ -15,7 +15,8 @@ mod vectors;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use sekali_verify::{
-    NoDocuments, Prove as _, Prover, Rejection, Request, Scheme, Secret, Settings, Verified, Window,
+    NoDocuments, Rejection, Request, Scheme, Secret, Settings, Verified, Verifier, Verify as _,
+    Window,
 };
 
 /// The time of the reference values.
@@ -46,12 +47,12 @@ fn check_at(
         past_ms: 300_000,
         future_ms: 300_000,
     };
-    let prover = prover(scheme, &[secret()], window);
-    verify_at(&prover, now_ms, headers, body)
+    let verifier = verifier(scheme, &[secret()], window);
+    verify_at(&verifier, now_ms, headers, body)
 }
 
-fn prover(scheme: &Scheme, secrets: &[Secret], window: Window) -> Prover {
-    Prover::new(
+fn verifier(scheme: &Scheme, secrets: &[Secret], window: Window) -> Verifier {
+    Verifier::new(
         std::slice::from_ref(scheme),
         secrets,
         Settings::default(),
@@ -61,13 +62,13 @@ fn prover(scheme: &Scheme, secrets: &[Secret], window: Window) -> Prover {
 }
 
 fn verify_at(
-    prover: &Prover,
+    verifier: &Verifier,
     now_ms: i64,
     headers: &HeaderMap,
     body: &[u8],
 ) -> Result<Verified, Rejection> {
     let body = Bytes::copy_from_slice(body);
-    prover.verify(&Request::post(headers, &body), now_ms, &NoDocuments)
+    verifier.verify(&Request::post(headers, &body), now_ms, &NoDocuments)
 }
 
 /// Signs with the scheme's own hand.
@@ -76,8 +77,8 @@ fn signed(scheme: &Scheme, secret: &Secret, body: &[u8], at_ms: i64) -> HeaderMa
         past_ms: 0,
         future_ms: 0,
     };
-    let prover = prover(scheme, std::slice::from_ref(secret), window);
-    prover.sign(&Bytes::copy_from_slice(body), at_ms).unwrap()
+    let verifier = verifier(scheme, std::slice::from_ref(secret), window);
+    verifier.sign(&Bytes::copy_from_slice(body), at_ms).unwrap()
 }
 
 /// The code of the outcome, `verified` for success.

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Method};
 use sekali_verify::{
-    Coverage, Decode, NoDocuments, Outgoing, Place, Prove as _, Prover, Request, Scheme, Secret,
-    Settings, Unreadable, View, Window,
+    Coverage, Decode, NoDocuments, Outgoing, Request, Scheme, Secret, Settings, Unreadable,
+    ValueSource, Verifier, Verify as _, View, Window,
 };
 
 use crate::code;
@@ -83,13 +83,13 @@ fn scheme(text: &str) -> Scheme {
     toml::from_str(text).unwrap_or_else(|problem| panic!("{text}: {problem}"))
 }
 
-fn prover(scheme: Scheme, key: &str) -> Prover {
+fn verifier(scheme: Scheme, key: &str) -> Verifier {
     let window = Window {
         past_ms: 300_000,
         future_ms: 300_000,
     };
     let secrets = [Secret::of_any_length(key.as_bytes())];
-    Prover::new(&[scheme], &secrets, Settings::default(), window).unwrap()
+    Verifier::new(&[scheme], &secrets, Settings::default(), window).unwrap()
 }
 
 impl Example {
@@ -118,8 +118,8 @@ impl Example {
             headers,
             body: &body,
         };
-        let prover = prover(scheme(self.scheme), self.key);
-        code(&prover.verify(&request, now_s * 1000, &NoDocuments))
+        let verifier = verifier(scheme(self.scheme), self.key);
+        code(&verifier.verify(&request, now_s * 1000, &NoDocuments))
     }
 }
 
@@ -224,10 +224,10 @@ fn a_signature_that_covers_too_little_is_none() {
 fn what_is_signed_here_verifies() {
     let text = r#"algorithm = "hmac_sha256"
         message = { components = ["@method", "@target-uri", "content-digest", "x-id"], key_id = "k1", tag = "hooks" }"#;
-    let prover = prover(scheme(text), "a-long-secret");
+    let verifier = verifier(scheme(text), "a-long-secret");
     let request = Outgoing::post(URL, HeaderMap::new(), Bytes::from_static(BODY));
-    let signed = prover.sign_request(request, 1_618_884_473_000).unwrap();
-    let verified = prover.verify(&signed.request(), 1_618_884_473_000, &NoDocuments);
+    let signed = verifier.sign_request(request, 1_618_884_473_000).unwrap();
+    let verified = verifier.verify(&signed.request(), 1_618_884_473_000, &NoDocuments);
     assert_eq!(code(&verified), "verified");
     assert!(
         signed.headers["signature-input"]
@@ -238,11 +238,11 @@ fn what_is_signed_here_verifies() {
 }
 
 /// Knows signatures over the body that say this about themselves.
-fn saying(parameters: &str) -> Prover {
+fn saying(parameters: &str) -> Verifier {
     let text = format!(
         "algorithm = \"hmac_sha256\"\nmessage = {{ components = [\"content-digest\"], parameters = [{parameters}] }}"
     );
-    prover(scheme(&text), "a-long-secret")
+    verifier(scheme(&text), "a-long-secret")
 }
 
 fn signed_saying(parameters: &str) -> Outgoing {
@@ -258,8 +258,8 @@ fn what_a_signature_says_about_itself_can_be_asked_for() {
     for said in all {
         let signed = signed_saying(said);
         for wanted in all {
-            let prover = saying(wanted);
-            let verified = prover.verify(&signed.request(), 1_618_884_473_000, &NoDocuments);
+            let verifier = saying(wanted);
+            let verified = verifier.verify(&signed.request(), 1_618_884_473_000, &NoDocuments);
             let right = if wanted.split(", ").all(|one| said.contains(one)) {
                 "verified"
             } else {
@@ -272,7 +272,7 @@ fn what_a_signature_says_about_itself_can_be_asked_for() {
 
 #[test]
 fn nobody_on_the_way_can_add_another_nonce() {
-    let place: Place = "signature:nonce".parse().unwrap();
+    let place: ValueSource = "signature:nonce".parse().unwrap();
     let nonce = |headers: &HeaderMap| {
         let body = Bytes::new();
         let opening = Decode::default().open(&Request::post(headers, &body));

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use sekali_verify::{Coverage, NoDocuments, Preset, Prove as _, Prover, Request, Secret, Window};
+use sekali_verify::{
+    Coverage, NoDocuments, Preset, Request, Secret, Verifier, Verify as _, Window,
+};
 use serde_json::Value;
 
 fn preset(recorded: &Value) -> &'static Preset {
@@ -21,7 +23,7 @@ fn verifies(recorded: &Value, body: &str) -> bool {
         past_ms: 1000,
         future_ms: 1000,
     };
-    let prover = Prover::new(&preset.schemes, &secrets, settings, window).unwrap();
+    let verifier = Verifier::new(&preset.schemes, &secrets, settings, window).unwrap();
     let headers: HeaderMap = recorded["headers"]
         .as_object()
         .unwrap()
@@ -40,7 +42,7 @@ fn verifies(recorded: &Value, body: &str) -> bool {
         body: &body,
     };
     let now_ms = recorded["now"].as_i64().unwrap() * 1000;
-    prover.verify(&request, now_ms, &NoDocuments).is_ok()
+    verifier.verify(&request, now_ms, &NoDocuments).is_ok()
 }
 
 #[test]

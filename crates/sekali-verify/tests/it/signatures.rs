@@ -2,7 +2,7 @@
 
 use sekali_verify::{Rejection, Scheme, Secret, SignatureProblem, Window};
 
-use crate::{BODY, NOW_MS, check_at, code, headers, prover, secret, signed, verify_at};
+use crate::{BODY, NOW_MS, check_at, code, headers, secret, signed, verifier, verify_at};
 
 const GOOD: &str = "900372d3e6236dbb5502c0e0b4978869530c8f27c425a2eaaa8b08c3dfc25e6b";
 const BAD: &str = "0000000000000000000000000000000000000000000000000000000000000000";
@@ -102,7 +102,7 @@ fn every_active_secret_is_tried_and_a_retired_one_is_not() {
     let check = |secrets: &[Secret], signer: &Secret| {
         let headers = signed(&scheme, signer, BODY, NOW_MS);
         code(&verify_at(
-            &prover(&scheme, secrets, window),
+            &verifier(&scheme, secrets, window),
             NOW_MS,
             &headers,
             BODY,

@@ -8,8 +8,8 @@ use base64::Engine as _;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use sekali_verify::{
-    KeyDocument, KeyDocuments, Preset, Prove as _, Prover, Rejection, Reply, Request, Secret,
-    SignatureProblem, StaleReason, Verified, Window, payload,
+    KeyDocument, KeyDocuments, Preset, Rejection, Reply, Request, Secret, SignatureProblem,
+    StaleReason, Verified, Verifier, Verify as _, Window, payload,
 };
 use serde_json::Value;
 
@@ -30,7 +30,7 @@ pub(crate) static VECTORS: LazyLock<Vec<Value>> = LazyLock::new(|| {
 struct Case<'v> {
     vector: &'v Value,
     preset: &'static Preset,
-    prover: Prover,
+    verifier: Verifier,
     method: Method,
     url: String,
     tail: String,
@@ -86,7 +86,7 @@ impl<'v> Case<'v> {
         };
         Self {
             preset,
-            prover: prover(vector, preset, params),
+            verifier: verifier(vector, preset, params),
             method,
             url: url.to_owned(),
             tail,
@@ -112,14 +112,14 @@ impl<'v> Case<'v> {
     }
 
     fn verify(&self) -> Result<Verified, Rejection> {
-        self.prover
+        self.verifier
             .verify(&self.request(), self.now_ms(), &self.documents)
     }
 
     /// Goes the way of a request: handshake, proof, event.
     fn outcome(&self) -> Outcome {
         let request = self.request();
-        let handshake = self.prover.handshake(&self.preset.handshakes, &request);
+        let handshake = self.verifier.handshake(&self.preset.handshakes, &request);
         if let Some(handshake) = handshake {
             if handshake.is_verified()
                 && let Err(rejection) = self.verify()
@@ -127,7 +127,7 @@ impl<'v> Case<'v> {
                 return Outcome::Rejected(word(&rejection));
             }
             let reply = self
-                .prover
+                .verifier
                 .answer(handshake, &request, self.now_ms(), &self.documents);
             return match reply {
                 Ok(reply) => Outcome::Replied(reply),
@@ -144,7 +144,7 @@ impl<'v> Case<'v> {
     }
 }
 
-fn prover(vector: &Value, preset: &Preset, params: &Value) -> Prover {
+fn verifier(vector: &Value, preset: &Preset, params: &Value) -> Verifier {
     let mut settings = preset.defaults();
     // The vectors are of topics that were never configured.
     settings.insert("topics", "*");
@@ -169,7 +169,7 @@ fn prover(vector: &Value, preset: &Preset, params: &Value) -> Prover {
     // PayPal's and SNS's keys come from outside: what the vector calls secret is a setting.
     let secrets =
         match preset.schemes.iter().all(|scheme| scheme.is_asymmetric()) && !secrets.is_empty() {
-            true if Prover::new(
+            true if Verifier::new(
                 &preset.schemes,
                 &secrets,
                 settings.clone(),
@@ -181,7 +181,7 @@ fn prover(vector: &Value, preset: &Preset, params: &Value) -> Prover {
             }
             _ => secrets,
         };
-    Prover::new(&preset.schemes, &secrets, settings, window(preset, params))
+    Verifier::new(&preset.schemes, &secrets, settings, window(preset, params))
         .unwrap_or_else(|problem| panic!("{}: {problem}", text(vector, "id")))
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{Conn, Database, ReadTable, Schema, StoreSettings, Transaction};
-use crate::clock::Clock;
-use crate::error::Result;
+use crate::model::clock::Clock;
+use crate::model::error::Result;
 
 /// The predecessor of [`StoreSettings`], without the settings for poolers and managed servers.
 #[derive(Clone, Debug)]

@@ -14,22 +14,22 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use sqlx::{Either, Executor as _, MySql, MySqlConnection, PgConnection, Postgres};
 
-use super::guard::{Guard, Interruption};
-use crate::clock::Clock;
-use crate::error::DbError;
+use super::guard::{Interruption, StatementGuard};
+use crate::model::clock::Clock;
+use crate::model::error::DbError;
 
 mod dialect;
 mod many;
 mod mysql;
 mod postgres;
 mod row;
+mod state;
 mod value;
-mod wire;
 
 pub(super) use mysql::{lacks_savepoint, script};
 pub use row::Row;
+pub(super) use state::ConnectionState;
 pub use value::Value;
-pub(super) use wire::Wire;
 
 /// A connection inside a transaction.
 pub enum Conn<'c> {
@@ -40,14 +40,14 @@ pub enum Conn<'c> {
         /// The clock that stands for the database's.
         clock: &'c Clock,
         /// What interrupts a statement that runs too long.
-        guard: &'c Arc<Guard>,
+        guard: &'c Arc<StatementGuard>,
     },
     /// PostgreSQL.
     Postgres {
         /// The connection.
         db: &'c mut PgConnection,
         /// What is known about it.
-        wire: Wire<'c>,
+        wire: ConnectionState<'c>,
         /// What the columns of the user's tables are.
         types: &'c postgres::ColumnTypes,
     },
@@ -56,7 +56,7 @@ pub enum Conn<'c> {
         /// The connection.
         db: &'c mut MySqlConnection,
         /// What is known about it.
-        wire: Wire<'c>,
+        wire: ConnectionState<'c>,
     },
 }
 
@@ -65,14 +65,14 @@ pub(super) use postgres::ColumnTypes;
 
 /// What came of a query.
 #[derive(Debug)]
-pub struct Done<R> {
+pub struct QueryOutput<R> {
     /// How many rows it changed; MySQL tells how many it met.
     pub changed: u64,
     /// The rows that it gave.
     pub rows: Vec<R>,
 }
 
-impl<R> Default for Done<R> {
+impl<R> Default for QueryOutput<R> {
     fn default() -> Self {
         Self {
             changed: 0,
@@ -88,7 +88,7 @@ impl Conn<'_> {
     pub async fn postgres(
         &mut self,
         query: Query<'_, Postgres, PgArguments>,
-    ) -> Result<Done<PgRow>, DbError> {
+    ) -> Result<QueryOutput<PgRow>, DbError> {
         let Self::Postgres { db, wire, .. } = self else {
             return Err(DbError::OtherStore);
         };
@@ -100,7 +100,7 @@ impl Conn<'_> {
     pub async fn mysql(
         &mut self,
         query: Query<'_, MySql, MySqlArguments>,
-    ) -> Result<Done<MySqlRow>, DbError> {
+    ) -> Result<QueryOutput<MySqlRow>, DbError> {
         let Self::MySql { db, wire } = self else {
             return Err(DbError::OtherStore);
         };
@@ -243,7 +243,7 @@ impl Conn<'_> {
     }
 
     /// Begins a part of the transaction that can be undone alone, and keeps the one before it.
-    pub(crate) async fn begin_part(&mut self, is_first: bool) -> Result<(), DbError> {
+    pub(crate) async fn savepoint(&mut self, is_first: bool) -> Result<(), DbError> {
         const BEGIN: &str = "savepoint sekali_part";
         self.script(match (is_first, &self) {
             // MySQL has one of a name at a time, and lets go of later ones with it.
@@ -254,7 +254,7 @@ impl Conn<'_> {
     }
 
     /// Undoes the last part; fails where what was done before it is gone, too.
-    pub(crate) async fn undo_part(&mut self) -> Result<(), DbError> {
+    pub(crate) async fn roll_back_to_savepoint(&mut self) -> Result<(), DbError> {
         self.script("rollback to savepoint sekali_part").await?;
         self.expect_open().await
     }
@@ -311,8 +311,8 @@ impl Conn<'_> {
 async fn done<E, R>(
     answers: impl Stream<Item = sqlx::Result<Either<E, R>>> + Send,
     changed: fn(&E) -> u64,
-) -> Result<Done<R>, DbError> {
-    let (mut done, mut answers) = (Done::default(), pin!(answers));
+) -> Result<QueryOutput<R>, DbError> {
+    let (mut done, mut answers) = (QueryOutput::default(), pin!(answers));
     while let Some(answer) = answers.try_next().await? {
         match answer {
             Either::Left(end) => done.changed += changed(&end),

@@ -1,7 +1,7 @@
 //! Numbers that SQLite would round: what is no integer of 64 bits becomes a float there, without a word.
 
 use super::{Conn, Value};
-use crate::error::DbError;
+use crate::model::error::DbError;
 
 /// A float keeps so many digits, whatever they are.
 const DIGITS: usize = 15;

@@ -18,21 +18,21 @@ pub enum Interruption {
 
 /// The state that the writer's thread and SQLite's callback share.
 #[derive(Debug, Default)]
-pub struct Guard {
+pub struct StatementGuard {
     waiting: AtomicUsize,
-    watch: Mutex<Watch>,
+    watch: Mutex<Deadlines>,
 }
 
 #[derive(Debug, Default)]
-struct Watch {
+struct Deadlines {
     limit: Option<Instant>,
     give_way_from: Option<Instant>,
     interrupted: Option<Interruption>,
 }
 
-impl Guard {
+impl StatementGuard {
     pub(super) fn arm(&self, limit: Instant, give_way_from: Instant) {
-        *self.watch() = Watch {
+        *self.watch() = Deadlines {
             limit: Some(limit),
             give_way_from: Some(give_way_from),
             interrupted: None,
@@ -66,7 +66,7 @@ impl Guard {
         watch.interrupted.is_some()
     }
 
-    fn watch(&self) -> std::sync::MutexGuard<'_, Watch> {
+    fn watch(&self) -> std::sync::MutexGuard<'_, Deadlines> {
         self.watch
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)

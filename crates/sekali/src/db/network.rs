@@ -10,35 +10,35 @@
 
 use std::time::{Duration, Instant};
 
-use super::conn::Wire;
-use super::{Transaction, Turn};
-use crate::clock::Clock;
-use crate::error::{DbError, DbErrorKind};
-use crate::error::{Error, Result, Step as _};
-use crate::warning::Warning;
+use super::conn::ConnectionState;
+use super::{Priority, Transaction};
+use crate::model::clock::Clock;
+use crate::model::error::{DbError, DbErrorKind};
+use crate::model::error::{Error, Result, StepContext as _};
+use crate::model::warning::Warning;
 
 mod driver;
 mod durability;
 mod hint;
-mod lines;
 mod migrate;
 mod mysql;
 mod open;
+mod pool;
 mod pooler;
 mod postgres;
 mod reach;
 mod tls;
 
 use driver::{Driver, Session};
-pub(crate) use hint::Heard;
-use lines::{Held, Lines};
+pub(crate) use hint::ListenerEvent;
+use pool::{ConnectionPool, PooledConnection};
 
 /// How often a transaction is run while others are in its way.
 const MAX_TRIES: u32 = 10;
 
 /// How statements belong together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Frame {
+pub(super) enum CommitMode {
     /// They commit or roll back as a whole.
     Whole,
     /// Each commits by itself: there is only one, or they only read.
@@ -47,8 +47,8 @@ pub(super) enum Frame {
 
 /// A database behind two kinds of lines.
 pub(super) struct NetworkStore<DB: Driver> {
-    first: Lines<DB>,
-    later: Lines<DB>,
+    first: ConnectionPool<DB>,
+    later: ConnectionPool<DB>,
     parts: DB::Parts,
     clock: Clock,
     pub(super) warnings: Vec<Warning>,
@@ -69,12 +69,12 @@ impl<DB: Driver> NetworkStore<DB> {
     pub(super) async fn run<T: Transaction>(
         &self,
         transaction: &T,
-        turn: Turn,
-        frame: Frame,
+        turn: Priority,
+        frame: CommitMode,
     ) -> Result<T::Output> {
         let lines = match turn {
-            Turn::First => &self.first,
-            Turn::Later => &self.later,
+            Priority::First => &self.first,
+            Priority::Later => &self.later,
         };
         let mut tries = Tries::default();
         let end = Instant::now() + transaction.within();
@@ -90,9 +90,9 @@ impl<DB: Driver> NetworkStore<DB> {
 
     async fn once<T: Transaction>(
         &self,
-        lines: &Lines<DB>,
+        lines: &ConnectionPool<DB>,
         transaction: &T,
-        frame: Frame,
+        frame: CommitMode,
     ) -> Result<T::Output> {
         let limit = transaction.within();
         let end = Instant::now() + limit;
@@ -115,7 +115,7 @@ impl<DB: Driver> NetworkStore<DB> {
                     }
                 }
                 Err(error) if !leaves_usable(error) => {}
-                _ => held.give_back(),
+                _ => held.release(),
             }
             return result;
         }
@@ -125,19 +125,19 @@ impl<DB: Driver> NetworkStore<DB> {
     async fn inside<T: Transaction>(
         &self,
         session: &Session,
-        held: &mut Held<DB>,
+        held: &mut PooledConnection<DB>,
         transaction: &T,
-        frame: Frame,
+        frame: CommitMode,
     ) -> Result<Result<T::Output>, DbError> {
         // Behind a transaction pooler, settings and prepared statements only last for a transaction. Reads need one, too.
-        let autocommits = frame == Frame::Apart && !session.is_pooled;
+        let autocommits = frame == CommitMode::Apart && !session.is_pooled;
         if autocommits {
             held.ask().await?;
         }
         let (db, kept) = held.session();
         if !session.is_pooled {
-            for routine in transaction.routines() {
-                DB::keep(db, routine, kept).await?;
+            for statement_batch in transaction.routines() {
+                DB::keep(db, statement_batch, kept).await?;
             }
         }
         let now = if autocommits {
@@ -145,7 +145,11 @@ impl<DB: Driver> NetworkStore<DB> {
         } else {
             DB::begin(db, session, frame, transaction.statement_timeout()).await?
         };
-        let mut conn = DB::conn(&mut *db, Wire::new(&self.clock, now, kept), &self.parts);
+        let mut conn = DB::conn(
+            &mut *db,
+            ConnectionState::new(&self.clock, now, kept),
+            &self.parts,
+        );
         let result = transaction.run(&mut conn).await;
         if autocommits {
             return Ok(result);
@@ -202,5 +206,5 @@ fn was_given_up(error: &Error) -> bool {
             }
         );
     };
-    failure.reason == crate::reason::Reason::EffectTimeout
+    failure.reason == crate::model::reason::Reason::EffectTimeout
 }

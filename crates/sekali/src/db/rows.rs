@@ -13,12 +13,12 @@ mod native;
 mod select;
 mod statement;
 
-pub(crate) use change::Change;
+pub(crate) use change::BulkWrite;
 pub(in crate::db) use change::as_one;
 pub(in crate::db) use dialect::{Binding, PostgresText, filled};
 pub(crate) use native::Native;
 pub(crate) use select::Select;
-pub(crate) use statement::{Delete, Insert, Known, Update};
+pub(crate) use statement::{Delete, Insert, OnConflict, Update};
 
 /// What a value is, where nothing shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::Database;
-use crate::clock::Clock;
-use crate::limits::Limits;
+use crate::model::clock::Clock;
+use crate::model::limits::Limits;
 
 /// How a store is opened. Start from [`Self::serving`] or [`Self::beside`], then set fields.
 #[derive(Clone, Debug)]

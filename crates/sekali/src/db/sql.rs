@@ -8,7 +8,7 @@ use sqlx::{AssertSqlSafe, Executor as _, SqlSafeStr as _};
 
 use super::exact::is_rounded;
 use super::{Conn, Value};
-use crate::error::DbError;
+use crate::model::error::DbError;
 
 /// What a parameter is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -113,7 +113,7 @@ impl Sql {
         }
         for piece in pieces(text) {
             match piece {
-                Piece::Text(text) => {
+                SqlPiece::Text(text) => {
                     for out in [
                         &mut sql.sqlite,
                         &mut sql.postgres,
@@ -123,7 +123,7 @@ impl Sql {
                         out.push_str(text);
                     }
                 }
-                Piece::Parameter(name) => {
+                SqlPiece::Parameter(name) => {
                     let place = parameters.iter().position(|(known, _)| known == name);
                     let Some(place) = place else {
                         return Err(format!("there is no parameter for :{name}"));
@@ -138,7 +138,7 @@ impl Sql {
                     sql.mysql.push_str(kind.on_mysql());
                     sql.in_function.push_str(&kind.on_postgres(place + 1));
                 }
-                Piece::End => {
+                SqlPiece::End => {
                     return Err("write each statement as one of the list, without ; in it".into());
                 }
             }
@@ -240,7 +240,7 @@ impl Sql {
 
 /// A part of a statement.
 #[derive(Debug, PartialEq, Eq)]
-enum Piece<'t> {
+enum SqlPiece<'t> {
     Text(&'t str),
     Parameter(&'t str),
     /// A `;` with something behind it.
@@ -248,7 +248,7 @@ enum Piece<'t> {
 }
 
 /// Takes a statement apart.
-fn pieces(text: &str) -> Vec<Piece<'_>> {
+fn pieces(text: &str) -> Vec<SqlPiece<'_>> {
     let (mut pieces, mut begin, mut at) = (Vec::new(), 0, 0);
     while let Some(rest) = text.get(at..).filter(|rest| !rest.is_empty()) {
         let len = match rest.as_bytes()[0] {
@@ -259,21 +259,21 @@ fn pieces(text: &str) -> Vec<Piece<'_>> {
             b':' => match name(&rest[1..]) {
                 "" => 1,
                 name => {
-                    pieces.push(Piece::Text(&text[begin..at]));
-                    pieces.push(Piece::Parameter(name));
+                    pieces.push(SqlPiece::Text(&text[begin..at]));
+                    pieces.push(SqlPiece::Parameter(name));
                     begin = at + 1 + name.len();
                     1 + name.len()
                 }
             },
             b';' => {
-                pieces.push(Piece::End);
+                pieces.push(SqlPiece::End);
                 1
             }
             _ => rest.chars().next().map_or(1, char::len_utf8),
         };
         at += len;
     }
-    pieces.push(Piece::Text(&text[begin..]));
+    pieces.push(SqlPiece::Text(&text[begin..]));
     pieces
 }
 

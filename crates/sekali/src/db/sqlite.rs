@@ -16,11 +16,11 @@ use rusqlite::{Connection, OpenFlags};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::conn::Conn;
-use super::guard::Guard;
-use super::{StoreSettings, Transaction, Turn};
-use crate::clock::Clock;
-use crate::error::DbError;
-use crate::error::{Error, Result, Step as _};
+use super::guard::StatementGuard;
+use super::{Priority, StoreSettings, Transaction};
+use crate::model::clock::Clock;
+use crate::model::error::DbError;
+use crate::model::error::{Error, Result, StepContext as _};
 
 mod checkpoint;
 mod file;
@@ -56,14 +56,14 @@ const CACHE_KIB: i64 = -64_000;
 /// disk as SQLite's 4096 bytes, and costs about a tenth of the full rate.
 const PAGE_BYTES: i64 = 1024;
 
-type Job = Box<dyn FnOnce(&mut Conn<'_>) + Send>;
+type WriterJob = Box<dyn FnOnce(&mut Conn<'_>) + Send>;
 
 /// The writer, and the connections of readers.
 pub(super) struct SqliteStore {
     // Closed before the writer: the last connection removes the log, and a reader cannot.
     readers: Arc<Mutex<Vec<Connection>>>,
     free_readers: Arc<Semaphore>,
-    writer: Writer,
+    writer: WriterThread,
     path: PathBuf,
     clock: Clock,
     // Held as long as the store: the operating system frees it when the process ends, however it ends.
@@ -75,7 +75,7 @@ impl SqliteStore {
         let lock = options.exclusive.then(|| lock(path)).transpose()?;
         refuse_other_link(path, options.exclusive)?;
         Ok(Self {
-            writer: Writer::start(path, options)?,
+            writer: WriterThread::start(path, options)?,
             readers: Arc::default(),
             free_readers: Arc::new(Semaphore::new(MAX_READERS)),
             path: path.to_owned(),
@@ -87,7 +87,7 @@ impl SqliteStore {
     pub(super) async fn run<T: Transaction>(
         &self,
         transaction: T,
-        turn: Turn,
+        turn: Priority,
     ) -> Result<T::Output> {
         self.writer.run(transaction, turn).await
     }
@@ -117,33 +117,33 @@ impl SqliteStore {
 }
 
 /// The thread that owns the writing connection.
-struct Writer {
-    lines: Arc<Lines>,
+struct WriterThread {
+    lines: Arc<JobQueues>,
     files: Arc<OpenFiles>,
     checkpoints: Arc<Progress>,
     threads: Vec<std::thread::JoinHandle<()>>,
 }
 
 #[derive(Default)]
-struct Lines {
-    state: Mutex<LinesState>,
+struct JobQueues {
+    state: Mutex<QueuedJobs>,
     arrived: Condvar,
-    guard: Arc<Guard>,
+    guard: Arc<StatementGuard>,
 }
 
 #[derive(Default)]
-struct LinesState {
-    first: VecDeque<Job>,
-    later: VecDeque<Job>,
+struct QueuedJobs {
+    first: VecDeque<WriterJob>,
+    later: VecDeque<WriterJob>,
     is_closed: bool,
     served_first: bool,
 }
 
-impl Writer {
+impl WriterThread {
     fn start(path: &Path, options: &StoreSettings) -> Result<Self> {
         let mut db = open_writer(path).step("open the database")?;
         migrate(&mut db)?;
-        let lines = Arc::new(Lines::default());
+        let lines = Arc::new(JobQueues::default());
         let guard = lines.guard.clone();
         db.progress_handler(GUARD_STEPS, Some(move || guard.interrupts()))
             .map_err(DbError::from)
@@ -170,10 +170,10 @@ impl Writer {
         })
     }
 
-    async fn run<T: Transaction>(&self, transaction: T, turn: Turn) -> Result<T::Output> {
+    async fn run<T: Transaction>(&self, transaction: T, turn: Priority) -> Result<T::Output> {
         let (answer, waiting) = oneshot::channel();
         let files = self.files.clone();
-        let job: Job = Box::new(move |conn| {
+        let job: WriterJob = Box::new(move |conn| {
             // Before, too: the log would otherwise carry the changes into a file that took the database's place.
             let check = || files.check().step(T::STEP);
             let output = check().and_then(|()| transact(conn, &transaction));
@@ -185,7 +185,7 @@ impl Writer {
     }
 }
 
-impl Drop for Writer {
+impl Drop for WriterThread {
     fn drop(&mut self) {
         self.lines.lock().is_closed = true;
         self.lines.arrived.notify_all();
@@ -200,17 +200,17 @@ impl Drop for Writer {
     }
 }
 
-impl Lines {
-    fn lock(&self) -> std::sync::MutexGuard<'_, LinesState> {
+impl JobQueues {
+    fn lock(&self) -> std::sync::MutexGuard<'_, QueuedJobs> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn push(&self, job: Job, turn: Turn) -> Result<()> {
+    fn push(&self, job: WriterJob, turn: Priority) -> Result<()> {
         let mut state = self.lock();
         if state.is_closed {
             return Err(Error::Closed);
         }
-        let line = if turn == Turn::First {
+        let line = if turn == Priority::First {
             &mut state.first
         } else {
             &mut state.later
@@ -226,7 +226,7 @@ impl Lines {
     }
 
     /// Waits for the next job; `None` once the store is closed and everything that waited is done.
-    fn next(&self, progress: &Progress) -> Option<Job> {
+    fn next(&self, progress: &Progress) -> Option<WriterJob> {
         let mut state = self.lock();
         loop {
             let job = if state.served_first && !state.later.is_empty() {
@@ -250,7 +250,7 @@ impl Lines {
     }
 }
 
-fn serve(db: &mut Connection, lines: &Lines, progress: &Progress, options: &StoreSettings) {
+fn serve(db: &mut Connection, lines: &JobQueues, progress: &Progress, options: &StoreSettings) {
     let clock = &options.clock;
     while let Some(job) = lines.next(progress) {
         let run = AssertUnwindSafe(|| {
@@ -315,7 +315,7 @@ fn run_read<T: Transaction>(
     db.execute_batch("begin")
         .map_err(DbError::from)
         .step(T::STEP)?;
-    let guard = Arc::new(Guard::default());
+    let guard = Arc::new(StatementGuard::default());
     let output = ready(transaction.run(&mut Conn::Sqlite {
         db,
         clock,

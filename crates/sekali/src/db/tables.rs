@@ -11,8 +11,8 @@
 
 use super::convert::Vendor;
 use super::{Conn, Sql, Transaction, Value};
-use crate::error::{DbError, Error, Result, Step as _};
-use crate::warning::{Warning, WarningCode};
+use crate::model::error::{DbError, Error, Result, StepContext as _};
+use crate::model::warning::{Warning, WarningCode};
 
 mod copy;
 mod describe;
@@ -30,7 +30,7 @@ pub(crate) use copy::{CopyRows, TableCopy};
 pub use describe::{ListTables, ReadTable, Table, TableColumn, UniqueIndex};
 pub use setup::{CheckAll, Setup};
 pub(crate) use state::StateColumn;
-pub(crate) use targets::{ConvertedRow, Sample};
+pub(crate) use targets::{ConvertedRow, ExpectedValue};
 
 /// What a statement does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub(crate) enum WriteKind {
 
 /// Whether a write touched its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ran {
+pub(crate) enum WriteOutcome {
     /// It did, or there was nothing to delete.
     Done,
     /// A row stood higher than its event.
@@ -53,8 +53,8 @@ pub(crate) enum Ran {
 pub(crate) struct Write {
     kind: WriteKind,
     columns: Columns,
-    sqlite: sqlite::Texts,
-    mysql: mysql::Writer,
+    sqlite: sqlite::SqliteWrites,
+    mysql: mysql::MySqlRowWriter,
     targets: targets::TargetCache,
 }
 
@@ -90,8 +90,8 @@ impl Write {
     /// Makes the statements; names are quoted, values are bound.
     pub(crate) fn new(kind: WriteKind, columns: Columns) -> Self {
         Self {
-            sqlite: sqlite::Texts::new(kind, &columns),
-            mysql: mysql::Writer::default(),
+            sqlite: sqlite::SqliteWrites::new(kind, &columns),
+            mysql: mysql::MySqlRowWriter::default(),
             targets: targets::TargetCache::default(),
             kind,
             columns,
@@ -106,7 +106,7 @@ impl Write {
         conn: &mut Conn<'_>,
         rows: &[ConvertedRow<'_>],
         guarded: bool,
-    ) -> Result<Ran, DbError> {
+    ) -> Result<WriteOutcome, DbError> {
         let ran = self
             .execute(conn, rows, guarded && self.columns.version.is_some())
             .await;
@@ -125,10 +125,10 @@ impl Write {
         conn: &mut Conn<'_>,
         rows: &[ConvertedRow<'_>],
         uses_guard: bool,
-    ) -> Result<Ran, DbError> {
+    ) -> Result<WriteOutcome, DbError> {
         if let Conn::Postgres { db, types, wire } = conn {
             return wire
-                .within(postgres::Statement::new(self, uses_guard).run(db, types, rows))
+                .within(postgres::PostgresWrite::new(self, uses_guard).run(db, types, rows))
                 .await;
         }
         if let Conn::MySql { db, wire } = conn {
@@ -137,11 +137,11 @@ impl Write {
                 .await;
         }
         for row in rows {
-            if self.sqlite.run(self, conn, row, uses_guard).await? == Ran::MetGuard {
-                return Ok(Ran::MetGuard);
+            if self.sqlite.run(self, conn, row, uses_guard).await? == WriteOutcome::MetGuard {
+                return Ok(WriteOutcome::MetGuard);
             }
         }
-        Ok(Ran::Done)
+        Ok(WriteOutcome::Done)
     }
 
     /// Makes the same write to another table with such columns.
@@ -194,7 +194,7 @@ impl Write {
             }
             Conn::Postgres { db, types, .. } => {
                 for uses_guard in [true, false] {
-                    let write = postgres::Statement::new(self, uses_guard);
+                    let write = postgres::PostgresWrite::new(self, uses_guard);
                     write.check(db, types).await?;
                 }
             }
@@ -239,7 +239,7 @@ fn equal(names: &[String], quote: char, joint: &str) -> String {
 #[derive(Clone, Debug)]
 pub(crate) enum Checked {
     /// A write to a table, with the samples for each of its columns.
-    Write(Box<Write>, Vec<Vec<Sample>>),
+    Write(Box<Write>, Vec<Vec<ExpectedValue>>),
     /// A statement of the user.
     Sql(Sql),
     /// A column that holds a state.

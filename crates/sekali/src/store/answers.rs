@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use super::claim::WORK_WITHIN;
-use crate::db::rows::{Change, Rows, Select, Update};
+use crate::db::rows::{BulkWrite, Rows, Select, Update};
 use crate::db::{Conn, Kind, Transaction, Value};
-use crate::error::{Result, Step as _};
-use crate::event::{Answered, StoredAnswer};
-use crate::reason::{Reason, Status};
+use crate::model::error::{Result, StepContext as _};
+use crate::model::event::{Answered, StoredAnswer};
+use crate::model::reason::{Reason, Status};
 
 static DELIVERY: Update = Update::new(
     "webhook_deliveries",
@@ -29,7 +29,7 @@ pub(crate) struct DeliveryAnswer {
 }
 
 /// Completes the rows of deliveries whose events were applied before they were answered.
-pub(super) fn complete(answers: &[DeliveryAnswer]) -> Change<'static> {
+pub(super) fn complete(answers: &[DeliveryAnswer]) -> BulkWrite<'static> {
     let mut rows = Rows::with_capacity(5, answers.len());
     for answer in answers {
         rows.push([
@@ -40,7 +40,7 @@ pub(super) fn complete(answers: &[DeliveryAnswer]) -> Change<'static> {
             i64::from(answer.http_status).into(),
         ]);
     }
-    Change::update(&DELIVERY, rows)
+    BulkWrite::update(&DELIVERY, rows)
 }
 
 static ANSWERS: Select = Select::new(
@@ -102,7 +102,7 @@ impl Transaction for KeepAnswers {
         for (seq, answer) in &self.answers {
             rows.push([(*seq).into(), Value::Bytes(answer)]);
         }
-        conn.change(Change::update(&KEEP, rows))
+        conn.change(BulkWrite::update(&KEEP, rows))
             .await
             .step(Self::STEP)
             .map(drop)

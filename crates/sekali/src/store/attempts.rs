@@ -1,9 +1,9 @@
 //! Attempt rows: one for every try at applying an event, with the decision of each effect.
 
-use crate::db::rows::{Change, Insert, Known, Rows};
+use crate::db::rows::{BulkWrite, Insert, OnConflict, Rows};
 use crate::db::{Conn, Kind, Transaction, Value};
-use crate::error::{Result, Step as _};
-use crate::reason::{Reason, Status};
+use crate::model::error::{Result, StepContext as _};
+use crate::model::reason::{Reason, Status};
 
 /// One try at applying an event.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ static ATTEMPTS: Insert = Insert::new(
         ("message", Kind::Text),
         ("decisions", Kind::Text),
     ],
-    Known::Fails,
+    OnConflict::Fails,
 );
 
 /// Writes attempt rows.
@@ -50,7 +50,7 @@ pub(crate) async fn insert_attempts(conn: &mut Conn<'_>, attempts: &[Attempt]) -
 }
 
 /// Makes the rows of attempts.
-pub(super) fn record(attempts: &[Attempt]) -> Change<'_> {
+pub(super) fn record(attempts: &[Attempt]) -> BulkWrite<'_> {
     let mut rows = Rows::with_capacity(8, attempts.len());
     for attempt in attempts {
         rows.push([
@@ -64,7 +64,7 @@ pub(super) fn record(attempts: &[Attempt]) -> Change<'_> {
             Value::Text(&attempt.decisions),
         ]);
     }
-    Change::insert(&ATTEMPTS, rows)
+    BulkWrite::insert(&ATTEMPTS, rows)
 }
 
 /// Reads when an event began its present wait for a row, in milliseconds UTC. Only the beginning has an attempt row.

@@ -2,51 +2,51 @@
 //!
 //! A claim changes nothing but leases: of a parcel its one row, of a parked event the event's. It is committed before
 //! anything is applied: an event that kills the process still uses up an attempt. What a claim took is read afterwards,
-//! in a transaction of its own that can be run again ([`super::taken`]).
+//! in a transaction of its own that can be run again ([`super::leases`]).
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::parcels::{Found, Lease};
-use super::parked::Parked;
+use super::chunks::{FreeChunk, Lease};
+use super::leases::{LeaseDeadline, Leases};
 use super::queue::{EVENTS, MESSAGES, Queue};
-use super::taken::{Surely, Taken};
+use super::scheduled::ScheduledRow;
 use crate::db::{Conn, Transaction};
-use crate::error::{Result, Step as _};
+use crate::model::error::{Result, StepContext as _};
 
 /// How long a worker's own statements may take before the server, or the way to it, is given up: well below a lease.
 pub(super) const WORK_WITHIN: Duration = Duration::from_secs(10);
 /// Parcels of one source that a claim looks at.
-const MAX_PARCELS: i64 = 64;
+const MAX_CHUNKS: i64 = 64;
 
 /// What a claim may take of one source.
 #[derive(Clone, Debug)]
-pub(crate) struct Share {
+pub(crate) struct FairShare {
     pub(crate) source: Arc<str>,
     /// Events at most.
     pub(crate) max_len: usize,
     /// Where its queue begins.
-    pub(crate) from: Head,
+    pub(crate) from: QueueHead,
 }
 
 /// What is known to be gone of a source's queue: an index may still have entries for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct QueueHead {
     /// Parcels below this id.
-    pub(crate) parcel: i64,
+    pub(crate) chunk: i64,
     /// Parked events that were due before this time.
     pub(crate) due_at: i64,
 }
 
-impl Share {
+impl FairShare {
     /// Returns how many events at most, for a statement.
     pub(super) fn most(&self) -> i64 {
         i64::try_from(self.max_len).unwrap_or(i64::MAX)
     }
 
-    fn most_parcels(&self) -> i64 {
-        self.most().min(MAX_PARCELS)
+    fn most_chunks(&self) -> i64 {
+        self.most().min(MAX_CHUNKS)
     }
 }
 
@@ -54,7 +54,7 @@ impl Share {
 pub(crate) struct Claim {
     pub(crate) queue: &'static Queue,
     /// The sources in the order of their turns.
-    pub(crate) shares: Vec<Share>,
+    pub(crate) shares: Vec<FairShare>,
     pub(crate) max_len: usize,
     pub(crate) max_bytes: i64,
     pub(crate) lease_ms: i64,
@@ -62,25 +62,30 @@ pub(crate) struct Claim {
 }
 
 impl Transaction for Claim {
-    type Output = Taken;
+    type Output = Leases;
     const STEP: &'static str = "claim events";
 
     fn within(&self) -> Duration {
         WORK_WITHIN
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Taken> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Leases> {
         let now = conn.now_ms().await.step(Self::STEP)?;
         let mut offers: Vec<Offer> = self.shares.iter().map(|_| Offer::default()).collect();
-        for (index, parked) in self.queue.parked.lock_due(conn, &self.shares, now).await? {
-            offers[index].parked.push(parked);
+        for (index, scheduled) in self
+            .queue
+            .scheduled
+            .lock_due(conn, &self.shares, now)
+            .await?
+        {
+            offers[index].scheduled.push(scheduled);
         }
         let shares = self
             .shares
             .iter()
-            .map(|share| (&share.source, share.from.parcel, share.most_parcels()));
-        for (index, parcel) in self.queue.parcels.lock_free(conn, shares, now).await? {
-            offers[index].parcels.push(parcel);
+            .map(|share| (&share.source, share.from.chunk, share.most_chunks()));
+        for (index, chunk) in self.queue.chunks.lock_free(conn, shares, now).await? {
+            offers[index].chunks.push(chunk);
         }
         self.take(conn, &offers, now).await
     }
@@ -89,26 +94,26 @@ impl Transaction for Claim {
 /// What one source has to offer.
 #[derive(Default)]
 struct Offer {
-    parked: Vec<Parked>,
-    parcels: Vec<Found>,
+    scheduled: Vec<ScheduledRow>,
+    chunks: Vec<FreeChunk>,
 }
 
 impl Offer {
     /// Tells whether it is as much as was asked for, so that there may be more behind it.
-    fn fills(&self, share: &Share) -> bool {
+    fn fills(&self, share: &FairShare) -> bool {
         let is_full = |len: usize, most: i64| i64::try_from(len).is_ok_and(|len| len >= most);
-        is_full(self.parcels.len(), share.most_parcels())
-            || is_full(self.parked.len(), share.most())
+        is_full(self.chunks.len(), share.most_chunks())
+            || is_full(self.scheduled.len(), share.most())
     }
 }
 
 /// What was chosen of the offers.
 #[derive(Default)]
-struct Choice<'o> {
-    parked: Vec<i64>,
-    whole: Vec<&'o Found>,
+struct Selection<'o> {
+    scheduled: Vec<i64>,
+    whole: Vec<&'o FreeChunk>,
     /// Parcels of which only the first events are taken.
-    parts: Vec<(&'o Found, usize)>,
+    parts: Vec<(&'o FreeChunk, usize)>,
     len: usize,
     bytes: i64,
     is_takeover: bool,
@@ -116,49 +121,51 @@ struct Choice<'o> {
 }
 
 impl Claim {
-    async fn take(&self, conn: &mut Conn<'_>, offers: &[Offer], now: i64) -> Result<Taken> {
-        let all = || offers.iter().flat_map(|offer| &offer.parcels);
-        let expired: Vec<&Found> = all().filter(|parcel| parcel.is_expired).collect();
+    async fn take(&self, conn: &mut Conn<'_>, offers: &[Offer], now: i64) -> Result<Leases> {
+        let all = || offers.iter().flat_map(|offer| &offer.chunks);
+        let expired: Vec<&FreeChunk> = all().filter(|chunk| chunk.is_expired).collect();
         let choice = self.choose(offers);
         let lease = Lease {
             until: now.saturating_add(self.lease_ms),
             token: &self.token,
         };
         let Queue {
-            parcels, parked, ..
+            chunks, scheduled, ..
         } = self.queue;
         let changes = [
-            parked.park(&expired, now),
-            parcels.remove(&expired),
-            parked.take(choice.parked.iter().map(|seq| (*seq, lease))),
-            parcels.lease(&choice.whole, &lease),
+            scheduled.schedule(&expired, now),
+            chunks.remove(&expired),
+            scheduled.take(choice.scheduled.iter().map(|seq| (*seq, lease))),
+            chunks.lease(&choice.whole, &lease),
         ];
         conn.change_all(&changes).await.step(Self::STEP)?;
         let mut taken: Vec<(i64, Vec<i64>)> = choice
             .whole
             .iter()
-            .map(|parcel| (parcel.id, parcel.seqs.clone()))
+            .map(|chunk| (chunk.id, chunk.seqs.clone()))
             .collect();
-        for (parcel, len) in &choice.parts {
-            taken.push(parcels.split(conn, parcel, *len, &lease).await?);
+        for (chunk, len) in &choice.parts {
+            taken.push(chunks.split(conn, chunk, *len, &lease).await?);
         }
         let offered = offers
             .iter()
-            .map(|offer| offer.parked.len() + offer.parcels.len());
-        let chosen = choice.parked.len() + choice.whole.len();
-        let parked = offers.iter().flat_map(|offer| &offer.parked);
-        Ok(Taken {
-            due_at: parked.map(|parked| (parked.seq, parked.due_at)).collect(),
+            .map(|offer| offer.scheduled.len() + offer.chunks.len());
+        let chosen = choice.scheduled.len() + choice.whole.len();
+        let scheduled = offers.iter().flat_map(|offer| &offer.scheduled);
+        Ok(Leases {
+            due_at: scheduled
+                .map(|scheduled| (scheduled.seq, scheduled.due_at))
+                .collect(),
             claimed_at: now,
             token: self.token.clone(),
-            parcels: taken,
-            surely: Surely::default(),
+            chunks: taken,
+            deadline: LeaseDeadline::default(),
             is_takeover: choice.is_takeover,
             is_more: offered.sum::<usize>() > chosen,
             waiting: choice.waiting,
             answers: HashMap::new(),
             answered: Arc::default(),
-            parked: choice.parked,
+            scheduled: choice.scheduled,
         })
     }
 
@@ -166,20 +173,20 @@ impl Claim {
     ///
     /// An event whose worker died is taken alone: it may be what killed that worker, and must not use up the attempts of
     /// others if it does so again.
-    fn choose<'o>(&self, offers: &'o [Offer]) -> Choice<'o> {
-        let parked = || offers.iter().flat_map(|offer| &offer.parked);
-        if let Some(expired) = parked().find(|parked| parked.is_expired) {
-            return Choice {
-                parked: vec![expired.seq],
+    fn choose<'o>(&self, offers: &'o [Offer]) -> Selection<'o> {
+        let scheduled = || offers.iter().flat_map(|offer| &offer.scheduled);
+        if let Some(expired) = scheduled().find(|scheduled| scheduled.is_expired) {
+            return Selection {
+                scheduled: vec![expired.seq],
                 is_takeover: true,
-                ..Choice::default()
+                ..Selection::default()
             };
         }
-        let has_any = |offer: &&Offer| !offer.parked.is_empty() || !offer.parcels.is_empty();
+        let has_any = |offer: &&Offer| !offer.scheduled.is_empty() || !offer.chunks.is_empty();
         let active = offers.iter().filter(has_any).count().max(1);
         let part = self.max_len.div_ceil(active);
-        let mut choice = Choice::default();
-        let mut walks: Vec<Walk<'o>> = offers.iter().map(Walk::over).collect();
+        let mut choice = Selection::default();
+        let mut walks: Vec<OfferCursor<'o>> = offers.iter().map(OfferCursor::over).collect();
         for most in [part, self.max_len] {
             for (walk, share) in walks.iter_mut().zip(&self.shares) {
                 let most = most.min(share.max_len);
@@ -195,67 +202,67 @@ impl Claim {
         choice
     }
 
-    fn has_room(&self, choice: &Choice<'_>) -> bool {
+    fn has_room(&self, choice: &Selection<'_>) -> bool {
         choice.len == 0 || (choice.len < self.max_len && choice.bytes < self.max_bytes)
     }
 }
 
 /// How far a claim came with one source's offer.
-struct Walk<'o> {
-    parked: std::slice::Iter<'o, Parked>,
-    parcels: std::iter::Peekable<std::slice::Iter<'o, Found>>,
+struct OfferCursor<'o> {
+    scheduled: std::slice::Iter<'o, ScheduledRow>,
+    chunks: std::iter::Peekable<std::slice::Iter<'o, FreeChunk>>,
     taken: usize,
 }
 
-impl<'o> Walk<'o> {
+impl<'o> OfferCursor<'o> {
     fn over(offer: &'o Offer) -> Self {
         Self {
-            parked: offer.parked.iter(),
-            parcels: offer.parcels.iter().peekable(),
+            scheduled: offer.scheduled.iter(),
+            chunks: offer.chunks.iter().peekable(),
             taken: 0,
         }
     }
 
     fn has_more(&self) -> bool {
-        self.parked.len() + self.parcels.len() > 0
+        self.scheduled.len() + self.chunks.len() > 0
     }
 
     /// Takes the next event or parcel; of a parcel that is too large for the source only a part.
-    fn take(&mut self, choice: &mut Choice<'o>, most: usize) -> bool {
-        if let Some(parked) = self.parked.next() {
-            choice.parked.push(parked.seq);
-            choice.bytes += parked.bytes;
+    fn take(&mut self, choice: &mut Selection<'o>, most: usize) -> bool {
+        if let Some(scheduled) = self.scheduled.next() {
+            choice.scheduled.push(scheduled.seq);
+            choice.bytes += scheduled.bytes;
             choice.len += 1;
             self.taken += 1;
             return true;
         }
-        while self.parcels.next_if(|parcel| parcel.is_expired).is_some() {}
+        while self.chunks.next_if(|chunk| chunk.is_expired).is_some() {}
         let room = most - self.taken;
-        let Some(parcel) = self.parcels.next_if(|parcel| parcel.seqs.len() <= room) else {
-            let Some(parcel) = self.parcels.peek().filter(|_| self.taken == 0) else {
+        let Some(chunk) = self.chunks.next_if(|chunk| chunk.seqs.len() <= room) else {
+            let Some(chunk) = self.chunks.peek().filter(|_| self.taken == 0) else {
                 return false;
             };
-            choice.parts.push((parcel, room));
-            choice.bytes += parcel.bytes;
+            choice.parts.push((chunk, room));
+            choice.bytes += chunk.bytes;
             choice.len += room;
             self.taken += room;
             return true;
         };
-        choice.whole.push(parcel);
-        choice.bytes += parcel.bytes;
-        choice.len += parcel.seqs.len();
-        self.taken += parcel.seqs.len();
+        choice.whole.push(chunk);
+        choice.bytes += chunk.bytes;
+        choice.len += chunk.seqs.len();
+        self.taken += chunk.seqs.len();
         true
     }
 }
 
 /// Gives back what was not worked on.
-pub(crate) struct GiveBack {
+pub(crate) struct ReleaseLeases {
     pub(crate) queue: &'static Queue,
-    pub(crate) taken: Taken,
+    pub(crate) taken: Leases,
 }
 
-impl Transaction for GiveBack {
+impl Transaction for ReleaseLeases {
     type Output = ();
     const STEP: &'static str = "give leases back";
 
@@ -266,10 +273,10 @@ impl Transaction for GiveBack {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let now = conn.now_ms().await.step(Self::STEP)?;
         let (left, taken) = (self.taken.left(), &self.taken);
-        let [kept, done] = self.queue.parcels.keep(&left, None);
-        let parked = self.queue.parked;
-        let parked = parked.give_back(&taken.parked, &taken.token, now);
-        conn.change_all(&[kept, done, parked])
+        let [kept, done] = self.queue.chunks.keep(&left, None);
+        let scheduled = self.queue.scheduled;
+        let scheduled = scheduled.release(&taken.scheduled, &taken.token, now);
+        conn.change_all(&[kept, done, scheduled])
             .await
             .step(Self::STEP)
             .map(drop)
@@ -279,7 +286,7 @@ impl Transaction for GiveBack {
 /// Renews the leases on what is still worked on; those that were taken over stay as they are.
 pub(crate) struct Renew {
     pub(crate) queue: &'static Queue,
-    pub(crate) taken: Taken,
+    pub(crate) taken: Leases,
     pub(crate) lease_ms: i64,
 }
 
@@ -297,26 +304,26 @@ impl Transaction for Renew {
             until: now.saturating_add(self.lease_ms),
             token: &self.taken.token,
         };
-        let parcels = self.taken.parcels.iter().map(|(id, _)| *id);
+        let chunks = self.taken.chunks.iter().map(|(id, _)| *id);
         let changes = [
-            self.queue.parcels.renew(parcels, &lease),
-            self.queue.parked.renew(&self.taken.parked, &lease),
+            self.queue.chunks.renew(chunks, &lease),
+            self.queue.scheduled.renew(&self.taken.scheduled, &lease),
         ];
         conn.change_all(&changes).await.step(Self::STEP).map(drop)
     }
 }
 
 /// Finds where the queue of each source begins and ends.
-pub(crate) struct LookAtEnds {
+pub(crate) struct ReadQueueBounds {
     pub(crate) queue: &'static Queue,
-    pub(crate) from: Vec<(Arc<str>, Head)>,
+    pub(crate) from: Vec<(Arc<str>, QueueHead)>,
 }
 
 /// Where the queues begin and end.
 #[derive(Debug, Default)]
-pub(crate) struct Ends {
+pub(crate) struct QueueBounds {
     /// The lowest and the highest parcel of each source.
-    pub(crate) parcels: Vec<Option<(i64, i64)>>,
+    pub(crate) chunks: Vec<Option<(i64, i64)>>,
     /// When the first parked event of each source was due, where one is.
     pub(crate) due_at: Vec<Option<i64>>,
     /// The time of the look.
@@ -326,22 +333,26 @@ pub(crate) struct Ends {
     pub(crate) open: Option<(i64, i64)>,
 }
 
-impl Transaction for LookAtEnds {
-    type Output = Ends;
+impl Transaction for ReadQueueBounds {
+    type Output = QueueBounds;
     const STEP: &'static str = "look where the queue begins";
 
     fn within(&self) -> Duration {
         WORK_WITHIN
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Ends> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<QueueBounds> {
         let oldest = conn.oldest_transaction().await.step(Self::STEP)?;
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let parcels = self.queue.parcels.ends(conn, &self.from).await?;
-        let due_at = self.queue.parked.first_due(conn, &self.from, now).await?;
+        let chunks = self.queue.chunks.ends(conn, &self.from).await?;
+        let due_at = self
+            .queue
+            .scheduled
+            .first_due(conn, &self.from, now)
+            .await?;
         let next = conn.next_transaction().await.step(Self::STEP)?;
-        Ok(Ends {
-            parcels,
+        Ok(QueueBounds {
+            chunks,
             due_at,
             now,
             open: oldest.zip(next),
@@ -354,8 +365,8 @@ pub(crate) async fn take_over_all(conn: &mut Conn<'_>) -> Result<u64> {
     let now = conn.now_ms().await.step("take leases over")?;
     let mut expired = 0;
     for queue in [&EVENTS, &MESSAGES] {
-        expired += queue.parcels.expire(conn, now).await?;
-        expired += queue.parked.expire(conn, now).await?;
+        expired += queue.chunks.expire(conn, now).await?;
+        expired += queue.scheduled.expire(conn, now).await?;
     }
     Ok(expired)
 }
@@ -398,7 +409,7 @@ mod tests {
         .unwrap();
         let look = async || {
             let ends = store
-                .read(LookAtEnds {
+                .read(ReadQueueBounds {
                     queue: &EVENTS,
                     from: Vec::new(),
                 })

@@ -1,11 +1,11 @@
 //! Delivery rows: one for every request that arrived. Rejected ones are bounded, so that forged traffic cannot fill the
 //! disk: past the bound they are counted by source, outcome and minute.
 
-use crate::db::rows::{Change, Insert, Known, Rows};
+use crate::db::rows::{BulkWrite, Insert, OnConflict, Rows};
 use crate::db::{Conn, Kind, Transaction, Value};
-use crate::error::{Result, Step as _};
-use crate::event::{Delivery, Receipt, Rejected};
-use crate::reason::Reason;
+use crate::model::error::{Result, StepContext as _};
+use crate::model::event::{Delivery, Receipt, Rejected};
+use crate::model::reason::Reason;
 
 static DELIVERIES: Insert = Insert::new(
     "webhook_deliveries",
@@ -21,13 +21,13 @@ static DELIVERIES: Insert = Insert::new(
         ("remote_address", Kind::Text),
         ("duration_us", Kind::Int),
     ],
-    Known::Fails,
+    OnConflict::Fails,
 );
 
 /// Makes the rows of deliveries that went through admission.
 pub(super) fn record<'d>(
     admitted: impl ExactSizeIterator<Item = (&'d Delivery, &'d Receipt)>,
-) -> Change<'d> {
+) -> BulkWrite<'d> {
     let mut rows = Rows::with_capacity(10, admitted.len());
     for (delivery, receipt) in admitted {
         let duration_us = i64::try_from(delivery.started.elapsed().as_micros()).unwrap_or(i64::MAX);
@@ -49,7 +49,7 @@ pub(super) fn record<'d>(
             duration_us.into(),
         ]);
     }
-    Change::insert(&DELIVERIES, rows)
+    BulkWrite::insert(&DELIVERIES, rows)
 }
 
 /// Writes rejected deliveries behind the answers: rows up to the bound, counts beyond it.
@@ -57,7 +57,7 @@ pub(crate) struct WriteRejected {
     /// Those that get a row.
     pub(crate) rows: Vec<Rejected>,
     /// Those that are only counted.
-    pub(crate) counted: Vec<(i64, std::sync::Arc<str>, crate::reason::Outcome, i64)>,
+    pub(crate) counted: Vec<(i64, std::sync::Arc<str>, crate::model::reason::Outcome, i64)>,
 }
 
 static COUNTS: Insert = Insert::new(
@@ -68,7 +68,7 @@ static COUNTS: Insert = Insert::new(
         ("outcome", Kind::Key),
         ("count", Kind::Int),
     ],
-    Known::Adds {
+    OnConflict::Adds {
         key: "minute, source, outcome",
         column: "count",
     },
@@ -94,7 +94,7 @@ impl Transaction for WriteRejected {
                 row.duration_us.into(),
             ]);
         }
-        conn.change(Change::insert(&DELIVERIES, rows))
+        conn.change(BulkWrite::insert(&DELIVERIES, rows))
             .await
             .step(Self::STEP)?;
         // A row is met once in a statement: nothing in front says that no two counts have one key.
@@ -106,7 +106,7 @@ impl Transaction for WriteRejected {
                 Value::Text(outcome.code()),
                 (*count).into(),
             ]);
-            conn.change(Change::insert(&COUNTS, row))
+            conn.change(BulkWrite::insert(&COUNTS, row))
                 .await
                 .step(Self::STEP)?;
         }

@@ -2,10 +2,10 @@
 
 use serde::Serialize;
 
-use crate::db::rows::{Change, Insert, Known, Rows};
+use crate::db::rows::{BulkWrite, Insert, OnConflict, Rows};
 use crate::db::{Conn, Kind, Transaction, Value};
-use crate::error::{Error, Result, Step as _};
-use crate::limits::NEVER_MS;
+use crate::model::error::{Error, Result, StepContext as _};
+use crate::model::limits::NEVER_MS;
 
 /// A destination that an operator paused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -56,7 +56,7 @@ static PAUSE: Insert = Insert::new(
         ("paused_at", Kind::Int),
         ("reason", Kind::Text),
     ],
-    Known::Becomes {
+    OnConflict::Becomes {
         key: "id",
         columns: &["reason"],
     },
@@ -75,7 +75,7 @@ impl Transaction for PauseDestination {
             now.into(),
             self.reason.as_deref().into(),
         ]);
-        conn.change(Change::insert(&PAUSE, rows))
+        conn.change(BulkWrite::insert(&PAUSE, rows))
             .await
             .step(Self::STEP)
             .map(drop)

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::db::rows::{Change, Insert, Known, Rows, Select};
+use crate::db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
 use crate::db::{Conn, Kind, Value};
-use crate::error::{Result, Step as _};
-use crate::event::EntityKey;
-use crate::order::Position;
+use crate::model::error::{Result, StepContext as _};
+use crate::model::event::EntityKey;
+use crate::model::order::Position;
 
 /// What is known about an entity under its row lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(crate) struct EntityState {
     pub(crate) was_reset: bool,
     /// The state of its state machine, where one keeps it here.
     pub(crate) stands_in: Option<String>,
-    /// Which events gave the columns their values, as [`Origins`](crate::order::origins::Origins) stores it.
+    /// Which events gave the columns their values, as [`Origins`](crate::model::order::origins::Origins) stores it.
     pub(crate) origins: Option<String>,
     /// Whether this transaction moved it.
     pub(crate) has_moved: bool,
@@ -36,7 +36,7 @@ static MISSING: Insert = Insert::new(
         ("entity_id", Kind::Key),
         ("updated_at", Kind::Int),
     ],
-    Known::Stays,
+    OnConflict::Stays,
 );
 
 static LOCK: Select = by_key().locking();
@@ -71,7 +71,7 @@ pub(crate) async fn lock_entities(
             rows.push([source, scope, entity_type, entity_id, now_ms.into()]);
         }
         let inserted = conn
-            .change(Change::insert(&MISSING, rows))
+            .change(BulkWrite::insert(&MISSING, rows))
             .await
             .step("create entities")?;
         if !conn.names_new_rows() || inserted != missing.len() as u64 {
@@ -140,7 +140,7 @@ static SAVE: Insert = Insert::new(
         ("updated_at", Kind::Int),
     ],
     // The row is there and locked. Putting it in its place costs MySQL half of what finding it by a table of keys does.
-    Known::Becomes {
+    OnConflict::Becomes {
         key: "source, scope, entity_type, entity_id",
         columns: &[
             "version",
@@ -157,7 +157,7 @@ static SAVE: Insert = Insert::new(
 );
 
 /// Moves the entities that have moved to their new positions.
-pub(super) fn save(states: &BTreeMap<EntityKey, EntityState>, now_ms: i64) -> Change<'_> {
+pub(super) fn save(states: &BTreeMap<EntityKey, EntityState>, now_ms: i64) -> BulkWrite<'_> {
     let mut rows = Rows::with_capacity(13, states.len());
     for (key, state) in states {
         let (Some(position), true) = (&state.position, state.has_moved) else {
@@ -180,7 +180,7 @@ pub(super) fn save(states: &BTreeMap<EntityKey, EntityState>, now_ms: i64) -> Ch
             now_ms.into(),
         ]);
     }
-    Change::insert(&SAVE, rows)
+    BulkWrite::insert(&SAVE, rows)
 }
 
 /// Stores the entities that have changed.

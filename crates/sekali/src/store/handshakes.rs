@@ -9,8 +9,8 @@ use sekali_verify::Secret;
 use serde::Serialize;
 
 use crate::db::{Conn, Transaction, Value};
-use crate::error::{Result, Step as _};
-use crate::limits::MAX_DETAIL_BYTES;
+use crate::model::error::{Result, StepContext as _};
+use crate::model::limits::MAX_DETAIL_BYTES;
 
 /// How many are kept for each source.
 const MAX_HANDSHAKES: i64 = 1000;

@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use super::parcels::{Lease, NewParcel, Written};
+use super::chunks::{EncodedChunk, Lease, NewChunk};
 use super::{deliveries, positions, queue};
-use crate::db::rows::{Change, Insert, Known as OnKnown, Rows};
+use crate::db::rows::{BulkWrite, Insert, OnConflict, Rows};
 use crate::db::{Conn, Kind, Transaction, Value};
-use crate::error::{DbError, Result, Step as _};
-use crate::event::{Delivery, EntityKey, Entry, Receipt, RequestLease};
-use crate::limits::NEVER_MS;
-use crate::reason::{Outcome, Reason, Status};
+use crate::model::error::{DbError, Result, StepContext as _};
+use crate::model::event::{Delivery, EntityKey, Entry, Receipt, RequestLease};
+use crate::model::limits::NEVER_MS;
+use crate::model::reason::{Outcome, Reason, Status};
 
 mod at_once;
 mod exceptions;
@@ -24,7 +24,7 @@ mod known;
 
 pub(crate) use at_once::AdmitAtOnce;
 
-use known::{Known, find_known, meet};
+use known::{ExistingEvent, find_known, meet};
 
 /// How long an admission may take before a server that does not answer is given up.
 const WITHIN: Duration = Duration::from_secs(8);
@@ -52,7 +52,7 @@ pub(crate) struct Admitted<R> {
 }
 
 /// What an event is known by.
-type Key<'d> = (&'d str, &'d str, &'d str);
+type EventKey<'d> = (&'d str, &'d str, &'d str);
 
 impl Transaction for Admit {
     type Output = Admitted<Receipt>;
@@ -107,7 +107,7 @@ async fn receipts(
     order: Vec<usize>,
     (new, now_ms): (&[(i64, usize)], i64),
 ) -> Result<Vec<Receipt>> {
-    let new: HashMap<Key<'_>, (i64, usize)> = new
+    let new: HashMap<EventKey<'_>, (i64, usize)> = new
         .iter()
         .map(|(seq, index)| (key(&all[*index]), (*seq, *index)))
         .collect();
@@ -121,7 +121,13 @@ async fn receipts(
             Some((seq, first)) if *first == index => accepted(*seq, delivery),
             // Of twins in one batch the second meets the first.
             Some((seq, first)) => {
-                meet(conn, delivery, Some(&Known::of(*seq, &all[*first])), now_ms).await?
+                meet(
+                    conn,
+                    delivery,
+                    Some(&ExistingEvent::of(*seq, &all[*first])),
+                    now_ms,
+                )
+                .await?
             }
             None => meet(conn, delivery, known.get(&key(delivery)), now_ms).await?,
         };
@@ -151,7 +157,7 @@ async fn write(
         .iter()
         .map(|(seq, index)| (*seq, &all[*index]))
         .collect();
-    let parcels = parcels_of(&stored);
+    let chunks = chunks_of(&stored);
     let mut changes = vec![
         payloads,
         positions::note(
@@ -162,17 +168,17 @@ async fn write(
         held(all, receipts, now_ms),
         deliveries::record(all.iter().zip(receipts)),
     ];
-    if let (Some(lease), [parcel]) = (lease, &parcels[..]) {
+    if let (Some(lease), [chunk]) = (lease, &chunks[..]) {
         return queue::EVENTS
-            .parcels
-            .queue_leased(conn, &changes, parcel, &lease)
+            .chunks
+            .queue_leased(conn, &changes, chunk, &lease)
             .await;
     }
-    changes.push(queue::EVENTS.parcels.queue(&parcels));
+    changes.push(queue::EVENTS.chunks.queue(&chunks));
     conn.change_all(&changes).await.map(|_| None)
 }
 
-fn key(delivery: &Delivery) -> Key<'_> {
+fn key(delivery: &Delivery) -> EventKey<'_> {
     (
         &delivery.source.id,
         &delivery.event.scope,
@@ -247,7 +253,7 @@ static EVENTS: Insert = Insert::new(
         ("traceparent", Kind::Key),
         ("lease_token", Kind::Key),
     },
-    OnKnown::Stays,
+    OnConflict::Stays,
 )
 .returning("seq, source, scope, event_id")
 .marked_by("lease_token");
@@ -335,17 +341,17 @@ static PAYLOADS: Insert = Insert::new(
         ("headers", Kind::Text),
         ("body", Kind::Bytes),
     ],
-    OnKnown::Fails,
+    OnConflict::Fails,
 );
 
-fn payloads<'d>(stored: &[(i64, &'d Delivery)]) -> Change<'d> {
+fn payloads<'d>(stored: &[(i64, &'d Delivery)]) -> BulkWrite<'d> {
     let mut rows = Rows::with_capacity(3, stored.len());
     for (seq, delivery) in stored {
         let event = &delivery.event;
         let (headers, body) = (Value::Text(&event.headers), Value::Bytes(&event.body));
         rows.push([(*seq).into(), headers, body]);
     }
-    Change::insert(&PAYLOADS, rows)
+    BulkWrite::insert(&PAYLOADS, rows)
 }
 
 /// Finds the positions of events that no worker will look at: the versions behind them must not wait for them.
@@ -361,7 +367,7 @@ fn settled(stored: &[(i64, &Delivery)]) -> Vec<(EntityKey, Option<i64>, i64)> {
 }
 
 /// Gives the requests that apply their new events themselves a lease on them.
-fn held<'r>(all: &[Delivery], receipts: &'r [Receipt], now_ms: i64) -> Change<'r> {
+fn held<'r>(all: &[Delivery], receipts: &'r [Receipt], now_ms: i64) -> BulkWrite<'r> {
     let held = all.iter().zip(receipts).filter_map(|(delivery, receipt)| {
         let (Entry::Held(lease_ms), Some(token)) = (
             delivery.event.entry,
@@ -375,25 +381,25 @@ fn held<'r>(all: &[Delivery], receipts: &'r [Receipt], now_ms: i64) -> Change<'r
         };
         Some((receipt.seq?, lease))
     });
-    queue::EVENTS.parked.take(held)
+    queue::EVENTS.scheduled.take(held)
 }
 
 /// Puts the events that are due into parcels, one for each source.
-fn parcels_of<'d>(arrived: &[(i64, &'d Delivery)]) -> Vec<Written<'d>> {
-    let mut parcels: BTreeMap<&str, NewParcel<'_>> = BTreeMap::new();
+fn chunks_of<'d>(arrived: &[(i64, &'d Delivery)]) -> Vec<EncodedChunk<'d>> {
+    let mut chunks: BTreeMap<&str, NewChunk<'_>> = BTreeMap::new();
     for (seq, delivery) in arrived {
         if delivery.event.entry != Entry::Due {
             continue;
         }
         let source = &*delivery.source.id;
-        let parcel = parcels.entry(source).or_insert_with(|| NewParcel {
+        let chunk = chunks.entry(source).or_insert_with(|| NewChunk {
             source,
             seqs: Vec::new(),
             bytes: 0,
             received_at: delivery.received_at,
         });
-        parcel.seqs.push(*seq);
-        parcel.bytes += i64::try_from(delivery.event.body.len()).unwrap_or(i64::MAX);
+        chunk.seqs.push(*seq);
+        chunk.bytes += i64::try_from(delivery.event.body.len()).unwrap_or(i64::MAX);
     }
-    parcels.into_values().map(Written::from).collect()
+    chunks.into_values().map(EncodedChunk::from).collect()
 }

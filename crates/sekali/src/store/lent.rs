@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
+use super::chunks::{ChunkRemainder, Lease};
 use super::claim::WORK_WITHIN;
 use super::outbox::ATTEMPTS;
-use super::parcels::{Lease, Left};
 use super::queue::MESSAGES;
-use crate::db::rows::{Change, Rows, Select};
+use crate::db::rows::{BulkWrite, Rows, Select};
 use crate::db::{Conn, Kind, Transaction, Value};
-use crate::error::{Error, Result, Step as _};
-use crate::reason::Status;
+use crate::model::error::{Error, Result, StepContext as _};
+use crate::model::reason::Status;
 
 /// A message that a claim holds, and a worker is to have.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +20,7 @@ pub(crate) struct Lend {
     pub(crate) seq: i64,
     pub(crate) attempt: i64,
     /// Whether the claim leased it by itself, and not with its parcel.
-    pub(crate) is_parked: bool,
+    pub(crate) is_scheduled: bool,
 }
 
 /// Leases messages one by one under the token of the claim that took them.
@@ -28,7 +28,7 @@ pub(crate) struct LendMessages {
     pub(crate) lend: Vec<Lend>,
     pub(crate) token: String,
     /// What is left of their parcels.
-    pub(crate) left: Vec<Left>,
+    pub(crate) left: Vec<ChunkRemainder>,
     pub(crate) lease_ms: i64,
 }
 
@@ -62,10 +62,10 @@ impl Transaction for LendMessages {
         let until = now.saturating_add(self.lease_ms);
         let token = &self.token;
         let lease = Lease { until, token };
-        let seqs = |is_parked| {
+        let seqs = |is_scheduled| {
             self.lend
                 .iter()
-                .filter(|one| one.is_parked == is_parked)
+                .filter(|one| one.is_scheduled == is_scheduled)
                 .map(|one| one.seq)
                 .collect::<Vec<_>>()
         };
@@ -82,13 +82,13 @@ impl Transaction for LendMessages {
                 None::<&str>.into(),
             ]);
         }
-        let [kept, done] = MESSAGES.parcels.keep(&self.left, None);
+        let [kept, done] = MESSAGES.chunks.keep(&self.left, None);
         let changes = [
-            MESSAGES.parked.renew(&seqs(true), &lease),
-            MESSAGES.parked.lease(&seqs(false), &lease),
+            MESSAGES.scheduled.renew(&seqs(true), &lease),
+            MESSAGES.scheduled.lease(&seqs(false), &lease),
             kept,
             done,
-            Change::insert(&ATTEMPTS, attempts),
+            BulkWrite::insert(&ATTEMPTS, attempts),
         ];
         let changed = conn.change_all(&changes).await.step(Self::STEP)?;
         let held = (self.lend.len() + self.left.len()) as u64;
@@ -126,7 +126,9 @@ impl Transaction for ExtendLease {
         let now = conn.now_ms().await.step(Self::STEP)?;
         let until = now.saturating_add(self.lease_ms);
         let token = &self.token;
-        let renew = MESSAGES.parked.renew(&[self.seq], &Lease { until, token });
+        let renew = MESSAGES
+            .scheduled
+            .renew(&[self.seq], &Lease { until, token });
         let renewed = conn.change(renew).await.step(Self::STEP)?;
         Ok((renewed == 1).then_some(until))
     }

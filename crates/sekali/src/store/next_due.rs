@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::db::{Conn, Transaction};
-use crate::error::{Result, Step as _};
+use crate::model::error::{Result, StepContext as _};
 
 /// A kind of work that a task waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

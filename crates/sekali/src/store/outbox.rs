@@ -10,20 +10,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::chunks::{EncodedChunk, NewChunk};
 use super::claim::WORK_WITHIN;
-use super::parcels::{NewParcel, Written};
+use super::leases::{LeasedRows, Leases, is_held, see};
 use super::queue::MESSAGES;
-use super::taken::{Seen, Taken, is_held, see};
-use crate::db::rows::{Change, Insert, Known, Rows, Select};
+use crate::db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
 use crate::db::{Conn, Kind, Row, Transaction, Value};
-use crate::error::{DbError, Result, Step as _};
-use crate::limits::NEVER_MS;
-use crate::reason::{Reason, Status};
+use crate::model::error::{DbError, Result, StepContext as _};
+use crate::model::limits::NEVER_MS;
+use crate::model::reason::{Reason, Status};
 
 mod settle;
 
 pub(super) use settle::{ATTEMPTS, wake};
-pub(crate) use settle::{Again, SettleMessages, SettledMessage};
+pub(crate) use settle::{NextAttempt, SettleMessages, SettledMessage};
 
 /// Bodies of one insert, which MySQL gets as one packet.
 const MAX_INSERT_BYTES: usize = 4 << 20;
@@ -64,7 +64,7 @@ static NEW: Insert = Insert::new(
         ("next_attempt_at", Kind::Int),
         ("lease_token", Kind::Key),
     ],
-    Known::Fails,
+    OnConflict::Fails,
 )
 .returning("seq, nonce")
 .marked_by("lease_token");
@@ -74,7 +74,7 @@ pub(crate) async fn write_messages<'m>(
     conn: &mut Conn<'_>,
     messages: &[NewMessage<'m>],
     now_ms: i64,
-) -> Result<Vec<Written<'m>>> {
+) -> Result<Vec<EncodedChunk<'m>>> {
     if messages.is_empty() {
         return Ok(Vec::new());
     }
@@ -91,23 +91,23 @@ pub(crate) async fn write_messages<'m>(
         seqs.extend(insert(conn, first, now_ms).await?);
         rest = others;
     }
-    let mut parcels: BTreeMap<&str, NewParcel<'_>> = BTreeMap::new();
+    let mut chunks: BTreeMap<&str, NewChunk<'_>> = BTreeMap::new();
     for (message, seq) in messages.iter().zip(seqs) {
         let Some(seq) = seq.filter(|_| message.problem.is_none()) else {
             continue;
         };
-        let parcel = parcels
+        let chunk = chunks
             .entry(message.destination)
-            .or_insert_with(|| NewParcel {
+            .or_insert_with(|| NewChunk {
                 source: message.destination,
                 seqs: Vec::new(),
                 bytes: 0,
                 received_at: now_ms,
             });
-        parcel.seqs.push(seq);
-        parcel.bytes += message.bytes;
+        chunk.seqs.push(seq);
+        chunk.bytes += message.bytes;
     }
-    Ok(parcels.into_values().map(Written::from).collect())
+    Ok(chunks.into_values().map(EncodedChunk::from).collect())
 }
 
 /// Inserts messages, and returns the number of each.
@@ -150,8 +150,8 @@ async fn insert(
 }
 
 /// Puts parcels of messages into their queue.
-pub(super) fn queue<'p>(parcels: &'p [Written<'_>]) -> Change<'p> {
-    MESSAGES.parcels.queue(parcels)
+pub(super) fn queue<'p>(chunks: &'p [EncodedChunk<'_>]) -> BulkWrite<'p> {
+    MESSAGES.chunks.queue(chunks)
 }
 
 /// A message under a lease.
@@ -197,7 +197,7 @@ pub(crate) struct Before {
 
 /// Reads the messages that a claim took.
 pub(crate) struct ReadMessages {
-    pub(crate) taken: Taken,
+    pub(crate) taken: Leases,
     /// The destinations at which a dead letter keeps those behind it waiting.
     pub(crate) blocking: Arc<HashSet<Arc<str>>>,
 }
@@ -224,14 +224,14 @@ static BEFORE: Select = Select::new(
 .reading("seq desc", 2, "webhook_outbox_order");
 
 impl Transaction for ReadMessages {
-    type Output = Seen<HeldMessage>;
+    type Output = LeasedRows<HeldMessage>;
     const STEP: &'static str = "read messages";
 
     fn within(&self) -> Duration {
         WORK_WITHIN
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Seen<HeldMessage>> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<LeasedRows<HeldMessage>> {
         let read = |row: &Row<'_>, token: Option<&str>| {
             if is_held(row, [17, 18, 19], token)? {
                 message(row, token).map(Some)

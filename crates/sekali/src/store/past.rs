@@ -5,12 +5,12 @@ use std::collections::HashMap;
 use serde::Deserialize;
 
 use super::entities::columns;
-use super::history::MAX_BYTES;
-use super::taken::event;
+use super::leases::event;
+use super::reports::history::MAX_BYTES;
 use crate::db::{Conn, Transaction, Value};
-use crate::error::{Result, Step as _};
-use crate::event::{Claimed, EntityKey};
-use crate::reason::Status;
+use crate::model::error::{Result, StepContext as _};
+use crate::model::event::{ClaimedEvent, EntityKey};
+use crate::model::reason::Status;
 
 /// Finds the number of an event by its id.
 pub(crate) async fn number_of(
@@ -27,13 +27,13 @@ pub(crate) async fn number_of(
 }
 
 /// Reads an event with its body, wherever it stands; `None` where it is not kept any more.
-pub(crate) async fn find_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<Claimed>> {
+pub(crate) async fn find_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<ClaimedEvent>> {
     Ok(event(conn, seq).await?.map(|(_, event)| event))
 }
 
 /// An event that nobody holds for this.
 pub(crate) struct PastEvent {
-    pub(crate) event: Claimed,
+    pub(crate) event: ClaimedEvent,
     pub(crate) status: Status,
     /// Whether its entity stands at another event.
     pub(crate) is_passed: bool,
@@ -83,7 +83,7 @@ pub(crate) type AppliedEffects = HashMap<String, Option<Vec<String>>>;
 
 /// What an attempt says about an effect, as far as that matters here.
 #[derive(Deserialize)]
-struct Told {
+struct StoredDecision {
     effect: String,
     decision: String,
     columns: Option<Vec<String>>,
@@ -104,7 +104,7 @@ impl Transaction for ReadHad {
                 .await
                 .step(Self::STEP)?
                 .into_iter()
-                .flat_map(|text| serde_json::from_str::<Vec<Told>>(&text));
+                .flat_map(|text| serde_json::from_str::<Vec<StoredDecision>>(&text));
             let applied = told.flatten().filter(|told| told.decision == "applied");
             had.insert(
                 *seq,
@@ -115,7 +115,7 @@ impl Transaction for ReadHad {
     }
 }
 
-async fn is_passed(conn: &mut Conn<'_>, event: &Claimed) -> Result<bool> {
+async fn is_passed(conn: &mut Conn<'_>, event: &ClaimedEvent) -> Result<bool> {
     let Some(entity) = event.entity() else {
         return Ok(false);
     };

@@ -6,11 +6,11 @@
 use std::collections::HashSet;
 
 use super::entities::columns;
-use crate::db::rows::{Change, Insert, Known, Rows, Select, Update};
+use crate::db::rows::{BulkWrite, Insert, OnConflict, Rows, Select, Update};
 use crate::db::{Conn, Kind, Value};
-use crate::error::{Result, Step as _};
-use crate::event::Claimed;
-use crate::event::EntityKey;
+use crate::model::error::{Result, StepContext as _};
+use crate::model::event::ClaimedEvent;
+use crate::model::event::EntityKey;
 
 /// Stands for an event without a version; versions start at 0.
 const NO_VERSION: i64 = -1;
@@ -25,16 +25,16 @@ static NOTE: Insert = Insert::new(
         ("source_version", Kind::Int),
         ("seq", Kind::Int),
     ],
-    Known::Stays,
+    OnConflict::Stays,
 );
 
 /// What is noted about an event: its entity, its version and its number.
-pub(crate) type Noted<'k> = (&'k EntityKey, Option<i64>, i64);
+pub(crate) type PositionRow<'k> = (&'k EntityKey, Option<i64>, i64);
 
 /// Notes which entities events are about.
 pub(crate) async fn note_positions<'k>(
     conn: &mut Conn<'_>,
-    events: impl Iterator<Item = Noted<'k>>,
+    events: impl Iterator<Item = PositionRow<'k>>,
 ) -> Result<()> {
     conn.change_all(&[note(events)])
         .await
@@ -43,14 +43,14 @@ pub(crate) async fn note_positions<'k>(
 }
 
 /// Makes the rows that note which entities events are about.
-pub(super) fn note<'k>(events: impl Iterator<Item = Noted<'k>>) -> Change<'k> {
+pub(super) fn note<'k>(events: impl Iterator<Item = PositionRow<'k>>) -> BulkWrite<'k> {
     let mut rows = Rows::with_capacity(6, events.size_hint().0);
     for (key, version, seq) in events {
         let [source, scope, entity_type, entity_id] = columns(key);
         let version = version.unwrap_or(NO_VERSION).into();
         rows.push([source, scope, entity_type, entity_id, version, seq.into()]);
     }
-    Change::insert(&NOTE, rows)
+    BulkWrite::insert(&NOTE, rows)
 }
 
 /// Starts a query over the events of an entity, `i`, by their positions, `p`.
@@ -88,7 +88,7 @@ static CONFLICTING: Select = Select::new(
 /// Finds which of these events claim a version of their entity that a noted event claims with other content.
 pub(crate) async fn conflicting(
     conn: &mut Conn<'_>,
-    events: &[(&EntityKey, &Claimed)],
+    events: &[(&EntityKey, &ClaimedEvent)],
 ) -> Result<HashSet<i64>> {
     let versioned: Vec<_> = events
         .iter()
@@ -227,5 +227,5 @@ async fn wake(
     for seq in waiting.step(STEP)? {
         rows.push([seq.into(), now_ms.into()]);
     }
-    conn.change(Change::update(&WAKE, rows)).await.step(STEP)
+    conn.change(BulkWrite::update(&WAKE, rows)).await.step(STEP)
 }

@@ -6,9 +6,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::db::rows::{Change, Delete, Rows, Select};
+use crate::db::rows::{BulkWrite, Delete, Rows, Select};
 use crate::db::{Conn, Kind, Transaction, Value};
-use crate::error::{Result, Step as _};
+use crate::model::error::{Result, StepContext as _};
 
 /// How long things are kept, in milliseconds; `None` keeps them for ever.
 #[derive(Clone, Copy, Debug)]
@@ -48,17 +48,17 @@ pub struct Prune {
 /// How far the walks through the tables came.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cursor {
-    payloads: Walk,
-    keys: Walk,
-    deliveries: Walk,
-    attempts: Walk,
-    messages: Walk,
-    sends: Walk,
+    payloads: PruneScan,
+    keys: PruneScan,
+    deliveries: PruneScan,
+    attempts: PruneScan,
+    messages: PruneScan,
+    sends: PruneScan,
 }
 
 /// A walk through one table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Walk {
+struct PruneScan {
     /// The number of the last row that was looked at.
     at: i64,
     /// Whether what follows is too young.
@@ -79,7 +79,7 @@ impl Cursor {
     /// one that begins anew.
     #[must_use]
     pub fn go_on(self) -> Self {
-        let go_on = |walk: Walk| Walk {
+        let go_on = |walk: PruneScan| PruneScan {
             is_done: false,
             ..walk
         };
@@ -264,10 +264,10 @@ impl Prune {
         &self,
         conn: &mut Conn<'_>,
         batch: &'static str,
-        walk: Walk,
+        walk: PruneScan,
         keeps: Keeps,
         now: i64,
-    ) -> Result<(Vec<i64>, Walk)> {
+    ) -> Result<(Vec<i64>, PruneScan)> {
         let before = |of: &Retention| keeps(of).map(|keep| now.saturating_sub(keep));
         let all = self.of_sources.values().chain([&self.retention]);
         // What is younger than that is nobody's to go.
@@ -275,7 +275,7 @@ impl Prune {
         let (Some(youngest), false) = (youngest, walk.is_done) else {
             return Ok((
                 Vec::new(),
-                Walk {
+                PruneScan {
                     is_done: true,
                     ..walk
                 },
@@ -293,7 +293,7 @@ impl Prune {
         let rows = rows.await.step(Self::STEP)?;
         let is_whole = i64::try_from(rows.len()).is_ok_and(|len| len == self.batch_len);
         let last = rows.last().filter(|(_, at, _)| is_whole && *at < youngest);
-        let next = Walk {
+        let next = PruneScan {
             at: last.map_or(walk.at, |(number, ..)| *number),
             is_done: last.is_none(),
         };
@@ -304,7 +304,7 @@ impl Prune {
 
 async fn delete(conn: &mut Conn<'_>, delete: &'static Delete, numbers: &[i64]) -> Result<u64> {
     let rows: Rows<'_> = numbers.iter().copied().collect();
-    conn.change(Change::delete(delete, rows))
+    conn.change(BulkWrite::delete(delete, rows))
         .await
         .step(Prune::STEP)
 }
@@ -329,7 +329,7 @@ async fn delete_positions(conn: &mut Conn<'_>, numbers: &[i64]) -> Result<()> {
             (*seq).into(),
         ]);
     }
-    conn.change(Change::delete(&DELETE_POSITIONS, rows))
+    conn.change(BulkWrite::delete(&DELETE_POSITIONS, rows))
         .await
         .step(Prune::STEP)
         .map(drop)

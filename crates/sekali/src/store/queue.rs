@@ -3,7 +3,7 @@
 //! Each is a table of parcels beside the table whose rows are parked. What a claim takes, how leases are renewed and given
 //! back, and from where on is looked, is the same for both ([`super::claim`]).
 
-use super::{parcels, parked};
+use super::{chunks, scheduled};
 
 /// The tables of a queue.
 pub(crate) struct Queue {
@@ -11,22 +11,22 @@ pub(crate) struct Queue {
     pub(crate) works: &'static str,
     /// What that one does first.
     pub(crate) claims: &'static str,
-    pub(super) parcels: &'static parcels::Table,
-    pub(super) parked: &'static parked::Table,
+    pub(super) chunks: &'static chunks::ChunkTable,
+    pub(super) scheduled: &'static scheduled::ScheduledTable,
 }
 
 /// Events, in a line for each source.
 pub(crate) static EVENTS: Queue = Queue {
     works: "worker",
     claims: "claim events",
-    parcels: &parcels::OF_EVENTS,
-    parked: &parked::OF_EVENTS,
+    chunks: &chunks::OF_EVENTS,
+    scheduled: &scheduled::OF_EVENTS,
 };
 
 /// Messages, in a line for each destination.
 pub(crate) static MESSAGES: Queue = Queue {
     works: "relay",
     claims: "claim messages",
-    parcels: &parcels::OF_MESSAGES,
-    parked: &parked::OF_MESSAGES,
+    chunks: &chunks::OF_MESSAGES,
+    scheduled: &scheduled::OF_MESSAGES,
 };

@@ -1,10 +1,10 @@
 //! What a table is built anew from: the entities of a source, and what is known of the events of each.
 
 use crate::db::{Conn, Transaction, Value, quoted};
-use crate::error::{Error, Result, Step as _};
-use crate::event::{Claimed, EntityKey};
-use crate::order::Position;
-use crate::reason::Status;
+use crate::model::error::{Error, Result, StepContext as _};
+use crate::model::event::{ClaimedEvent, EntityKey};
+use crate::model::order::Position;
+use crate::model::reason::Status;
 
 use super::entities::columns;
 use super::past::find_event;
@@ -70,7 +70,7 @@ impl Transaction for NextEntities {
 
 /// An event, as far as it is told without its body.
 #[derive(Clone)]
-pub(crate) struct Known {
+pub(crate) struct EventSummary {
     pub(crate) seq: i64,
     pub(crate) event_type: String,
     pub(crate) position: Position,
@@ -86,7 +86,7 @@ const HISTORY: &str = "select i.seq, i.event_type, i.source_version, i.occurred_
     where p.source = ? and p.scope = ? and p.entity_type = ? and p.entity_id = ?";
 
 /// Reads the events of an entity, as they arrived.
-pub(crate) async fn history(conn: &mut Conn<'_>, key: &EntityKey) -> Result<Vec<Known>> {
+pub(crate) async fn history(conn: &mut Conn<'_>, key: &EntityKey) -> Result<Vec<EventSummary>> {
     select(conn, "order by i.seq", &columns(key)).await
 }
 
@@ -95,17 +95,21 @@ pub(crate) async fn recent_until(
     conn: &mut Conn<'_>,
     key: &EntityKey,
     position: &Position,
-) -> Result<Vec<Known>> {
+) -> Result<Vec<EventSummary>> {
     const RECENT: &str = "and p.source_version <= ? and coalesce(i.occurred_at, 0) <= ? order by p.source_version desc, p.seq desc limit 32";
     let bounds =
         [position.version, position.occurred_at].map(|bound| Value::Int(bound.unwrap_or(i64::MAX)));
     select(conn, RECENT, &[&columns(key)[..], &bounds].concat()).await
 }
 
-async fn select(conn: &mut Conn<'_>, rest: &str, values: &[Value<'_>]) -> Result<Vec<Known>> {
+async fn select(
+    conn: &mut Conn<'_>,
+    rest: &str,
+    values: &[Value<'_>],
+) -> Result<Vec<EventSummary>> {
     let sql = format!("{HISTORY} {rest}");
     let known = conn.fetch(&sql, values, |row| {
-        Ok(Known {
+        Ok(EventSummary {
             seq: row.int(0)?,
             event_type: row.text(1)?,
             position: Position {
@@ -123,7 +127,7 @@ async fn select(conn: &mut Conn<'_>, rest: &str, values: &[Value<'_>]) -> Result
 }
 
 /// Reads an event of which the history tells.
-pub(crate) async fn read_event(conn: &mut Conn<'_>, seq: i64) -> Result<Claimed> {
+pub(crate) async fn read_event(conn: &mut Conn<'_>, seq: i64) -> Result<ClaimedEvent> {
     find_event(conn, seq).await?.ok_or_else(|| Error::NotFound {
         what: "event",
         name: format!("number {seq}"),

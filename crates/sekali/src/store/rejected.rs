@@ -8,9 +8,9 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use crate::db::{Conn, Row, Transaction, Value};
-use crate::error::DbError;
-use crate::error::{Result, Step as _};
-use crate::reason::Reason;
+use crate::model::error::DbError;
+use crate::model::error::{Result, StepContext as _};
+use crate::model::reason::Reason;
 
 /// Keeps a request, and forgets the oldest beyond the bound.
 #[derive(Clone, Debug)]

@@ -5,13 +5,13 @@
 
 use serde::Serialize;
 
-use super::admin::by_operator;
 use super::attempts::{Attempt, insert_attempts};
-use super::history::{EventFilter, FindSpan};
 use super::outbox::{self, NewMessage, write_messages};
+use super::reports::admin::by_operator;
+use super::reports::history::{EventFilter, FindSpan};
 use crate::db::{Conn, Row, Transaction, Value};
-use crate::error::{DbError, Error, Result, Step as _, storable};
-use crate::reason::{Reason, ReplayStatus, Status};
+use crate::model::error::{DbError, Error, Result, StepContext as _, storable};
+use crate::model::reason::{Reason, ReplayStatus, Status};
 
 /// What is replayed, and how.
 #[derive(Clone, Debug)]
@@ -279,7 +279,7 @@ pub(crate) async fn count_replayed(
 }
 
 /// Writes messages and queues them, and notes with each event that it was handed on anew.
-pub(crate) async fn hand_on_again(
+pub(crate) async fn deliver_again(
     conn: &mut Conn<'_>,
     messages: &[NewMessage<'_>],
     stand: &[(i64, Status)],

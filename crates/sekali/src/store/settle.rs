@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use super::answers::{self, DeliveryAnswer};
 use super::attempts::{self, Attempt};
+use super::chunks::{ChunkRemainder, EncodedChunk};
 use super::claim::WORK_WITHIN;
 use super::entities::{self, EntityState};
 use super::outbox;
-use super::parcels::{Left, Written};
-use super::positions::{self, Noted, wake_followers};
+use super::positions::{self, PositionRow, wake_followers};
 use super::queue::EVENTS;
-use crate::db::rows::{Change, Rows, Update};
+use crate::db::rows::{BulkWrite, Rows, Update};
 use crate::db::{Conn, Kind, Transaction, Value};
-use crate::error::{Error, Result, Step as _};
-use crate::event::EntityKey;
-use crate::limits::NEVER_MS;
-use crate::reason::{Reason, Status};
+use crate::model::error::{Error, Result, StepContext as _};
+use crate::model::event::EntityKey;
+use crate::model::limits::NEVER_MS;
+use crate::model::reason::{Reason, Status};
 
 /// Where an event goes at the end of an attempt.
 #[derive(Clone, Debug)]
@@ -77,14 +77,14 @@ static SETTLE_ANSWERED: Update = Update::new(
 );
 
 /// An answer that is kept with its event: the event's number, the answer as it is stored, and its status code.
-pub(crate) type Kept = (i64, Vec<u8>, u16);
+pub(crate) type EncodedAnswer = (i64, Vec<u8>, u16);
 
 /// Makes the rows that say where events go, and what they were answered with.
 fn settling<'s>(
     settlements: impl Iterator<Item = &'s Settlement>,
-    kept: &'s [Kept],
+    kept: &'s [EncodedAnswer],
     now_ms: i64,
-) -> Change<'s> {
+) -> BulkWrite<'s> {
     let mut rows = Rows::with_capacity(if kept.is_empty() { 8 } else { 10 }, 0);
     for settlement in settlements {
         let done_at = (!settlement.status.is_pending()).then_some(now_ms);
@@ -112,9 +112,9 @@ fn settling<'s>(
         rows.push_both(row, [written.into(), status.into()]);
     }
     if kept.is_empty() {
-        Change::update(&SETTLE, rows)
+        BulkWrite::update(&SETTLE, rows)
     } else {
-        Change::update(&SETTLE_ANSWERED, rows)
+        BulkWrite::update(&SETTLE_ANSWERED, rows)
     }
 }
 
@@ -122,7 +122,7 @@ fn settling<'s>(
 pub(crate) async fn settle<'s>(
     conn: &mut Conn<'_>,
     settlements: impl Iterator<Item = &'s Settlement>,
-    kept: &[Kept],
+    kept: &[EncodedAnswer],
     now_ms: i64,
 ) -> Result<()> {
     let settlements: Vec<&Settlement> = settlements.collect();
@@ -137,28 +137,28 @@ pub(crate) async fn settle<'s>(
 }
 
 /// What an attempt at some events leaves behind.
-pub(crate) struct Ended<'e> {
+pub(crate) struct AttemptResults<'e> {
     pub(crate) settlements: Vec<&'e Settlement>,
     pub(crate) attempts: &'e [Attempt],
     /// Entities that have moved; none where nothing was applied.
     pub(crate) entities: Option<&'e BTreeMap<EntityKey, EntityState>>,
     /// The events that were not noted yet.
-    pub(crate) positions: Vec<Noted<'e>>,
+    pub(crate) positions: Vec<PositionRow<'e>>,
     /// What is left of the parcels that the events are in, and until when those are leased.
-    pub(crate) left: &'e [Left],
+    pub(crate) left: &'e [ChunkRemainder],
     pub(crate) until: i64,
     /// The answers that are kept with the events.
-    pub(crate) kept: &'e [Kept],
+    pub(crate) kept: &'e [EncodedAnswer],
     /// What the deliveries are answered that wait for their events.
     pub(crate) answers: &'e [DeliveryAnswer],
     /// The messages that were written with them.
-    pub(crate) messages: &'e [Written<'e>],
+    pub(crate) messages: &'e [EncodedChunk<'e>],
 }
 
-impl Ended<'_> {
+impl AttemptResults<'_> {
     /// Writes all of it, in one round trip; fails where a lease was taken over, so that the whole transaction rolls back.
     pub(crate) async fn write(self, conn: &mut Conn<'_>, now_ms: i64) -> Result<()> {
-        let [kept, done] = EVENTS.parcels.keep(self.left, Some(self.until));
+        let [kept, done] = EVENTS.chunks.keep(self.left, Some(self.until));
         let mut changes = vec![
             settling(self.settlements.iter().copied(), self.kept, now_ms),
             kept,
@@ -184,7 +184,7 @@ impl Ended<'_> {
 }
 
 /// Records that an attempt failed; nothing is changed where the lease was taken over.
-pub(crate) struct Fail {
+pub(crate) struct RecordFailure {
     pub(crate) settlement: Settlement,
     /// After how long it is tried again, by the database's clock.
     pub(crate) next_attempt_in_ms: Option<i64>,
@@ -195,13 +195,13 @@ pub(crate) struct Fail {
     /// Whether later versions may wait for this one.
     pub(crate) has_followers: bool,
     /// What it leaves of its parcel.
-    pub(crate) left: Vec<Left>,
+    pub(crate) left: Vec<ChunkRemainder>,
     pub(crate) lease_ms: i64,
     /// What the delivery is answered that waits for it.
     pub(crate) answer: Option<DeliveryAnswer>,
 }
 
-impl Transaction for Fail {
+impl Transaction for RecordFailure {
     type Output = ();
     const STEP: &'static str = "record a failed attempt";
 
@@ -220,7 +220,7 @@ impl Transaction for Fail {
         // An event that is given up before it comes to the gate is noted here.
         let entity = self.entity.as_ref();
         let position = entity.map(|entity| (entity, self.version, self.settlement.seq));
-        let ended = Ended {
+        let ended = AttemptResults {
             settlements: vec![&settlement],
             attempts: self.attempt.as_slice(),
             entities: None,

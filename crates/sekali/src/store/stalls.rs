@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::chunks::numbers;
 use super::claim::WORK_WITHIN;
-use super::parcels::numbers;
 use crate::db::{Conn, Store, Transaction};
-use crate::error::{Result, Step as _, storable};
-use crate::limits::NEVER_MS;
+use crate::model::error::{Result, StepContext as _, storable};
+use crate::model::limits::NEVER_MS;
 
 /// How long events may be due without any attempt ending.
 const STALLED_AFTER_MS: i64 = 30_000;
@@ -98,7 +98,7 @@ const QUEUED: &str = "select p.source, q.due, p.received_at, p.seqs \
     from (select min(id) as id, cast(sum(events) as {int}) as due from webhook_parcels group by source) q \
     join webhook_parcels p on p.id = q.id";
 
-const PARKED: &str = "select source, count(*), min(next_attempt_at), min(seq) from webhook_inbox \
+const SCHEDULED: &str = "select source, count(*), min(next_attempt_at), min(seq) from webhook_inbox \
     where next_attempt_at < ? and seq > 0 and processing_status in ('received', 'failed', 'processing') \
     and (next_attempt_at <= ? or processing_status = 'processing') group by source";
 
@@ -121,14 +121,14 @@ impl Transaction for ReadDue {
             })
             .await
             .step(Self::STEP)?;
-        let parked = conn
-            .fetch(PARKED, &[NEVER_MS.into(), now.into()], |row| {
+        let scheduled = conn
+            .fetch(SCHEDULED, &[NEVER_MS.into(), now.into()], |row| {
                 Ok((row.text(0)?, row.int(1)?, row.int(2)?, row.int(3)?))
             })
             .await
             .step(Self::STEP)?;
         let mut sources = BTreeMap::new();
-        for (source, count, due_at, oldest) in queued.into_iter().chain(parked) {
+        for (source, count, due_at, oldest) in queued.into_iter().chain(scheduled) {
             let due = sources.entry(source.clone()).or_insert(DueEvents {
                 source,
                 oldest,

@@ -1,9 +1,9 @@
 //! Variants: content that came under a known id, or under a second id, kept as evidence and never applied by itself.
 
 use crate::db::{Conn, Value};
-use crate::error::{Result, Step as _};
-use crate::event::Delivery;
-use crate::limits::MAX_VARIANTS;
+use crate::model::error::{Result, StepContext as _};
+use crate::model::event::Delivery;
+use crate::model::limits::MAX_VARIANTS;
 
 const LOCK: &str = "select 1 from webhook_inbox where seq = ? for update";
 

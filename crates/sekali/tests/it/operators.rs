@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use sekali::event::Delivery;
 use sekali::store::{
-    AcceptVariant, Cursor, Erase, Prune, Pruned, ReadStrains, Redrive, Retention, Strain,
+    AcceptVariant, Cursor, DatabaseWarning, Erase, Prune, Pruned, ReadDatabaseWarnings, Redrive,
+    Retention,
 };
 use sekali::{Error, Outcome, Result};
 
@@ -432,13 +433,13 @@ async fn a_walk_goes_past_what_must_stay_and_ends_at_what_is_young() {
 #[tokio::test]
 async fn a_server_says_what_slows_an_inbox_down() {
     let rig = Rig::start(&docs("")).await;
-    let strains = rig.engine.store().read(ReadStrains).await.unwrap();
+    let strains = rig.engine.store().read(ReadDatabaseWarnings).await.unwrap();
     // The private server of these tests runs with the default sizes.
     let small: Vec<&str> = strains
         .iter()
         .map(|strain| match strain {
-            Strain::Small { setting, .. } => *setting,
-            Strain::OldTransaction { seconds } => panic!("a young server, {seconds} s"),
+            DatabaseWarning::Small { setting, .. } => *setting,
+            DatabaseWarning::OldTransaction { seconds } => panic!("a young server, {seconds} s"),
         })
         .collect();
     match crate::support::store_name().as_str() {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use sekali::outbox::{Answer, Message, Outlet, Sending};
+use sekali::outbox::{Answer, Message, Publisher, Sending};
 use sekali::retry::Retry;
 use sekali::store::{
     ChangeMessages, Erase, ListMessages, MessageAct, PauseDestination, ReadDepth, Redrive,
@@ -41,7 +41,7 @@ impl<F: Fn(&Message) -> Answer + Send + Sync> Place<F> {
     }
 }
 
-impl<F: Fn(&Message) -> Answer + Send + Sync> Outlet for Place<F> {
+impl<F: Fn(&Message) -> Answer + Send + Sync> Publisher for Place<F> {
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a> {
         Box::pin(async move {
             self.asked.fetch_add(1, Ordering::SeqCst);
@@ -59,7 +59,7 @@ pub(super) fn takes(_: &Message) -> Answer {
     Answer::taken(None)
 }
 
-pub(super) fn destination(id: &str, outlet: Arc<dyn Outlet>) -> Destination {
+pub(super) fn destination(id: &str, outlet: Arc<dyn Publisher>) -> Destination {
     let ms = Duration::from_millis;
     Destination {
         retry: Retry {
@@ -345,7 +345,7 @@ async fn those_behind_a_message_that_was_given_up_go_or_wait_as_configured() {
 /// A destination that never answers.
 struct Hangs;
 
-impl Outlet for Hangs {
+impl Publisher for Hangs {
     fn send<'a>(&'a self, _: &'a Message) -> Sending<'a> {
         Box::pin(std::future::pending())
     }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use sekali::db::{Column, DescribeTable};
 use sekali::reason::Role;
 use sekali::store::{
-    Act, AddToken, CloseSession, CountStatuses, DismissVariant, FindEntity, FindPerson, ListActs,
-    ListEntities, ListTokens, ListVariants, OpenSession, Person, Proves, ReadClock, Recorded,
-    RevokeToken,
+    AddToken, AuditEntry, CloseSession, CountStatuses, DismissVariant, FindEntity, FindPerson,
+    ListActs, ListEntities, ListTokens, ListVariants, OpenSession, Person, Proves, ReadClock,
+    Recorded, RevokeToken,
 };
 
 use super::support::Rig;
@@ -100,7 +100,7 @@ async fn a_change_and_its_line_are_there_together_or_not_at_all() {
         (1, "e", 1)
     );
     let dismiss = Recorded {
-        act: Act {
+        act: AuditEntry {
             person: Person {
                 token_id: "a".to_owned(),
                 name: "ada".to_owned(),

@@ -7,8 +7,8 @@ use http::HeaderMap;
 use sekali::identify::{Arrival, identify};
 use sekali::{Source, SourceConfig};
 use sekali_verify::{
-    Coverage, KeyDocument, KeyDocuments, NoDocuments, Proof, Prove, Rejection, Request,
-    SignatureProblem,
+    Coverage, KeyDocument, KeyDocuments, NoDocuments, Proof, Rejection, Request, SignatureProblem,
+    Verify,
 };
 use serde_json::Value;
 
@@ -70,7 +70,7 @@ fn two_messages_with_one_token_are_two_events() {
 #[derive(Debug)]
 struct MagicWord;
 
-impl Prove for MagicWord {
+impl Verify for MagicWord {
     fn prove(
         &self,
         request: &Request<'_>,
@@ -104,7 +104,7 @@ impl Prove for MagicWord {
 fn a_source_can_be_proven_by_code_of_ones_own() {
     let source = build("id = \"own\"\nunsigned = true\nmap = { event_id = \"/id\" }");
     assert!(!source.is_signed());
-    let source = source.proven_by(Arc::new(MagicWord));
+    let source = source.verified_by(Arc::new(MagicWord));
     assert!(source.is_signed() && !source.has_replay_guard());
     let body = Bytes::from_static(b"{\"id\":\"e\"}");
     let outcome = |word: Option<&'static str>| {
@@ -142,7 +142,7 @@ fn what_a_source_says_replaces_what_its_preset_says() {
     );
     let body =
         Bytes::from_static(b"{\"id\":\"not-this\",\"type\":\"t\",\"data\":{\"id\":\"this\",\"object\":{\"id\":\"c\"}}}");
-    let headers = source.prover().unwrap().sign(&body, 0).unwrap();
+    let headers = source.verifier().unwrap().sign(&body, 0).unwrap();
     let verified = source
         .verify(&Request::post(&headers, &body), 0, &NoDocuments)
         .unwrap();

@@ -3,8 +3,8 @@
 use sekali::changes;
 use sekali::reason::Role;
 use sekali::store::{
-    Act, Concern, FindRequest, Finished, ListGaps, Once, Person, ReadConcerns, ReadDepth,
-    ReadLatency, ReadLatest, Recorded, RequestKey,
+    AlertCondition, AuditEntry, FindRequest, Finished, IdempotentChange, ListGaps, Person,
+    ReadAlertConditions, ReadDepth, ReadLatency, ReadLatest, Recorded, RequestKey,
 };
 use sekali::{Error, Outcome};
 
@@ -20,10 +20,10 @@ async fn a_request_that_is_repeated_changes_nothing_more() {
         key: key.to_owned(),
         request_hash,
     };
-    let change = |key: &str, hash, count| Once {
+    let change = |key: &str, hash, count| IdempotentChange {
         request: Some(request(key, [hash; 32])),
         change: Recorded {
-            act: Act {
+            act: AuditEntry {
                 person: Person {
                     token_id: "a".to_owned(),
                     name: "ada".to_owned(),
@@ -109,7 +109,10 @@ async fn what_waits_for_earlier_versions_is_listed_until_they_come() {
 async fn what_a_person_should_look_at_is_counted_with_the_time_of_the_last() {
     let rig = Rig::start(&docs("retry = { max_attempts = 1 }")).await;
     let store = rig.engine.store();
-    assert_eq!(store.read(ReadConcerns).await.unwrap(), Default::default());
+    assert_eq!(
+        store.read(ReadAlertConditions).await.unwrap(),
+        Default::default()
+    );
     rig.accept("docs", titled("e", "d", 1, "one")).await;
     assert_eq!(
         rig.send("docs", titled("e", "d", 1, "two")).await,
@@ -127,8 +130,8 @@ async fn what_a_person_should_look_at_is_counted_with_the_time_of_the_last() {
     let depth = &store.read(ReadDepth).await.unwrap().sources["docs"];
     let last_dead_at = Some(START_MS + 2 * 60_000);
     assert_eq!((depth.dead_letters, depth.last_dead_at), (2, last_dead_at));
-    let variants = store.read(ReadConcerns).await.unwrap().variants;
-    let one = Concern {
+    let variants = store.read(ReadAlertConditions).await.unwrap().variants;
+    let one = AlertCondition {
         count: 1,
         latest_at: START_MS,
     };

@@ -3,7 +3,7 @@
 use sekali::reason::ReplayStatus;
 use sekali::store::{ChangeReplay, FindSpan, NextEvents, StartReplay};
 
-use super::By;
+use super::Actor;
 use crate::admin::Admin;
 use crate::admin::input::Which;
 use crate::admin::problem::Problem;
@@ -14,7 +14,7 @@ const COUNTED_AT_ONCE: usize = 5_000;
 const MOST_COUNTED: usize = 1_000_000;
 
 /// What a replay does with its events.
-pub(in crate::admin) struct Again {
+pub(in crate::admin) struct ReplayTarget {
     pub(in crate::admin) destination: Option<String>,
     pub(in crate::admin) force: bool,
     pub(in crate::admin) per_second: i64,
@@ -45,9 +45,9 @@ impl Admin {
     /// Starts a replay, and returns what it is called.
     pub(in crate::admin) async fn replay(
         &self,
-        by: &By,
+        by: &Actor,
         which: &Which,
-        again: Again,
+        again: ReplayTarget,
     ) -> Result<String, Problem> {
         let reason = by.why.clone();
         let reason = reason
@@ -76,7 +76,7 @@ impl Admin {
     /// Pauses a replay, goes on with it or ends it.
     pub(in crate::admin) async fn change_replay(
         &self,
-        by: &By,
+        by: &Actor,
         id: &str,
         to: ReplayStatus,
     ) -> Result<(), Problem> {

@@ -18,7 +18,7 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::admin::Admin;
-use crate::admin::acts::By;
+use crate::admin::acts::Actor;
 use crate::admin::input::{fields, read};
 use crate::admin::problem::Problem;
 use crate::http::whole;
@@ -29,13 +29,13 @@ const MAX_BODY_BYTES: usize = 64 << 10;
 /// What an endpoint gets: who asks, and for what.
 pub(super) struct Asked<Q> {
     pub(super) admin: Arc<Admin>,
-    pub(super) by: By,
+    pub(super) by: Actor,
     pub(super) input: Q,
 }
 
 /// What an endpoint takes, from its path and from its query or its JSON.
-pub(super) trait Input: DeserializeOwned + JsonSchema + Send + 'static {}
-impl<T: DeserializeOwned + JsonSchema + Send + 'static> Input for T {}
+pub(super) trait EndpointInput: DeserializeOwned + JsonSchema + Send + 'static {}
+impl<T: DeserializeOwned + JsonSchema + Send + 'static> EndpointInput for T {}
 
 /// What an endpoint gives.
 pub(super) trait Output: Serialize + JsonSchema + 'static {}
@@ -64,7 +64,7 @@ impl Endpoints {
     /// Adds one that only reads; every role may ask it.
     pub(super) fn get<Q, A, F>(self, path: &str, about: &str, answer: fn(Asked<Q>) -> F) -> Self
     where
-        Q: Input,
+        Q: EndpointInput,
         A: Output,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
@@ -74,7 +74,7 @@ impl Endpoints {
     /// Adds one that changes something; it needs an operator.
     pub(super) fn post<Q, A, F>(self, path: &str, about: &str, answer: fn(Asked<Q>) -> F) -> Self
     where
-        Q: Input,
+        Q: EndpointInput,
         A: Output,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
@@ -89,7 +89,7 @@ impl Endpoints {
         answer: fn(Asked<Q>) -> F,
     ) -> Self
     where
-        Q: Input,
+        Q: EndpointInput,
         A: Output,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
@@ -143,7 +143,7 @@ impl Endpoints {
 }
 
 /// Reads who asks for what.
-async fn asked<Q: Input>(admin: Arc<Admin>, request: Request) -> Result<Asked<Q>, Problem> {
+async fn asked<Q: EndpointInput>(admin: Arc<Admin>, request: Request) -> Result<Asked<Q>, Problem> {
     let person = admin.caller(request.headers()).await?;
     let is_change = request.method() == Method::POST;
     if is_change && person.role != Role::Operator {
@@ -151,7 +151,7 @@ async fn asked<Q: Input>(admin: Arc<Admin>, request: Request) -> Result<Asked<Q>
     }
     let invalid = |error: String| Problem::invalid(error);
     let (mut parts, body) = request.into_parts();
-    let mut by = By::of(person);
+    let mut by = Actor::of(person);
     let path = RawPathParams::from_request_parts(&mut parts, &())
         .await
         .map_err(|error| invalid(error.to_string()))?;
@@ -209,7 +209,7 @@ fn written(answer: &impl Serialize) -> Response {
 }
 
 /// Describes an endpoint after OpenAPI 3.1.
-fn describe<Q: Input, A: Output>(
+fn describe<Q: EndpointInput, A: Output>(
     schemas: &mut SchemaGenerator,
     method: &Method,
     (path, about): (&str, &str),

@@ -6,10 +6,10 @@ use sekali::event::EntityKey;
 use sekali::store::{EntityHistory, EntityRow, ListEntities, ListGaps, ShowEntity, WaitingEntity};
 use serde::{Deserialize, Serialize};
 
-use super::Answer;
+use super::ApiResult;
 use super::endpoint::{Asked, Endpoints};
 use crate::admin::Admin;
-use crate::admin::acts::By;
+use crate::admin::acts::Actor;
 use crate::admin::input::rows;
 use crate::hidden::hide_in_rows;
 
@@ -43,7 +43,7 @@ struct WhichGaps {
     limit: Option<i64>,
 }
 
-async fn gaps(asked: Asked<WhichGaps>) -> Answer<Vec<WaitingEntity>> {
+async fn gaps(asked: Asked<WhichGaps>) -> ApiResult<Vec<WaitingEntity>> {
     let list = ListGaps {
         source: asked.input.source,
         limit: rows(asked.input.limit)?,
@@ -73,7 +73,7 @@ pub(in crate::admin) struct WhichEntities {
 }
 
 impl WhichEntities {
-    pub(in crate::admin) fn list(self) -> Answer<ListEntities> {
+    pub(in crate::admin) fn list(self) -> ApiResult<ListEntities> {
         Ok(ListEntities {
             source: self.source,
             scope: self.scope,
@@ -84,7 +84,7 @@ impl WhichEntities {
     }
 }
 
-async fn entities(asked: Asked<WhichEntities>) -> Answer<Vec<EntityRow>> {
+async fn entities(asked: Asked<WhichEntities>) -> ApiResult<Vec<EntityRow>> {
     Ok(asked.admin.store.read(asked.input.list()?).await?)
 }
 
@@ -118,7 +118,7 @@ pub(in crate::admin) struct Entity {
 
 impl Admin {
     /// Reads an entity, and what was asked for beside it.
-    pub(in crate::admin) async fn entity(&self, by: &By, one: OneEntity) -> Answer<Entity> {
+    pub(in crate::admin) async fn entity(&self, by: &Actor, one: OneEntity) -> ApiResult<Entity> {
         let show = ShowEntity {
             entity: EntityKey {
                 source: one.source.into(),
@@ -138,6 +138,6 @@ impl Admin {
     }
 }
 
-async fn entity(asked: Asked<OneEntity>) -> Answer<Entity> {
+async fn entity(asked: Asked<OneEntity>) -> ApiResult<Entity> {
     asked.admin.entity(&asked.by, asked.input).await
 }

@@ -5,7 +5,7 @@ use sekali::store::{EventRow, Story};
 use serde::{Deserialize, Serialize};
 
 use super::endpoint::{Asked, Endpoints};
-use super::{Answer, Changed};
+use super::{ApiResult, Changed};
 use crate::admin::Admin;
 use crate::admin::input::Which;
 use crate::admin::problem::Problem;
@@ -47,7 +47,7 @@ struct Events {
     next: Option<i64>,
 }
 
-async fn events(asked: Asked<Which>) -> Answer<Events> {
+async fn events(asked: Asked<Which>) -> ApiResult<Events> {
     let page = asked.admin.events(&asked.by, &asked.input).await?;
     Ok(Events {
         events: page.events,
@@ -77,7 +77,7 @@ struct Told {
     body: Option<String>,
 }
 
-async fn event(asked: Asked<One>) -> Answer<Told> {
+async fn event(asked: Asked<One>) -> ApiResult<Told> {
     let Asked { admin, by, input } = asked;
     let story = admin.story(&input.id, input.source.as_deref()).await?;
     let mut shown = None;
@@ -100,7 +100,7 @@ struct RedriveAll {
     why: Option<String>,
 }
 
-async fn redrive(asked: Asked<RedriveAll>) -> Answer<Changed> {
+async fn redrive(asked: Asked<RedriveAll>) -> ApiResult<Changed> {
     let RedriveAll { which, why } = asked.input;
     let by = asked.by.because(why);
     let count = asked.admin.redrive_all(&by, &which).await?;
@@ -122,7 +122,7 @@ struct RedriveOne {
     why: Option<String>,
 }
 
-async fn redrive_one(asked: Asked<RedriveOne>) -> Answer<Changed> {
+async fn redrive_one(asked: Asked<RedriveOne>) -> ApiResult<Changed> {
     let (admin, input) = (asked.admin, asked.input);
     let story = admin.story(&input.id, input.source.as_deref()).await?;
     let by = asked.by.because(input.why);
@@ -145,7 +145,7 @@ struct Variant {
 }
 
 impl Variant {
-    async fn story(&self, admin: &Admin) -> Answer<(Story, i64)> {
+    async fn story(&self, admin: &Admin) -> ApiResult<(Story, i64)> {
         let number = self
             .variant
             .parse()
@@ -154,14 +154,14 @@ impl Variant {
     }
 }
 
-async fn accept(asked: Asked<Variant>) -> Answer<Changed> {
+async fn accept(asked: Asked<Variant>) -> ApiResult<Changed> {
     let (story, variant) = asked.input.story(&asked.admin).await?;
     let by = asked.by.because(asked.input.why);
     asked.admin.accept(&by, &story, variant).await?;
     Ok(Changed { count: 1 })
 }
 
-async fn dismiss(asked: Asked<Variant>) -> Answer<Changed> {
+async fn dismiss(asked: Asked<Variant>) -> ApiResult<Changed> {
     let (story, variant) = asked.input.story(&asked.admin).await?;
     let by = asked.by.because(asked.input.why);
     asked.admin.dismiss(&by, &story, variant).await?;

@@ -12,7 +12,7 @@ use sekali::store::{ListActs, ListReplays, ListVariants, ReplayRow};
 use super::parts::{at, button, form_key, part, status, table, text, why};
 use super::{answered, done, query, shown};
 use crate::admin::Admin;
-use crate::admin::acts::{Again, By};
+use crate::admin::acts::{Actor, ReplayTarget};
 use crate::admin::api::replay_step;
 use crate::admin::input::{Which, read};
 use crate::admin::people::Visitor;
@@ -64,7 +64,7 @@ pub(super) async fn test_destination(
 ) -> Response {
     answered(&admin, request, "Destinations", async |form| {
         // Whoever has the page loaded again wants another try, not the answer of the last one.
-        let by = By {
+        let by = Actor {
             request: None,
             ..form.by()
         };
@@ -196,7 +196,7 @@ pub(super) async fn start_replay(State(admin): State<Arc<Admin>>, request: Reque
         let own = ["source", "type", "since", "until"];
         let fields = form.fields.clone().into_iter();
         let which: Which = read(fields.filter(|(name, _)| own.contains(&name.as_str())))?;
-        let again = Again {
+        let again = ReplayTarget {
             destination: form.get("destination"),
             force: form.get("force").is_some(),
             per_second: PER_SECOND,

@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
-use sekali::store::{Answered, WrongSignatures};
+use sekali::store::{AnswerLatency, WrongSignatures};
 
 use super::parts::{status, table, text};
 use crate::admin::Admin;
@@ -94,7 +94,7 @@ fn sources(overview: &Overview) -> Vec<Vec<Markup>> {
 
 fn answered(overview: &Overview) -> Vec<Vec<Markup>> {
     let ms = |us: i64| text(format!("{:.1} ms", us as f64 / 1000.0));
-    let row = |(name, answered): (&String, &Answered)| {
+    let row = |(name, answered): (&String, &AnswerLatency)| {
         vec![
             text(name),
             text(answered.deliveries),
@@ -108,7 +108,7 @@ fn answered(overview: &Overview) -> Vec<Vec<Markup>> {
 }
 
 fn destinations(overview: &Overview) -> Vec<Vec<Markup>> {
-    let row = |(name, depth): (&String, &sekali::store::LineDepth)| {
+    let row = |(name, depth): (&String, &sekali::store::QueueDepth)| {
         vec![text(name), text(depth.pending), text(depth.dead_letters)]
     };
     overview.outbox.iter().map(row).collect()

@@ -9,10 +9,10 @@ use sekali::{Error, Store};
 use super::trouble::KINDS;
 use super::{EVENTS, EXPECTED};
 use crate::cli::output;
-use crate::cli::traffic::Reply;
+use crate::cli::traffic::SendReply;
 
 /// Prints what was sent, answered and made of it, and tells whether the documents are the expected ones.
-pub(super) async fn report(store: &Store, replies: &[Reply]) -> anyhow::Result<bool> {
+pub(super) async fn report(store: &Store, replies: &[SendReply]) -> anyhow::Result<bool> {
     print_table(replies);
     let statuses = store
         .read(Query(
@@ -59,7 +59,7 @@ pub(super) async fn report(store: &Store, replies: &[Reply]) -> anyhow::Result<b
 }
 
 /// Prints what was sent, what was answered and what it means, by kind.
-fn print_table(replies: &[Reply]) {
+fn print_table(replies: &[SendReply]) {
     let mut rows = Vec::new();
     for (kind, meaning) in KINDS {
         let mut answers: BTreeMap<String, usize> = BTreeMap::new();

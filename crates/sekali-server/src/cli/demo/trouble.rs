@@ -4,11 +4,11 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
 use sekali::Clock;
-use sekali_verify::{Pointer, Prover};
+use sekali_verify::{Pointer, Verifier};
 
 use super::super::send::event_id;
-use super::super::send::standard_prover;
-use super::super::traffic::Outgoing;
+use super::super::send::standard_verifier;
+use super::super::traffic::SignedRequest;
 
 /// Obviously no secret of anybody's.
 const SECRET: &str = "demo-secret-for-loopback-only";
@@ -41,15 +41,15 @@ pub(super) const KINDS: &[(&str, &str)] = &[
 ];
 
 /// The requests of a run.
-pub(super) struct Trouble {
+pub(super) struct DemoTraffic {
     events: Vec<(String, Bytes)>,
-    sender: Prover,
-    forger: Prover,
-    requests: Vec<Outgoing>,
+    sender: Verifier,
+    forger: Verifier,
+    requests: Vec<SignedRequest>,
     with_variants: String,
 }
 
-impl Trouble {
+impl DemoTraffic {
     pub(super) fn new(lines: &str, seed: u64) -> anyhow::Result<Self> {
         let pointer: Pointer = "/event_id".parse()?;
         let event = |line: &str| {
@@ -62,8 +62,8 @@ impl Trouble {
             .collect::<anyhow::Result<Vec<_>>>()?;
         let mut trouble = Self {
             events,
-            sender: standard_prover(SECRET)?,
-            forger: standard_prover(WRONG_SECRET)?,
+            sender: standard_verifier(SECRET)?,
+            forger: standard_verifier(WRONG_SECRET)?,
             requests: Vec::new(),
             with_variants: String::new(),
         };
@@ -79,7 +79,7 @@ impl Trouble {
         self.events.len()
     }
 
-    pub(super) fn requests(&self) -> Vec<Outgoing> {
+    pub(super) fn requests(&self) -> Vec<SignedRequest> {
         self.requests.clone()
     }
 
@@ -87,10 +87,15 @@ impl Trouble {
         &self.with_variants
     }
 
-    fn signed(&self, kind: &'static str, (id, body): &(String, Bytes), at_ms: i64) -> Outgoing {
+    fn signed(
+        &self,
+        kind: &'static str,
+        (id, body): &(String, Bytes),
+        at_ms: i64,
+    ) -> SignedRequest {
         let mut headers = self.sender.sign(body, at_ms).unwrap_or_default();
         headers.extend(HeaderValue::from_str(id).ok().map(|id| (ID_HEADER, id)));
-        Outgoing {
+        SignedRequest {
             headers,
             body: body.clone(),
             path: None,
@@ -144,7 +149,7 @@ impl Trouble {
     }
 
     /// One more delivery of an event that is known by then.
-    fn again(&self, order: &[usize], dice: &mut fastrand::Rng, now_ms: i64) -> Outgoing {
+    fn again(&self, order: &[usize], dice: &mut fastrand::Rng, now_ms: i64) -> SignedRequest {
         let (id, body) = &self.events[order[dice.usize(..order.len())]];
         match dice.u8(..) % 4 {
             0 => self.signed(
@@ -170,11 +175,11 @@ impl Trouble {
         }
     }
 
-    fn forged(&self, (id, body): &(String, Bytes), now_ms: i64) -> anyhow::Result<Outgoing> {
+    fn forged(&self, (id, body): &(String, Bytes), now_ms: i64) -> anyhow::Result<SignedRequest> {
         let body = newer(body);
         let mut headers = self.forger.sign(&body, now_ms)?;
         headers.insert(ID_HEADER, HeaderValue::from_str(&format!("{id}_forged"))?);
-        Ok(Outgoing {
+        Ok(SignedRequest {
             headers,
             body,
             path: None,
@@ -182,24 +187,24 @@ impl Trouble {
         })
     }
 
-    fn tampered(&self, event: &(String, Bytes), now_ms: i64) -> Outgoing {
-        Outgoing {
+    fn tampered(&self, event: &(String, Bytes), now_ms: i64) -> SignedRequest {
+        SignedRequest {
             body: newer(&event.1),
             ..self.signed("tampered", event, now_ms)
         }
     }
 
-    fn expired(&self, (id, body): &(String, Bytes), at_ms: i64) -> Outgoing {
+    fn expired(&self, (id, body): &(String, Bytes), at_ms: i64) -> SignedRequest {
         let unknown = format!("{id}_expired");
         let body = String::from_utf8_lossy(&newer(body)).replace(id.as_str(), &unknown);
         self.signed("expired", &(unknown, body.into()), at_ms)
     }
 
-    fn other_body(&self, (id, body): &(String, Bytes), now_ms: i64) -> Outgoing {
+    fn other_body(&self, (id, body): &(String, Bytes), now_ms: i64) -> SignedRequest {
         self.signed("other body, known id", &(id.clone(), newer(body)), now_ms)
     }
 
-    fn under_another_id(&self, (id, body): &(String, Bytes), now_ms: i64) -> Outgoing {
+    fn under_another_id(&self, (id, body): &(String, Bytes), now_ms: i64) -> SignedRequest {
         self.signed(
             "replay under another id",
             &(format!("{id}_again"), body.clone()),

@@ -8,8 +8,8 @@ use sekali::identify::restore;
 use sekali::store::{AcceptVariant, Erase, Redrive, ShowEvent};
 use sekali::{Error, Store};
 
-use super::One;
-use super::filter::Filter;
+use super::EventArgs;
+use super::filter::FilterArgs;
 use crate::cli::{ConfigArgs, DONE, output};
 use crate::redrive::{expect_unfinished, redrive_all};
 use crate::run;
@@ -21,7 +21,7 @@ pub(crate) struct RedriveArgs {
     /// Ids of events, or `#` and their numbers; without one, a filter chooses
     ids: Vec<String>,
     #[command(flatten)]
-    filter: Filter,
+    filter: FilterArgs,
     /// Only say how many events it would be
     #[arg(long)]
     dry_run: bool,
@@ -79,7 +79,7 @@ fn say_redriven(count: usize, dry_run: bool) {
 #[derive(Debug, Args)]
 pub(crate) struct Accept {
     #[command(flatten)]
-    one: One,
+    one: EventArgs,
     /// The number of the variant, as `events show` gives it
     #[arg(long, value_name = "NUMBER")]
     variant: i64,
@@ -117,7 +117,7 @@ impl Accept {
 #[derive(Debug, Args)]
 pub(crate) struct EraseArgs {
     #[command(flatten)]
-    one: One,
+    one: EventArgs,
     /// Erase without asking
     #[arg(long)]
     yes: bool,

@@ -10,7 +10,7 @@ use sekali::store::{EventRow, StoredEvent};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::walk::Chosen;
+use super::walk::EventSelection;
 use crate::body::without_private;
 use crate::cli::output::{time, time_ns};
 use crate::cli::{ConfigArgs, DONE, output};
@@ -33,7 +33,7 @@ pub(crate) struct Export {
     #[command(flatten)]
     config: ConfigArgs,
     #[command(flatten)]
-    chosen: Chosen,
+    chosen: EventSelection,
     /// What the lines look like
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -47,7 +47,7 @@ pub(crate) struct Export {
 
 /// An event as this receiver knows it.
 #[derive(Serialize)]
-struct Line<'e> {
+struct ExportedEvent<'e> {
     #[serde(flatten)]
     event: &'e EventRow,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -121,9 +121,9 @@ fn is_over(error: &anyhow::Error) -> bool {
     error.is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
 }
 
-fn line(event: &StoredEvent) -> Line<'_> {
+fn line(event: &StoredEvent) -> ExportedEvent<'_> {
     let (body, body_base64) = event.body.as_deref().map(embed).unwrap_or_default();
-    Line {
+    ExportedEvent {
         event: &event.row,
         headers: RawValue::from_string(event.headers.clone()).ok(),
         body,

@@ -8,7 +8,7 @@ use sekali::{Clock, Reason, Status};
 
 /// Which events.
 #[derive(Debug, Args)]
-pub(super) struct Filter {
+pub(super) struct FilterArgs {
     /// Only events of this source
     #[arg(long)]
     pub(super) source: Option<String>,
@@ -69,7 +69,7 @@ pub(crate) fn parse_time(text: &str) -> Result<i64, String> {
     Ok(Clock::System.now_ms().saturating_sub(back_ms))
 }
 
-impl Filter {
+impl FilterArgs {
     /// Asks for the events below a number.
     pub(super) fn page(&self, before_seq: Option<i64>, limit: i64) -> anyhow::Result<ListEvents> {
         Ok(ListEvents {

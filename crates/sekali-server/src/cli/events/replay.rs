@@ -5,7 +5,7 @@ use clap::Args;
 use sekali::Error;
 use sekali::store::{Redrive, ShowEvent, StartReplay};
 
-use super::walk::Chosen;
+use super::walk::EventSelection;
 use crate::cli::{ConfigArgs, DONE, output};
 use crate::config::{Config, environment};
 use crate::run;
@@ -18,7 +18,7 @@ pub(crate) struct Replay {
     #[arg(value_name = "ID", conflicts_with_all = ["to", "payload", "per_second", "dry_run"])]
     event: Option<String>,
     #[command(flatten)]
-    chosen: Chosen,
+    chosen: EventSelection,
     /// Hand the events on to this destination anew, instead of applying them
     #[arg(long, value_name = "DESTINATION")]
     to: Option<String>,

@@ -4,7 +4,7 @@ use clap::Args;
 use sekali::Reason;
 use sekali::store::{EventRow, Story, VariantRow};
 
-use super::One;
+use super::EventArgs;
 use crate::body::without_private;
 use crate::cli::output::{or_dash, time, time_ns};
 use crate::cli::{DONE, entities, messages, output};
@@ -12,9 +12,9 @@ use crate::decision::columns_note;
 use crate::hidden::hide_in;
 
 #[derive(Debug, Args)]
-pub(crate) struct Show {
+pub(crate) struct ShowEventArgs {
     #[command(flatten)]
-    one: One,
+    one: EventArgs,
     /// Print the body, too
     #[arg(long)]
     body: bool,
@@ -23,7 +23,7 @@ pub(crate) struct Show {
     json: bool,
 }
 
-impl Show {
+impl ShowEventArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let (store, mut story) = self.one.find().await?;
         let config = self.one.config.load()?;

@@ -7,7 +7,7 @@ use clap::Args;
 use sekali::Store;
 use sekali::store::EventRow;
 
-use super::filter::Filter;
+use super::filter::FilterArgs;
 use crate::cli::output::{self, or_dash, time};
 use crate::cli::{ConfigArgs, DONE};
 use crate::config::Config;
@@ -21,11 +21,11 @@ const NEWEST: i64 = 1000;
 
 /// Show events as they come, until it is interrupted; one that is applied later is shown again then.
 #[derive(Debug, Args)]
-pub(crate) struct Tail {
+pub(crate) struct TailArgs {
     #[command(flatten)]
     config: ConfigArgs,
     #[command(flatten)]
-    filter: Filter,
+    filter: FilterArgs,
     /// How many events that are there already are shown first
     #[arg(short = 'n', long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(0..=1000))]
     lines: u16,
@@ -34,7 +34,7 @@ pub(crate) struct Tail {
     json: bool,
 }
 
-impl Tail {
+impl TailArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load_about(self.filter.source.as_deref())?;
         let store = run::open_store(&config).await?;

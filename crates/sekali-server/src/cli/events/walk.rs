@@ -7,7 +7,7 @@ use sekali::Store;
 use sekali::effect::Filter as PayloadFilter;
 use sekali::store::{EventFilter, FindSpan, NextEvents, ReadEvents, StoredEvent};
 
-use super::filter::Filter;
+use super::filter::FilterArgs;
 use crate::cli::matches_where;
 
 /// How many numbers are asked for at once.
@@ -15,17 +15,17 @@ const LEN: usize = 5_000;
 
 /// Which events, also by what their bodies say.
 #[derive(Debug, Args)]
-pub(super) struct Chosen {
+pub(super) struct EventSelection {
     #[command(flatten)]
-    pub(super) filter: Filter,
+    pub(super) filter: FilterArgs,
     /// Only events for whose bodies this filter of jq holds: '.data.status == "paid"'
     #[arg(long = "where", value_name = "JQ")]
     pub(super) payload: Option<String>,
 }
 
-impl Chosen {
+impl EventSelection {
     /// Begins at the oldest event.
-    pub(super) async fn walk<'s>(&self, store: &'s Store) -> anyhow::Result<Walk<'s>> {
+    pub(super) async fn walk<'s>(&self, store: &'s Store) -> anyhow::Result<EventScan<'s>> {
         let payload = self
             .payload
             .as_deref()
@@ -37,7 +37,7 @@ impl Chosen {
             filter: filter.clone(),
         };
         let (from, below) = store.read(span).await?;
-        Ok(Walk {
+        Ok(EventScan {
             store,
             filter,
             payload,
@@ -49,7 +49,7 @@ impl Chosen {
 }
 
 /// A way through the events.
-pub(super) struct Walk<'s> {
+pub(super) struct EventScan<'s> {
     store: &'s Store,
     filter: EventFilter,
     payload: Option<PayloadFilter>,
@@ -58,7 +58,7 @@ pub(super) struct Walk<'s> {
     progress: ProgressBar,
 }
 
-impl Walk<'_> {
+impl EventScan<'_> {
     /// Returns the next numbers; none at the end.
     async fn numbers(&mut self) -> anyhow::Result<Option<Vec<i64>>> {
         if self.from >= self.below {

@@ -6,8 +6,8 @@ use anyhow::Context as _;
 use sekali_verify::{Preset, Revision, Scheme};
 
 use super::effects::effects;
-use super::plan::Plan;
-use super::sample::Sample;
+use super::plan::InitPlan;
+use super::sample::SamplePayload;
 use super::{Init, quoted};
 
 /// What is written, and what there is to do then.
@@ -49,14 +49,14 @@ pub(super) async fn make(init: &Init, setup: &str) -> anyhow::Result<Made> {
     let sample = init
         .sample
         .as_deref()
-        .map(|path| Sample::read(path, preset))
+        .map(|path| SamplePayload::read(path, preset))
         .transpose()?;
     let plan = match (&init.table, &sample, preset) {
         (None, None, None) => return Ok(Made::template(&config)),
         (None, None, Some(_)) => None,
-        _ => Some(Plan::new(init, preset, sample.as_ref()).await?),
+        _ => Some(InitPlan::new(init, preset, sample.as_ref()).await?),
     };
-    if let Some(Plan {
+    if let Some(InitPlan {
         table,
         schema: Some(_),
         ..

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use sekali::effect::matches_pattern;
-use sekali_verify::{FieldKind, Missing, PayloadObject, Place, Places, Preset};
+use sekali_verify::{FieldKind, Missing, PayloadObject, Preset, ValueSource, ValueSources};
 
 use super::columns::ENTITY_ID;
 
@@ -157,8 +157,13 @@ pub(super) fn id_places(preset: &Preset, object: &str) -> Vec<String> {
     let mut places: Vec<String> = ruled
         .or(preset.map.entity_id.as_ref())
         .into_iter()
-        .flat_map(Places::all)
-        .filter(|place| matches!(place, Place::Body(_) | Place::Form(_) | Place::Xml(_)))
+        .flat_map(ValueSources::all)
+        .filter(|place| {
+            matches!(
+                place,
+                ValueSource::Body(_) | ValueSource::Form(_) | ValueSource::Xml(_)
+            )
+        })
         .map(ToString::to_string)
         .collect();
     places.sort_by_key(|place| !place.split('/').any(|step| plain(step) == plain(object)));

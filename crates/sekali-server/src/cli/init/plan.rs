@@ -12,11 +12,11 @@ use super::Init;
 use super::columns::{ENTITY_ID, Matcher, RowMap};
 use super::new_table::NewTable;
 use super::object::Object;
-use super::sample::Sample;
+use super::sample::SamplePayload;
 use crate::config::Config;
 use crate::run;
 
-pub(super) struct Plan {
+pub(super) struct InitPlan {
     pub(super) table: String,
     pub(super) object: Object,
     pub(super) map: RowMap,
@@ -26,11 +26,11 @@ pub(super) struct Plan {
     similar: Option<String>,
 }
 
-impl Plan {
+impl InitPlan {
     pub(super) async fn new(
         init: &Init,
         preset: Option<&Preset>,
-        sample: Option<&Sample>,
+        sample: Option<&SamplePayload>,
     ) -> anyhow::Result<Self> {
         anyhow::ensure!(
             preset.is_none() || init.table.is_some(),
@@ -75,7 +75,7 @@ impl Plan {
     }
 
     /// Describes the row that events will write, and what is left to the user.
-    pub(super) fn summary(&self, sample: Option<&Sample>) -> String {
+    pub(super) fn summary(&self, sample: Option<&SamplePayload>) -> String {
         let Self {
             table, object, map, ..
         } = self;
@@ -157,7 +157,7 @@ fn find_object(
     table_name: &str,
     table: Option<&Table>,
     preset: Option<&Preset>,
-    sample: Option<&Sample>,
+    sample: Option<&SamplePayload>,
 ) -> anyhow::Result<Object> {
     let name = singular(&unqualified(init.object.as_deref().unwrap_or(table_name)));
     let Some(preset) = preset else {

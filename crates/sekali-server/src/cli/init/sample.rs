@@ -12,11 +12,11 @@ use super::object::{Field, Object, id_places, plain};
 use super::quoted;
 
 /// Every member of a JSON document, at any depth. Of a list, only the first element is looked at.
-pub(super) struct Sample {
-    members: Vec<Member>,
+pub(super) struct SamplePayload {
+    members: Vec<SampleMember>,
 }
 
-struct Member {
+struct SampleMember {
     /// The pointer of the object that has it, with a slash at its end.
     parent: String,
     pointer: String,
@@ -25,7 +25,7 @@ struct Member {
     value: Option<String>,
 }
 
-impl Sample {
+impl SamplePayload {
     pub(super) fn read(path: &Path, preset: Option<&Preset>) -> anyhow::Result<Self> {
         let name = path.display();
         let body =
@@ -65,7 +65,7 @@ impl Sample {
             .filter(|(name, _)| !name.contains(['{', '*']))
         {
             let pointer = format!("{parent}{}", name.replace('~', "~0").replace('/', "~1"));
-            self.members.push(Member {
+            self.members.push(SampleMember {
                 parent: parent.to_owned(),
                 pointer: pointer.clone(),
                 kind: kind_of(json),
@@ -87,7 +87,7 @@ impl Sample {
     }
 
     /// Finds the first of some names that an object has with a text or a number.
-    fn find(&self, parent: &str, names: &[&str]) -> Option<&Member> {
+    fn find(&self, parent: &str, names: &[&str]) -> Option<&SampleMember> {
         names.iter().find_map(|name| {
             self.members.iter().find(|member| {
                 let is_scalar = member.value.is_some() && member.kind != Some(FieldKind::Json);
@@ -162,7 +162,7 @@ impl Sample {
             .chain(["id", "uuid"])
             .collect();
         ids.dedup();
-        let likelihood = |id: &&Member| {
+        let likelihood = |id: &&SampleMember| {
             let known = columns.iter().filter(|column| {
                 !column.is_primary && self.find(&id.parent, &[&column.name]).is_some()
             });
@@ -213,12 +213,12 @@ impl Sample {
         })
     }
 
-    fn event_type(&self) -> Option<&Member> {
+    fn event_type(&self) -> Option<&SampleMember> {
         self.find("/", &["event_type", "event_name", "event", "type", "topic"])
     }
 
     /// Finds when the event happened. A time of creation is the event's only if the object is nested in an envelope.
-    fn time(&self, at: &str) -> Option<&Member> {
+    fn time(&self, at: &str) -> Option<&SampleMember> {
         [
             self.find("/", &["occurred_at", "event_time"]),
             self.find(at, &["updated_at", "updated", "modified_at"]),
@@ -294,7 +294,7 @@ fn kind_of(json: &Json<'_>) -> Option<FieldKind> {
     })
 }
 
-fn unix_unit(member: &Member) -> Option<&'static str> {
+fn unix_unit(member: &SampleMember) -> Option<&'static str> {
     match (member.kind?, member.value.as_ref()?.len()) {
         (FieldKind::Integer, 10) => Some("seconds"),
         (FieldKind::Integer, 13) => Some("millis"),

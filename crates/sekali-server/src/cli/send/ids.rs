@@ -2,23 +2,23 @@
 
 use anyhow::Context as _;
 use http::HeaderName;
-use sekali_verify::{Json, Place, Pointer};
+use sekali_verify::{Json, Pointer, ValueSource};
 use sha2::{Digest as _, Sha256};
 
 /// Where a receiver looks for the event id.
-pub(super) struct Ids {
+pub(super) struct IdLocation {
     pub(super) header: Option<HeaderName>,
     body: Option<Pointer>,
 }
 
-impl Ids {
+impl IdLocation {
     /// Takes the first header and the first pointer among a receiver's places.
-    pub(super) fn among<'p>(places: impl Iterator<Item = &'p Place>) -> Self {
+    pub(super) fn among<'p>(places: impl Iterator<Item = &'p ValueSource>) -> Self {
         let (mut header, mut body) = (None, None);
         for place in places {
             match place {
-                Place::Header(name) => header = header.or_else(|| Some(name.clone())),
-                Place::Body(path) => body = body.or_else(|| path.pointer().cloned()),
+                ValueSource::Header(name) => header = header.or_else(|| Some(name.clone())),
+                ValueSource::Body(path) => body = body.or_else(|| path.pointer().cloned()),
                 _ => {}
             }
         }

@@ -15,7 +15,7 @@ use crate::cli::output;
 const MAX_EVENT_BYTES: u64 = 256 << 20;
 
 /// A file or standard input, with one event per line or one in all.
-pub(super) struct Input {
+pub(super) struct EventInput {
     reader: BufReader<File>,
     name: String,
     has_lines: bool,
@@ -26,7 +26,7 @@ pub(super) struct Input {
     has_events: bool,
 }
 
-impl Input {
+impl EventInput {
     /// Opens a path; `-` is standard input.
     pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
         let is_stdin = path.as_os_str() == "-";

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, PoisonError};
 
-use sekali::observer::{HandedOn, Observer, Received, Settled};
+use sekali::observer::{DeliveryAttempt, Observer, Received, Settled};
 use sekali::{Clock, Outcome, Status};
 
 use super::{LabelSet, Metrics};
@@ -87,7 +87,7 @@ impl Observer for Metrics {
         log_attempt(&settled);
     }
 
-    fn handed_on(&self, handed_on: HandedOn<'_>) {
+    fn handed_on(&self, handed_on: DeliveryAttempt<'_>) {
         let destination: Arc<str> = handed_on.destination.into();
         let labels = [
             ("destination", destination.clone()),

@@ -31,7 +31,7 @@ fn processing(steps: u64) -> Server {
     ));
     server.restart();
     eventually("the slow event is being processed", || {
-        server.holds_parcels()
+        server.holds_chunks()
     });
     server
 }
@@ -56,7 +56,7 @@ fn attempts(server: &Server, id: &str) -> i64 {
 fn c26_a_killed_process_is_taken_over_at_the_next_start() {
     let mut server = processing(u64::MAX >> 1);
     server.kill9();
-    assert!(server.holds_parcels(), "its lease goes on");
+    assert!(server.holds_chunks(), "its lease goes on");
     assert_eq!(server.status("e1"), "received");
     assert_eq!(server.writes("e1"), 0);
     server.edit("drop trigger order_slow");
@@ -77,7 +77,7 @@ fn c26_a_stop_finishes_the_event_at_hand_and_gives_the_others_back() {
     let held = "select count(*) from webhook_inbox \
         where processing_status = 'processing' or lease_token is not null or lease_until is not null";
     assert_eq!(server.count(held, &[]), 0);
-    assert!(!server.holds_parcels());
+    assert!(!server.holds_chunks());
     assert_eq!(server.status("e1"), "processed", "it was at hand");
     assert_eq!(attempts(&server, "e1"), 1);
     let waiting =

@@ -15,7 +15,7 @@ const DONE: &str = "
     update webhook_inbox set processing_status = 'processed', next_attempt_at = null where source = 'orders';";
 
 /// What is applied behind the answer went through parcels.
-const DONE_IN_PARCELS: &str = "
+const DONE_IN_CHUNKS: &str = "
     insert into webhook_parcels (source, seqs, events, bytes, received_at)
         select 'orders', n, 1, 100, 0 from generate_series(1, 50000) n;
     delete from webhook_parcels;";
@@ -43,7 +43,7 @@ fn c42_each_statement_touches_few_pages_whatever_the_planner_believes() {
         let _snapshot = database.snapshot();
         database.sql(DONE);
         if mode == "async" {
-            database.sql(DONE_IN_PARCELS);
+            database.sql(DONE_IN_CHUNKS);
         }
         let server = start.serve();
         database.sql(beside);

@@ -1,9 +1,9 @@
 //! What somebody tries who has no secret, or only one delivery that was captured.
 
-use sekali_verify::{Outgoing, Prover, Secret, Settings, Window};
+use sekali_verify::{Outgoing, Secret, Settings, Verifier, Window};
 use sha2::{Digest as _, Sha256};
 
-use super::{preset, prover, request, send_as_is, serve, start, stored};
+use super::{preset, request, send_as_is, serve, start, stored, verifier};
 use crate::support::{Server, eventually, now_ms};
 
 fn with(mut request: Outgoing, name: &'static str, value: &str) -> Outgoing {
@@ -46,7 +46,9 @@ fn a_label_makes_no_form_of_signed_json() {
     for name in ["slack", "github"] {
         let asked = request(&server, name, &body);
         let asked = with(asked, "x-github-delivery", "d-1");
-        let signed = prover(preset(name)).sign_request(asked, now_ms()).unwrap();
+        let signed = verifier(preset(name))
+            .sign_request(asked, now_ms())
+            .unwrap();
         let lying = with(signed, "content-type", "application/x-www-form-urlencoded");
         let reply = send_as_is(&server, &lying);
         assert!(reply.status < 300, "{}", reply.says());
@@ -82,7 +84,7 @@ fn token(server: &Server, token: &str) -> u16 {
     };
     let secrets = [Secret::new(token).unwrap()];
     let schemes = &preset("notion").schemes;
-    let sender = Prover::new(schemes, &secrets, Settings::default(), window).unwrap();
+    let sender = Verifier::new(schemes, &secrets, Settings::default(), window).unwrap();
     let body = format!("{{\"verification_token\":\"{token}\"}}");
     let asked = request(server, "notion", &body);
     send_as_is(server, &sender.sign_request(asked, 0).unwrap()).status
@@ -116,7 +118,7 @@ fn what_stands_beside_a_batch_is_bounded() {
     let event =
         r#"{"type":"message","webhookEventId":"w-1","timestamp":1,"source":{"userId":"u"}}"#;
     let body = format!("{{{},\"events\":[{event}]}}", junk.join(","));
-    let signed = prover(preset("line")).sign_request(request(&server, "line", &body), now_ms());
+    let signed = verifier(preset("line")).sign_request(request(&server, "line", &body), now_ms());
     let reply = send_as_is(&server, &signed.unwrap());
     assert!(
         reply.says().ends_with("batch_too_large"),
@@ -131,7 +133,7 @@ fn more_values_than_are_read_are_told_as_that() {
     let server = serve(&[preset("sentry")], "unusable = \"refuse\"");
     let body = format!("[{}1]", "1,".repeat(600_000));
     let asked = with(request(&server, "sentry", &body), "request-id", "r-1");
-    let signed = prover(preset("sentry"))
+    let signed = verifier(preset("sentry"))
         .sign_request(asked, now_ms())
         .unwrap();
     let said = send_as_is(&server, &signed).says();
@@ -147,7 +149,7 @@ fn headers_of_strangers_are_kept_up_to_a_bound() {
     let asked = request(&server, "cloudevents", &body);
     let asked = with(asked, "content-type", "application/cloudevents-batch+json");
     let asked = with(asked, "user-agent", &"a".repeat(20_000));
-    let signed = prover(preset("cloudevents"))
+    let signed = verifier(preset("cloudevents"))
         .sign_request(asked, now_ms())
         .unwrap();
     assert_eq!(send_as_is(&server, &signed).status, 202);

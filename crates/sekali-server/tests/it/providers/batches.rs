@@ -82,7 +82,7 @@ fn adyen_is_told_accepted_for_what_is_stored_and_for_what_is_known() {
         ["p-1:AUTHORISATION:true", "p-2:AUTHORISATION:true"]
     );
     // One item whose signature is wrong condemns them all.
-    let signed = super::prover(preset("adyen"))
+    let signed = super::verifier(preset("adyen"))
         .sign_request(request(&server, "adyen", &body.replace("p-2", "p-3")), 0)
         .unwrap();
     let mut forged = signed.clone();

@@ -1,6 +1,6 @@
 //! `sekali verify`: why does this captured request not verify?
 
-use super::{preset, prover, request, secret, send_as_is, serve};
+use super::{preset, request, secret, send_as_is, serve, verifier};
 use crate::support::{Start, eventually, now_ms};
 
 fn client() -> Start {
@@ -25,7 +25,7 @@ fn raw(signed: &str, body: &str) -> String {
         http::HeaderMap::new(),
         signed.to_owned().into(),
     );
-    let headers = prover(preset("github"))
+    let headers = verifier(preset("github"))
         .sign_request(server, 0)
         .unwrap()
         .headers;
@@ -79,7 +79,7 @@ fn requests_that_were_kept_are_explained_with_their_source() {
     let presets = ["github", "sentry"].map(preset);
     let server = serve(&presets, "keep_rejected = 2");
     let wrong = |body: &str| {
-        let signed = prover(preset("sentry"))
+        let signed = verifier(preset("sentry"))
             .sign_request(request(&server, "sentry", body), now_ms())
             .unwrap();
         let mut moved = request(&server, "github", body);

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use sekali_verify::{Preset, Prover, Scheme, Secret, Settings, Span};
+use sekali_verify::{Preset, Scheme, Secret, Settings, Span, Verifier};
 use serde::Deserialize;
 
-use super::{prover, request, secret, send_as_is, settings};
+use super::{request, secret, send_as_is, settings, verifier};
 use crate::support::{Reply, Server, Start, now_ms};
 
 pub(super) const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures");
@@ -161,9 +161,9 @@ impl Fixture {
             );
         }
         let signer = if self.preset().can_sign() {
-            prover(self.preset())
+            verifier(self.preset())
         } else {
-            Prover::new(
+            Verifier::new(
                 &[Scheme::body_only()],
                 &[Secret::new(STAND_IN_SECRET).unwrap()],
                 Settings::default(),

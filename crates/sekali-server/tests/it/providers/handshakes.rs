@@ -175,7 +175,7 @@ fn notion_s_token_is_shown_to_the_operator_and_nobody_else() {
     let token = "secret_fake_verification_token";
     let table = "[[source]]\nid = \"notion\"\npreset = \"notion\"\n";
     let server = Server::start(table);
-    let sender = sekali_verify::Prover::new(
+    let sender = sekali_verify::Verifier::new(
         &preset("notion").schemes,
         &[sekali_verify::Secret::new(token).unwrap()],
         sekali_verify::Settings::default(),

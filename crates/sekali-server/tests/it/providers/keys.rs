@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
-use sekali_verify::{Prover, Scheme, Secret, Settings, Window};
+use sekali_verify::{Scheme, Secret, Settings, Verifier, Window};
 
 use super::{request, send_as_is, stored};
 use crate::support::{CA, Reply, Server, Start, TlsServer, eventually, now};
@@ -185,7 +185,7 @@ fn subscribe(server: &Server, id: &str, url: &str) {
         past_ms: 1,
         future_ms: 1,
     };
-    let sender = Prover::new(
+    let sender = Verifier::new(
         &[Scheme::body_only()],
         &[secret],
         Settings::default(),

@@ -3,7 +3,7 @@
 use sekali_verify::CannotSign;
 
 use super::fixture::{Case, Fixture};
-use super::{now_ms, preset, prover, request, send, send_as_is, serve, stored};
+use super::{now_ms, preset, request, send, send_as_is, serve, stored, verifier};
 
 #[test]
 fn after_each_pair_the_row_shows_what_the_provider_shows() {
@@ -146,7 +146,7 @@ fn every_preset_stores_a_ping_that_it_never_heard_of() {
             );
             ping.body = "hello=world".into();
         }
-        let signed = match prover(preset).sign_request(ping, now_ms()) {
+        let signed = match verifier(preset).sign_request(ping, now_ms()) {
             // It signs fields that the ping has not.
             Err(CannotSign::Body) => continue,
             signed => signed.unwrap(),
@@ -227,7 +227,7 @@ fn either_of_mollie_s_two_signature_lines_counts() {
     let server = serve(&[preset("mollie")], "");
     for turn in 0..2 {
         let body = format!(r#"{{"id":"event_{turn}"}}"#);
-        let mut signed = prover(preset("mollie"))
+        let mut signed = verifier(preset("mollie"))
             .sign_request(request(&server, "mollie", &body), now_ms())
             .unwrap();
         let mut lines = [

@@ -4,7 +4,7 @@ use http::{HeaderName, HeaderValue};
 use sekali::effect::matches_pattern;
 use sekali_verify::{Preset, singular};
 
-use super::{VECTORS, prover, request, secret, send_as_is, settings, vector};
+use super::{VECTORS, request, secret, send_as_is, settings, vector, verifier};
 use crate::support::{Server, Start, now_ms};
 
 /// Tables for what the vectors are about, where a provider's types name it.
@@ -158,7 +158,7 @@ fn deliver(server: &Server, preset: &Preset) {
             event.headers.insert(name, value);
         }
     }
-    let signed = prover(preset).sign_request(event, now_ms()).unwrap();
+    let signed = verifier(preset).sign_request(event, now_ms()).unwrap();
     let reply = send_as_is(server, &signed);
     assert!(reply.status < 300, "{}: {}", preset.name, reply.text());
 }

@@ -1,9 +1,9 @@
 //! Senders that are unlike most: that ask without signing, send by GET, or have a second way to sign.
 
 use http::Method;
-use sekali_verify::{NoDocuments, Prove as _};
+use sekali_verify::{NoDocuments, Verify as _};
 
-use super::{preset, prover, request, send, send_as_is, serve, stored};
+use super::{preset, request, send, send_as_is, serve, stored, verifier};
 use crate::support::Start;
 
 const UNSIGNED: &str = r#"
@@ -80,7 +80,7 @@ fn twilio_calls_by_get_and_signs_with_shared_keys() {
     assert_eq!(send(&server, twilio, by_get("delivered")).status, 204);
     let types = "select count(*) from webhook_inbox where event_type = ? and entity_id = 'SM1'";
     assert_eq!(server.count(types, &[&"delivered"]), 1);
-    let mut forged = prover(twilio)
+    let mut forged = verifier(twilio)
         .sign_request(by_get("failed"), crate::support::now_ms())
         .unwrap();
     forged.url = forged.url.replace("failed", "delivered");
@@ -109,11 +109,11 @@ fn the_other_algorithm_of_twilio_is_that_of_its_library() {
     ] {
         call.headers.insert(name, value.parse().unwrap());
     }
-    let verified = prover(preset("twilio")).verify(&call.request(), 0, &NoDocuments);
+    let verified = verifier(preset("twilio")).verify(&call.request(), 0, &NoDocuments);
     assert!(verified.is_ok(), "{verified:?}");
     call.headers.remove("x-twilio-webhooks-signature-settings");
     assert!(
-        prover(preset("twilio"))
+        verifier(preset("twilio"))
             .verify(&call.request(), 0, &NoDocuments)
             .is_err()
     );

@@ -112,7 +112,7 @@ impl Server {
     }
 
     /// Tells whether events that were queued together are leased.
-    pub(crate) fn holds_parcels(&self) -> bool {
+    pub(crate) fn holds_chunks(&self) -> bool {
         let sql = "select count(*) from webhook_parcels where lease_token is not null";
         self.count(sql, &[]) > 0
     }

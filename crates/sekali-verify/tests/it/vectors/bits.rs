@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use http::HeaderValue;
-use sekali_verify::{Coverage, Preset, Prove as _, Prover, Request, Scheme, Secret, Spot};
+use sekali_verify::{
+    Coverage, Preset, Request, RequestField, Scheme, Secret, Verifier, Verify as _,
+};
 
 use super::{Case, Outcome, VECTORS, text};
 
@@ -13,7 +15,7 @@ fn flip(bytes: &[u8], bit: usize) -> Vec<u8> {
 }
 
 fn verifies(case: &Case<'_>, request: &Request<'_>) -> bool {
-    case.prover
+    case.verifier
         .verify(request, case.now_ms(), &case.documents)
         .is_ok()
 }
@@ -34,7 +36,7 @@ fn is_over_bytes(case: &Case<'_>) -> bool {
 fn no_bit_of_a_covered_body_changes_unseen() {
     let mut tried = 0;
     for case in valid_cases().filter(is_over_bytes) {
-        if case.prover.coverage() != Coverage::Body {
+        if case.verifier.coverage() != Coverage::Body {
             continue;
         }
         for bit in 0..case.body.len() * 8 {
@@ -126,7 +128,9 @@ fn no_bit_of_a_decoded_signature_changes_unseen() {
                         headers: &headers,
                         ..case.request()
                     };
-                    let still = case.prover.verify(&request, case.now_ms(), &case.documents);
+                    let still = case
+                        .verifier
+                        .verify(&request, case.now_ms(), &case.documents);
                     // Where one signature of several fits, another may change.
                     let has_others = runs(text).len() > 1;
                     assert!(
@@ -143,10 +147,9 @@ fn no_bit_of_a_decoded_signature_changes_unseen() {
 
 /// Only the headers that a scheme takes the signature from.
 fn is_signature(case: &Case<'_>, name: &str) -> bool {
-    case.preset
-        .schemes
-        .iter()
-        .any(|scheme| matches!(scheme.signature_spot(), Spot::Header(header) if header == name))
+    case.preset.schemes.iter().any(
+        |scheme| matches!(scheme.signature_field(), RequestField::Header(header) if header == name),
+    )
 }
 
 type Encode = fn(&[u8]) -> String;
@@ -249,14 +252,14 @@ fn a_signature_of_one_provider_is_none_of_another() {
             .collect();
         for other in Preset::all().filter(|other| other.name != case.preset.name) {
             let window = super::window(other, &case.vector["params"]);
-            let mut settings = case.prover.settings().clone();
+            let mut settings = case.verifier.settings().clone();
             for (name, rule) in &other.settings {
                 settings.insert(name, rule.default.clone().unwrap_or_else(|| "x".into()));
             }
-            let Ok(prover) = Prover::new(&other.schemes, &secrets, settings, window) else {
+            let Ok(verifier) = Verifier::new(&other.schemes, &secrets, settings, window) else {
                 continue;
             };
-            let passes = prover
+            let passes = verifier
                 .verify(&case.request(), case.now_ms(), &case.documents)
                 .is_ok();
             let by_right = same_scheme(case.preset, other);

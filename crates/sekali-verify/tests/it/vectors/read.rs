@@ -1,7 +1,7 @@
 //! What is read out of a proven vector, and how it differs from what the vector states.
 
 use bytes::Bytes;
-use sekali_verify::{Element, EventIds, Json, Places, Scalar, View, all_hold, elements};
+use sekali_verify::{Element, EventIds, Json, Scalar, ValueSources, View, all_hold, elements};
 use serde_json::Value;
 
 use super::{Case, text};
@@ -48,7 +48,7 @@ fn one(case: &Case<'_>, view: View<'_>, lineage: &[&Json<'_>]) -> Result<Event, 
     let bytes = map.decode().inner_bytes(lineage.last().copied());
     let inner = bytes.as_deref().and_then(|bytes| Json::parse(bytes).ok());
     let view = view.with_json(lineage, inner.as_ref());
-    let read = |places: &Option<Places>| -> Option<String> {
+    let read = |places: &Option<ValueSources>| -> Option<String> {
         places
             .iter()
             .flat_map(|places| &places.0)
@@ -61,7 +61,7 @@ fn one(case: &Case<'_>, view: View<'_>, lineage: &[&Json<'_>]) -> Result<Event, 
             })
     };
     let ids = map.event_id.clone().unwrap_or_default();
-    let places = Places(ids.places().to_vec());
+    let places = ValueSources(ids.places().to_vec());
     let event_id = read(&Some(places));
     if event_id.is_none() && ids != EventIds::Minted {
         return Err("missing_field");

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use super::{Conn, Row, Value, mysql, postgres};
-use crate::db::rows::{Change, Insert, Native, Rows, Select};
-use crate::error::DbError;
+use crate::db::rows::{BulkWrite, Insert, Native, Rows, Select};
+use crate::model::error::DbError;
 
 impl Conn<'_> {
     /// Inserts rows unless they are known, and returns for each the number it was given.
@@ -38,12 +38,12 @@ impl Conn<'_> {
     /// Makes changes, then inserts one row and returns its number.
     pub(crate) async fn insert_after(
         &mut self,
-        changes: &[Change<'_>],
+        changes: &[BulkWrite<'_>],
         insert: &'static Insert,
         row: Rows<'_>,
     ) -> Result<Option<i64>, DbError> {
         if let Self::MySql { db, .. } = self {
-            let insert = Change::insert(insert, row);
+            let insert = BulkWrite::insert(insert, row);
             let statements = changes
                 .iter()
                 .chain([&insert])
@@ -58,20 +58,24 @@ impl Conn<'_> {
     }
 
     /// Makes a change, and returns how many rows it changed, inserted, or met where that is allowed.
-    pub(crate) async fn change(&mut self, change: Change<'_>) -> Result<u64, DbError> {
+    pub(crate) async fn change(&mut self, change: BulkWrite<'_>) -> Result<u64, DbError> {
         Ok(self.change_all(&[change]).await?.into_iter().sum())
     }
 
     /// Makes changes that have nothing to do with each other, and returns how many rows each of them changed.
     ///
     /// Where a statement is a round trip, they take one together.
-    pub(crate) async fn change_all(&mut self, changes: &[Change<'_>]) -> Result<Vec<u64>, DbError> {
-        let is_any = |change: &&Change<'_>| !change.rows.is_empty();
-        let wanted: Vec<&Change<'_>> = changes.iter().filter(is_any).collect();
+    pub(crate) async fn change_all(
+        &mut self,
+        changes: &[BulkWrite<'_>],
+    ) -> Result<Vec<u64>, DbError> {
+        let is_any = |change: &&BulkWrite<'_>| !change.rows.is_empty();
+        let wanted: Vec<&BulkWrite<'_>> = changes.iter().filter(is_any).collect();
         let changed = match self {
             _ if wanted.is_empty() => Vec::new(),
             Self::Sqlite { db, .. } => {
-                let one = |change: &&Change<'_>| for_each(db, &change.texts().sqlite, &change.rows);
+                let one =
+                    |change: &&BulkWrite<'_>| for_each(db, &change.texts().sqlite, &change.rows);
                 wanted
                     .iter()
                     .map(one)
@@ -81,7 +85,7 @@ impl Conn<'_> {
             Self::MySql { db, .. } => mysql::change_all(db, &wanted).await?,
         };
         let mut changed = changed.into_iter();
-        let count = |change: &Change<'_>| {
+        let count = |change: &BulkWrite<'_>| {
             if change.rows.is_empty() {
                 0
             } else {

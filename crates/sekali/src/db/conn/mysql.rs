@@ -13,8 +13,8 @@ use sqlx::{AssertSqlSafe, Either, Executor as _, MySql, MySqlConnection, SqlSafe
 
 use super::many::numbers;
 use super::{Row, Value};
-use crate::db::rows::{Change, Insert, Kind, Rows, filled};
-use crate::error::DbError;
+use crate::db::rows::{BulkWrite, Insert, Kind, Rows, filled};
+use crate::model::error::DbError;
 
 mod literal;
 
@@ -23,9 +23,9 @@ pub(in crate::db) use literal::{push as push_literal, rendered, rows as literal_
 /// Asks for the time.
 pub(super) const NOW: &str = "select cast(unix_timestamp(now(3)) * 1000 as signed)";
 
-type Bound<'q> = Query<'q, MySql, MySqlArguments>;
+type MySqlQuery<'q> = Query<'q, MySql, MySqlArguments>;
 
-fn bound<'q>(sql: &str, values: &[Value<'q>]) -> Bound<'q> {
+fn bound<'q>(sql: &str, values: &[Value<'q>]) -> MySqlQuery<'q> {
     let query = sqlx::query(AssertSqlSafe(sql.to_owned()));
     values.iter().fold(query, |query, value| match *value {
         Value::Null(Kind::Int) => query.bind(None::<i64>),
@@ -37,7 +37,7 @@ fn bound<'q>(sql: &str, values: &[Value<'q>]) -> Bound<'q> {
     })
 }
 
-fn bound_all<'q>(sql: &str, rows: &Rows<'_>) -> Bound<'q> {
+fn bound_all<'q>(sql: &str, rows: &Rows<'_>) -> MySqlQuery<'q> {
     sqlx::query(AssertSqlSafe(sql.to_owned())).bind(json(rows))
 }
 
@@ -110,7 +110,7 @@ pub(super) async fn fetch_all(
 /// Makes changes in one round trip, and returns how many rows each of them changed.
 pub(super) async fn change_all(
     db: &mut MySqlConnection,
-    changes: &[&Change<'_>],
+    changes: &[&BulkWrite<'_>],
 ) -> Result<Vec<u64>, DbError> {
     if let [change] = changes
         && !change.is_literal()
@@ -131,7 +131,7 @@ pub(super) async fn change_all(
 }
 
 /// Writes a change with its values in the text, so that several fit into one packet.
-pub(super) fn literal_change(change: &Change<'_>) -> String {
+pub(super) fn literal_change(change: &BulkWrite<'_>) -> String {
     let sql = &change.texts().mysql;
     if change.is_literal() {
         return sql.replacen('?', &literal::rows(change.rows.iter()), 1);
@@ -195,7 +195,7 @@ const NONE_INSERTED: &str = "do last_insert_id(9223372036854775807)";
 
 /// What became of one of several statements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::db) struct Ended {
+pub(in crate::db) struct StatementResult {
     /// How many rows it changed, or met.
     pub(in crate::db) changed: u64,
     /// How many rows it gave.
@@ -211,7 +211,7 @@ pub(in crate::db) const PACKET: usize = 1024 * 1024;
 pub(in crate::db) async fn run_several(
     db: &mut MySqlConnection,
     statements: Vec<String>,
-) -> Result<Vec<Ended>, DbError> {
+) -> Result<Vec<StatementResult>, DbError> {
     let mut statements = statements.into_iter().peekable();
     let mut all = Vec::with_capacity(statements.size_hint().0);
     while let Some(mut text) = statements.next() {
@@ -224,7 +224,7 @@ pub(in crate::db) async fn run_several(
         while let Some(answer) = answers.try_next().await? {
             match answer {
                 Either::Right(_) => found += 1,
-                Either::Left(end) => all.push(Ended {
+                Either::Left(end) => all.push(StatementResult {
                     changed: end.rows_affected(),
                     number: end.last_insert_id(),
                     found: std::mem::take(&mut found),
@@ -263,7 +263,7 @@ pub(super) async fn check(db: &mut MySqlConnection, sql: &str) -> Result<(), DbE
 mod tests {
     use super::*;
     use crate::db::{Conn, Database, Setup, Store, StoreOptions, Transaction};
-    use crate::error::{Result, Step as _};
+    use crate::model::error::{Result, StepContext as _};
 
     #[test]
     fn rows_are_one_document() {
@@ -293,15 +293,15 @@ mod tests {
 
         async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
             let insert = |name| format!("insert into parts values ('{name}')");
-            conn.begin_part(true).await.step(Self::STEP)?;
+            conn.savepoint(true).await.step(Self::STEP)?;
             conn.script(&insert("one")).await.step(Self::STEP)?;
             if self.is_given_up {
                 conn.script("rollback").await.step(Self::STEP)?;
             }
-            conn.begin_part(false).await.step(Self::STEP)?;
+            conn.savepoint(false).await.step(Self::STEP)?;
             conn.script(&insert("undone")).await.step(Self::STEP)?;
-            conn.undo_part().await.step(Self::STEP)?;
-            conn.begin_part(false).await.step(Self::STEP)?;
+            conn.roll_back_to_savepoint().await.step(Self::STEP)?;
+            conn.savepoint(false).await.step(Self::STEP)?;
             conn.script(&insert("other")).await.step(Self::STEP)
         }
     }

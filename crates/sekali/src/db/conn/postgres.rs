@@ -10,8 +10,8 @@ use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Postgres, SqlSafeStr as _
 use super::many::numbers;
 use super::{Row, Value};
 use crate::db::quoted;
-use crate::db::rows::{Binding, Change, Insert, Kind, PostgresText, Rows, as_one};
-use crate::error::DbError;
+use crate::db::rows::{Binding, BulkWrite, Insert, Kind, PostgresText, Rows, as_one};
+use crate::model::error::DbError;
 
 /// Asks for the time.
 pub(super) const NOW: &str = "select (extract(epoch from clock_timestamp()) * 1000)::bigint";
@@ -23,7 +23,7 @@ pub(super) const OLDEST: &str = "select pg_snapshot_xmin(pg_current_snapshot()):
 /// behind the last that is over, and may be at work itself.
 pub(super) const NEXT: &str = "select pg_current_xact_id()::text::bigint";
 
-type Bound<'q> = Query<'q, Postgres, PgArguments>;
+type PostgresQuery<'q> = Query<'q, Postgres, PgArguments>;
 
 /// Numbers the placeholders; a `?` inside of a text stays.
 fn numbered(sql: &str) -> String {
@@ -44,7 +44,7 @@ fn numbered(sql: &str) -> String {
     out
 }
 
-fn bound<'q>(sql: &str, values: &[Value<'q>]) -> Bound<'q> {
+fn bound<'q>(sql: &str, values: &[Value<'q>]) -> PostgresQuery<'q> {
     let query = sqlx::query(AssertSqlSafe(numbered(sql)));
     values.iter().fold(query, |query, value| match *value {
         Value::Null(Kind::Int) => query.bind(None::<i64>),
@@ -60,7 +60,7 @@ fn bound_all<'q>(
     sql: &PostgresText,
     kinds: impl Iterator<Item = Kind>,
     rows: &Rows<'q>,
-) -> Bound<'q> {
+) -> PostgresQuery<'q> {
     let binding = Binding::for_len(rows.len());
     with_rows(
         sqlx::query(AssertSqlSafe(sql.get(binding).to_owned())),
@@ -72,11 +72,11 @@ fn bound_all<'q>(
 
 /// Binds one parameter for each column.
 fn with_rows<'q>(
-    query: Bound<'q>,
+    query: PostgresQuery<'q>,
     kinds: impl Iterator<Item = Kind>,
     rows: &Rows<'q>,
     binding: Binding,
-) -> Bound<'q> {
+) -> PostgresQuery<'q> {
     kinds.enumerate().fold(query, |query, (index, kind)| {
         let mut column = rows.column(index);
         if binding == Binding::Values {
@@ -154,7 +154,7 @@ pub(super) async fn fetch_all(
 /// Makes changes in one statement, and returns how many rows each of them changed.
 pub(super) async fn change_all(
     db: &mut PgConnection,
-    changes: &[&Change<'_>],
+    changes: &[&BulkWrite<'_>],
 ) -> Result<Vec<u64>, DbError> {
     if let [change] = changes {
         let kinds = change.kinds().into_iter();

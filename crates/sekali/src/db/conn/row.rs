@@ -5,7 +5,7 @@ use sqlx::mysql::MySqlRow;
 use sqlx::postgres::PgRow;
 use sqlx::{Row as _, TypeInfo as _, ValueRef as _};
 
-use crate::error::DbError;
+use crate::model::error::DbError;
 
 /// One row of an answer; the number is where its first column stands.
 pub enum Row<'r> {

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use sqlx::Connection;
 
-use super::Frame;
+use super::CommitMode;
 use super::durability::{Durability, ServerSettings};
-use crate::db::Routine;
-use crate::db::conn::{Conn, Wire};
-use crate::db::routine::Kept;
-use crate::error::{DbError, Result};
+use crate::db::StatementBatch;
+use crate::db::conn::{Conn, ConnectionState};
+use crate::db::statement_batch::SessionFunctions;
+use crate::model::error::{DbError, Result};
 
 /// The options with which a driver connects.
 pub(in crate::db) type Options<DB> = <<DB as sqlx::Database>::Connection as Connection>::Options;
@@ -62,17 +62,17 @@ pub(in crate::db) trait Driver: sqlx::Database {
     /// Has a session keep a routine, where the database has them.
     fn keep(
         _db: &mut Self::Connection,
-        _routine: &Routine,
-        _kept: &mut Kept,
+        _routine: &StatementBatch,
+        _kept: &mut SessionFunctions,
     ) -> impl Future<Output = sqlx::Result<()>> + Send {
         std::future::ready(Ok(()))
     }
 
-    /// Begins a transaction in one round trip. For [`Frame::Whole`], returns the server's time in milliseconds UTC.
+    /// Begins a transaction in one round trip. For [`CommitMode::Whole`], returns the server's time in milliseconds UTC.
     fn begin(
         db: &mut Self::Connection,
         session: &Session,
-        frame: Frame,
+        frame: CommitMode,
         statement_timeout: Duration,
     ) -> impl Future<Output = sqlx::Result<Option<i64>>> + Send;
 
@@ -95,7 +95,11 @@ pub(in crate::db) trait Driver: sqlx::Database {
     ) -> impl Future<Output = sqlx::Result<()>> + Send;
 
     /// Makes a connection of the store out of the driver's.
-    fn conn<'c>(db: &'c mut Self::Connection, wire: Wire<'c>, parts: &'c Self::Parts) -> Conn<'c>;
+    fn conn<'c>(
+        db: &'c mut Self::Connection,
+        wire: ConnectionState<'c>,
+        parts: &'c Self::Parts,
+    ) -> Conn<'c>;
 
     /// Reads the version of the schema, if there is one. Leaves nothing in the session.
     fn schema_version(

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 
 use crate::db::{Safeguard, StoreSettings};
-use crate::warning::{Warning, WarningCode};
+use crate::model::warning::{Warning, WarningCode};
 
 /// Reads the settings that are judged here, as rows of name and value.
 pub(super) const POSTGRES: &str = "select name, coalesce(current_setting(name, true), '') \

@@ -7,15 +7,15 @@ use sqlx::postgres::{PgListener, PgPoolOptions, Postgres};
 use super::PostgresStore;
 use super::driver::Driver as _;
 use crate::db::Conn;
-use crate::error::{DbError, Result, Step as _, chain};
+use crate::model::error::{DbError, Result, StepContext as _, chain};
 
 const CHANNEL: &str = "sekali_events";
 /// How long it rests after the connection was lost.
-const REST: Duration = Duration::from_secs(1);
+const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 
 /// What the listening connection reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Heard<'h> {
+pub(crate) enum ListenerEvent<'h> {
     /// Hints arrive from now on. Earlier ones are lost.
     Connected,
     Hint {
@@ -38,21 +38,21 @@ impl Conn<'_> {
 
 impl PostgresStore {
     /// Tells the other processes that there are events to work on.
-    pub(in crate::db) async fn give_hint(&self, sender: &str) -> Result<()> {
+    pub(in crate::db) async fn notify_nodes(&self, sender: &str) -> Result<()> {
         let told = sqlx::query("select pg_notify($1, $2)")
             .bind(CHANNEL)
             .bind(sender);
         let given = async {
             let mut held = self.later.acquire().await?;
             told.execute(held.connection()).await?;
-            held.give_back();
+            held.release();
             Ok::<(), DbError>(())
         };
         given.await.step("give a hint")
     }
 
     /// Calls back for each hint; without an end, and over a new connection where one is lost.
-    pub(in crate::db) async fn hear_hints(&self, mut heard: impl FnMut(Heard<'_>) + Send) {
+    pub(in crate::db) async fn listen(&self, mut heard: impl FnMut(ListenerEvent<'_>) + Send) {
         loop {
             if let Err(error) = self.hear(&mut heard).await {
                 tracing::debug!(
@@ -60,12 +60,12 @@ impl PostgresStore {
                     "hints are not heard; workers look by themselves"
                 );
             }
-            heard(Heard::Disconnected);
-            tokio::time::sleep(REST).await;
+            heard(ListenerEvent::Disconnected);
+            tokio::time::sleep(RECONNECT_AFTER).await;
         }
     }
 
-    async fn hear(&self, heard: &mut (impl FnMut(Heard<'_>) + Send)) -> sqlx::Result<()> {
+    async fn hear(&self, heard: &mut (impl FnMut(ListenerEvent<'_>) + Send)) -> sqlx::Result<()> {
         let connect = async |options| {
             PgListener::connect_with(
                 &PgPoolOptions::new()
@@ -82,9 +82,9 @@ impl PostgresStore {
             }
         };
         listener.listen(CHANNEL).await?;
-        heard(Heard::Connected);
+        heard(ListenerEvent::Connected);
         while let Some(hint) = listener.try_recv().await? {
-            heard(Heard::Hint {
+            heard(ListenerEvent::Hint {
                 sender: hint.payload(),
             });
         }

@@ -8,8 +8,8 @@ use sqlx::{AssertSqlSafe, Executor as _, MySqlConnection, PgConnection, Row as _
 
 use super::driver::Driver;
 use crate::db::Schema;
-use crate::error::{DbError, DbErrorKind};
-use crate::error::{Error, Result, Step as _};
+use crate::model::error::{DbError, DbErrorKind};
+use crate::model::error::{Error, Result, StepContext as _};
 
 /// The version of the schema that this program needs.
 const NEWEST: usize = 10;

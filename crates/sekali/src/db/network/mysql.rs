@@ -12,9 +12,9 @@ use sqlx::{AssertSqlSafe, Executor as _, MySql, MySqlConnection, Row as _};
 
 use super::driver::{Driver, Session, whole_seconds};
 use super::durability::{self, ServerSettings};
-use super::{Frame, migrate};
-use crate::db::conn::{Conn, Wire, lacks_savepoint, script};
-use crate::error::{DbError, Result};
+use super::{CommitMode, migrate};
+use crate::db::conn::{Conn, ConnectionState, lacks_savepoint, script};
+use crate::model::error::{DbError, Result};
 
 const BEGIN: &str = concat!(
     savepoint!(),
@@ -75,7 +75,7 @@ impl Driver for MySql {
     async fn begin(
         db: &mut MySqlConnection,
         session: &Session,
-        _: Frame,
+        _: CommitMode,
         _: Duration,
     ) -> sqlx::Result<Option<i64>> {
         // MySQL has no limit for idle transactions, only one for idle connections. Set for the whole session, it would
@@ -104,7 +104,7 @@ impl Driver for MySql {
         db.execute(sqlx::raw_sql(kill)).await.map(drop)
     }
 
-    fn conn<'c>(db: &'c mut MySqlConnection, wire: Wire<'c>, (): &'c ()) -> Conn<'c> {
+    fn conn<'c>(db: &'c mut MySqlConnection, wire: ConnectionState<'c>, (): &'c ()) -> Conn<'c> {
         Conn::MySql { db, wire }
     }
 

@@ -9,12 +9,12 @@ use sqlx::Connection as _;
 
 use super::driver::{Driver, Session};
 use super::durability::Durability;
-use super::lines::Lines;
+use super::pool::ConnectionPool;
 use super::reach::{Reached, reach};
 use super::{NetworkStore, migrate, pooler};
 use crate::db::{Database, Pooler, Schema, StoreSettings};
-use crate::error::{DbError, Error, Result, Step as _};
-use crate::warning::{Warning, WarningCode};
+use crate::model::error::{DbError, Error, Result, StepContext as _};
+use crate::model::warning::{Warning, WarningCode};
 
 /// Connections of admission: with more, batches get smaller and each costs the same.
 const FIRST_CONNECTIONS: usize = 2;
@@ -81,8 +81,8 @@ impl<DB: Driver> NetworkStore<DB> {
         // The way a session ends is of no interest.
         let _ = db.close().await;
         Ok(Self {
-            first: Lines::new(&options, FIRST_CONNECTIONS, first),
-            later: Lines::new(&options, LATER_CONNECTIONS, later),
+            first: ConnectionPool::new(&options, FIRST_CONNECTIONS, first),
+            later: ConnectionPool::new(&options, LATER_CONNECTIONS, later),
             parts: DB::Parts::default(),
             clock: settings.clock.clone(),
             warnings,

@@ -7,11 +7,11 @@ use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, Postgres
 
 use super::driver::{Driver, Session};
 use super::durability::{self, ServerSettings};
-use super::{Frame, migrate, pooler, tls};
-use crate::db::Routine;
-use crate::db::conn::{ColumnTypes, Conn, Wire};
-use crate::db::routine::Kept;
-use crate::error::{DbError, Result};
+use super::{CommitMode, migrate, pooler, tls};
+use crate::db::StatementBatch;
+use crate::db::conn::{ColumnTypes, Conn, ConnectionState};
+use crate::db::statement_batch::SessionFunctions;
+use crate::model::error::{DbError, Result};
 
 /// Every statement finds its rows by their keys, a batch at a time. Of a young table the planner does not know yet that it
 /// has grown, and keeps a plan that reads all of it.
@@ -83,14 +83,18 @@ impl Driver for Postgres {
         told.try_get(0)
     }
 
-    async fn keep(db: &mut PgConnection, routine: &Routine, kept: &mut Kept) -> sqlx::Result<()> {
-        routine.keep(db, kept).await
+    async fn keep(
+        db: &mut PgConnection,
+        statement_batch: &StatementBatch,
+        kept: &mut SessionFunctions,
+    ) -> sqlx::Result<()> {
+        statement_batch.keep(db, kept).await
     }
 
     async fn begin(
         db: &mut PgConnection,
         session: &Session,
-        frame: Frame,
+        frame: CommitMode,
         statement_timeout: Duration,
     ) -> sqlx::Result<Option<i64>> {
         let begin = if session.is_pooled {
@@ -103,7 +107,7 @@ impl Driver for Postgres {
             "begin".to_owned()
         };
         match frame {
-            Frame::Whole => {
+            CommitMode::Whole => {
                 let begun = db
                     .fetch_all(sqlx::raw_sql(AssertSqlSafe(format!(
                         "{begin}; {NUMBER_AND_TIME}"
@@ -111,7 +115,7 @@ impl Driver for Postgres {
                     .await?;
                 begun.last().ok_or(sqlx::Error::RowNotFound)?.try_get(1)
             }
-            Frame::Apart => db
+            CommitMode::Apart => db
                 .execute(sqlx::raw_sql(AssertSqlSafe(begin)))
                 .await
                 .map(|_| None),
@@ -131,7 +135,11 @@ impl Driver for Postgres {
         ended.execute(db).await.map(drop)
     }
 
-    fn conn<'c>(db: &'c mut PgConnection, wire: Wire<'c>, types: &'c ColumnTypes) -> Conn<'c> {
+    fn conn<'c>(
+        db: &'c mut PgConnection,
+        wire: ConnectionState<'c>,
+        types: &'c ColumnTypes,
+    ) -> Conn<'c> {
         Conn::Postgres { db, wire, types }
     }
 

@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::driver::{Driver, Options};
 use super::tls;
 use crate::db::Database;
-use crate::error::DbError;
-use crate::error::{Error, Result, Step as _, chain, seconds};
-use crate::warning::{Warning, WarningCode};
+use crate::model::error::DbError;
+use crate::model::error::{Error, Result, StepContext as _, chain, seconds};
+use crate::model::warning::{Warning, WarningCode};
 
 /// How long one try may take.
 const TRY_WITHIN: Duration = Duration::from_secs(5);

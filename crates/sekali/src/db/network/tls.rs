@@ -4,7 +4,7 @@
 //! database and ignores the rest. This module translates the modes, and warns of parameters that protect nothing.
 
 use crate::db::Database;
-use crate::warning::{Warning, WarningCode};
+use crate::model::warning::{Warning, WarningCode};
 
 /// Each mode in the words of PostgreSQL and of MySQL. The last two check the certificate.
 const MODES: [[&str; 2]; 6] = [

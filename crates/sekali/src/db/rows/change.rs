@@ -2,50 +2,50 @@
 
 use super::Rows;
 use super::dialect::{Binding, renumbered};
-use super::statement::{Delete, Insert, Texts, Update};
+use super::statement::{Delete, DialectTexts, Insert, Update};
 use crate::db::{Kind, Value};
 
 /// A statement that writes, with its rows.
-pub(crate) struct Change<'v> {
-    statement: Statement,
+pub(crate) struct BulkWrite<'v> {
+    statement: BulkStatement,
     pub(in crate::db) rows: Rows<'v>,
 }
 
-enum Statement {
+enum BulkStatement {
     Insert(&'static Insert),
     Update(&'static Update),
     Delete(&'static Delete),
 }
 
-impl<'v> Change<'v> {
+impl<'v> BulkWrite<'v> {
     pub(crate) fn insert(insert: &'static Insert, rows: Rows<'v>) -> Self {
-        let statement = Statement::Insert(insert);
+        let statement = BulkStatement::Insert(insert);
         Self { statement, rows }
     }
 
     pub(crate) fn update(update: &'static Update, rows: Rows<'v>) -> Self {
-        let statement = Statement::Update(update);
+        let statement = BulkStatement::Update(update);
         Self { statement, rows }
     }
 
     pub(crate) fn delete(delete: &'static Delete, rows: Rows<'v>) -> Self {
-        let statement = Statement::Delete(delete);
+        let statement = BulkStatement::Delete(delete);
         Self { statement, rows }
     }
 
-    pub(in crate::db) fn texts(&self) -> &'static Texts {
+    pub(in crate::db) fn texts(&self) -> &'static DialectTexts {
         match self.statement {
-            Statement::Insert(insert) => insert.texts(),
-            Statement::Update(update) => update.texts(),
-            Statement::Delete(delete) => delete.texts(),
+            BulkStatement::Insert(insert) => insert.texts(),
+            BulkStatement::Update(update) => update.texts(),
+            BulkStatement::Delete(delete) => delete.texts(),
         }
     }
 
     pub(in crate::db) fn kinds(&self) -> Vec<Kind> {
         match self.statement {
-            Statement::Insert(insert) => insert.kinds().collect(),
-            Statement::Update(update) => update.kinds().collect(),
-            Statement::Delete(delete) => delete.kinds().collect(),
+            BulkStatement::Insert(insert) => insert.kinds().collect(),
+            BulkStatement::Update(update) => update.kinds().collect(),
+            BulkStatement::Delete(delete) => delete.kinds().collect(),
         }
     }
 
@@ -55,21 +55,21 @@ impl<'v> Change<'v> {
         literal: impl Fn(&Value<'_>) -> String,
     ) -> Option<String> {
         match self.statement {
-            Statement::Update(update) => update.of_like_rows(&self.rows, literal),
-            Statement::Delete(delete) => delete.of_one_row(&self.rows, literal),
-            Statement::Insert(_) => None,
+            BulkStatement::Update(update) => update.of_like_rows(&self.rows, literal),
+            BulkStatement::Delete(delete) => delete.of_one_row(&self.rows, literal),
+            BulkStatement::Insert(_) => None,
         }
     }
 
     /// Tells whether MySQL gets its rows as literals and not as one document.
     pub(in crate::db) fn is_literal(&self) -> bool {
-        matches!(self.statement, Statement::Insert(_))
+        matches!(self.statement, BulkStatement::Insert(_))
     }
 }
 
 /// Writes changes as one statement of PostgreSQL, which tells how many rows each of them changed. All of them see the
 /// database as it was before, and none may change a row of another.
-pub(in crate::db) fn as_one(changes: &[&Change<'_>], binding: Binding) -> String {
+pub(in crate::db) fn as_one(changes: &[&BulkWrite<'_>], binding: Binding) -> String {
     let (mut parts, mut counts, mut values) = (Vec::new(), Vec::new(), 0);
     for (index, change) in changes.iter().enumerate() {
         let text = renumbered(change.texts().postgres.get(binding), values);

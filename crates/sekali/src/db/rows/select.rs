@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use super::Kind;
 use super::dialect::{PostgresText, json_table, mysql, postgres, sqlite};
-use super::statement::Texts;
+use super::statement::DialectTexts;
 
 /// Finds rows by the values of others.
 pub(crate) struct Select {
@@ -19,7 +19,7 @@ pub(crate) struct Select {
     take: Option<Take>,
     /// Whether the matches of each row are added up.
     sums: bool,
-    texts: OnceLock<Texts>,
+    texts: OnceLock<DialectTexts>,
 }
 
 /// Takes the first matches of each row.
@@ -132,14 +132,14 @@ impl Select {
         self.kinds.iter().copied()
     }
 
-    pub(in crate::db) fn texts(&self) -> &Texts {
+    pub(in crate::db) fn texts(&self) -> &DialectTexts {
         self.texts.get_or_init(|| match self.take {
             Some(take) => self.taking_texts(take),
             None => self.plain_texts(),
         })
     }
 
-    fn taking_texts(&self, take: Take) -> Texts {
+    fn taking_texts(&self, take: Take) -> DialectTexts {
         let (columns, from, matching) = (self.columns, self.from, self.matching);
         let Take {
             order,
@@ -148,7 +148,7 @@ impl Select {
             lock,
         } = take;
         let first = format!("where {matching} order by {order} limit {{{limit}}}");
-        Texts {
+        DialectTexts {
             sqlite: sqlite(&format!("select {columns} from {from} {first}")),
             // The offset hides the values from the planner, so that the plan does not depend on a queue's statistics.
             postgres: PostgresText::new(|binding| {
@@ -163,7 +163,7 @@ impl Select {
         }
     }
 
-    fn plain_texts(&self) -> Texts {
+    fn plain_texts(&self) -> DialectTexts {
         let (columns, from, matching) = (self.columns, self.from, self.matching);
         let lock = if self.locks { " for update" } else { "" };
         let by_key = if self.locks {
@@ -181,7 +181,7 @@ impl Select {
         } else {
             json_table(self.kinds)
         };
-        Texts {
+        DialectTexts {
             sqlite: format!(
                 "select {columns} from {from} where {}{limit}",
                 sqlite(matching)

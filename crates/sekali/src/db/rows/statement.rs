@@ -8,7 +8,7 @@ use crate::db::Value;
 
 /// The three ways in which a statement is written.
 #[derive(Debug)]
-pub(in crate::db) struct Texts {
+pub(in crate::db) struct DialectTexts {
     pub(in crate::db) sqlite: String,
     pub(in crate::db) postgres: PostgresText,
     pub(in crate::db) mysql: String,
@@ -16,7 +16,7 @@ pub(in crate::db) struct Texts {
 
 /// What an insert does with a row whose key is there already.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Known {
+pub(crate) enum OnConflict {
     /// Fails.
     Fails,
     /// Leaves the row as it is.
@@ -41,19 +41,19 @@ pub(crate) enum Known {
 pub(crate) struct Insert {
     table: &'static str,
     columns: &'static [(&'static str, Kind)],
-    known: Known,
+    known: OnConflict,
     /// What is told of the rows that are new, their number first.
     returning: &'static str,
     /// The column, the last one, whose value is only in the rows that this insert makes.
     mark: &'static str,
-    texts: OnceLock<Texts>,
+    texts: OnceLock<DialectTexts>,
 }
 
 impl Insert {
     pub(crate) const fn new(
         table: &'static str,
         columns: &'static [(&'static str, Kind)],
-        known: Known,
+        known: OnConflict,
     ) -> Self {
         Self {
             table,
@@ -90,7 +90,7 @@ impl Insert {
         self.columns.iter().map(|(_, kind)| *kind)
     }
 
-    pub(in crate::db) fn texts(&self) -> &Texts {
+    pub(in crate::db) fn texts(&self) -> &DialectTexts {
         self.texts.get_or_init(|| {
             let names: Vec<&str> = self.columns.iter().map(|(name, _)| *name).collect();
             let kinds: Vec<Kind> = self.kinds().collect();
@@ -98,16 +98,16 @@ impl Insert {
             let (table, marks) = (self.table, marks.join(", "));
             let head = format!("insert into {table} ({})", names.join(", "));
             let (known, mysql_known) = match self.known {
-                Known::Fails => (String::new(), String::new()),
-                Known::Stays => (
+                OnConflict::Fails => (String::new(), String::new()),
+                OnConflict::Stays => (
                     " on conflict do nothing".to_owned(),
                     format!(" on duplicate key update {0} = {table}.{0}", names[0]),
                 ),
-                Known::Adds { key, column } => (
+                OnConflict::Adds { key, column } => (
                     format!(" on conflict ({key}) do update set {column} = {table}.{column} + excluded.{column}"),
                     format!(" on duplicate key update {column} = {table}.{column} + values({column})"),
                 ),
-                Known::Becomes { key, columns } => {
+                OnConflict::Becomes { key, columns } => {
                     let set = |new: fn(&str) -> String| {
                         columns.iter().map(|name| format!("{name} = {}", new(name))).collect::<Vec<_>>().join(", ")
                     };
@@ -122,7 +122,7 @@ impl Insert {
                 "" => String::new(),
                 columns => format!(" returning {columns}"),
             };
-            Texts {
+            DialectTexts {
                 sqlite: format!("{head} values ({}){known}", sqlite(&marks)),
                 postgres: PostgresText::new(|binding| format!(
                     "{head} select {} from {}{known}{returning}",
@@ -142,7 +142,7 @@ pub(crate) struct Update {
     matching: &'static str,
     kinds: &'static [Kind],
     index: &'static str,
-    texts: OnceLock<Texts>,
+    texts: OnceLock<DialectTexts>,
 }
 
 impl Update {
@@ -196,10 +196,10 @@ impl Update {
         ))
     }
 
-    pub(in crate::db) fn texts(&self) -> &Texts {
+    pub(in crate::db) fn texts(&self) -> &DialectTexts {
         self.texts.get_or_init(|| {
             let (table, set, matching, kinds) = (self.table, self.set, self.matching, self.kinds);
-            Texts {
+            DialectTexts {
                 sqlite: format!(
                     "update {table} set {} where {}",
                     sqlite(set),
@@ -232,7 +232,7 @@ pub(crate) struct Delete {
     matching: &'static str,
     kinds: &'static [Kind],
     is_by_primary_key: bool,
-    texts: OnceLock<Texts>,
+    texts: OnceLock<DialectTexts>,
 }
 
 impl Delete {
@@ -277,7 +277,7 @@ impl Delete {
         ))
     }
 
-    pub(in crate::db) fn texts(&self) -> &Texts {
+    pub(in crate::db) fn texts(&self) -> &DialectTexts {
         self.texts.get_or_init(|| {
             let (table, matching, kinds) = (self.table, self.matching, self.kinds);
             let join = if self.is_by_primary_key {
@@ -285,7 +285,7 @@ impl Delete {
             } else {
                 format!("join {table}")
             };
-            Texts {
+            DialectTexts {
                 sqlite: format!("delete from {table} where {}", sqlite(matching)),
                 postgres: PostgresText::new(|binding| {
                     format!(
@@ -311,8 +311,12 @@ mod tests {
 
     #[test]
     fn statements_are_written_for_each_database() {
-        static INSERT: Insert =
-            Insert::new("t", &[("a", Kind::Int), ("b", Kind::Bytes)], Known::Stays).returning("a");
+        static INSERT: Insert = Insert::new(
+            "t",
+            &[("a", Kind::Int), ("b", Kind::Bytes)],
+            OnConflict::Stays,
+        )
+        .returning("a");
         let texts = INSERT.texts();
         assert_eq!(
             texts.sqlite,

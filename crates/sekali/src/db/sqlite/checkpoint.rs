@@ -127,7 +127,7 @@ fn pass(db: &Connection) -> rusqlite::Result<i64> {
 pub(super) fn log_ahead(
     db: &Connection,
     within: Duration,
-) -> Result<String, crate::error::DbError> {
+) -> Result<String, crate::model::error::DbError> {
     let end = Instant::now() + within;
     loop {
         match db.pragma_update_and_check(None, "journal_mode", "wal", |row| row.get(0)) {

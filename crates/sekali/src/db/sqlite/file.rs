@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rusqlite::{Connection, ErrorCode, ffi};
 
-use crate::error::{DbError, Error, Result};
+use crate::model::error::{DbError, Error, Result};
 
 /// The database and its log as they were opened: each path with its device and inode.
 pub(super) struct OpenFiles(Vec<(PathBuf, (u64, u64))>);

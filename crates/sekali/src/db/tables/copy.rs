@@ -10,7 +10,7 @@ use super::{ConvertedRow, Write, list, quoted, vendor};
 use crate::db::convert::Vendor;
 use crate::db::exact::expect_exact;
 use crate::db::{Cell, Conn, Transaction, Value};
-use crate::error::{DbError, Result, Step as _};
+use crate::model::error::{DbError, Result, StepContext as _};
 
 /// The old table and the new one.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::db::convert::Vendor;
 use crate::db::{Conn, Row, Transaction, Value, quoted};
-use crate::error::{DbError, Result, Step as _};
+use crate::model::error::{DbError, Result, StepContext as _};
 
 /// A user's table.
 #[derive(Clone, Debug, Default)]

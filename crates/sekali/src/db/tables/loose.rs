@@ -4,7 +4,7 @@
 
 use super::describe::ask_catalogue;
 use crate::db::Conn;
-use crate::error::DbError;
+use crate::model::error::DbError;
 
 /// A column that compares loosely, and by what.
 #[derive(Clone, Debug, PartialEq, Eq)]

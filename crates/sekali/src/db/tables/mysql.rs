@@ -13,26 +13,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use sqlx::MySqlConnection;
 
 use super::single::SingleRow;
-use super::{ConvertedRow, Ran, Write, WriteKind, equal, list, quoted};
+use super::{ConvertedRow, Write, WriteKind, WriteOutcome, equal, list, quoted};
 use crate::db::Cell;
 use crate::db::conn::{PACKET, literal_rows, push_literal, rendered, run_several};
-use crate::error::{DbError, DbErrorKind};
+use crate::model::error::{DbError, DbErrorKind};
 
 /// Writes the rows of one effect.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Writer {
+pub(super) struct MySqlRowWriter {
     /// Whether the table did not take its rows together.
     is_apart: Arc<AtomicBool>,
 }
 
-impl Writer {
+impl MySqlRowWriter {
     pub(super) async fn run(
         &self,
         write: &Write,
         db: &mut MySqlConnection,
         rows: &[ConvertedRow<'_>],
         uses_guard: bool,
-    ) -> Result<Ran, DbError> {
+    ) -> Result<WriteOutcome, DbError> {
         let may_join = write.kind == WriteKind::Upsert
             && !write.columns.others.is_empty()
             && !self.is_apart.load(Ordering::Relaxed);
@@ -50,7 +50,7 @@ impl Writer {
             apart = rows.iter().collect();
         }
         let ran = run_apart(single(write, uses_guard), db, &apart).await?;
-        if is_refused && ran == Ran::Done {
+        if is_refused && ran == WriteOutcome::Done {
             // Nothing is wrong with the rows, so the cause is the table: it numbers its rows itself, for example.
             self.is_apart.store(true, Ordering::Relaxed);
         }
@@ -98,7 +98,7 @@ async fn run_apart(
     single: SingleRow<'_>,
     db: &mut MySqlConnection,
     rows: &[&ConvertedRow<'_>],
-) -> Result<Ran, DbError> {
+) -> Result<WriteOutcome, DbError> {
     let changes: Vec<_> = rows.iter().map(|row| single.change(row)).collect();
     let texts = changes
         .iter()
@@ -124,11 +124,11 @@ async fn run_apart(
         if end.found == 0 {
             inserts.extend(insert.iter().map(|(sql, values)| rendered(sql, values)));
         } else if *is_guarded {
-            return Ok(Ran::MetGuard);
+            return Ok(WriteOutcome::MetGuard);
         }
     }
     run_several(db, inserts).await?;
-    Ok(Ran::Done)
+    Ok(WriteOutcome::Done)
 }
 
 /// Writes all rows, and returns whether each was new or met the row that is meant.

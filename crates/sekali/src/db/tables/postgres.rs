@@ -4,20 +4,20 @@ use std::collections::HashMap;
 
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, SqlSafeStr as _};
 
-use super::{ConvertedRow, Ran, Write, WriteKind, list, quoted};
+use super::{ConvertedRow, Write, WriteKind, WriteOutcome, list, quoted};
 use crate::db::Value;
 use crate::db::conn::ColumnTypes;
-use crate::error::DbError;
+use crate::model::error::DbError;
 
 mod partial;
 
 /// A write, with its guard or without.
-pub(super) struct Statement<'w> {
+pub(super) struct PostgresWrite<'w> {
     write: &'w Write,
     uses_guard: bool,
 }
 
-impl<'w> Statement<'w> {
+impl<'w> PostgresWrite<'w> {
     pub(super) fn new(write: &'w Write, uses_guard: bool) -> Self {
         Self {
             uses_guard: uses_guard && write.columns.version.is_some(),
@@ -30,7 +30,7 @@ impl<'w> Statement<'w> {
         db: &mut PgConnection,
         types: &ColumnTypes,
         rows: &[ConvertedRow<'_>],
-    ) -> Result<Ran, DbError> {
+    ) -> Result<WriteOutcome, DbError> {
         let names = self.names();
         let known = types.of(db, &self.write.columns.table).await?;
         let rows = &rows.iter().collect::<Vec<_>>();
@@ -43,12 +43,16 @@ impl<'w> Statement<'w> {
             .rows_affected();
         let is_all = usize::try_from(changed).is_ok_and(|changed| changed == rows.len());
         if is_all || !self.uses_guard {
-            return Ok(Ran::Done);
+            return Ok(WriteOutcome::Done);
         }
         // A delete may also have found no row.
         let is_there =
             self.write.kind == WriteKind::Upsert || self.is_any_there(db, &known, rows).await?;
-        Ok(if is_there { Ran::MetGuard } else { Ran::Done })
+        Ok(if is_there {
+            WriteOutcome::MetGuard
+        } else {
+            WriteOutcome::Done
+        })
     }
 
     /// Prepares the statement without running it.

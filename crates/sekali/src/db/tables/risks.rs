@@ -4,8 +4,8 @@
 use super::describe::{Table, TableColumn, read_table};
 use super::{Columns, list, quoted, vendor};
 use crate::db::{Conn, Value};
-use crate::error::DbError;
-use crate::warning::{Warning, WarningCode};
+use crate::model::error::DbError;
+use crate::model::warning::{Warning, WarningCode};
 
 /// Returns the role if row-level security applies to it and no policy gives it every row.
 const HIDDEN_FROM: &str = "select quote_ident(current_user) from pg_class c \

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::{Check, texts};
 use crate::db::{Conn, Database, Transaction};
-use crate::error::{Result, Step as _};
-use crate::warning::Warning;
+use crate::model::error::{Result, StepContext as _};
+use crate::model::warning::Warning;
 
 /// Runs the user's own set-up statements, such as `create table if not exists`.
 pub struct Setup {

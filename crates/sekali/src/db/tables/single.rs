@@ -6,7 +6,7 @@ use super::{ConvertedRow, Write, WriteKind, equal, list, quoted};
 use crate::db::{Cell, Value};
 
 /// SQL with the values for its question marks.
-pub(super) type Statement<'r> = (String, Vec<Value<'r>>);
+pub(super) type BoundStatement<'r> = (String, Vec<Value<'r>>);
 
 /// Builds the statements of a write.
 #[derive(Clone, Copy)]
@@ -20,7 +20,7 @@ pub(super) struct SingleRow<'w> {
 
 impl SingleRow<'_> {
     /// Updates or deletes the row if it exists. `None` if there is nothing to set.
-    pub(super) fn change<'r>(self, row: &'r ConvertedRow<'_>) -> Option<Statement<'r>> {
+    pub(super) fn change<'r>(self, row: &'r ConvertedRow<'_>) -> Option<BoundStatement<'r>> {
         let (columns, table) = (&self.write.columns, self.table());
         let (mut sql, mut values) = match self.write.kind {
             WriteKind::Delete => (format!("delete from {table}"), Vec::new()),
@@ -39,7 +39,7 @@ impl SingleRow<'_> {
         Some((sql, values))
     }
 
-    fn update<'r>(self, row: &'r ConvertedRow<'_>) -> Option<Statement<'r>> {
+    fn update<'r>(self, row: &'r ConvertedRow<'_>) -> Option<BoundStatement<'r>> {
         let (columns, q) = (&self.write.columns, self.quote);
         let (mut sets, mut values) = (Vec::new(), Vec::new());
         for (index, name) in columns.names().enumerate().skip(columns.keys.len()) {
@@ -64,7 +64,7 @@ impl SingleRow<'_> {
         })
     }
 
-    pub(super) fn find<'r>(self, row: &'r ConvertedRow<'_>) -> Statement<'r> {
+    pub(super) fn find<'r>(self, row: &'r ConvertedRow<'_>) -> BoundStatement<'r> {
         let keys = equal(&self.write.columns.keys, self.quote, " and ");
         (
             format!("select 1 from {} where {keys}", self.table()),
@@ -73,7 +73,7 @@ impl SingleRow<'_> {
     }
 
     /// `None` if the row is not to be inserted.
-    pub(super) fn insert<'r>(self, row: &'r ConvertedRow<'_>) -> Option<Statement<'r>> {
+    pub(super) fn insert<'r>(self, row: &'r ConvertedRow<'_>) -> Option<BoundStatement<'r>> {
         if row.is_late || self.write.kind == WriteKind::Delete {
             return None;
         }

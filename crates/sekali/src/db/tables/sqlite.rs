@@ -1,19 +1,19 @@
 //! SQLite: one row a statement, which costs nothing but its work.
 
 use super::single::SingleRow;
-use super::{Columns, ConvertedRow, Ran, Write, WriteKind, equal, list, quoted};
+use super::{Columns, ConvertedRow, Write, WriteKind, WriteOutcome, equal, list, quoted};
 use crate::db::exact::expect_exact;
 use crate::db::{Conn, Value};
-use crate::error::DbError;
+use crate::model::error::DbError;
 
 /// The statements for whole rows.
 #[derive(Clone, Debug)]
-pub(super) struct Texts {
+pub(super) struct SqliteWrites {
     guarded: String,
     unguarded: String,
 }
 
-impl Texts {
+impl SqliteWrites {
     pub(super) fn new(kind: WriteKind, columns: &Columns) -> Self {
         let build = |version: Option<&str>| match kind {
             WriteKind::Upsert => upsert(columns, version),
@@ -35,7 +35,7 @@ impl Texts {
         conn: &mut Conn<'_>,
         row: &ConvertedRow<'_>,
         uses_guard: bool,
-    ) -> Result<Ran, DbError> {
+    ) -> Result<WriteOutcome, DbError> {
         let mut values: Vec<Value<'_>> = row.values().collect();
         for (name, value) in write.columns.names().zip(&values) {
             expect_exact(conn, write.table(), name, *value).await?;
@@ -62,20 +62,20 @@ impl Texts {
             None
         };
         if changed > Some(0) {
-            return Ok(Ran::Done);
+            return Ok(WriteOutcome::Done);
         }
         let (find, key) = single.find(row);
         if conn.fetch_one(&find, &key, |_| Ok(())).await?.is_some() {
             return Ok(if uses_guard && changed.is_some() {
-                Ran::MetGuard
+                WriteOutcome::MetGuard
             } else {
-                Ran::Done
+                WriteOutcome::Done
             });
         }
         if let Some((sql, values)) = single.insert(row).filter(|_| !row.is_whole()) {
             conn.execute(&sql, &values).await?;
         }
-        Ok(Ran::Done)
+        Ok(WriteOutcome::Done)
     }
 }
 

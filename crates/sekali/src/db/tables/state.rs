@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::quoted;
 use crate::db::{Conn, Value};
-use crate::error::DbError;
+use crate::model::error::DbError;
 
 /// The column, and how its row is found.
 #[derive(Clone, Debug)]

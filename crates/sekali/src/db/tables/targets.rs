@@ -8,15 +8,15 @@ use super::describe::{TableColumn, read_columns};
 use super::{Write, WriteKind, vendor};
 use crate::db::convert::{Cell, ColumnType, Conversion, Converter, Vendor};
 use crate::db::{Conn, Value};
-use crate::error::DbError;
-use crate::warning::{Warning, WarningCode};
+use crate::model::error::DbError;
+use crate::model::warning::{Warning, WarningCode};
 
 /// How long types are used before they are read again, because tables are altered while Sekali runs.
 const KEEP_TYPES: Duration = Duration::from_secs(10);
 
 /// A column that a write fills.
 #[derive(Debug, PartialEq, Eq)]
-struct Target {
+struct TargetColumn {
     name: String,
     /// Where its value comes from.
     place: String,
@@ -31,7 +31,7 @@ struct Target {
     replaces_null: bool,
 }
 
-impl Target {
+impl TargetColumn {
     fn convert(&self, converter: Converter<'_>, cell: &Cell) -> Conversion {
         match converter.convert(cell, &self.column_type) {
             // There is nothing to reset it to.
@@ -55,15 +55,15 @@ impl Target {
         )
     }
 
-    fn never_takes(&self, converter: Converter<'_>, sample: &Sample) -> bool {
-        let (Sample::Constant(cell) | Sample::Like(cell)) = sample;
+    fn never_takes(&self, converter: Converter<'_>, sample: &ExpectedValue) -> bool {
+        let (ExpectedValue::Constant(cell) | ExpectedValue::Like(cell)) = sample;
         match (
             &self.column_type,
             converter.convert(cell, &self.column_type),
         ) {
             // Another value may be shorter, or a label.
             (ColumnType::Text { .. } | ColumnType::Enum(_), _)
-                if matches!(sample, Sample::Like(Cell::Text(_) | Cell::Int(_))) =>
+                if matches!(sample, ExpectedValue::Like(Cell::Text(_) | Cell::Int(_))) =>
             {
                 false
             }
@@ -86,7 +86,7 @@ impl Target {
 
 /// A value that a column may get, as far as that is known before any event arrives.
 #[derive(Clone, Debug)]
-pub(crate) enum Sample {
+pub(crate) enum ExpectedValue {
     /// This very value.
     Constant(Cell),
     /// A value of this kind.
@@ -96,7 +96,7 @@ pub(crate) enum Sample {
 /// The targets of a write, in the order of a row's values.
 #[derive(Debug)]
 struct Targets {
-    columns: Vec<Target>,
+    columns: Vec<TargetColumn>,
     /// The other columns that a new row needs a value for.
     unfilled: Vec<String>,
     read_at: Instant,
@@ -157,7 +157,7 @@ impl<'c> ConvertedRow<'c> {
         }
     }
 
-    fn columns(&self) -> impl Iterator<Item = ((&Target, &Cell), &Conversion)> {
+    fn columns(&self) -> impl Iterator<Item = ((&TargetColumn, &Cell), &Conversion)> {
         self.targets
             .columns
             .iter()
@@ -236,7 +236,7 @@ impl<'c> ConvertedRow<'c> {
     /// Describes the values that the database may have meant.
     fn suspects(&self, message: &str) -> Vec<String> {
         let quoted: Vec<&str> = message.split(['\'', '"', '`']).collect();
-        let is_doubtful = |target: &Target, conversion: &Conversion| {
+        let is_doubtful = |target: &TargetColumn, conversion: &Conversion| {
             *conversion == Conversion::Doubtful
                 || matches!(target.column_type, ColumnType::Array(_))
         };
@@ -296,7 +296,7 @@ impl Write {
     pub(super) async fn misfits(
         &self,
         conn: &mut Conn<'_>,
-        samples: &[Vec<Sample>],
+        samples: &[Vec<ExpectedValue>],
     ) -> Result<Vec<Warning>, DbError> {
         let converter = Converter {
             vendor: vendor(conn),
@@ -315,7 +315,7 @@ impl Write {
             } else {
                 continue;
             };
-            let Target {
+            let TargetColumn {
                 name,
                 declared,
                 place,
@@ -341,7 +341,7 @@ impl Write {
                 .find(|column| column.is_named(name, vendor))
                 .unwrap_or(&missing);
             let is_assigned = self.kind == WriteKind::Upsert && !written.keys.contains(name);
-            Target {
+            TargetColumn {
                 name: name.clone(),
                 place: place.clone(),
                 declared: column.declared.clone(),

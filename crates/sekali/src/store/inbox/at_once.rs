@@ -15,9 +15,9 @@ use super::{
 };
 use crate::db::rows::{Native, Rows};
 use crate::db::{Conn, Kind, Transaction, Value};
-use crate::error::{Result, Step as _};
-use crate::event::{Delivery, Entry, Receipt};
-use crate::reason::Outcome;
+use crate::model::error::{Result, StepContext as _};
+use crate::model::event::{Delivery, Entry, Receipt};
+use crate::model::reason::Outcome;
 
 /// Admits what it can of deliveries that each came in a request of their own.
 pub(crate) struct AdmitAtOnce {

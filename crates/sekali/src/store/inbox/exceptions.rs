@@ -5,12 +5,12 @@ use std::borrow::Cow;
 use sekali_verify::{MapRule, Repeats};
 use sha2::{Digest as _, Sha256};
 
-use super::Key;
+use super::EventKey;
 use super::known::{find_by_replay_key, find_known, is_same_content};
 use crate::db::Conn;
-use crate::error::Result;
-use crate::event::{Delivery, variant_id};
-use crate::pattern::matches_pattern;
+use crate::model::error::Result;
+use crate::model::event::{Delivery, variant_id};
+use crate::model::pattern::matches_pattern;
 
 /// Gives a delivery its former id if an event of the same type and content is stored under that, so that it stays a duplicate.
 pub(super) async fn under_former_ids<'d>(
@@ -27,7 +27,7 @@ pub(super) async fn under_former_ids<'d>(
             );
         }
     }
-    let keys: Vec<Key<'_>> = candidates
+    let keys: Vec<EventKey<'_>> = candidates
         .iter()
         .map(|(index, id)| {
             (

@@ -2,26 +2,26 @@
 
 use std::collections::HashMap;
 
-use super::{Key, request_lease, request_token};
+use super::{EventKey, request_lease, request_token};
 use crate::db::rows::{Rows, Select};
 use crate::db::{Conn, Kind, Value};
-use crate::error::{Error, Result, Step as _};
-use crate::event::{Delivery, Entry, Fingerprint, Receipt, RequestLease, StoredAnswer};
-use crate::reason::{Outcome, Reason, Status};
+use crate::model::error::{Error, Result, StepContext as _};
+use crate::model::event::{Delivery, Entry, Fingerprint, Receipt, RequestLease, StoredAnswer};
+use crate::model::reason::{Outcome, Reason, Status};
 use crate::store::variants::keep_variant;
 
 /// What the inbox knows about an event id.
-pub(super) struct Known {
+pub(super) struct ExistingEvent {
     seq: i64,
     pub(super) event_type: String,
     payload_hash: Option<Vec<u8>>,
     fingerprint: Option<Vec<u8>>,
     /// Where it stands; `None` where it came in the same batch.
-    standing: Option<Standing>,
+    standing: Option<ExistingState>,
 }
 
 /// Where a known event stands.
-struct Standing {
+struct ExistingState {
     status: Option<Status>,
     reason: Option<Reason>,
     /// When it is due again, or until when it is leased; `None` in a parcel.
@@ -29,7 +29,7 @@ struct Standing {
     answer: Option<StoredAnswer>,
 }
 
-impl Known {
+impl ExistingEvent {
     pub(super) fn of(seq: i64, delivery: &Delivery) -> Self {
         let event = &delivery.event;
         Self {
@@ -46,7 +46,7 @@ impl Known {
 pub(super) async fn meet(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
-    known: Option<&Known>,
+    known: Option<&ExistingEvent>,
     now_ms: i64,
 ) -> Result<Receipt> {
     match (known, delivery.only_if_known) {
@@ -59,7 +59,7 @@ pub(super) async fn meet(
 async fn admit_known(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
-    known: &Known,
+    known: &ExistingEvent,
     now_ms: i64,
 ) -> Result<Receipt> {
     if is_same_content(conn, delivery, known).await? {
@@ -75,7 +75,7 @@ async fn admit_known(
 async fn repeated(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
-    known: &Known,
+    known: &ExistingEvent,
     now_ms: i64,
 ) -> Result<Receipt> {
     let seq = known.seq;
@@ -128,7 +128,7 @@ const TAKE_UP: &str = "update webhook_inbox set processing_status = 'processing'
 async fn take_up(
     conn: &mut Conn<'_>,
     seq: i64,
-    standing: &Standing,
+    standing: &ExistingState,
     until: i64,
     token: &str,
 ) -> Result<bool> {
@@ -157,12 +157,13 @@ async fn admit_replay(conn: &mut Conn<'_>, delivery: &Delivery) -> Result<Receip
 async fn late_retry(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
-    known: Option<&Known>,
+    known: Option<&ExistingEvent>,
     reason: Reason,
     now_ms: i64,
 ) -> Result<Receipt> {
-    let is_same =
-        |known: &&Known| known.payload_hash.as_deref() == Some(&delivery.event.payload_hash[..]);
+    let is_same = |known: &&ExistingEvent| {
+        known.payload_hash.as_deref() == Some(&delivery.event.payload_hash[..])
+    };
     match known.filter(is_same) {
         Some(known) => Ok(Receipt {
             reason: Some(reason),
@@ -175,7 +176,7 @@ async fn late_retry(
 pub(super) async fn is_same_content(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
-    known: &Known,
+    known: &ExistingEvent,
 ) -> Result<bool> {
     let event = &delivery.event;
     if known.payload_hash.as_deref() == Some(&event.payload_hash[..]) {
@@ -216,21 +217,21 @@ static BY_ID: Select = Select::new(
 /// Finds the events that deliveries without a new one are about.
 pub(super) async fn find_known<'d>(
     conn: &mut Conn<'_>,
-    keys: impl Iterator<Item = Key<'d>>,
-) -> Result<HashMap<Key<'d>, Known>> {
-    let mut keys: Vec<Key<'d>> = keys.collect();
+    keys: impl Iterator<Item = EventKey<'d>>,
+) -> Result<HashMap<EventKey<'d>, ExistingEvent>> {
+    let mut keys: Vec<EventKey<'d>> = keys.collect();
     keys.dedup();
     let mut rows = Rows::with_capacity(3, keys.len());
     for (source, scope, event_id) in &keys {
         rows.push([(*source).into(), (*scope).into(), (*event_id).into()]);
     }
     let found = conn.select_all(&BY_ID, &rows, |index, row| {
-        let known = Known {
+        let known = ExistingEvent {
             seq: row.int(0)?,
             event_type: row.text(7)?,
             payload_hash: row.opt_bytes(1)?,
             fingerprint: row.opt_bytes(2)?,
-            standing: Some(Standing {
+            standing: Some(ExistingState {
                 status: Status::from_code(&row.text(3)?),
                 reason: row.opt_text(6)?.as_deref().and_then(Reason::from_code),
                 next_attempt_at: row.opt_int(4)?,

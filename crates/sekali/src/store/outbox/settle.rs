@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::BEFORE;
-use crate::db::rows::{Change, Insert, Known, Rows, Select, Update};
+use crate::db::rows::{BulkWrite, Insert, OnConflict, Rows, Select, Update};
 use crate::db::{Conn, Kind, Transaction, Value};
-use crate::error::{Result, Step as _};
-use crate::limits::NEVER_MS;
-use crate::reason::{Reason, Status};
+use crate::model::error::{Result, StepContext as _};
+use crate::model::limits::NEVER_MS;
+use crate::model::reason::{Reason, Status};
+use crate::store::chunks::ChunkRemainder;
 use crate::store::claim::WORK_WITHIN;
-use crate::store::parcels::Left;
 use crate::store::queue::MESSAGES;
 
 /// How long a message waits for another one without looking.
@@ -19,7 +19,7 @@ const LONGEST_WAIT_MS: i64 = 60_000;
 
 /// When something is looked at again, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Again {
+pub(crate) enum NextAttempt {
     /// After a time.
     In(i64),
     /// At a time of the database's clock, and in a minute at most.
@@ -38,7 +38,7 @@ pub(crate) struct SettledMessage {
     pub(crate) message: Option<String>,
     pub(crate) http_status: Option<u16>,
     /// When it is looked at again; for a status that is pending.
-    pub(crate) again: Option<Again>,
+    pub(crate) again: Option<NextAttempt>,
     /// Which attempt it was; `None` where nothing was tried.
     pub(crate) attempt: Option<i64>,
     /// How many attempts count.
@@ -53,8 +53,8 @@ impl SettledMessage {
     fn due_at(&self, now_ms: i64) -> Option<i64> {
         match (self.status, self.again) {
             (Status::DeadLetter, _) => Some(NEVER_MS),
-            (_, Some(Again::In(delay))) => Some(now_ms.saturating_add(delay)),
-            (_, Some(Again::At(at))) => Some(at.min(now_ms.saturating_add(LONGEST_WAIT_MS))),
+            (_, Some(NextAttempt::In(delay))) => Some(now_ms.saturating_add(delay)),
+            (_, Some(NextAttempt::At(at))) => Some(at.min(now_ms.saturating_add(LONGEST_WAIT_MS))),
             (_, None) => None,
         }
     }
@@ -91,7 +91,7 @@ pub(in crate::store) static ATTEMPTS: Insert = Insert::new(
         ("http_status", Kind::Int),
         ("message", Kind::Text),
     ],
-    Known::Fails,
+    OnConflict::Fails,
 );
 
 /// The end of an attempt whose row is there.
@@ -149,7 +149,7 @@ pub(in crate::store) async fn wake(
     for seq in next {
         rows.push([seq.into(), now_ms.into()]);
     }
-    conn.change(Change::update(&WAKE, rows))
+    conn.change(BulkWrite::update(&WAKE, rows))
         .await
         .step(STEP)
         .map(drop)
@@ -192,7 +192,7 @@ async fn shorten_waits(conn: &mut Conn<'_>, settled: &[SettledMessage], now_ms: 
     for (_, seq) in waiting.iter().filter(|(_, seq)| !may_sleep.contains(seq)) {
         sooner.push([(*seq).into(), (now_ms + SOON_MS).into()]);
     }
-    conn.change(Change::update(&WAKE, sooner))
+    conn.change(BulkWrite::update(&WAKE, sooner))
         .await
         .step(SettleMessages::STEP)
         .map(drop)
@@ -202,7 +202,7 @@ async fn shorten_waits(conn: &mut Conn<'_>, settled: &[SettledMessage], now_ms: 
 pub(crate) struct SettleMessages {
     pub(crate) settled: Arc<[SettledMessage]>,
     /// What is left of their parcels.
-    pub(crate) left: Vec<Left>,
+    pub(crate) left: Vec<ChunkRemainder>,
     pub(crate) lease_ms: i64,
 }
 
@@ -259,14 +259,14 @@ impl Transaction for SettleMessages {
             }
         }
         let [kept, done] = MESSAGES
-            .parcels
+            .chunks
             .keep(&self.left, Some(now.saturating_add(self.lease_ms)));
         let changes = [
-            Change::update(&SETTLE, rows),
+            BulkWrite::update(&SETTLE, rows),
             kept,
             done,
-            Change::insert(&ATTEMPTS, attempts),
-            Change::update(&ATTEMPT, ended),
+            BulkWrite::insert(&ATTEMPTS, attempts),
+            BulkWrite::update(&ATTEMPT, ended),
         ];
         let changed = conn.change_all(&changes).await.step(Self::STEP)?;
         // Apart from the others: those that wait may be among them.
@@ -280,8 +280,8 @@ impl Transaction for SettleMessages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::Clock;
     use crate::db::{Database, Setup, Store, StoreSettings};
+    use crate::model::clock::Clock;
 
     #[tokio::test]
     async fn a_message_whose_predecessor_ended_meanwhile_does_not_sleep_for_a_minute() {
@@ -309,7 +309,7 @@ mod tests {
                 reason: Some(Reason::WaitingForMessage),
                 message: None,
                 http_status: None,
-                again: Some(Again::In(60_000)),
+                again: Some(NextAttempt::In(60_000)),
                 attempt: None,
                 attempts: 0,
                 duration_us: 0,

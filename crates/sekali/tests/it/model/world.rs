@@ -307,7 +307,7 @@ impl World {
         self.claims += 1;
         let until = self.clock.now_ms() + i64::try_from(LEASE.as_millis()).unwrap();
         let token = format!("gone-{}", self.claims);
-        let parcels =
+        let chunks =
             format!("update webhook_parcels set lease_until = {until}, lease_token = '{token}'");
         let parked = format!(
             "update webhook_inbox set processing_status = 'processing', attempts = attempts + 1, \
@@ -316,7 +316,7 @@ impl World {
         );
         let store = self.store.as_ref().unwrap();
         self.runtime.block_on(async {
-            for sql in [parcels, parked] {
+            for sql in [chunks, parked] {
                 store.write(Setup { sql }).await.unwrap();
             }
         });

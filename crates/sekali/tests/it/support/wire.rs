@@ -41,8 +41,8 @@ impl Rig {
     pub(crate) fn sign(&self, source: &str, body: impl Into<Bytes>) -> Request {
         let (source, body) = (self.source(source), body.into());
         let signed = source
-            .prover()
-            .map(|prover| prover.sign(&body, self.clock.now_ms()).unwrap());
+            .verifier()
+            .map(|verifier| verifier.sign(&body, self.clock.now_ms()).unwrap());
         Request {
             headers: signed.unwrap_or_default(),
             body,

@@ -7,25 +7,25 @@ use std::collections::{HashMap, HashSet};
 
 use sqlx::{PgConnection, Row as _};
 
-use super::{Statement, bound, rows_of};
+use super::{PostgresWrite, bound, rows_of};
 use crate::db::Cell;
-use crate::db::tables::{ConvertedRow, Ran, list, quoted};
-use crate::error::DbError;
+use crate::db::tables::{ConvertedRow, WriteOutcome, list, quoted};
+use crate::model::error::DbError;
 
-type Types = HashMap<String, String>;
+type TypesByColumn = HashMap<String, String>;
 
-impl Statement<'_> {
+impl PostgresWrite<'_> {
     pub(super) async fn run_partial(
         &self,
         db: &mut PgConnection,
-        types: &Types,
+        types: &TypesByColumn,
         rows: &[&ConvertedRow<'_>],
-    ) -> Result<Ran, DbError> {
+    ) -> Result<WriteOutcome, DbError> {
         let untouched = self.update(db, types, rows).await?;
         let (new, doubtful): (Vec<_>, Vec<_>) =
             untouched.into_iter().partition(|row| row.can_be_new());
         if self.meets_guard(db, types, &doubtful).await? {
-            return Ok(Ran::MetGuard);
+            return Ok(WriteOutcome::MetGuard);
         }
         // A trigger may fill what a row lacks, so the database decides whether it can be inserted.
         let absent: Vec<_> = new
@@ -34,21 +34,21 @@ impl Statement<'_> {
             .filter(|row| !row.is_late)
             .collect();
         if self.insert(db, types, &absent).await? == absent.len() as u64 {
-            return Ok(Ran::Done);
+            return Ok(WriteOutcome::Done);
         }
         // A row exists after all: its guard held, or another session has just inserted it.
         let untouched = self.update(db, types, &absent).await?;
         Ok(if self.meets_guard(db, types, &untouched).await? {
-            Ran::MetGuard
+            WriteOutcome::MetGuard
         } else {
-            Ran::Done
+            WriteOutcome::Done
         })
     }
 
     async fn meets_guard(
         &self,
         db: &mut PgConnection,
-        types: &Types,
+        types: &TypesByColumn,
         untouched: &[&ConvertedRow<'_>],
     ) -> Result<bool, DbError> {
         Ok(self.uses_guard
@@ -60,7 +60,7 @@ impl Statement<'_> {
     async fn update<'r, 'c>(
         &self,
         db: &mut PgConnection,
-        types: &Types,
+        types: &TypesByColumn,
         rows: &[&'r ConvertedRow<'c>],
     ) -> Result<Vec<&'r ConvertedRow<'c>>, DbError> {
         let (columns, names) = (&self.write.columns, self.names());
@@ -111,7 +111,7 @@ impl Statement<'_> {
     async fn insert(
         &self,
         db: &mut PgConnection,
-        types: &Types,
+        types: &TypesByColumn,
         rows: &[&ConvertedRow<'_>],
     ) -> Result<u64, DbError> {
         let Some(first) = rows.first() else {
@@ -143,7 +143,7 @@ impl Statement<'_> {
         row: &ConvertedRow<'_>,
         index: usize,
         kept: &str,
-        types: &Types,
+        types: &TypesByColumn,
     ) -> Result<String, DbError> {
         let names = self.names();
         Ok(format!(

@@ -1,0 +1,199 @@
+//! One scheme, tried on one request: the text that was signed, the signature, the key, and then the time.
+
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq as _;
+
+use super::KeyedScheme;
+use crate::batch::elements;
+use crate::context::{SigningInputs, VerificationContext, with_and_without_port};
+use crate::documents::KeyDocuments;
+use crate::key::Key;
+use crate::outside::{self};
+use crate::problem::{SignatureProblem, TimestampProblem};
+use crate::rejection::Rejection;
+use crate::scheme::{Algorithm, KeyForm, RequestField, Time};
+use crate::signature;
+use crate::timestamp::{self, Window};
+use crate::verify::Proof;
+
+/// One scheme, tried on one request.
+pub(super) struct SchemeAttempt<'l> {
+    pub(super) keyed: &'l KeyedScheme,
+    pub(super) window: Window,
+    pub(super) now_ms: i64,
+    pub(super) documents: &'l dyn KeyDocuments,
+}
+
+impl SchemeAttempt<'_> {
+    pub(super) fn run(&self, context: &VerificationContext<'_, '_>) -> Result<Proof, Rejection> {
+        let scheme = &self.keyed.scheme;
+        if scheme.algorithm == Algorithm::Jwt {
+            return self.token(context);
+        }
+        if let Some(rules) = &scheme.message {
+            return self.message(context, rules);
+        }
+        let Some(pattern) = &scheme.each else {
+            return self.text(context);
+        };
+        let missing = SignatureProblem::Missing;
+        let json = context.opened.json().ok_or(missing)?;
+        let body = context.opened.request.body;
+        let found = elements(body, std::slice::from_ref(pattern))
+            .map_err(|_| SignatureProblem::TooMany)?
+            .unwrap_or_default();
+        let mut all = Proof::new(Vec::new(), scheme.coverage());
+        for element in &found {
+            let lineage = element.lineage(json);
+            let inner = VerificationContext {
+                element: lineage.last().copied(),
+                ..*context
+            };
+            all.signed.extend(self.text(&inner)?.signed);
+        }
+        if found.is_empty() {
+            Err(missing.into())
+        } else {
+            Ok(all)
+        }
+    }
+
+    fn text(&self, context: &VerificationContext<'_, '_>) -> Result<Proof, Rejection> {
+        let (keyed, scheme) = (self.keyed, &self.keyed.scheme);
+        let signatures =
+            signature::find(context, &scheme.signature, &keyed.label, scheme.algorithm)?;
+        let timestamp = match &scheme.time {
+            Some(time) => Some((time, time_text(context, time)?)),
+            None => None,
+        };
+        let fetched = self.fetched_key(context)?;
+        let keys = keyed
+            .keys
+            .iter()
+            .filter(|(secret, _)| secret.counts_at(self.now_ms))
+            .map(|(_, key)| key)
+            .chain(&fetched);
+        let known = SigningInputs {
+            timestamp: timestamp.as_ref().map_or(b"", |(_, text)| text),
+            ..SigningInputs::default()
+        };
+        let Some(signed) = self.signed_text(context, known, keys, &signatures)? else {
+            let is_readable =
+                timestamp.is_none_or(|(time, text)| timestamp::is_readable(&text, time.unit));
+            return Err(if is_readable {
+                SignatureProblem::WrongSignature.into()
+            } else {
+                // Nobody signs what is no time: the request was put together by hand.
+                SignatureProblem::Malformed.into()
+            });
+        };
+        self.check_body_hash(context)?;
+        let mut proof = Proof::new(signed, scheme.coverage());
+        if let Some((time, text)) = timestamp {
+            if let RequestField::Header(name) = &time.spot
+                && context
+                    .opened
+                    .request
+                    .headers
+                    .get_all(name)
+                    .iter()
+                    .nth(1)
+                    .is_some()
+            {
+                return Err(TimestampProblem::Repeated.into());
+            }
+            let reading = timestamp::read(&text, time.unit, self.window, self.now_ms)?;
+            proof.reading = Some(reading);
+        }
+        Ok(proof)
+    }
+
+    /// Finds the signed text that one of the signatures belongs to.
+    fn signed_text<'k>(
+        &self,
+        context: &VerificationContext<'_, '_>,
+        known: SigningInputs<'_>,
+        keys: impl Iterator<Item = &'k Key>,
+        signatures: &[Vec<u8>],
+    ) -> Result<Option<Vec<Bytes>>, Rejection> {
+        let (scheme, request) = (&self.keyed.scheme, &context.opened.request);
+        let urls = if scheme.url_ports {
+            with_and_without_port(request.url)
+        } else {
+            vec![request.url.to_owned()]
+        };
+        for key in keys {
+            for url in &urls {
+                let known = SigningInputs {
+                    url,
+                    key: key.plain(),
+                    ..known
+                };
+                let mut signed = context.pieces(&scheme.signed, known)?;
+                if scheme.algorithm.is_extensible() && !is_text(&signed) {
+                    return Err(SignatureProblem::Malformed.into());
+                }
+                if key.fits(scheme.algorithm, &signed, signatures) {
+                    if scheme.algorithm == Algorithm::Equals {
+                        signed.push(request.body.clone());
+                    }
+                    return Ok(Some(signed));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn check_body_hash(&self, context: &VerificationContext<'_, '_>) -> Result<(), Rejection> {
+        let Some(spot) = &self.keyed.scheme.body_hash else {
+            return Ok(());
+        };
+        let hash = hex::encode(Sha256::digest(context.opened.request.body));
+        let given = context.value(spot)?.ok_or(SignatureProblem::Missing)?;
+        let given = given.to_ascii_lowercase();
+        if bool::from(given.as_slice().ct_eq(hash.as_bytes())) {
+            Ok(())
+        } else {
+            Err(SignatureProblem::WrongSignature.into())
+        }
+    }
+
+    /// Gives the key of the certificate that the request names, where the scheme has such keys.
+    fn fetched_key(&self, context: &VerificationContext<'_, '_>) -> Result<Option<Key>, Rejection> {
+        let (KeyForm::Certificate, Some(rules)) = (self.keyed.scheme.key, &self.keyed.scheme.keys)
+        else {
+            return Ok(None);
+        };
+        let document = outside::document(rules, context, "")?;
+        let Some(pem) = self.documents.find(&document) else {
+            return Err(Rejection::KeyNeeded(Box::new(document)));
+        };
+        let info = outside::certified_key(&pem, rules, self.documents, self.now_ms)?;
+        let key = Key::of_public_info(&info).ok_or(SignatureProblem::UntrustedKey)?;
+        Ok(Some(key))
+    }
+}
+
+/// Tells whether pieces are UTF-8.
+///
+/// Whoever knows a plain hash of a key and a text can compute the one of that text with more behind it, but between the
+/// two stands the padding of the hash, which begins with the byte 0x80: no character of UTF-8 does.
+fn is_text(pieces: &[Bytes]) -> bool {
+    std::str::from_utf8(&pieces.concat()).is_ok()
+}
+
+/// Gives the text of the time as it was received; without it there is nothing that could have been signed.
+fn time_text(
+    context: &VerificationContext<'_, '_>,
+    time: &Time,
+) -> Result<Vec<u8>, SignatureProblem> {
+    let values = context.values(&time.spot)?;
+    let value = values.first().ok_or(SignatureProblem::Missing)?;
+    if time.entries.separator.is_empty() && time.entries.label.is_empty() {
+        return Ok(value.to_vec());
+    }
+    signature::labelled(&time.entries, value)
+        .map(<[u8]>::to_vec)
+        .ok_or(SignatureProblem::Malformed)
+}

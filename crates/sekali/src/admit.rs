@@ -1,0 +1,4 @@
+//! Turns a verified delivery into events, and stores each of them once.
+
+pub mod admission;
+pub mod identify;

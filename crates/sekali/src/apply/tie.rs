@@ -1,0 +1,149 @@
+//! Two events of one entity that neither version nor time nor rank puts in order.
+//!
+//! Most senders' clocks tick in seconds, and several events of one thing share one. First the sender is asked: a value that
+//! rises from event to event, or what an event says it changed. Where he says nothing, the source's [`Tie`] decides. Whatever it
+//! was stands beside the decision.
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+use sekali_verify::Sequence;
+
+use super::chain::chain;
+use super::prepare::Prepared;
+use crate::db::Conn;
+use crate::model::error::Result;
+use crate::model::event::EntityKey;
+use crate::model::headers;
+use crate::model::order::tick::Rising;
+use crate::model::order::{EqualVersion, Position, Standing, Tie, TieRule, is_tied, stand};
+use crate::model::reason::Reason;
+use crate::sources::source::Source;
+use crate::store::{find_event, number_of};
+
+/// An event that is held against where its entity stands.
+pub(super) struct Placed<'p> {
+    pub(super) source: &'p Source,
+    pub(super) key: &'p EntityKey,
+    pub(super) seq: i64,
+    pub(super) position: &'p Position,
+    /// Whether it is a variant that an operator accepted. Such an event is never ignored for its equal version.
+    pub(super) is_accepted_variant: bool,
+    /// Whether it has no place of its own, and so is tied with every event.
+    pub(super) is_untimed: bool,
+}
+
+impl<'p> Placed<'p> {
+    pub(super) fn of(prepared: &'p Prepared, key: &'p EntityKey) -> Self {
+        let event = &prepared.event;
+        Self {
+            source: &prepared.source,
+            key,
+            seq: event.seq,
+            position: &event.position,
+            is_accepted_variant: event.bypasses_equal_version,
+            is_untimed: prepared.reading.is_untimed,
+        }
+    }
+
+    /// Returns the position that it gives an entity whose last event is `last`.
+    pub(super) fn position_after(&self, last: Option<&Position>) -> Position {
+        match last {
+            Some(last) if self.is_untimed && last.is_placed() => self.position.behind(last),
+            _ => self.position.clone(),
+        }
+    }
+
+    /// Compares an event with the last one of its entity; where they are at the same place, it also says what decided.
+    pub(super) async fn stand(
+        &self,
+        conn: &mut Conn<'_>,
+        last: Option<&Position>,
+    ) -> Result<(Standing, Option<TieRule>)> {
+        let equal = if self.is_accepted_variant {
+            EqualVersion::TieBreak
+        } else {
+            self.source.equal_version
+        };
+        let rules = self.source.rules;
+        match last.filter(|last| self.is_untimed || is_tied(rules, self.position, last, equal)) {
+            Some(last) if last.event_id == self.position.event_id => {
+                Ok((Standing::Stale(Reason::AlreadyApplied), None))
+            }
+            None => Ok((stand(rules, self.position, last, equal), None)),
+            Some(last) => {
+                let (standing, rule) = self.decide(conn, &last.event_id).await?;
+                Ok((standing, Some(rule)))
+            }
+        }
+    }
+
+    async fn decide(&self, conn: &mut Conn<'_>, last: &str) -> Result<(Standing, TieRule)> {
+        let said = match &self.source.mapping.sequence {
+            None => None,
+            Some(Sequence::Rises(places)) if self.is_id(&places.0) => {
+                let (event, last) = (Rising::read(&self.position.event_id), Rising::read(last));
+                event
+                    .zip(last)
+                    .and_then(|(event, last)| event.compare(last))
+            }
+            Some(Sequence::Rises(_)) => {
+                let last = number_of(conn, self.key, last).await?;
+                let (event, last) = (
+                    self.rising(conn, Some(self.seq)).await?,
+                    self.rising(conn, last).await?,
+                );
+                event
+                    .zip(last)
+                    .and_then(|(event, last)| event.compare(last))
+            }
+            Some(Sequence::Follows(_)) => {
+                let chain = chain(conn, self.source, self.key, self.position).await?;
+                let [event, last] = [&self.position.event_id, last]
+                    .map(|id| chain.iter().position(|event| event.position.event_id == id));
+                event.zip(last).map(|(event, last)| event.cmp(&last))
+            }
+        };
+        let (ordering, reason, rule) = match (said, self.source.tie) {
+            (Some(said), _) => (said, Reason::EarlierInSequence, TieRule::Sequence),
+            (None, Tie::Id) if !self.is_untimed => {
+                let ordering = self.position.event_id.as_bytes().cmp(last.as_bytes());
+                (ordering, Reason::LowerEventId, TieRule::Id)
+            }
+            (None, _) => {
+                // One that is not kept any more came long ago.
+                let last = number_of(conn, self.key, last).await?.unwrap_or(0);
+                (
+                    self.seq.cmp(&last),
+                    Reason::EarlierArrival,
+                    TieRule::Arrival,
+                )
+            }
+        };
+        Ok(match ordering {
+            Ordering::Greater => (Standing::Newer, rule),
+            _ => (Standing::Stale(reason), rule),
+        })
+    }
+
+    /// Tells whether the value that rises is the event's id, which is known without its payload.
+    fn is_id(&self, places: &[sekali_verify::ValueSource]) -> bool {
+        let ids = self.source.mapping.id_places();
+        places
+            .first()
+            .is_some_and(|place| ids.first() == Some(place))
+    }
+
+    /// Reads the value that rises from a stored event.
+    async fn rising(&self, conn: &mut Conn<'_>, seq: Option<i64>) -> Result<Option<Rising>> {
+        let Some(seq) = seq else { return Ok(None) };
+        let mapping = &self.source.mapping;
+        Ok(find_event(conn, seq).await?.and_then(|event| {
+            mapping.look(
+                &headers::read(&event.headers),
+                &Bytes::from(event.body?),
+                |lookup| Rising::read(lookup.scalar(mapping.rising()).ok()??.as_text()),
+            )
+        }))
+    }
+}

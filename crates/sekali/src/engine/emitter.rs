@@ -1,0 +1,54 @@
+//! Events that this process tells itself: they go the way of every other one, from the inbox on.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use http::HeaderMap;
+use sekali_verify::{NoDocuments, Request};
+
+use crate::admit::admission::Admission;
+use crate::admit::identify::{Arrival, identify};
+use crate::model::clock::Clock;
+use crate::model::error::{Error, Result};
+use crate::model::event::{Delivery, Receipt};
+use crate::sources::source::Source;
+
+/// Takes in the events of a source that is kept inside. Like every [`Admission`] it has to be gone before an engine stops.
+#[derive(Clone)]
+pub struct AlertEmitter {
+    pub(super) source: Arc<Source>,
+    pub(super) admission: Admission,
+    pub(super) clock: Clock,
+}
+
+impl AlertEmitter {
+    /// Stores an event, a body of JSON that is read as the source maps it, and returns what became of it.
+    pub async fn emit(&self, body: &Bytes) -> Result<Receipt> {
+        let (source, headers, received_at) = (&self.source, HeaderMap::new(), self.clock.now_ms());
+        let unusable = |problem: String| Error::Conflict { problem };
+        let request = Request::post(&headers, body);
+        let verified = source
+            .verify(&request, received_at, &NoDocuments)
+            .map_err(|rejection| unusable(rejection.to_string()))?;
+        let arrival = Arrival {
+            headers: &headers,
+            url: None,
+            now_ms: received_at,
+        };
+        let events = identify(source, &verified, arrival)
+            .map_err(|refusal| unusable(refusal.reason.sentence().into()))?;
+        let Ok([event]) = <[_; 1]>::try_from(events) else {
+            return Err(unusable("a body has one event".to_owned()));
+        };
+        let delivery = Delivery {
+            source: source.sender.clone(),
+            event,
+            received_at,
+            started: Instant::now(),
+            remote_address: None,
+            only_if_known: None,
+        };
+        self.admission.admit(delivery).await
+    }
+}

@@ -1,0 +1,248 @@
+//! The answers of a source: which status code each outcome has, bodies that are not our own, and the answer to an event
+//! that was applied while its sender waited.
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use sekali_verify::AnswerRules;
+use serde::{Deserialize, Serialize};
+
+use crate::model::reason::{Outcome, Reason, Status};
+
+/// The answers that can be chosen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answers {
+    /// The status code for a new event, and for one that is known.
+    pub accepted: u16,
+    /// The status code for a known event.
+    pub known: u16,
+    /// The status code for a known id with other content: that of a known event, or 409.
+    pub inconsistent: u16,
+    /// The status code for a missing or wrong signature.
+    pub refused: u16,
+    /// The status code for a delivery that cannot be stored.
+    pub malformed: u16,
+    /// The body of success, where it is not our own.
+    pub body: Option<String>,
+    /// Its media type.
+    pub content_type: Option<String>,
+    /// The body of a refused signature, where it is not our own.
+    pub refused_body: Option<String>,
+    /// The status code for a known event that is being processed.
+    pub in_progress: u16,
+}
+
+impl Answers {
+    /// Takes the answers from the configuration, then from the preset.
+    pub(crate) fn of(config: &AnswerRules, preset: &AnswerRules) -> Self {
+        let status = config.status.or(preset.status);
+        let known = status.filter(|_| preset.status.is_some()).unwrap_or(200);
+        Self {
+            accepted: status.unwrap_or(202),
+            known,
+            inconsistent: config.inconsistent.unwrap_or(known),
+            refused: config.refused.or(preset.refused).unwrap_or(401),
+            malformed: config.malformed.or(preset.malformed).unwrap_or(400),
+            body: config.body.clone().or(preset.body.clone()),
+            content_type: config.content_type.clone().or(preset.content_type.clone()),
+            refused_body: config.refused_body.clone().or(preset.refused_body.clone()),
+            in_progress: config.in_progress.unwrap_or(429),
+        }
+    }
+
+    /// Tells whether every status code is one that makes sense.
+    pub(crate) fn are_allowed(&self) -> bool {
+        matches!(self.accepted, 200..=202 | 204)
+            && (self.inconsistent == self.known || matches!(self.inconsistent, 200 | 409))
+            && matches!(self.refused, 401 | 403 | 404 | 406 | 410)
+            && matches!(self.malformed, 400 | 403 | 406 | 410 | 422)
+            && matches!(self.in_progress, 200 | 409 | 429)
+    }
+
+    /// Returns the status code that an outcome is answered with.
+    pub fn status(&self, outcome: Outcome) -> u16 {
+        match outcome {
+            Outcome::Accepted => self.accepted,
+            Outcome::Duplicate
+            | Outcome::Replay
+            | Outcome::Processed
+            | Outcome::Ignored
+            | Outcome::GivenUp => self.known,
+            Outcome::InProgress => self.in_progress,
+            Outcome::InconsistentDuplicate => self.inconsistent,
+            Outcome::Signature => self.refused,
+            Outcome::Malformed => self.malformed,
+            other => default_status(other),
+        }
+    }
+}
+
+/// Returns the status code of an outcome where the source does not say otherwise.
+pub fn default_status(outcome: Outcome) -> u16 {
+    match outcome {
+        Outcome::Accepted => 202,
+        Outcome::Duplicate
+        | Outcome::InconsistentDuplicate
+        | Outcome::Replay
+        | Outcome::Processed
+        | Outcome::Ignored
+        | Outcome::GivenUp => 200,
+        Outcome::Signature => 401,
+        Outcome::Timestamp | Outcome::Malformed => 400,
+        Outcome::TooLarge => 413,
+        Outcome::Timeout => 408,
+        Outcome::Throttled | Outcome::InProgress => 429,
+        Outcome::Unavailable | Outcome::Failed => 503,
+    }
+}
+
+/// What our own answers say.
+#[derive(Serialize)]
+pub struct AnswerText<'a, O> {
+    /// What became of the delivery, or where its event stands.
+    pub outcome: O,
+    /// Why.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<Reason>,
+    /// The event's id; only for verified deliveries, since nobody else learns what is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub event_id: Option<&'a str>,
+    /// The same for a person.
+    pub message: &'static str,
+}
+
+/// An answer that is kept with its event, and given byte for byte to whoever sends it again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredAnswer {
+    /// The status code.
+    pub status: u16,
+    /// The headers that are kept.
+    pub headers: Vec<(String, String)>,
+    /// The body.
+    pub body: Vec<u8>,
+}
+
+/// How an answer is stored: text as it is, anything else as base64.
+#[derive(Serialize, Deserialize)]
+struct StoredAnswerHead {
+    status: u16,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    headers: Vec<(String, String)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    text: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    base64: Option<String>,
+}
+
+impl StoredAnswer {
+    /// Returns whether the status is a 2xx.
+    pub(crate) fn is_success(&self) -> bool {
+        (200..300).contains(&self.status)
+    }
+
+    /// Says yes, and nothing more.
+    pub fn ok() -> Self {
+        Self {
+            status: 200,
+            headers: Vec::new(),
+            body: Vec::new(),
+        }
+    }
+
+    /// Says yes with a JSON value.
+    pub fn json(value: &impl Serialize) -> Self {
+        let kind = ("content-type".to_owned(), "application/json".to_owned());
+        Self {
+            headers: vec![kind],
+            // What has no JSON form is answered with nothing.
+            body: serde_json::to_vec(value).unwrap_or_default(),
+            ..Self::ok()
+        }
+    }
+
+    /// Says it with another status code.
+    #[must_use]
+    pub fn with_status(self, status: u16) -> Self {
+        Self { status, ..self }
+    }
+
+    /// Makes the answer to an event that went where it stays.
+    pub fn of(
+        answers: &Answers,
+        (status, reason): (Status, Option<Reason>),
+        event_id: &str,
+    ) -> Self {
+        let text = AnswerText {
+            outcome: status,
+            reason,
+            event_id: Some(event_id),
+            message: reason.map_or(status.sentence(), Reason::sentence),
+        };
+        let (body, content_type) = match &answers.body {
+            Some(own) => {
+                let kind = answers.content_type.as_deref().unwrap_or("text/plain");
+                (own.clone().into_bytes(), kind)
+            }
+            // A struct of texts has a JSON form.
+            None => (
+                serde_json::to_vec(&text).unwrap_or_default(),
+                "application/json",
+            ),
+        };
+        let headers = if body.is_empty() {
+            Vec::new()
+        } else {
+            vec![("content-type".to_owned(), content_type.to_owned())]
+        };
+        let status = answers.status(Outcome::Processed);
+        Self {
+            status,
+            headers,
+            body,
+        }
+    }
+
+    /// Writes it for its column.
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+        let text = std::str::from_utf8(&self.body).ok();
+        let kept = StoredAnswerHead {
+            status: self.status,
+            headers: self.headers.clone(),
+            text: text.map(str::to_owned),
+            base64: text.is_none().then(|| BASE64_STANDARD.encode(&self.body)),
+        };
+        serde_json::to_vec(&kept).unwrap_or_default()
+    }
+
+    /// Reads what stands in its column.
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let kept: StoredAnswerHead = serde_json::from_slice(bytes).ok()?;
+        let body = match (kept.text, kept.base64) {
+            (Some(text), _) => text.into_bytes(),
+            (None, Some(base64)) => BASE64_STANDARD.decode(base64).ok()?,
+            (None, None) => Vec::new(),
+        };
+        Some(Self {
+            status: kept.status,
+            headers: kept.headers,
+            body,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_is_kept_byte_for_byte() {
+        for body in [&b"{\"a\": 1}"[..], b"\xff\x00", b""] {
+            let answer = StoredAnswer {
+                status: 201,
+                headers: vec![("content-type".into(), "application/json".into())],
+                body: body.to_vec(),
+            };
+            assert_eq!(StoredAnswer::from_bytes(&answer.to_bytes()), Some(answer));
+        }
+        assert_eq!(StoredAnswer::from_bytes(b"something else"), None);
+    }
+}

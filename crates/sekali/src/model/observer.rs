@@ -1,0 +1,182 @@
+//! What the engine reports about itself, so that metrics and logs are added once, from outside.
+
+use std::sync::Arc;
+
+pub use crate::compat::observer::*;
+use crate::model::order::TieRule;
+use crate::model::reason::{Outcome, Reason, Status};
+
+/// One delivery that was answered.
+#[derive(Clone, Copy, Debug)]
+pub struct Received<'a> {
+    /// The source's stable id.
+    pub source: &'a str,
+    /// The event's type, where it was identified.
+    pub event_type: Option<&'a str>,
+    /// The event's id, where it was identified.
+    pub event_id: Option<&'a str>,
+    /// The entity's id, where it was identified.
+    pub entity_id: Option<&'a str>,
+    /// What became of it.
+    pub outcome: Outcome,
+    /// Why.
+    pub reason: Option<Reason>,
+    /// From its arrival to its answer, in seconds.
+    pub seconds: f64,
+    /// How far its signed time is behind the receiver's, in seconds.
+    pub drift_seconds: Option<f64>,
+    /// The trace context that its events go on with, once for each request.
+    pub traceparent: Option<&'a str>,
+    /// The trace context that the request came with.
+    pub caller: Option<&'a str>,
+}
+
+/// One attempt that ended.
+#[derive(Clone, Copy, Debug)]
+pub struct Settled<'a> {
+    /// The source's stable id.
+    pub source: &'a str,
+    /// The event's id.
+    pub event_id: &'a str,
+    /// The event's type.
+    pub event_type: &'a str,
+    /// The entity's id.
+    pub entity_id: &'a str,
+    /// Which attempt it was.
+    pub attempt: i64,
+    /// Where the event stands now.
+    pub status: Status,
+    /// Why.
+    pub reason: Option<Reason>,
+    /// What went wrong.
+    pub message: Option<&'a str>,
+    /// From when it happened to when it was processed, in seconds.
+    pub since_occurred_seconds: Option<f64>,
+    /// Whether another event claims the same version with other content.
+    pub has_version_conflict: bool,
+    /// Whether the version went down although time went on.
+    pub is_version_regressed: bool,
+    /// What decided its place, where its entity's last event had the same version, time and rank.
+    pub tie: Option<TieRule>,
+    /// For how long the event was due before a worker had it, in seconds.
+    pub waited_seconds: f64,
+    /// How long the attempt took, in seconds.
+    pub seconds: f64,
+    /// The trace context of the event.
+    pub traceparent: Option<&'a str>,
+}
+
+/// One attempt at sending a message that ended.
+#[derive(Clone, Copy, Debug)]
+pub struct DeliveryAttempt<'a> {
+    /// The destination's stable id.
+    pub destination: &'a str,
+    /// The message's id.
+    pub message_id: &'a str,
+    /// The source of its event.
+    pub source: &'a str,
+    /// The event's id.
+    pub event_id: &'a str,
+    /// The event's type.
+    pub event_type: &'a str,
+    /// The entity's id.
+    pub entity_id: &'a str,
+    /// Which attempt it was.
+    pub attempt: i64,
+    /// Where the message stands now.
+    pub status: Status,
+    /// Why.
+    pub reason: Option<Reason>,
+    /// What went wrong.
+    pub message: Option<&'a str>,
+    /// How long the attempt took, in seconds.
+    pub seconds: f64,
+    /// From when the event was received to now, in seconds.
+    pub since_received_seconds: f64,
+    /// The trace context of the event.
+    pub traceparent: Option<&'a str>,
+}
+
+/// Something that wants to know; calls must be quick and must not block.
+pub trait Observer: Send + Sync {
+    /// Names the trace context that the events of a request go on with, where it is not the one that the request came with.
+    fn trace(&self, _caller: Option<&str>) -> Option<String> {
+        None
+    }
+    /// A delivery was answered.
+    fn received(&self, _received: Received<'_>) {}
+    /// A request led nowhere: to no `source`, or it had no `method` that is taken.
+    fn unknown(&self, _what: &'static str) {}
+    /// A worker claimed an event of a source, which was due for so many seconds.
+    fn claimed(&self, _source: &str, _waited_seconds: f64) {}
+    /// An attempt ended.
+    fn settled(&self, _settled: Settled<'_>) {}
+    /// An attempt at sending a message ended.
+    fn handed_on(&self, _handed_on: DeliveryAttempt<'_>) {}
+    /// An admission transaction committed with so many deliveries.
+    fn admitted_batch(&self, _len: usize) {}
+    /// A transaction committed that applied so many events.
+    fn applied_batch(&self, _len: usize) {}
+    /// A transaction that had applied so many events was rolled back, and they are applied again.
+    fn rolled_back(&self, _len: usize) {}
+    /// The store failed while doing something.
+    fn store_failed(&self, _step: &'static str) {}
+}
+
+/// Two observers, both of whom are told everything.
+impl<A: Observer, B: Observer> Observer for (Arc<A>, Arc<B>) {
+    fn trace(&self, caller: Option<&str>) -> Option<String> {
+        self.0.trace(caller).or_else(|| self.1.trace(caller))
+    }
+
+    fn received(&self, received: Received<'_>) {
+        self.0.received(received);
+        self.1.received(received);
+    }
+
+    fn unknown(&self, what: &'static str) {
+        self.0.unknown(what);
+        self.1.unknown(what);
+    }
+
+    fn claimed(&self, source: &str, waited_seconds: f64) {
+        self.0.claimed(source, waited_seconds);
+        self.1.claimed(source, waited_seconds);
+    }
+
+    fn settled(&self, settled: Settled<'_>) {
+        self.0.settled(settled);
+        self.1.settled(settled);
+    }
+
+    fn handed_on(&self, handed_on: DeliveryAttempt<'_>) {
+        self.0.handed_on(handed_on);
+        self.1.handed_on(handed_on);
+    }
+
+    fn admitted_batch(&self, len: usize) {
+        self.0.admitted_batch(len);
+        self.1.admitted_batch(len);
+    }
+
+    fn applied_batch(&self, len: usize) {
+        self.0.applied_batch(len);
+        self.1.applied_batch(len);
+    }
+
+    fn rolled_back(&self, len: usize) {
+        self.0.rolled_back(len);
+        self.1.rolled_back(len);
+    }
+
+    fn store_failed(&self, step: &'static str) {
+        self.0.store_failed(step);
+        self.1.store_failed(step);
+    }
+}
+
+/// An observer that looks away.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Silent;
+
+impl Observer for Silent {}

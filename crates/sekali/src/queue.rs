@@ -1,0 +1,7 @@
+//! Decides which worker takes which event or message, and when. `docs/scheduler.md` lists the rules.
+
+pub(crate) mod claims;
+#[cfg(feature = "redis-lock")]
+pub mod lock;
+pub(crate) mod poller;
+pub(crate) mod wake;

@@ -1,0 +1,150 @@
+//! Wakes idle tasks: those of this process directly, those of other nodes with a hint through PostgreSQL.
+//!
+//! A lost hint only delays work, because the [poller](crate::queue::poller) finds it later.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+
+use crate::db::{ListenerEvent, Store};
+use crate::model::error::chain;
+
+/// The minimum time between two hints of one engine.
+const HINT_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Wakes the tasks that wait for one kind of work. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct Wake {
+    local: Arc<Notify>,
+    engine: Arc<EngineSignals>,
+}
+
+#[derive(Debug, Default)]
+struct EngineSignals {
+    /// Marks this engine's hints, so that it can ignore them.
+    id: String,
+    hint: Notify,
+    poller: Notify,
+    /// Whether hints that concern this engine reach it.
+    is_listening: AtomicBool,
+}
+
+impl Wake {
+    pub(crate) fn new() -> Self {
+        let id = format!("{:016x}", fastrand::u64(..));
+        Self {
+            local: Arc::default(),
+            engine: Arc::new(EngineSignals {
+                id,
+                ..EngineSignals::default()
+            }),
+        }
+    }
+
+    /// Creates a `Wake` for another kind of work in the same engine.
+    pub(crate) fn sibling(&self) -> Self {
+        Self {
+            local: Arc::default(),
+            engine: self.engine.clone(),
+        }
+    }
+
+    /// Announces work that is due now, here and to other nodes.
+    pub(crate) fn announce(&self) {
+        self.notify_one();
+        self.announce_scheduled();
+    }
+
+    /// Announces work that is due later, so that no poller sleeps past its time.
+    pub(crate) fn announce_scheduled(&self) {
+        self.engine.poller.notify_one();
+        self.engine.hint.notify_one();
+    }
+
+    /// Wakes one task of this process, or the next one that waits.
+    pub(crate) fn notify_one(&self) {
+        self.local.notify_one();
+    }
+
+    /// Wakes all tasks of this process.
+    pub(crate) fn notify_all(&self) {
+        self.local.notify_waiters();
+        self.local.notify_one();
+    }
+
+    /// Waits to be woken.
+    pub(crate) async fn wait(&self) {
+        self.local.notified().await;
+    }
+
+    /// Consumes a pending wake-up, and returns whether there was one.
+    pub(crate) fn take(&self) -> bool {
+        self.wait().now_or_never().is_some()
+    }
+
+    /// Waits until work of any kind is announced, or until hints stop arriving.
+    pub(crate) async fn any_announced(&self) {
+        self.engine.poller.notified().await;
+    }
+
+    /// Returns whether work that another process queues will be announced here.
+    pub(crate) fn is_listening(&self) -> bool {
+        self.engine.is_listening.load(Ordering::Relaxed)
+    }
+
+    /// Starts the tasks that send and receive hints, if the database has them. Each hint wakes `receivers`.
+    pub(crate) fn start_hints(&self, store: &Store, receivers: Vec<Self>) -> Vec<JoinHandle<()>> {
+        if !store.has_notifications() {
+            return Vec::new();
+        }
+        let supervisor = store.supervisor();
+        let mut tasks = vec![supervisor.spawn(
+            "sending hints",
+            (self.clone(), store.clone()),
+            |(wake, store)| async move {
+                loop {
+                    wake.engine.hint.notified().await;
+                    wake.send_hint(&store).await;
+                    tokio::time::sleep(HINT_INTERVAL).await;
+                }
+            },
+        )];
+        if receivers.is_empty() {
+            self.engine.is_listening.store(true, Ordering::Relaxed);
+        } else {
+            tasks.push(supervisor.spawn(
+                "receiving hints",
+                (self.clone(), store.clone(), receivers),
+                |(wake, store, receivers)| async move {
+                    store.listen(|heard| wake.receive(heard, &receivers)).await;
+                },
+            ));
+        }
+        tasks
+    }
+
+    /// Sends a hint now.
+    pub(crate) async fn send_hint(&self, store: &Store) {
+        if let Err(error) = store.notify_nodes(&self.engine.id).await {
+            tracing::debug!(target: "sekali::wake", error = chain(&error), "could not notify other nodes");
+        }
+    }
+
+    fn receive(&self, heard: ListenerEvent<'_>, receivers: &[Self]) {
+        match heard {
+            ListenerEvent::Hint { sender } if sender == self.engine.id => return,
+            ListenerEvent::Hint { .. } | ListenerEvent::Connected => {
+                receivers.iter().for_each(Self::notify_one)
+            }
+            ListenerEvent::Disconnected => {}
+        }
+        self.engine
+            .is_listening
+            .store(heard != ListenerEvent::Disconnected, Ordering::Relaxed);
+        self.engine.poller.notify_one();
+    }
+}

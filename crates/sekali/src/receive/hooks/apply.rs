@@ -1,0 +1,103 @@
+//! Synchronous sources: the event is applied before its delivery is answered, and whoever repeats it gets that answer.
+
+use crate::model::event::{Answered, NewEvent, Receipt, StoredAnswer};
+use crate::model::observer;
+use crate::{Held, Outcome, Reason, Status};
+
+use super::Hook;
+use super::admit::LogLabels;
+use super::refuse::RETRY_AFTER;
+use crate::receive::answer::{HttpAnswer, OwnBody};
+
+impl Hook<'_> {
+    /// Answers a delivery whose sender waits for its event.
+    pub(super) async fn answer_applied(
+        &self,
+        (receipt, event): (Receipt, NewEvent),
+        labels: LogLabels,
+        drift_ms: Option<i64>,
+    ) -> HttpAnswer {
+        let mut outcome = (receipt.outcome, receipt.reason);
+        let mut stored = receipt.stored;
+        if let (Some(lease), Some(seq)) = (receipt.lease, receipt.seq) {
+            let held = Held {
+                seq,
+                lease,
+                event,
+                received_at: self.received_at,
+            };
+            (outcome, stored) = self.apply(held, &labels.event_id).await;
+        }
+        let (outcome, reason) = outcome;
+        self.app.observer.received(observer::Received {
+            event_type: Some(&labels.event_type),
+            event_id: Some(&labels.event_id),
+            entity_id: Some(&labels.entity_id),
+            ..self.observed(outcome, reason, drift_ms)
+        });
+        let retries = matches!(outcome, Outcome::Failed)
+            || outcome == Outcome::InProgress && self.source.http_status(outcome) != 200;
+        HttpAnswer {
+            status: stored
+                .as_ref()
+                .map_or_else(|| self.source.http_status(outcome), |stored| stored.status),
+            outcome,
+            reason: reason.filter(|_| outcome != Outcome::Duplicate),
+            event_id: Some(labels.event_id),
+            request_id: self.request_id.clone(),
+            retry_after: retries.then_some(RETRY_AFTER),
+            closes: false,
+            body: stored.map(OwnBody::stored),
+        }
+    }
+
+    /// Applies the event that this request holds, for as long as its sender waits.
+    async fn apply(
+        &self,
+        held: Held,
+        event_id: &str,
+    ) -> ((Outcome, Option<Reason>), Option<StoredAnswer>) {
+        let within = self.app.config.answer_within;
+        let left = within.saturating_sub(self.started.elapsed());
+        let applied = self.app.applier.apply(&self.source.id, held);
+        match tokio::time::timeout(left, applied).await {
+            Ok(Ok(answered)) => self.settled(answered, event_id),
+            // It is stored, and a worker finishes it.
+            Ok(Err(error)) => {
+                tracing::warn!(
+                    target: "sekali::receiver::hooks::apply", source = &*self.source.id,
+                    event_id,
+                    error = crate::model::error::chain(&error),
+                    "an event could not be applied for its request"
+                );
+                ((Outcome::Failed, Some(Reason::StoreUnavailable)), None)
+            }
+            Err(_) => ((Outcome::Accepted, None), None),
+        }
+    }
+
+    fn settled(
+        &self,
+        answered: Answered,
+        event_id: &str,
+    ) -> ((Outcome, Option<Reason>), Option<StoredAnswer>) {
+        let outcome = match answered.status {
+            Status::Failed => Outcome::Failed,
+            status if status.is_pending() => Outcome::Accepted,
+            status => {
+                let standing = (status, answered.reason);
+                let answers = &self.source.sender.answers;
+                let stored = answered.answer;
+                let stored =
+                    stored.unwrap_or_else(|| StoredAnswer::of(answers, standing, event_id));
+                let outcome = match status {
+                    Status::Processed => Outcome::Processed,
+                    Status::DeadLetter => Outcome::GivenUp,
+                    _ => Outcome::Ignored,
+                };
+                return ((outcome, answered.reason), Some(stored));
+            }
+        };
+        ((outcome, answered.reason), None)
+    }
+}

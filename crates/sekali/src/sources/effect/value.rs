@@ -1,0 +1,288 @@
+//! The value of one column or parameter: out of the payload, a header or what identification found.
+
+use sekali_verify::{Json, ValueSource};
+
+use super::{ColumnConfig, EventField, FieldRef, ParameterConfig};
+use crate::db::{Cell, ParameterKind};
+use crate::model::error::Failure;
+use crate::model::event::ClaimedEvent;
+use crate::model::reason::Reason;
+use crate::sources::mapping::Lookup;
+
+impl Cell {
+    /// Makes it what a parameter wants.
+    fn typed(self, kind: ParameterKind, time_offset: Option<&str>) -> Result<Self, Reason> {
+        if self == Self::Null {
+            return Ok(self);
+        }
+        let typed = match (kind, self) {
+            (ParameterKind::Text | ParameterKind::Json, cell) => cell.into_text().map(Self::Text),
+            (ParameterKind::Integer, Self::Text(text) | Self::Raw(text)) => {
+                text.parse().ok().map(Self::Int)
+            }
+            (ParameterKind::Integer, Self::Int(value)) => Some(Self::Int(value)),
+            (ParameterKind::Decimal, cell) => cell
+                .into_text()
+                .filter(|text| is_decimal(text))
+                .map(Self::Text),
+            (ParameterKind::Boolean, cell) => match cell.into_text().as_deref() {
+                Some("true" | "1") => Some(Self::Int(1)),
+                Some("false" | "0") => Some(Self::Int(0)),
+                _ => None,
+            },
+            (ParameterKind::Timestamp, cell) => time(&cell, time_offset).map(Self::Text),
+            (ParameterKind::Integer, _) => None,
+        };
+        typed.ok_or(Reason::FieldInvalid)
+    }
+}
+
+/// Tells whether a text is a number without an exponent.
+fn is_decimal(text: &str) -> bool {
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    let (whole, part) = digits.split_once('.').unwrap_or((digits, "0"));
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    is_number(whole) && is_number(part)
+}
+
+/// Writes a time in UTC with six digits after the point, so that it also sorts as text.
+fn time(cell: &Cell, offset: Option<&str>) -> Option<String> {
+    let at: jiff::Timestamp = match cell.to_time() {
+        Some(time) => format!("{}Z", time.to_utc(offset)?).parse().ok()?,
+        // The rest of ISO 8601, such as `20260102T030405Z`.
+        None => cell.to_text()?.parse().ok()?,
+    };
+    Some(at.strftime("%Y-%m-%d %H:%M:%S%.6f").to_string())
+}
+
+/// Reads a column's value; the first place that holds one counts, and null only where no other place does.
+pub(super) fn read(
+    event: &ClaimedEvent,
+    lookup: &Lookup<'_>,
+    name: &str,
+    column: &ColumnConfig,
+) -> Result<Cell, Failure> {
+    read_as(event, lookup, column, cell).map_err(|reason| failure(reason, "column", name, column))
+}
+
+/// Reads a parameter's value as what it is said to be.
+pub(super) fn read_parameter(
+    event: &ClaimedEvent,
+    lookup: &Lookup<'_>,
+    name: &str,
+    parameter: &ParameterConfig,
+) -> Result<Cell, Failure> {
+    let kind = parameter.kind;
+    let take = |json: &Json<'_>| match (kind, json) {
+        (_, Json::Null) => Ok(Cell::Null),
+        (ParameterKind::Json, json) => cell(json).map(|_| Cell::Text(json.to_string())),
+        (_, json) => cell(json),
+    };
+    let found = read_as(event, lookup, &parameter.column, take)
+        .map_err(|reason| failure(reason, "parameter", name, &parameter.column))?;
+    // Only if it is optional: a null amount would turn `balance + :amount` into null.
+    if parameter.column.optional
+        && !matches!(kind, ParameterKind::Text | ParameterKind::Json)
+        && found.to_text().is_some_and(|text| text.is_empty())
+    {
+        return Ok(Cell::Null);
+    }
+    found
+        .typed(kind, lookup.times.offset.as_deref())
+        .map_err(|reason| Failure {
+            message: format!("parameter {name}: the value is no {}", kind.name()),
+            ..failure(reason, "parameter", name, &parameter.column)
+        })
+}
+
+fn read_as(
+    event: &ClaimedEvent,
+    lookup: &Lookup<'_>,
+    column: &ColumnConfig,
+    take: impl Fn(&Json<'_>) -> Result<Cell, Reason>,
+) -> Result<Cell, Reason> {
+    let mut found = column.optional.then_some(Cell::Null);
+    for place in &column.from.0 {
+        match read_place(event, lookup, place, &take)? {
+            Some(Cell::Null) => found = Some(Cell::Null),
+            Some(cell) => return Ok(cell),
+            None => {}
+        }
+    }
+    found.ok_or(Reason::FieldMissing)
+}
+
+/// Returns whether the event says that a column has no value, and does not just leave it out.
+pub(super) fn is_cleared(lookup: &Lookup<'_>, column: &ColumnConfig) -> bool {
+    column.from.0.iter().any(|place| {
+        let FieldRef::Place(place) = place else {
+            return false;
+        };
+        if let ValueSource::Body(path) = place
+            && let Some((pointer, document)) = path.pointer().zip(lookup.view.json())
+        {
+            pointer.is_cleared_in(document)
+        } else {
+            matches!(lookup.view.json_at(place), Ok(Some(Json::Null)))
+        }
+    })
+}
+
+/// Tells whether the place that counts for a column holds a text that cannot be written.
+pub(super) fn is_unwritable(lookup: &Lookup<'_>, column: &ColumnConfig) -> bool {
+    let counts = |place: &FieldRef| match place {
+        FieldRef::Event(_) => Some(false),
+        FieldRef::Place(place) => match lookup.view.json_at(place) {
+            Ok(Some(json)) if *json != Json::Null => Some(cell(json).is_err()),
+            Ok(Some(_)) | Err(_) => None,
+            Ok(None) => lookup.scalar_at(place).ok().flatten().map(|_| false),
+        },
+    };
+    column.from.0.iter().find_map(counts).unwrap_or(false)
+}
+
+/// Collects values. If several cannot be read, the failure names them all, so that one correction is enough.
+pub(super) fn read_all(
+    values: impl Iterator<Item = Result<Cell, Failure>>,
+) -> Result<Vec<Cell>, Failure> {
+    let (mut cells, mut failed) = (
+        Vec::with_capacity(values.size_hint().0 + 1),
+        None::<Failure>,
+    );
+    for value in values {
+        match (value, &mut failed) {
+            (Ok(cell), _) => cells.push(cell),
+            (Err(failure), None) => failed = Some(failure),
+            (Err(failure), Some(first)) => first.message.extend(["; ", &failure.message]),
+        }
+    }
+    failed.map_or(Ok(cells), Err)
+}
+
+/// Names where a value comes from, for messages.
+pub(super) fn places(column: &ColumnConfig) -> String {
+    let names: Vec<String> = column
+        .from
+        .0
+        .iter()
+        .map(|place| match place.to_string() {
+            name if name.is_empty() => "the whole body".to_owned(),
+            name => name,
+        })
+        .collect();
+    names.join(" or ")
+}
+
+fn failure(reason: Reason, what: &str, name: &str, column: &ColumnConfig) -> Failure {
+    let places = places(column);
+    Failure {
+        reason,
+        message: match reason {
+            Reason::FieldMissing => format!("{what} {name}: the event has no value at {places}"),
+            _ => format!("{what} {name}: {} (read from {places})", reason.sentence()),
+        },
+        is_permanent: true,
+        retry_after: None,
+    }
+}
+
+fn read_place(
+    event: &ClaimedEvent,
+    lookup: &Lookup<'_>,
+    place: &FieldRef,
+    take: impl Fn(&Json<'_>) -> Result<Cell, Reason>,
+) -> Result<Option<Cell>, Reason> {
+    match place {
+        FieldRef::Event(field) => Ok(Some(event_field(event, *field))),
+        FieldRef::Place(place) => {
+            let json = lookup.view.json_at(place);
+            match json.map_err(|_| Reason::DuplicateKey)? {
+                Some(json) => take(json).map(Some),
+                None => Ok(lookup
+                    .scalar_at(place)?
+                    .map(|scalar| Cell::Raw(scalar.as_text().to_owned()))),
+            }
+        }
+    }
+}
+
+fn cell(json: &Json<'_>) -> Result<Cell, Reason> {
+    Cell::from_json(json).ok_or(Reason::FieldInvalid)
+}
+
+fn event_field(event: &ClaimedEvent, field: EventField) -> Cell {
+    let text = |text: &str| Cell::Text(text.to_owned());
+    let position = &event.position;
+    match field {
+        EventField::Id => text(&position.event_id),
+        EventField::Type => text(&event.event_type),
+        EventField::Scope => text(&event.scope),
+        EventField::Source => text(&event.source),
+        EventField::EntityType => text(&event.entity_type),
+        EventField::EntityId => text(&event.entity_id),
+        EventField::Version => position.version.map_or(Cell::Null, Cell::Int),
+        EventField::OccurredAt => position
+            .occurred_at
+            .map_or(Cell::Null, |at| Cell::Text(instant(i128::from(at)))),
+        EventField::ReceivedAt => Cell::Text(instant(i128::from(event.received_at) * 1_000_000)),
+    }
+}
+
+/// Writes an instant as RFC 3339 text in UTC.
+fn instant(nanoseconds: i128) -> String {
+    jiff::Timestamp::from_nanosecond(nanoseconds)
+        .map_or_else(|_| String::new(), |at| at.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parameters_are_what_they_are_said_to_be() {
+        use ParameterKind::{Boolean, Decimal, Integer, Text, Timestamp};
+        let text = |text: &str| Cell::Text(text.to_owned());
+        for (kind, cell, expected) in [
+            (Text, Cell::Int(7), Some(text("7"))),
+            (Text, Cell::Bool(true), Some(text("true"))),
+            (Integer, text("150000"), Some(Cell::Int(150_000))),
+            (Integer, text("1.5"), None),
+            (Integer, Cell::Bool(true), None),
+            (Decimal, text("19.90"), Some(text("19.90"))),
+            (Decimal, Cell::Int(-3), Some(text("-3"))),
+            (Decimal, text("1e3"), None),
+            (Decimal, text("."), None),
+            (Boolean, Cell::Bool(false), Some(Cell::Int(0))),
+            (Boolean, text("yes"), None),
+            (
+                Timestamp,
+                Cell::Int(0),
+                Some(text("1970-01-01 00:00:00.000000")),
+            ),
+            (
+                Timestamp,
+                Cell::Int(1_796_083_200_123),
+                Some(text("2026-12-01 00:00:00.123000")),
+            ),
+            (
+                Timestamp,
+                text("2026-12-01T07:00:00+07:00"),
+                Some(text("2026-12-01 00:00:00.000000")),
+            ),
+            (
+                Timestamp,
+                text("2026-12-01 07:00:00 +0700"),
+                Some(text("2026-12-01 00:00:00.000000")),
+            ),
+            (Timestamp, text("20260102"), None),
+            (Timestamp, text("tomorrow"), None),
+            (Timestamp, Cell::Null, Some(Cell::Null)),
+        ] {
+            assert_eq!(
+                cell.clone().typed(kind, None).ok(),
+                expected,
+                "{kind:?} {cell:?}"
+            );
+        }
+    }
+}

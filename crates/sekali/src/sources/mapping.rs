@@ -1,0 +1,259 @@
+//! How a source's payload is read: the places of everything that is found in it.
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName};
+use sekali_verify::{
+    Condition, Decode, EventIds, Json, Pattern, Request, Sequence, ValueSource, ValueSources,
+    VersionIs, View,
+};
+
+use crate::model::event::Provenance;
+use crate::model::limits::{MAX_KEY_BYTES, MAX_TEXT_BYTES, MAX_URL_BYTES};
+use crate::model::pattern::matches_pattern;
+use crate::model::reason::Reason;
+
+mod rules;
+mod stored;
+mod values;
+
+pub(crate) use rules::{Matched, Rules};
+pub(crate) use stored::RemappedEvent;
+pub(crate) use values::{IdGenerator, Lookup, TimeFormats, traceparent};
+
+/// How a source's payload is read.
+#[derive(Clone, Debug)]
+pub struct Mapping {
+    pub(crate) event_id: EventIds,
+    pub(crate) event_id_same_as: Vec<ValueSource>,
+    pub(crate) scope: Vec<ValueSource>,
+    pub(crate) event_type: Vec<ValueSource>,
+    pub(crate) entity_type: Vec<ValueSource>,
+    pub(crate) entity_id: Vec<ValueSource>,
+    pub(crate) version: Vec<ValueSource>,
+    pub(crate) occurred_at: Vec<ValueSource>,
+    pub(crate) sequence: Option<Sequence>,
+    pub(crate) delivered_at: Vec<ValueSource>,
+    pub(crate) producer: Vec<ValueSource>,
+    pub(crate) source_url: Vec<ValueSource>,
+    pub(crate) content_hash: Vec<ValueSource>,
+    pub(crate) times: TimeFormats,
+    pub(crate) decode: Decode,
+    pub(crate) batch: Vec<Pattern>,
+    pub(crate) batch_when: Vec<Condition>,
+    pub(crate) rank: Vec<String>,
+    pub(crate) max_future_ms: i64,
+    pub(crate) rules: Rules,
+}
+
+/// What was found before the rules about usable events are applied.
+pub(crate) struct MappedFields<'a> {
+    pub(crate) entity_type: Option<String>,
+    pub(crate) entity_id: Option<String>,
+    pub(crate) event_type: Option<String>,
+    pub(crate) scope: Option<String>,
+    pub(crate) version: Option<i64>,
+    pub(crate) occurred_at: Option<i64>,
+    /// Whether it may lack both version and time.
+    pub(crate) is_untimed: bool,
+    pub(crate) provenance: Provenance,
+    pub(crate) lookup: Lookup<'a>,
+    /// Whether the body holds `\u…`: only so can a text have half a character or a NUL.
+    pub(crate) has_escapes: bool,
+    /// The first thing that is wrong, in the order in which fields are read.
+    pub(crate) problem: Option<Reason>,
+}
+
+impl Mapping {
+    /// Returns the places of the event id.
+    pub(crate) fn id_places(&self) -> &[ValueSource] {
+        self.event_id.places()
+    }
+
+    /// Lists everywhere that the event id stands, also where it only repeats it.
+    pub fn all_id_places(&self) -> impl Iterator<Item = &ValueSource> {
+        self.id_places().iter().chain(&self.event_id_same_as)
+    }
+
+    /// Returns the places of a value that rises from event to event.
+    pub(crate) fn rising(&self) -> &[ValueSource] {
+        match &self.sequence {
+            Some(Sequence::Rises(places)) => &places.0,
+            _ => &[],
+        }
+    }
+
+    /// Tells whether versions count changes, so that no two of those share one. Times do not.
+    pub(crate) fn counts_changes(&self) -> bool {
+        self.times.version_is == VersionIs::Integer
+    }
+
+    /// Tells whether a delivery may carry several events.
+    pub(crate) fn has_batches(&self) -> bool {
+        !self.batch.is_empty()
+    }
+
+    /// Iterates over the headers that are read.
+    pub(crate) fn headers(&self) -> impl Iterator<Item = HeaderName> {
+        let lists = [
+            self.event_id.places(),
+            &self.event_id_same_as,
+            &self.scope,
+            &self.event_type,
+            &self.entity_type,
+            &self.entity_id,
+            &self.version,
+            &self.occurred_at,
+            &self.delivered_at,
+            &self.producer,
+            self.rising(),
+            &self.rules.places(),
+        ];
+        ValueSources(lists.concat())
+            .all()
+            .filter_map(|place| match place {
+                ValueSource::Header(name) | ValueSource::DecodedHeader(name) => Some(name.clone()),
+                ValueSource::Nonce => Some(HeaderName::from_static("signature-input")),
+                _ => None,
+            })
+            .collect::<Vec<_>>()
+            .into_iter()
+    }
+
+    /// Looks at a stored event the way it was looked at when it arrived.
+    pub(crate) fn look<T>(
+        &self,
+        headers: &HeaderMap,
+        body: &Bytes,
+        read: impl FnOnce(Lookup<'_>) -> T,
+    ) -> T {
+        let opening = self.decode.open(&Request::post(headers, body));
+        let json = opening.json().ok();
+        let lineage: Vec<&Json<'_>> = json.iter().collect();
+        let view = View::whole(headers, None, &opening, body);
+        self.with_inner(view, &lineage, read)
+    }
+
+    pub(crate) fn with_inner<'v, T>(
+        &self,
+        view: View<'v>,
+        lineage: &'v [&'v Json<'v>],
+        read: impl FnOnce(Lookup<'_>) -> T,
+    ) -> T {
+        let bytes = self.decode.inner_bytes(lineage.last().copied());
+        let inner = bytes.as_deref().and_then(|bytes| Json::parse(bytes).ok());
+        read(Lookup {
+            view: view.with_json(lineage, inner.as_ref()),
+            times: &self.times,
+        })
+    }
+
+    pub(crate) fn has_entity(&self) -> bool {
+        !self.entity_id.is_empty()
+    }
+
+    pub(crate) fn rank_of(&self, event_type: &str) -> i64 {
+        // The pattern that says most about the type: `a.deleted` more than `*.deleted`, and that more than `*`.
+        let name = event_type
+            .split('.')
+            .next()
+            .filter(|_| self.rules.types_have_actions);
+        let fits = |(_, ranked): &(usize, &String)| {
+            matches_pattern(ranked, event_type) || name == Some(ranked)
+        };
+        let said = |ranked: &str| (!ranked.contains('*'), ranked.len());
+        let place = self
+            .rank
+            .iter()
+            .enumerate()
+            .filter(fits)
+            .max_by_key(|(_, ranked)| said(ranked));
+        let place = place.map(|(place, _)| place);
+        place.map_or(0, |place| {
+            i64::try_from(place).unwrap_or(i64::MAX).saturating_add(1)
+        })
+    }
+}
+
+impl Mapping {
+    pub(crate) fn reads_the_body(&self) -> bool {
+        self.identifying()
+            .any(|place| matches!(place, ValueSource::Body(_)))
+    }
+
+    /// Returns whether events may come as a form or as XML.
+    pub(crate) fn reads_forms(&self) -> bool {
+        self.identifying()
+            .chain(self.id_places())
+            .any(|place| matches!(place, ValueSource::Form(_) | ValueSource::Xml(_)))
+    }
+
+    fn identifying(&self) -> impl Iterator<Item = &ValueSource> {
+        [
+            &self.event_type,
+            &self.entity_id,
+            &self.version,
+            &self.occurred_at,
+        ]
+        .into_iter()
+        .flatten()
+    }
+
+    pub(crate) fn find<'a>(&self, lookup: Lookup<'a>, rules: &Matched<'_>) -> MappedFields<'a> {
+        let lookup = rules.reading(lookup);
+        let mut problem = None;
+        let mut text = |refs: &[ValueSource], max: usize| {
+            lookup.text(refs, max).unwrap_or_else(|reason| {
+                problem.get_or_insert(reason);
+                None
+            })
+        };
+        let (scope, event_type) = (
+            text(&self.scope, MAX_KEY_BYTES),
+            text(
+                rules.places(|rule| &rule.event_type, &self.event_type),
+                MAX_KEY_BYTES,
+            ),
+        );
+        let (entity_type, entity_id) = (
+            text(
+                rules.places(|rule| &rule.entity_type, &self.entity_type),
+                MAX_KEY_BYTES,
+            ),
+            text(
+                rules.places(|rule| &rule.entity_id, &self.entity_id),
+                MAX_KEY_BYTES,
+            ),
+        );
+        let provenance = Provenance {
+            source_url: text(&self.source_url, MAX_URL_BYTES),
+            content_hash: text(&self.content_hash, MAX_TEXT_BYTES),
+            producer: text(&self.producer, MAX_TEXT_BYTES),
+            delivered_at: text(&self.delivered_at, MAX_TEXT_BYTES),
+        };
+        let version = lookup
+            .version(rules.places(|rule| &rule.version, &self.version))
+            .unwrap_or_else(|reason| {
+                problem.get_or_insert(reason);
+                None
+            });
+        let occurred_at = lookup
+            .time(rules.places(|rule| &rule.occurred_at, &self.occurred_at))
+            .unwrap_or_else(|reason| {
+                problem.get_or_insert(reason);
+                None
+            });
+        MappedFields {
+            entity_type,
+            entity_id,
+            event_type,
+            scope,
+            version,
+            occurred_at,
+            provenance,
+            lookup,
+            has_escapes: false,
+            is_untimed: rules.iter().any(|rule| rule.untimed),
+            problem,
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Reads a stored event with today's rules. It may have been stored under another revision, or by an earlier release.
+
+use sekali_verify::{Piece, Revision, ValueSource};
+
+use super::rules::Matched;
+use super::{Lookup, Mapping};
+use crate::model::event::{ClaimedEvent, EntityKey};
+use crate::model::headers::is_credential;
+use crate::model::limits::MAX_KEY_BYTES;
+
+/// What the preset's rules say about a stored event.
+#[derive(Debug, Default)]
+pub(crate) struct RemappedEvent {
+    /// The other entities under which earlier events about the same thing may be stored.
+    pub(crate) former_entities: Vec<EntityKey>,
+    /// The entity that the newest revision gives it, if that is not the stored one.
+    pub(crate) new_entity: Option<EntityKey>,
+    /// Whether it has no place of its own in the order, and goes behind its entity's last event.
+    pub(crate) is_untimed: bool,
+    pub(crate) restores: bool,
+    /// Whether earlier events of its entity have versions that no longer count.
+    pub(crate) drops_version: bool,
+}
+
+impl Mapping {
+    pub(crate) fn read_stored(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> RemappedEvent {
+        if self.rules.all.is_empty() {
+            return RemappedEvent::default();
+        }
+        let Some(stored) = event.entity() else {
+            return RemappedEvent::default();
+        };
+        let event_type = read_again(lookup, &self.rules.type_places, &event.event_type);
+        let [first, own, newest] = [Revision::First, self.rules.revision, Revision::NEWEST]
+            .map(|revision| self.rules.matched_as(&event_type, lookup, revision));
+        let entity = |rules: &Matched<'_>| EntityKey {
+            entity_type: read_again(
+                &rules.reading(*lookup),
+                rules.places(|rule| &rule.entity_type, &self.entity_type),
+                &stored.entity_type,
+            ),
+            entity_id: read_again(
+                &rules.reading(*lookup),
+                rules.places(|rule| &rule.entity_id, &self.entity_id),
+                &stored.entity_id,
+            ),
+            ..stored.clone()
+        };
+        let new_entity = Some(entity(&newest)).filter(|entity| *entity != stored);
+        let fitting = if new_entity.is_none() {
+            &newest
+        } else {
+            &first
+        };
+        let renamed = own
+            .iter()
+            .flat_map(|rule| &rule.former_entity_types)
+            .map(|former| EntityKey {
+                entity_type: former.clone(),
+                ..stored.clone()
+            });
+        RemappedEvent {
+            former_entities: renamed
+                .chain([entity(&first)])
+                .filter(|entity| *entity != stored)
+                .collect(),
+            is_untimed: !event.position.is_placed() && fitting.iter().any(|rule| rule.untimed),
+            restores: own.iter().any(|rule| rule.restores),
+            drops_version: !self.version.is_empty()
+                && own.places(|rule| &rule.version, &self.version).is_empty(),
+            new_entity,
+        }
+    }
+
+    /// Returns the type that the event would get today.
+    pub(crate) fn stored_type(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> String {
+        let event_type = read_again(lookup, &self.rules.type_places, &event.event_type);
+        let rules = self
+            .rules
+            .matched_as(&event_type, lookup, self.rules.revision);
+        read_again(
+            &rules.reading(*lookup),
+            rules.places(|rule| &rule.event_type, &self.event_type),
+            &event.event_type,
+        )
+    }
+}
+
+/// Reads a value again, unless it may have come from a place that is not stored: the URL, the batch around an element, or a
+/// header that is named like a credential, such as `X-Event-Key`.
+fn read_again(lookup: &Lookup<'_>, places: &[ValueSource], stored: &str) -> String {
+    fn is_lost(place: &ValueSource) -> bool {
+        match place {
+            ValueSource::Query(_) | ValueSource::Tail(_) | ValueSource::Above(..) | ValueSource::Count(..) => true,
+            ValueSource::Header(name) | ValueSource::DecodedHeader(name) => is_credential(name.as_str()),
+            ValueSource::Hash(place) => is_lost(place),
+            ValueSource::Join(pieces) => pieces.iter().any(|piece| matches!(piece, Piece::Needed(place) | Piece::Optional(place) if is_lost(place))),
+            _ => false,
+        }
+    }
+    let readable = places.iter().take_while(|place| !is_lost(place)).count();
+    lookup
+        .text(&places[..readable], MAX_KEY_BYTES)
+        .ok()
+        .flatten()
+        .unwrap_or_else(|| stored.to_owned())
+}

@@ -1,0 +1,159 @@
+//! Single settings of a source: spans of time, secrets, choices.
+
+use std::fmt;
+use std::time::Duration;
+
+use sekali_verify::{Scheme, Span};
+use serde::{Deserialize, Deserializer, de};
+
+/// A secret's place, and the time after which it no longer counts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SecretRef {
+    /// `env:NAME` or `file:PATH`.
+    pub from: String,
+    /// The end of its life, RFC 3339.
+    pub until: Option<jiff::Timestamp>,
+}
+
+impl<'de> Deserialize<'de> for SecretRef {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Dated {
+            from: String,
+            until: Option<String>,
+        }
+        #[derive(Deserialize)]
+        #[serde(
+            untagged,
+            expecting = "\"env:NAME\", \"file:PATH\" or { from = \"env:NAME\", until = \"2027-01-01T00:00:00Z\" }"
+        )]
+        enum SecretForm {
+            Plain(String),
+            Dated(Dated),
+        }
+        let (from, until) = match SecretForm::deserialize(deserializer)? {
+            SecretForm::Plain(from) => (from, None),
+            SecretForm::Dated(dated) => (dated.from, dated.until),
+        };
+        let until = until
+            .map(|text| text.parse())
+            .transpose()
+            .map_err(de::Error::custom)?;
+        Ok(Self { from, until })
+    }
+}
+
+/// Signature schemes: one by its name, or written out.
+#[derive(Clone, Debug)]
+pub enum SchemeRef {
+    /// The name of a generic scheme.
+    Named(String),
+    /// Schemes of the user's own, of which one that fits is enough.
+    Own(Vec<Scheme>),
+}
+
+// By hand, because an untagged enum would hide what is wrong inside of a scheme.
+impl<'de> Deserialize<'de> for SchemeRef {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+        struct SchemeVisitor;
+        impl<'de> de::Visitor<'de> for SchemeVisitor {
+            type Value = SchemeRef;
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("the name of a scheme, a scheme as a table, or several such tables")
+            }
+            fn visit_str<E: de::Error>(self, text: &str) -> std::result::Result<SchemeRef, E> {
+                Ok(SchemeRef::Named(text.to_owned()))
+            }
+            fn visit_map<A: de::MapAccess<'de>>(
+                self,
+                map: A,
+            ) -> std::result::Result<SchemeRef, A::Error> {
+                let scheme = Scheme::deserialize(de::value::MapAccessDeserializer::new(map));
+                scheme.map(|scheme| SchemeRef::Own(vec![scheme]))
+            }
+            fn visit_seq<A: de::SeqAccess<'de>>(
+                self,
+                list: A,
+            ) -> std::result::Result<SchemeRef, A::Error> {
+                let schemes = Vec::deserialize(de::value::SeqAccessDeserializer::new(list));
+                schemes.map(SchemeRef::Own)
+            }
+        }
+        deserializer.deserialize_any(SchemeVisitor)
+    }
+}
+
+/// When a delivery is answered.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "snake_case")]
+pub enum Mode {
+    /// Once its event is stored; a worker applies it.
+    #[default]
+    Async,
+    /// Once its event is applied, with an answer that is kept for deliveries that repeat it.
+    Sync,
+}
+
+/// What part of the workers' time a source gets.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
+#[serde(default, deny_unknown_fields)]
+pub struct Work {
+    /// How many workers of a process may apply its events at once; all of them where it is missing.
+    pub concurrency: Option<u32>,
+    /// How much of a worker's time it gets beside other sources that have work, from 1 to 100.
+    pub weight: u32,
+}
+
+impl Default for Work {
+    fn default() -> Self {
+        Self {
+            concurrency: None,
+            weight: 1,
+        }
+    }
+}
+
+/// How the versions of an entity follow each other.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Ordering {
+    /// Whether version n + 1 waits for version n.
+    pub contiguous: bool,
+    /// For how long it waits.
+    pub gap_wait: Span,
+    /// The version that an entity starts with; without it, the lowest that arrived within `gap_wait`.
+    pub first_version: Option<i64>,
+}
+
+impl Default for Ordering {
+    fn default() -> Self {
+        Self {
+            contiguous: false,
+            gap_wait: Span(Duration::from_secs(300)),
+            first_version: None,
+        }
+    }
+}
+
+/// How many verified deliveries a source may bring.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RateLimit {
+    /// How many a second in the long run.
+    pub per_second: u32,
+    /// How many at once; the same as `per_second` by default.
+    pub burst: Option<u32>,
+}
+
+/// How failed attempts are repeated.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RetryConfig {
+    /// The upper bound of the first delay (1s).
+    pub base: Option<Span>,
+    /// The largest delay (1h).
+    pub cap: Option<Span>,
+    /// How many attempts are made (12).
+    pub max_attempts: Option<u32>,
+}

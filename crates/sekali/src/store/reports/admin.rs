@@ -1,0 +1,350 @@
+//! What an operator does to events and entities. Each leaves an attempt row, so that the story of an event shows it.
+
+use crate::db::{Conn, Transaction, Value};
+use crate::model::error::{Error, Result, StepContext as _, storable};
+use crate::model::event::{Delivery, EntityKey};
+use crate::model::reason::{Reason, Status};
+use crate::store::attempts::{Attempt, insert_attempts};
+use crate::store::outbox::wake;
+
+/// Gives events another try: those in the dead letter, those that wait for a retry, and those that an application refused.
+#[derive(Clone, Debug)]
+pub struct Redrive {
+    /// The events' numbers in the inbox.
+    pub seqs: Vec<i64>,
+    /// Whether finished events are applied again, too (a replay); order and guards count as always.
+    pub force: bool,
+    /// Who wants it and why, for the story of each event.
+    pub note: Option<String>,
+}
+
+/// A replay forgets the stored answer, so that an application is asked again.
+const REARM: &str = "update webhook_inbox set processing_status = 'received', status_reason = ?, attempts = 0, \
+    next_attempt_at = ?, lease_until = null, lease_token = null, error_message = null, processed_at = null, \
+    response = case when ? = 0 then response end \
+    where seq = ? and processing_status = ? and exists (select 1 from webhook_payloads p where p.seq = webhook_inbox.seq)";
+
+const STANDING: &str =
+    "select processing_status, event_id, attempts, status_reason from webhook_inbox where seq = ?";
+
+/// How an event stands when an operator turns to it.
+struct StoredState {
+    status: Option<Status>,
+    event_id: String,
+    attempts: i64,
+    reason: Option<Reason>,
+}
+
+impl Transaction for Redrive {
+    /// How many events were armed again; those that cannot be are passed over, unless there is no other.
+    type Output = usize;
+    const STEP: &'static str = "redrive events";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
+        conn.wake_nodes().await?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let (mut armed, mut refused) = (0, None);
+        for seq in &self.seqs {
+            match self.arm(conn, *seq, now).await {
+                Ok(()) => armed += 1,
+                Err(error @ Error::Conflict { .. }) => refused = refused.or(Some(error)),
+                Err(error) => return Err(error),
+            }
+        }
+        match refused {
+            Some(error) if armed == 0 => Err(error),
+            _ => Ok(armed),
+        }
+    }
+}
+
+impl Redrive {
+    async fn arm(&self, conn: &mut Conn<'_>, seq: i64, now: i64) -> Result<()> {
+        let found = find(conn, seq).await?;
+        let status = self.allows(&found)?;
+        let reason = if self.force {
+            Reason::Replayed
+        } else {
+            Reason::Redriven
+        };
+        let values = [
+            Value::Text(reason.code()),
+            now.into(),
+            i64::from(self.force).into(),
+            seq.into(),
+            Value::Text(status.code()),
+        ];
+        if conn.execute(REARM, &values).await.step(Self::STEP)? != 1 {
+            let problem = format!("the payload of {} is gone", found.event_id);
+            return Err(Error::Conflict { problem });
+        }
+        let attempt = Attempt {
+            message: self.note.as_deref().map(storable),
+            ..by_operator(seq, now, Status::Received, reason)
+        };
+        insert_attempts(conn, &[attempt]).await
+    }
+
+    /// Returns the status that the event leaves, or why it stays.
+    fn allows(&self, found: &StoredState) -> Result<Status> {
+        let (id, why) = (&found.event_id, found.reason.map_or("", Reason::sentence));
+        let problem = match found.status {
+            // It was given up when it was stored: there is nothing that another try could use.
+            Some(Status::DeadLetter) if found.attempts == 0 => {
+                format!("{id} can never be applied: {why}")
+            }
+            Some(status @ (Status::DeadLetter | Status::Failed)) => return Ok(status),
+            Some(Status::Processed) if found.reason == Some(Reason::MessageRefused) => {
+                return Ok(Status::Processed);
+            }
+            Some(Status::Received | Status::Processing) => format!("{id} is already on its way"),
+            Some(Status::Erased) => format!("the payload of {id} was erased"),
+            Some(status) if self.force => return Ok(status),
+            _ => format!("{id} is finished; applying it again needs a replay with --force"),
+        };
+        Err(Error::Conflict { problem })
+    }
+}
+
+async fn find(conn: &mut Conn<'_>, seq: i64) -> Result<StoredState> {
+    let values = [seq.into()];
+    let found = conn.fetch_one(STANDING, &values, |row| {
+        Ok(StoredState {
+            status: Status::from_code(&row.text(0)?),
+            event_id: row.text(1)?,
+            attempts: row.int(2)?,
+            reason: row.opt_text(3)?.as_deref().and_then(Reason::from_code),
+        })
+    });
+    let found = found.await.step("read how an event stands")?;
+    let name = || format!("number {seq}");
+    found.ok_or_else(|| Error::NotFound {
+        what: "event",
+        name: name(),
+    })
+}
+
+/// Makes the row that tells of what an operator did to an event.
+pub(in crate::store) fn by_operator(seq: i64, now: i64, status: Status, reason: Reason) -> Attempt {
+    let message = Some(reason.sentence().to_owned());
+    let decisions = "[]".to_owned();
+    Attempt {
+        seq,
+        attempt: 0,
+        started_at: now,
+        duration_us: 0,
+        status,
+        reason: Some(reason),
+        message,
+        decisions,
+    }
+}
+
+/// Erases an event's content: body, answer, variants and what was made of it for others, which is not sent any more. Key and hashes stay, so that it never becomes new again.
+#[derive(Clone, Debug)]
+pub struct Erase {
+    /// The event's number in the inbox.
+    pub seq: i64,
+}
+
+const ERASE_EVENT: &str = "update webhook_inbox set processing_status = 'erased', status_reason = 'erased_by_operator', \
+    response = null, error_message = null, next_attempt_at = null, lease_until = null, lease_token = null \
+    where seq = ? and processing_status <> 'processing'";
+
+/// Whoever holds one under a lease may have sent it already.
+const DISCARD_MESSAGES: &str = "update webhook_outbox set processing_status = 'discarded', \
+    status_reason = 'erased_by_operator', next_attempt_at = null \
+    where inbox_seq = ? and processing_status in ('received', 'failed', 'dead_letter')";
+
+impl Transaction for Erase {
+    type Output = ();
+    const STEP: &'static str = "erase an event";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        conn.wake_nodes().await?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let event_id = find(conn, self.seq).await?.event_id;
+        if conn
+            .execute(ERASE_EVENT, &[self.seq.into()])
+            .await
+            .step(Self::STEP)?
+            != 1
+        {
+            return Err(Error::Conflict {
+                problem: format!("{event_id} is being processed; try again in a moment"),
+            });
+        }
+        const BEFORE: &str = "select order_key, seq from webhook_outbox where inbox_seq = ? and order_key is not null";
+        let seq = [self.seq.into()];
+        let messages = conn
+            .fetch(BEFORE, &seq, |row| Ok((row.int(0)?, row.int(1)?)))
+            .await
+            .step(Self::STEP)?;
+        for sql in [
+            "delete from webhook_payloads where seq = ?",
+            // What went wrong may quote it; what operators said about it stays.
+            "update webhook_attempts set message = null where inbox_seq = ? and attempt > 0",
+            "update webhook_variants set body = null, headers = '{}' where inbox_seq = ?",
+            "update webhook_outbox set body = null, topic = null, error_message = null where inbox_seq = ?",
+            "update webhook_outbox_attempts set message = null \
+             where message_seq in (select seq from webhook_outbox where inbox_seq = ?)",
+            DISCARD_MESSAGES,
+        ] {
+            conn.execute(sql, &[self.seq.into()])
+                .await
+                .step(Self::STEP)?;
+        }
+        // Those behind them need not wait any more.
+        wake(conn, &messages, now).await?;
+        insert_attempts(
+            conn,
+            &[by_operator(
+                self.seq,
+                now,
+                Status::Erased,
+                Reason::ErasedByOperator,
+            )],
+        )
+        .await
+    }
+}
+
+/// Clears an entity's position, for a producer that was restored and counts from a lower version again.
+#[derive(Clone, Debug)]
+pub struct ResetEntity {
+    /// The entity.
+    pub entity: EntityKey,
+}
+
+const RESET: &str = "update webhook_entities set version = null, occurred_at = null, type_rank = 0, last_event_id = null, \
+    deleted = 0, reset_at = ?, updated_at = ? where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+
+const LAST_EVENT: &str = "select max(seq) from webhook_positions where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+
+impl Transaction for ResetEntity {
+    type Output = ();
+    const STEP: &'static str = "reset an entity";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        conn.wake_nodes().await?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let [source, scope, entity_type, entity_id] = crate::store::entities::columns(&self.entity);
+        let values = [
+            now.into(),
+            now.into(),
+            source,
+            scope,
+            entity_type,
+            entity_id,
+        ];
+        if conn.execute(RESET, &values).await.step(Self::STEP)? != 1 {
+            return Err(Error::NotFound {
+                what: "entity",
+                name: self.entity.entity_id.clone(),
+            });
+        }
+        let last = conn
+            .fetch_one(
+                LAST_EVENT,
+                &[source, scope, entity_type, entity_id],
+                |row| row.opt_int(0),
+            )
+            .await;
+        if let Some(seq) = last.step(Self::STEP)?.flatten() {
+            let status = find(conn, seq).await?.status;
+            let status = status.unwrap_or(Status::Processed);
+            insert_attempts(conn, &[by_operator(seq, now, status, Reason::EntityReset)]).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Makes a variant an event of its own, `<id>#<first 16 hex digits of its hash>`, that bypasses the equal-version rule.
+#[derive(Clone, Debug)]
+pub struct AcceptVariant {
+    /// The variant's number.
+    pub id: i64,
+    /// The variant as an event, identified anew from its stored body and headers.
+    pub event: Box<crate::model::event::Delivery>,
+}
+
+const ACCEPT: &str = "update webhook_variants set decision = 'accepted' where id = ? and decision is null and body is not null";
+
+/// Says that a variant is nothing to act on; it stays as evidence.
+#[derive(Clone, Copy, Debug)]
+pub struct DismissVariant {
+    /// The variant's number.
+    pub id: i64,
+}
+
+impl Transaction for DismissVariant {
+    type Output = ();
+    const STEP: &'static str = "dismiss a variant";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        const DISMISS: &str =
+            "update webhook_variants set decision = 'dismissed' where id = ? and decision is null";
+        match conn
+            .execute(DISMISS, &[self.id.into()])
+            .await
+            .step(Self::STEP)?
+        {
+            1 => Ok(()),
+            _ => Err(Error::Conflict {
+                problem: "the variant was accepted or dismissed before".into(),
+            }),
+        }
+    }
+}
+
+const BYPASS: &str = "update webhook_inbox set bypass_equal = 1 where seq = ?";
+
+impl Transaction for AcceptVariant {
+    /// The new event's number.
+    type Output = i64;
+    const STEP: &'static str = "accept a variant";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<i64> {
+        conn.wake_nodes().await?;
+        if conn
+            .execute(ACCEPT, &[self.id.into()])
+            .await
+            .step(Self::STEP)?
+            != 1
+        {
+            return Err(Error::Conflict {
+                problem: "the variant was accepted before, or its content was erased".into(),
+            });
+        }
+        let name = self.event.event.event_id.clone();
+        let mut delivery = Delivery::clone(&self.event);
+        delivery.event.replay_key = None;
+        let admitted = crate::store::Admit {
+            lease: None,
+            deliveries: [delivery].into(),
+        }
+        .run(conn)
+        .await?;
+        let seq = admitted
+            .receipts
+            .first()
+            .and_then(|receipt| receipt.seq)
+            .ok_or(Error::NotFound {
+                what: "event",
+                name,
+            })?;
+        conn.execute(BYPASS, &[seq.into()]).await.step(Self::STEP)?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        insert_attempts(
+            conn,
+            &[by_operator(
+                seq,
+                now,
+                Status::Received,
+                Reason::VariantAccepted,
+            )],
+        )
+        .await?;
+        Ok(seq)
+    }
+}

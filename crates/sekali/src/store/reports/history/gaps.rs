@@ -1,0 +1,69 @@
+//! Things whose events wait for earlier versions.
+
+use serde::Serialize;
+
+use crate::db::{Conn, Transaction, Value};
+use crate::model::error::{Result, StepContext as _};
+use crate::model::limits::NEVER_MS;
+
+/// An entity with events that wait for earlier versions.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct WaitingEntity {
+    /// The source's stable id.
+    pub source: String,
+    /// The tenant.
+    pub scope: String,
+    /// The kind of entity.
+    pub entity_type: String,
+    /// Its id.
+    pub entity_id: String,
+    /// The version it stands at; none before its first event.
+    pub stands_at: Option<i64>,
+    /// The lowest version that waits.
+    pub lowest_waiting: i64,
+    /// How many events wait.
+    pub waiting: i64,
+    /// When the first of them was received, in milliseconds UTC.
+    pub since: i64,
+}
+
+/// Lists entities with events that wait for earlier versions, those that wait longest first; a bounded number of the events that are due
+/// first is looked at.
+#[derive(Clone, Debug)]
+pub struct ListGaps {
+    /// Only of this source.
+    pub source: Option<String>,
+    /// How many at most.
+    pub limit: i64,
+}
+
+const GAPS: &str = "select w.source, w.scope, w.entity_type, w.entity_id, (select e.version from webhook_entities e \
+    where e.source = w.source and e.scope = w.scope and e.entity_type = w.entity_type and e.entity_id = w.entity_id), \
+    min(w.source_version), count(*), min(w.received_at) from (select source, scope, entity_type, entity_id, source_version, \
+    received_at, status_reason from webhook_inbox where next_attempt_at < ? and seq > 0 order by next_attempt_at, seq limit 20000) w \
+    where w.status_reason = 'waiting_for_version' and (? is null or w.source = ?) \
+    group by w.source, w.scope, w.entity_type, w.entity_id order by min(w.received_at) limit ?";
+
+impl Transaction for ListGaps {
+    type Output = Vec<WaitingEntity>;
+    const STEP: &'static str = "list gaps";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<WaitingEntity>> {
+        let source: Value<'_> = self.source.as_deref().into();
+        let values = [NEVER_MS.into(), source, source, self.limit.into()];
+        let gaps = conn.fetch(GAPS, &values, |row| {
+            Ok(WaitingEntity {
+                source: row.text(0)?,
+                scope: row.text(1)?,
+                entity_type: row.text(2)?,
+                entity_id: row.text(3)?,
+                stands_at: row.opt_int(4)?,
+                lowest_waiting: row.opt_int(5)?.unwrap_or(0),
+                waiting: row.int(6)?,
+                since: row.int(7)?,
+            })
+        });
+        gaps.await.step(Self::STEP)
+    }
+}

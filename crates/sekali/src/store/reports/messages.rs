@@ -1,0 +1,282 @@
+//! Messages, as operators see them and what they do to them.
+
+use serde::Serialize;
+
+use crate::db::{Conn, Row, Transaction, Value};
+use crate::model::error::{DbError, Error, Result, StepContext as _};
+use crate::model::limits::NEVER_MS;
+use crate::model::reason::{Reason, Status};
+use crate::store::outbox::wake;
+
+/// A message.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct MessageRow {
+    /// Its number in the outbox.
+    pub seq: i64,
+    /// What its destination knows it by.
+    pub id: String,
+    /// Where it goes.
+    pub destination: String,
+    /// The number of the event that it hands on.
+    pub event_seq: i64,
+    /// The sender's id of that.
+    pub event_id: Option<String>,
+    /// The effect that wrote it.
+    pub effect: String,
+    /// What brokers sort it by.
+    pub topic: Option<String>,
+    /// Where it stands.
+    pub status: String,
+    /// Why.
+    pub reason: Option<String>,
+    /// The status code of the last answer.
+    pub http_status: Option<i64>,
+    /// What went wrong last.
+    pub message: Option<String>,
+    /// How often it was tried.
+    pub attempts: i64,
+    /// When it was written, in milliseconds UTC.
+    pub created_at: i64,
+    /// When it was done with, in milliseconds UTC.
+    pub processed_at: Option<i64>,
+    /// When it is tried again, in milliseconds UTC.
+    pub next_attempt_at: Option<i64>,
+}
+
+macro_rules! message_columns {
+    () => {
+        "seq, nonce, destination, inbox_seq, effect, topic, processing_status, status_reason, http_status, error_message, \
+         attempts, created_at, processed_at, next_attempt_at, \
+         (select i.event_id from webhook_inbox i where i.seq = inbox_seq) from webhook_outbox"
+    };
+}
+
+fn message_row(row: &Row<'_>) -> Result<MessageRow, DbError> {
+    let seq = row.int(0)?;
+    Ok(MessageRow {
+        seq,
+        id: format!("msg_{seq}_{}", row.text(1)?),
+        destination: row.text(2)?,
+        event_seq: row.int(3)?,
+        event_id: row.opt_text(14)?,
+        effect: row.text(4)?,
+        topic: row.opt_text(5)?,
+        status: row.text(6)?,
+        reason: row.opt_text(7)?,
+        http_status: row.opt_int(8)?,
+        message: row.opt_text(9)?,
+        attempts: row.int(10)?,
+        created_at: row.int(11)?,
+        processed_at: row.opt_int(12)?,
+        next_attempt_at: row.opt_int(13)?.filter(|at| *at < NEVER_MS),
+    })
+}
+
+/// Reads what an event was handed on as.
+pub(in crate::store) async fn of_event(
+    conn: &mut Conn<'_>,
+    seq: i64,
+) -> Result<Vec<MessageRow>, DbError> {
+    const OF_EVENT: &str = concat!(
+        "select ",
+        message_columns!(),
+        " where inbox_seq = ? order by seq limit 100"
+    );
+    conn.fetch(OF_EVENT, &[seq.into()], message_row).await
+}
+
+/// A try at sending a message.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SendRow {
+    /// The number of the message.
+    pub message_seq: i64,
+    /// Its number among the tries at this message.
+    pub attempt: i64,
+    /// When it began, in milliseconds UTC.
+    pub started_at: i64,
+    /// How long it took, in microseconds.
+    pub duration_us: i64,
+    /// Where it left the message.
+    pub status: String,
+    /// Why.
+    pub reason: Option<String>,
+    /// The status code of the answer.
+    pub http_status: Option<i64>,
+    /// What went wrong.
+    pub message: Option<String>,
+}
+
+/// Reads how what an event was handed on as was sent.
+pub(in crate::store) async fn sends_of_event(
+    conn: &mut Conn<'_>,
+    seq: i64,
+) -> Result<Vec<SendRow>, DbError> {
+    // Whoever fetched a message and never answered left the row of his try as it was.
+    const SENDS: &str = "select a.message_seq, a.attempt, a.started_at, a.duration_us, a.status, a.reason, a.http_status, \
+        a.message, case when a.status = 'processing' and (o.processing_status <> 'processing' or exists \
+        (select 1 from webhook_outbox_attempts b where b.message_seq = a.message_seq and b.id > a.id)) then 1 else 0 end \
+        from webhook_outbox o join webhook_outbox_attempts a on a.message_seq = o.seq \
+        where o.inbox_seq = ? order by a.id limit 200";
+    let read = |row: &Row<'_>| {
+        let mut send = SendRow {
+            message_seq: row.int(0)?,
+            attempt: row.int(1)?,
+            started_at: row.int(2)?,
+            duration_us: row.int(3)?,
+            status: row.text(4)?,
+            reason: row.opt_text(5)?,
+            http_status: row.opt_int(6)?,
+            message: row.opt_text(7)?,
+        };
+        if row.int(8)? != 0 {
+            send.status = Status::Failed.code().to_owned();
+            send.reason = Some(Reason::LeaseExpired.code().to_owned());
+        }
+        Ok(send)
+    };
+    conn.fetch(SENDS, &[seq.into()], read).await
+}
+
+/// Lists the messages of one destination that are not sent: those that wait by themselves, or those that were given up.
+#[derive(Clone, Debug)]
+pub struct ListMessages {
+    /// The destination.
+    pub destination: String,
+    /// Whether those in the dead letter are wanted, and not those that wait or failed for now.
+    pub dead: bool,
+    /// Only those above this number: the next page of what was given up.
+    pub after: i64,
+    /// How many at most.
+    pub limit: i64,
+}
+
+impl Transaction for ListMessages {
+    type Output = Vec<MessageRow>;
+    const STEP: &'static str = "list messages";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<MessageRow>> {
+        const UNSENT: &str = concat!(
+            "select ",
+            message_columns!(),
+            " where destination = ? and next_attempt_at between ? and ? and seq > ? order by next_attempt_at, seq limit ?"
+        );
+        let (from, to) = if self.dead {
+            (NEVER_MS, NEVER_MS)
+        } else {
+            (0, NEVER_MS - 1)
+        };
+        let values = [
+            Value::Text(&self.destination),
+            from.into(),
+            to.into(),
+            self.after.into(),
+            self.limit.into(),
+        ];
+        conn.fetch(UNSENT, &values, message_row)
+            .await
+            .step(Self::STEP)
+    }
+}
+
+/// What an operator does to messages that were given up or failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MessageAct {
+    /// Has them sent anew, with all their attempts.
+    Redrive,
+    /// Has them never sent, so that those behind them may go.
+    Discard,
+}
+
+/// Does something to messages; those that are on their way or done are passed over.
+#[derive(Clone, Debug)]
+pub struct ChangeMessages {
+    /// Their numbers in the outbox.
+    pub seqs: Vec<i64>,
+    /// What is done.
+    pub act: MessageAct,
+}
+
+const CHANGE: &str = "update webhook_outbox set processing_status = ?, status_reason = ?, next_attempt_at = ?, \
+    processed_at = ?, stale = case when ? = 1 then 1 else stale end, attempts = 0, lease_until = null, lease_token = null \
+    where seq = ? and processing_status in ('dead_letter', 'failed') and coalesce(status_reason, '') <> ?";
+
+impl Transaction for ChangeMessages {
+    /// How many were changed.
+    type Output = usize;
+    const STEP: &'static str = "change messages";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
+        conn.wake_nodes().await?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        // What could not be made has no body of its own, and the payload must not stand in for it.
+        let stays = match self.act {
+            MessageAct::Redrive => Reason::TransformFailed.code(),
+            MessageAct::Discard => "-",
+        };
+        let (status, reason, due_at) = match self.act {
+            MessageAct::Redrive => (Status::Received, Reason::Redriven, Some(now)),
+            MessageAct::Discard => (Status::Discarded, Reason::DiscardedByOperator, None),
+        };
+        let done_at = due_at.is_none().then_some(now);
+        let mut changed = Vec::new();
+        for seq in &self.seqs {
+            let key = self.order_key(conn, *seq).await?;
+            let is_late = self.act == MessageAct::Redrive && is_overtaken(conn, key, *seq).await?;
+            let values = [
+                Value::Text(status.code()),
+                Value::Text(reason.code()),
+                due_at.into(),
+                done_at.into(),
+                i64::from(is_late).into(),
+                (*seq).into(),
+                Value::Text(stays),
+            ];
+            if conn.execute(CHANGE, &values).await.step(Self::STEP)? == 1 {
+                changed.push((key, *seq));
+            }
+        }
+        if let ([seq], true) = (&self.seqs[..], changed.is_empty()) {
+            const KNOWN: &str = "select seq from webhook_outbox where seq = ?";
+            let number = [(*seq).into()];
+            let known = conn.fetch_one(KNOWN, &number, |row| row.int(0)).await;
+            if known.step(Self::STEP)?.is_none() {
+                let (what, name) = ("message", seq.to_string());
+                return Err(Error::NotFound { what, name });
+            }
+        }
+        if changed.is_empty() && !self.seqs.is_empty() {
+            let problem = "only messages that failed or were given up can be changed, and none is sent again that could not be made";
+            return Err(Error::Conflict {
+                problem: problem.into(),
+            });
+        }
+        if self.act == MessageAct::Discard {
+            let ordered = changed
+                .iter()
+                .filter_map(|(key, seq)| Some(((*key)?, *seq)));
+            wake(conn, &ordered.collect::<Vec<_>>(), now).await?;
+        }
+        Ok(changed.len())
+    }
+}
+
+impl ChangeMessages {
+    async fn order_key(&self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<i64>> {
+        const KEY: &str = "select order_key from webhook_outbox where seq = ?";
+        let number = [seq.into()];
+        let key = conn.fetch_one(KEY, &number, |row| row.opt_int(0)).await;
+        Ok(key.step(Self::STEP)?.flatten())
+    }
+}
+
+/// Tells whether a later message about the same thing was sent already.
+async fn is_overtaken(conn: &mut Conn<'_>, key: Option<i64>, seq: i64) -> Result<bool> {
+    const LATER: &str = "select 1 from webhook_outbox where order_key = ? and seq > ? and processing_status = 'processed' limit 1";
+    let Some(key) = key else { return Ok(false) };
+    let later = conn
+        .fetch_one(LATER, &[key.into(), seq.into()], |row| row.int(0))
+        .await;
+    Ok(later.step(ChangeMessages::STEP)?.is_some())
+}
