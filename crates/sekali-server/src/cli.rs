@@ -1,4 +1,4 @@
-//! The command line: what can be typed, and what the exit codes mean.
+//! The command line: commands, their dispatch, and exit codes. Each command has a module in `cli/`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -33,15 +33,15 @@ mod verify;
 
 pub(crate) use events::parse_time;
 
-/// The command did what was asked.
+/// The exit code for success.
 const DONE: u8 = 0;
-/// It could not: the message says why.
+/// The exit code for a failure that has no more specific code.
 const FAILED: u8 = 1;
 
-/// Receives webhooks and applies each of them once.
+/// Receives webhooks and applies each event once.
 ///
-/// Exit codes: 0 done, 1 failed (the message says why), 2 wrong use of the command line, 3 nothing found under that
-/// name, 4 not possible in the present state (already served, already finished, …).
+/// Exit codes: 0 success, 1 failure (see the error message), 2 invalid arguments, 3 not found, 4 conflict with the
+/// current state (for example, the database is already being served or the event is already finished).
 #[derive(Debug, Parser)]
 #[command(
     name = "sekali",
@@ -54,10 +54,10 @@ struct Cli {
     command: Command,
 }
 
-/// Which configuration a command works with.
+/// The `--config` option.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ConfigArgs {
-    /// The config file [default: sekali.toml, or the variable SEKALI_CONFIG]
+    /// Path to the config file [default: $SEKALI_CONFIG, or sekali.toml]
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
 }
@@ -71,7 +71,8 @@ impl ConfigArgs {
         Config::load(path.as_deref()).inspect(|config| config.worker.filter_sandbox().enable())
     }
 
-    /// Loads it for a running server. A pipe is empty the second time, which must not remove every source.
+    /// Reloads the configuration of a running server. An empty file is an error: a pipe is empty on the second read,
+    /// and that must not remove every source.
     fn reload(&self) -> anyhow::Result<Config> {
         let config = self.load()?;
         anyhow::ensure!(
@@ -81,12 +82,12 @@ impl ConfigArgs {
         Ok(config)
     }
 
-    /// Loads it for a question about a source, and says so where it has none of that name: a slip must not look like a
-    /// source without events.
-    pub(crate) fn load_about(&self, source: Option<&str>) -> anyhow::Result<Config> {
+    /// Loads the configuration and warns if `source` is not in it, so a typo does not look like a source without
+    /// events.
+    pub(crate) fn load_for_source(&self, source: Option<&str>) -> anyhow::Result<Config> {
         let config = self.load()?;
-        if let Some(doubt) = source.and_then(|id| config.doubt_source(id)) {
-            output::note(&doubt);
+        if let Some(warning) = source.and_then(|id| config.doubt_source(id)) {
+            output::note(&warning);
         }
         Ok(config)
     }
@@ -98,15 +99,18 @@ enum Command {
     Serve {
         #[command(flatten)]
         config: ConfigArgs,
-        /// Which part of the work this process does
+        /// Which part of the work this process runs
         #[arg(long, value_enum, default_value_t)]
         role: Role,
     },
-    /// Show everything on real data, in a new folder, without a config file
+    /// Run a demo with real events in a new folder (needs no config file)
     Demo(demo::Demo),
-    /// Write a config file: for a provider and a table, or with every key
+    /// Create a config file
+    ///
+    /// Without arguments, prompts for a provider, a database and a table. If there is no terminal, writes a file with
+    /// every key and its default. Never overwrites existing files.
     Init(init::Init),
-    /// Tell whether a config file can be used
+    /// Validate the config file
     Check {
         /// Fail on any warning whose code is not listed in `check.accept`
         #[arg(long)]
@@ -114,58 +118,61 @@ enum Command {
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Look at everything that the receiver needs around it, and say how to mend what is wrong
+    /// Diagnose problems with secrets, the database, destinations and public URLs
     Doctor {
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Bring the database up to date and run the set-up statements
+    /// Migrate the database and run the SQL in store.setup
     Migrate {
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Sign events and send them, as a provider would
+    /// Sign and send events, as a provider would
     Send(send::Send),
-    /// Hand the events of a running server on to an application on this machine
+    /// Forward events from a running server to a local application
     Listen(listen::Listen),
-    /// Tell whether a captured request verifies, and if not, why
+    /// Verify the signature of a captured request and explain any failure
+    ///
+    /// Reads raw HTTP, `curl -v` output, a HAR file, or JSON with url, headers and body. With --rejected, uses a
+    /// request that the source stored (`keep_rejected`). Never prints the correct signature.
     Verify(Box<verify::Verify>),
-    /// List what providers asked beside sending events
+    /// List handshakes, such as providers' URL verification requests
     Handshakes(handshakes::Handshakes),
-    /// List the providers that are known, or show everything about one
+    /// List supported providers, or show the details of one
     Providers(providers::Providers),
-    /// Look at events, and give them another try
+    /// Inspect, retry, replay and export events
     #[command(subcommand)]
     Events(events::EventsCommand),
-    /// Look at replays, and pause or cancel them
+    /// List, pause, resume and cancel replays
     #[command(subcommand)]
     Replays(replays::Replays),
-    /// Build a table that effects keep anew from the stored events
+    /// Rebuild a table from stored events
     Rebuild(rebuild::RebuildArgs),
-    /// Look at entities, and clear their position
+    /// Inspect and reset entities (the objects that events are about)
     #[command(subcommand)]
     Entities(entities::Entities),
-    /// Look at destinations, and pause them
+    /// List, pause, resume and test destinations
     #[command(subcommand)]
     Destinations(destinations::Destinations),
-    /// Look at messages that are not sent, and give them another try
+    /// List, retry and discard undelivered messages to destinations
     #[command(subcommand)]
     Messages(messages::Messages),
-    /// Say who may use the console and the API
+    /// Manage access tokens for the console and the API
     #[command(subcommand)]
     Token(token::TokenCommand),
-    /// Remove what has outlived its retention
+    /// Delete data that is older than its retention period
     Prune(store::PruneArgs),
-    /// Write completions for a shell
+    /// Generate shell completions
     ///
-    /// Where there is a config file, bash, zsh and fish complete its sources and destinations, too: write them anew when
-    /// these change. Elvish and PowerShell complete commands and options only.
+    /// If there is a config file, bash, zsh and fish also complete its source and destination ids. Regenerate the
+    /// completions when those change. Elvish and PowerShell complete only commands and options.
     Completions(completions::Completions),
 }
 
 /// Parses the command line and runs the command.
 pub(crate) fn main() -> ExitCode {
-    let done = match Cli::try_parse() {
+    let result = match Cli::try_parse() {
         Ok(cli) => execute(cli.command),
         Err(usage) if usage.use_stderr() => usage.exit(),
         Err(help) => {
@@ -173,9 +180,9 @@ pub(crate) fn main() -> ExitCode {
             Ok(DONE)
         }
     };
-    match done.and_then(|code| output::check().map(|()| code)) {
+    match result.and_then(|code| output::check().map(|()| code)) {
         Ok(code) => ExitCode::from(code),
-        Err(error) => failed(&error),
+        Err(error) => report_error(&error),
     }
 }
 
@@ -184,10 +191,10 @@ fn execute(command: Command) -> anyhow::Result<u8> {
         .enable_all()
         .build()
         .context("could not start")?;
-    let done = runtime.block_on(dispatch(command));
-    // Nobody waits for a disk or a reader that hangs.
+    let result = runtime.block_on(dispatch(command));
+    // Do not wait for tasks that are blocked on a hung disk or reader.
     runtime.shutdown_background();
-    done
+    result
 }
 
 async fn dispatch(command: Command) -> anyhow::Result<u8> {
@@ -221,7 +228,7 @@ async fn serve(file: ConfigArgs, role: Role) -> anyhow::Result<u8> {
     let _log = crate::telemetry::start_logs(&config.log)?;
     let asked_to_stop = run::asked_to_stop()?;
     let reload = Some(run::Reload::new(move || file.reload())?);
-    // The database first: that it is served already says more than that the address is taken.
+    // Open the database before binding: "already served" is a more useful error than "address in use".
     let mut asked_to_stop = std::pin::pin!(asked_to_stop);
     let store = tokio::select! {
         store = run::make_store(&config, true) => store?,
@@ -236,12 +243,12 @@ async fn serve(file: ConfigArgs, role: Role) -> anyhow::Result<u8> {
     Ok(DONE)
 }
 
-/// Prints an error with its causes, and finds its exit code.
-fn failed(error: &anyhow::Error) -> ExitCode {
+/// Prints an error with its causes and returns its exit code.
+fn report_error(error: &anyhow::Error) -> ExitCode {
     output::error(error);
     if error.downcast_ref().is_some_and(run::is_forbidden) {
         output::note(
-            "  hint: the role in store.url lacks a right; the role that owns the tables has it",
+            "  hint: the database role in store.url lacks a privilege; use the role that owns the tables",
         );
     }
     let code = match error.downcast_ref::<sekali::Error>() {
@@ -260,7 +267,7 @@ fn matches_where(
 ) -> bool {
     filter.is_none_or(|filter| {
         filter.try_choose(body).unwrap_or_else(|problem| {
-            output::note(&format!("{event_id} is left out: {problem}"));
+            output::note(&format!("skipped {event_id}: {problem}"));
             false
         })
     })

@@ -1,22 +1,21 @@
-//! Captured requests, in the forms in which people have them: raw HTTP, what `curl -v` prints, HAR, and our own JSON.
+//! Parses captured requests: raw HTTP, `curl -v` output, HAR, and the JSON of `sekali send --print`.
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use serde_json::Value;
 
-/// A request that somebody captured.
 #[derive(Clone, Debug)]
-pub(super) struct Captured {
+pub(super) struct CapturedRequest {
     pub(super) method: Method,
-    /// Absolute where the capture says so, else the path.
+    /// The absolute URL if the capture has one, otherwise the path.
     pub(super) url: String,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
 }
 
-/// Reads a capture, whichever form it has.
-pub(super) fn parse(text: &[u8]) -> anyhow::Result<Captured> {
+/// Detects the format of a capture and parses it.
+pub(super) fn parse(text: &[u8]) -> anyhow::Result<CapturedRequest> {
     if let Ok(json) = serde_json::from_slice::<Value>(text) {
         return from_json(&json);
     }
@@ -30,7 +29,7 @@ pub(super) fn parse(text: &[u8]) -> anyhow::Result<Captured> {
     }
 }
 
-fn from_json(json: &Value) -> anyhow::Result<Captured> {
+fn from_json(json: &Value) -> anyhow::Result<CapturedRequest> {
     match &json["log"]["entries"] {
         Value::Array(entries) => {
             let is_post = |entry: &&Value| entry["request"]["method"] == "POST";
@@ -39,7 +38,7 @@ fn from_json(json: &Value) -> anyhow::Result<Captured> {
         }
         _ if json["headers"].is_object() || json["headers"].is_array() => {
             let body = json["body"].as_str().unwrap_or_default();
-            of(
+            from_fields(
                 json,
                 &json["headers"],
                 Bytes::copy_from_slice(body.as_bytes()),
@@ -49,23 +48,23 @@ fn from_json(json: &Value) -> anyhow::Result<Captured> {
     }
 }
 
-fn from_har(request: &Value) -> anyhow::Result<Captured> {
+fn from_har(request: &Value) -> anyhow::Result<CapturedRequest> {
     use base64::Engine as _;
     let data = &request["postData"];
     let text = data["text"].as_str().unwrap_or_default();
     let body = match data["encoding"].as_str() {
         Some("base64") => base64::prelude::BASE64_STANDARD
             .decode(text)
-            .context("the body of the HAR entry is no base64")?,
+            .context("the body of the HAR entry is not valid base64")?,
         _ => text.as_bytes().to_vec(),
     };
-    of(request, &request["headers"], body.into())
+    from_fields(request, &request["headers"], body.into())
 }
 
-fn of(request: &Value, headers: &Value, body: Bytes) -> anyhow::Result<Captured> {
+fn from_fields(request: &Value, headers: &Value, body: Bytes) -> anyhow::Result<CapturedRequest> {
     let method = request["method"].as_str().unwrap_or("POST");
-    let mut captured = Captured {
-        method: method.parse().context("the method is no HTTP method")?,
+    let mut captured = CapturedRequest {
+        method: method.parse().context("invalid HTTP method")?,
         url: request["url"].as_str().unwrap_or_default().to_owned(),
         headers: HeaderMap::new(),
         body,
@@ -73,7 +72,7 @@ fn of(request: &Value, headers: &Value, body: Bytes) -> anyhow::Result<Captured>
     match headers {
         Value::Object(pairs) => {
             for (name, value) in pairs {
-                captured.add(name, value.as_str().unwrap_or_default())?;
+                captured.add_header(name, value.as_str().unwrap_or_default())?;
             }
         }
         Value::Array(list) => {
@@ -86,9 +85,9 @@ fn of(request: &Value, headers: &Value, body: Bytes) -> anyhow::Result<Captured>
                     .as_str()
                     .or(pair[1].as_str())
                     .unwrap_or_default();
-                // HTTP/2's own fields are no headers.
+                // Skip HTTP/2 pseudo-headers.
                 if !name.starts_with(':') {
-                    captured.add(name, value)?;
+                    captured.add_header(name, value)?;
                 }
             }
         }
@@ -97,15 +96,15 @@ fn of(request: &Value, headers: &Value, body: Bytes) -> anyhow::Result<Captured>
     Ok(captured)
 }
 
-/// Reads the lines that `curl -v` marks with `>`; the body comes from elsewhere.
-fn from_curl(text: &[u8]) -> anyhow::Result<Captured> {
+/// Parses the lines that `curl -v` marks with `>`. They do not include the body, which comes from `--body`.
+fn from_curl(text: &[u8]) -> anyhow::Result<CapturedRequest> {
     let text = String::from_utf8_lossy(text);
     let lines = text.lines().filter_map(|line| line.strip_prefix("> "));
-    head(lines.map(str::trim_end), Bytes::new())
+    parse_head(lines.map(str::trim_end), Bytes::new())
 }
 
-/// Reads a request as it goes over the wire; a body that was cut is not noticed here.
-fn from_raw(text: &[u8]) -> anyhow::Result<Captured> {
+/// Parses a raw HTTP request. Does not detect a truncated body.
+fn from_raw(text: &[u8]) -> anyhow::Result<CapturedRequest> {
     let ends = [&b"\r\n\r\n"[..], b"\n\n"];
     let find = |end: &&[u8]| {
         let at = text.windows(end.len()).position(|part| part == *end)?;
@@ -117,17 +116,20 @@ fn from_raw(text: &[u8]) -> anyhow::Result<Captured> {
         .min()
         .unwrap_or((text.len(), text.len()));
     let lines = String::from_utf8_lossy(&text[..end]).into_owned();
-    head(lines.lines(), Bytes::copy_from_slice(&text[start..]))
+    parse_head(lines.lines(), Bytes::copy_from_slice(&text[start..]))
 }
 
-fn head<'l>(mut lines: impl Iterator<Item = &'l str>, body: Bytes) -> anyhow::Result<Captured> {
+fn parse_head<'l>(
+    mut lines: impl Iterator<Item = &'l str>,
+    body: Bytes,
+) -> anyhow::Result<CapturedRequest> {
     let first = lines.next().context("the file is empty")?;
     let mut words = first.split(' ');
     let (method, url) = (words.next().unwrap_or_default(), words.next());
     let Some(url) = url else {
-        bail!("the first line is no request line such as POST /hooks/stripe HTTP/1.1");
+        bail!("the first line must be a request line, such as POST /hooks/stripe HTTP/1.1");
     };
-    let mut captured = Captured {
+    let mut captured = CapturedRequest {
         method: method
             .parse()
             .context("the first line has no HTTP method")?,
@@ -138,19 +140,19 @@ fn head<'l>(mut lines: impl Iterator<Item = &'l str>, body: Bytes) -> anyhow::Re
     for line in lines.filter(|line| !line.is_empty()) {
         let (name, value) = line
             .split_once(':')
-            .with_context(|| format!("`{line}` is no header"))?;
-        captured.add(name.trim(), value.trim())?;
+            .with_context(|| format!("`{line}` is not a valid header"))?;
+        captured.add_header(name.trim(), value.trim())?;
     }
     Ok(captured)
 }
 
-impl Captured {
-    fn add(&mut self, name: &str, value: &str) -> anyhow::Result<()> {
+impl CapturedRequest {
+    fn add_header(&mut self, name: &str, value: &str) -> anyhow::Result<()> {
         let name: HeaderName = name
             .parse()
-            .with_context(|| format!("`{name}` is no header name"))?;
+            .with_context(|| format!("`{name}` is not a valid header name"))?;
         let value = HeaderValue::from_bytes(value.as_bytes())
-            .with_context(|| format!("the value of {name} fits into no header"))?;
+            .with_context(|| format!("header {name} has an invalid value"))?;
         self.headers.append(name, value);
         Ok(())
     }
@@ -172,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form_is_read() {
+    fn parses_every_format() {
         assert_read(
             "POST /a?b HTTP/1.1\r\nHost: h\r\nX-Sig: v1=ab\r\n\r\n{\"x\":1}\n",
             "/a?b",
@@ -196,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_is_refused() {
+    fn rejects_input_that_is_not_a_request() {
         for text in [
             "",
             "nonsense",

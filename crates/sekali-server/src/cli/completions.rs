@@ -1,4 +1,4 @@
-//! `sekali completions`: what a shell needs to complete commands, with the sources and destinations of the configuration.
+//! `sekali completions`: generates a shell completion script that includes the configured sources and destinations.
 
 use std::io::Write as _;
 
@@ -8,23 +8,25 @@ use clap_complete::Shell;
 
 use super::{ConfigArgs, output};
 
-/// Which shell the completions are for.
 #[derive(Debug, Args)]
 pub(crate) struct Completions {
     #[command(flatten)]
     config: ConfigArgs,
-    /// The shell
+    /// Shell to generate completions for
     shell: Shell,
 }
 
 impl Completions {
-    pub(crate) fn run(&self, command: Command) -> anyhow::Result<u8> {
-        let mut command = command;
+    pub(crate) fn run(&self, mut command: Command) -> anyhow::Result<u8> {
         if let Ok(config) = self.config.load() {
             let sources = config.source.iter().map(|source| source.id.clone());
-            let destinations = config.destination.iter().map(|one| one.id.clone());
-            command = knowing(command, "source", &sources.collect::<Vec<_>>());
-            command = knowing(command, "destination", &destinations.collect::<Vec<_>>());
+            let destinations = config
+                .destination
+                .iter()
+                .map(|destination| destination.id.clone());
+            command = with_possible_values(command, "source", &sources.collect::<Vec<_>>());
+            command =
+                with_possible_values(command, "destination", &destinations.collect::<Vec<_>>());
         }
         // The generator panics if a write fails.
         let mut script = Vec::new();
@@ -34,18 +36,18 @@ impl Completions {
     }
 }
 
-/// Has an argument take these values, in whichever command it stands.
-fn knowing(command: Command, argument: &'static str, values: &[String]) -> Command {
+/// Sets the possible values of `argument` in every subcommand that has it.
+fn with_possible_values(command: Command, argument: &'static str, values: &[String]) -> Command {
     if values.is_empty() {
         return command;
     }
-    let takes = command.get_arguments().any(|one| one.get_id() == argument);
-    let command = if takes {
-        command.mut_arg(argument, |one| {
-            one.value_parser(PossibleValuesParser::new(values.to_vec()))
+    let has_argument = command.get_arguments().any(|arg| arg.get_id() == argument);
+    let command = if has_argument {
+        command.mut_arg(argument, |arg| {
+            arg.value_parser(PossibleValuesParser::new(values.to_vec()))
         })
     } else {
         command
     };
-    command.mut_subcommands(|inner| knowing(inner, argument, values))
+    command.mut_subcommands(|inner| with_possible_values(inner, argument, values))
 }

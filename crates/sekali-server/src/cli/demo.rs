@@ -1,8 +1,8 @@
-//! `sekali demo`: the main job on real data, as a provider in trouble would bring it.
+//! `sekali demo`: runs the server against a simulated unreliable provider.
 //!
-//! The real server is started on loopback in a new folder. 400 update events of public research datasets are sent with
-//! duplicates, parallel twins, late, replayed, forged, tampered and expired requests and with other bodies under known
-//! ids, all in a random order. In the end the user's table must hold exactly the expected documents.
+//! The real server starts on loopback in a new folder and receives 400 update events about public research datasets, in
+//! random order. They are mixed with duplicates (some concurrent), with late, replayed, forged, tampered and expired
+//! requests, and with different bodies under known ids. At the end, the table must hold exactly the expected documents.
 
 use std::convert::identity;
 use std::path::{Path, PathBuf};
@@ -23,38 +23,37 @@ use crate::role::Role;
 use crate::run;
 
 mod check;
-mod trouble;
+mod requests;
 
 use check::{expected, report};
-use trouble::DemoTraffic;
+use requests::DemoTraffic;
 
 const CONFIG: &str = include_str!("../../demo/sekali.toml");
 const SCHEMA: &str = include_str!("../../demo/schema.sql");
 const EVENTS: &str = include_str!("../../demo/research-events.jsonl");
 const EXPECTED: &str = include_str!("../../demo/research-events.final.json");
 
-/// How long applying what was accepted may take.
-const APPLIED_WITHIN: Duration = Duration::from_secs(60);
+/// How long to wait for accepted events to be applied.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Show everything on real data, in a new folder, without a config file.
 #[derive(Debug, Args)]
 pub(crate) struct Demo {
-    /// Leave the server running at the end, and say what to look at
+    /// Keep the server running afterwards, and print commands to explore the result
     #[arg(long)]
     keep: bool,
-    /// The order of the requests; another seed is another order
+    /// Seed for the random order of requests
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Where to work; a new folder in the temporary folder without it
+    /// Folder for the demo's files [default: a new temporary folder]
     #[arg(long, value_name = "FOLDER")]
     folder: Option<PathBuf>,
 }
 
-/// A server that runs beside the demo.
+/// The server, running as a background task.
 struct DemoServer {
     store: Store,
     url: String,
-    /// Where the console is.
+    /// The console's URL.
     console: String,
     stop: oneshot::Sender<()>,
     task: tokio::task::JoinHandle<anyhow::Result<()>>,
@@ -63,43 +62,42 @@ struct DemoServer {
 impl Demo {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let folder = self.folder()?;
-        let trouble = DemoTraffic::new(EVENTS, self.seed)?;
-        let running = start(&folder, trouble.secret()).await?;
+        let traffic = DemoTraffic::new(EVENTS, self.seed)?;
+        let server = start(&folder, traffic.secret()).await?;
         output::line(&format!(
-            "A receiver runs at {} and keeps its data in {}.",
-            running.url,
+            "Sekali is running at {}, with its data in {}.",
+            server.url,
             folder.display()
         ));
         output::line(&format!(
-            "A provider in trouble sends {} real events about {} research documents to it …\n",
-            trouble.events(),
+            "Simulating an unreliable provider: {} real events about {} research documents …\n",
+            traffic.event_count(),
             expected()?.len()
         ));
-        let target = SendTarget::parse(&running.url)?;
-        let requests = trouble.requests();
+        let target = SendTarget::parse(&server.url)?;
+        let requests = traffic.requests();
         let bar = progress(Some(requests.len()));
-        let pace = SendRate {
+        let rate = SendRate {
             concurrency: 8,
             per_second: None,
         };
         let (requests, mut replies) = (requests.into_iter().map(Ok), Vec::new());
-        send(&target, requests, identity, pace, &bar, &mut replies).await?;
+        send(&target, requests, identity, rate, &bar, &mut replies).await?;
         bar.finish_and_clear();
-        applied(&running.store).await?;
-        let agrees = report(&running.store, &replies).await?;
+        wait_until_applied(&server.store).await?;
+        let passed = report(&server.store, &replies).await?;
         if self.keep {
-            keep(&folder, &running, &trouble).await?;
+            print_next_steps(&folder, &server, &traffic).await?;
             output::check()?;
             run::asked_to_stop()?.await;
         }
-        let _ = running.stop.send(());
-        drop(running.store);
-        running.task.await.context("the server's task failed")??;
-        if !self.keep && self.folder.is_none() && agrees {
-            // Whoever wants to look at it asks for it with --keep or --folder.
+        let _ = server.stop.send(());
+        drop(server.store);
+        server.task.await.context("the server's task failed")??;
+        if !self.keep && self.folder.is_none() && passed {
             let _ = std::fs::remove_dir_all(&folder);
         }
-        Ok(if agrees { DONE } else { FAILED })
+        Ok(if passed { DONE } else { FAILED })
     }
 
     fn folder(&self) -> anyhow::Result<PathBuf> {
@@ -114,7 +112,7 @@ impl Demo {
             .with_context(|| format!("could not create {}", folder.display()))?;
         if folder.join("research.db").exists() {
             bail!(
-                "{} holds a demo already; choose a new folder",
+                "{} already contains a demo; choose a new folder",
                 folder.display()
             );
         }
@@ -157,7 +155,7 @@ async fn start(folder: &Path, secret: &str) -> anyhow::Result<DemoServer> {
     let served = store.clone();
     let task = tokio::spawn(async move {
         let stop = async {
-            // Whoever drops the other half wants the end as well.
+            // A dropped sender also means stop.
             let _ = stopped.await;
         };
         let orders = run::Orders { stop, reload: None };
@@ -172,34 +170,38 @@ async fn start(folder: &Path, secret: &str) -> anyhow::Result<DemoServer> {
     })
 }
 
-/// Waits until everything that was accepted is applied.
-async fn applied(store: &Store) -> anyhow::Result<()> {
+/// Waits until all accepted events are applied.
+async fn wait_until_applied(store: &Store) -> anyhow::Result<()> {
     let until_empty = async {
         while store.read(ReadDepth).await?.pending() > 0 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         anyhow::Ok(())
     };
-    tokio::time::timeout(APPLIED_WITHIN, until_empty)
+    tokio::time::timeout(APPLY_TIMEOUT, until_empty)
         .await
         .context("events were still waiting after a minute")?
 }
 
-async fn keep(folder: &Path, running: &DemoServer, trouble: &DemoTraffic) -> anyhow::Result<()> {
+async fn print_next_steps(
+    folder: &Path,
+    server: &DemoServer,
+    traffic: &DemoTraffic,
+) -> anyhow::Result<()> {
     let config = folder.join("sekali.toml");
     let config = config.display();
-    let known = trouble.an_event_with_variants();
-    let (_, token) = make_token(&running.store, "demo", reason::Role::Operator, None).await?;
+    let known = traffic.an_event_with_variants();
+    let (_, token) = make_token(&server.store, "demo", reason::Role::Operator, None).await?;
     output::line(&format!(
-        "\nThe console tells the story of this storm: open {} and log in with\n\
+        "\nTo explore the result in the console, open {} and log in with\n\
          \x20 {token}\n\n\
-         The server goes on at {}; Ctrl-C ends it. In another terminal:\n\
+         The server is still running at {}. Press Ctrl-C to stop it. In another terminal:\n\
          \x20 sekali events list --config {config}\n\
          \x20 sekali events show {known} --config {config}\n\
          \x20 sekali events list --status ignored_out_of_order --config {config}\n\
          \x20 sqlite3 {} 'select * from research_documents'",
-        running.console,
-        running.url,
+        server.console,
+        server.url,
         folder.join("research.db").display(),
     ));
     Ok(())

@@ -1,4 +1,4 @@
-//! `sekali destinations`: what waits for each, and a way to leave one alone for a while.
+//! `sekali destinations`: lists, pauses, resumes and tests destinations.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,16 +16,15 @@ use crate::config::Config;
 use crate::destination::try_out;
 use crate::run;
 
-/// Look at destinations, and pause them.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Destinations {
-    /// List the destinations, and how much waits for each
+    /// List destinations with their backlog
     List(ListDestinationsArgs),
-    /// Send nothing to a destination until it is resumed; its messages wait
+    /// Pause delivery to a destination (its messages stay queued)
     Pause(Pause),
-    /// Send to a destination again
+    /// Resume delivery to a destination
     Resume(Resume),
-    /// Send a message of the type sekali.test to a destination, to see that it arrives
+    /// Send a test message of type sekali.test to a destination
     Test(TestDestinationArgs),
 }
 
@@ -49,7 +48,7 @@ pub(crate) struct ListDestinationsArgs {
     json: bool,
 }
 
-/// A destination, as it is listed.
+/// One row of `destinations list`.
 #[derive(Serialize)]
 struct DestinationLine {
     id: String,
@@ -70,27 +69,29 @@ impl ListDestinationsArgs {
         let ids: BTreeSet<&str> = config
             .destination
             .iter()
-            .map(|of| of.id.as_str())
+            .map(|destination| destination.id.as_str())
             .chain(depth.keys().map(String::as_str))
             .chain(paused.iter().map(|row| row.id.as_str()))
             .collect();
-        let rows = ids.into_iter().map(|id| {
-            let (depth, paused) = (depth.get(id), paused.iter().find(|row| row.id == id));
-            DestinationLine {
-                id: id.to_owned(),
-                state: match paused {
-                    Some(_) => "paused",
-                    None if is_configured(&config, id) => "on",
-                    None => "not configured",
-                },
-                pending: depth.map_or(0, |depth| depth.pending),
-                dead_letters: depth.map_or(0, |depth| depth.dead_letters),
-                oldest_at: depth.and_then(|depth| depth.oldest_received_at),
-                paused_at: paused.map(|row| row.paused_at),
-                reason: paused.and_then(|row| row.reason.clone()),
-            }
-        });
-        let rows: Vec<DestinationLine> = rows.collect();
+        let rows: Vec<DestinationLine> = ids
+            .into_iter()
+            .map(|id| {
+                let (depth, paused) = (depth.get(id), paused.iter().find(|row| row.id == id));
+                DestinationLine {
+                    id: id.to_owned(),
+                    state: match paused {
+                        Some(_) => "paused",
+                        None if is_configured(&config, id) => "on",
+                        None => "not configured",
+                    },
+                    pending: depth.map_or(0, |depth| depth.pending),
+                    dead_letters: depth.map_or(0, |depth| depth.dead_letters),
+                    oldest_at: depth.and_then(|depth| depth.oldest_received_at),
+                    paused_at: paused.map(|row| row.paused_at),
+                    reason: paused.and_then(|row| row.reason.clone()),
+                }
+            })
+            .collect();
         if self.json {
             output::json(&rows)?;
             return Ok(DONE);
@@ -114,7 +115,7 @@ impl ListDestinationsArgs {
                 "state",
                 "waiting",
                 "oldest",
-                "given up",
+                "dead letters",
                 "paused",
                 "reason",
             ],
@@ -125,10 +126,13 @@ impl ListDestinationsArgs {
 }
 
 fn is_configured(config: &Config, id: &str) -> bool {
-    config.destination.iter().any(|of| of.id == id)
+    config
+        .destination
+        .iter()
+        .any(|destination| destination.id == id)
 }
 
-/// Refuses a name that nothing has, so that a typing error is seen.
+/// Fails if the destination is not configured, so that a typo is noticed.
 fn check_name(config: &Config, id: &str) -> anyhow::Result<()> {
     if !is_configured(config, id) {
         let (what, name) = ("destination", id.to_owned());
@@ -141,9 +145,9 @@ fn check_name(config: &Config, id: &str) -> anyhow::Result<()> {
 pub(crate) struct Pause {
     #[command(flatten)]
     config: ConfigArgs,
-    /// The destination's id
+    /// Destination id
     id: String,
-    /// Why, for whoever finds it paused
+    /// Reason for the pause, shown by `destinations list`
     #[arg(long)]
     reason: Option<String>,
 }
@@ -156,7 +160,7 @@ impl Pause {
         let (id, reason) = (self.id.clone(), self.reason);
         store.write(PauseDestination { id, reason }).await?;
         output::line(&format!(
-            "{} is paused: within two seconds nothing is sent to it any more, until `sekali destinations resume {}`",
+            "{} is paused; delivery stops within two seconds. To resume, run `sekali destinations resume {}`",
             self.id, self.id
         ));
         Ok(DONE)
@@ -167,7 +171,7 @@ impl Pause {
 pub(crate) struct Resume {
     #[command(flatten)]
     config: ConfigArgs,
-    /// The destination's id
+    /// Destination id
     id: String,
 }
 
@@ -176,7 +180,7 @@ impl Resume {
         let store = run::open_store(&self.config.load()?).await?;
         let id = self.id.clone();
         store.write(ResumeDestination { id }).await?;
-        output::line(&format!("{} gets its messages again", self.id));
+        output::line(&format!("delivery to {} resumed", self.id));
         Ok(DONE)
     }
 }
@@ -185,7 +189,7 @@ impl Resume {
 pub(crate) struct TestDestinationArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// The destination's id
+    /// Destination id
     id: String,
 }
 
@@ -193,8 +197,8 @@ impl TestDestinationArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
         let destinations = self.config.load()?.destinations(&forwarder)?;
-        let trial = try_out(&destinations, &self.id).await?;
-        output::line(&trial.sentence(&self.id));
-        Ok(if trial.taken { DONE } else { FAILED })
+        let delivery = try_out(&destinations, &self.id).await?;
+        output::line(&delivery.sentence(&self.id));
+        Ok(if delivery.taken { DONE } else { FAILED })
     }
 }

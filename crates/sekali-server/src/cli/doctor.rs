@@ -1,7 +1,7 @@
-//! `sekali doctor`: looks at everything that a receiver needs around it, and says of what is wrong how it is mended.
+//! `sekali doctor`: checks the receiver's environment and suggests a fix for each problem.
 //!
-//! `check` tells whether a configuration can be used. This asks others: the database for its time and for a write, the disk
-//! for room, destinations and Redis for a connection, and the public address for an answer of this very receiver.
+//! While `check` validates the configuration, `doctor` probes what it refers to. It tests the database's clock and a
+//! write, free disk space, connections to destinations and Redis, and whether Sekali answers at the public URL.
 
 use std::convert::identity;
 use std::net::ToSocketAddrs as _;
@@ -22,89 +22,94 @@ use super::{DONE, FAILED, output};
 use crate::config::{Config, LockConfig};
 use crate::run;
 
-/// How long others may take.
-const ASKS_FOR: Duration = Duration::from_secs(3);
-/// How far the clocks of the process and of the database may differ, in milliseconds.
-const CLOCKS_DIFFER_MS: i64 = 1000;
-/// How long before the end of a secret it is told.
-const ENDS_WITHIN_MS: i64 = 14 * 24 * 3600 * 1000;
-/// How much room a disk needs.
-const ROOM_BYTES: u64 = 1 << 30;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The tolerated difference between this process's clock and the database's.
+const MAX_CLOCK_SKEW_MS: i64 = 1000;
+/// How long before a secret expires the warning starts.
+const EXPIRY_WARNING_MS: i64 = 14 * 24 * 3600 * 1000;
+/// Less free disk space than this causes a warning.
+const MIN_FREE_BYTES: u64 = 1 << 30;
 
-/// What was found out.
+/// The result of one check.
 enum DoctorFinding {
-    Good(String),
-    /// Something that may become a problem, and what to do about it.
-    Doubt(String, &'static str),
-    /// Something that is one, and what to do about it.
-    Bad(String, &'static str),
+    Passed(String),
+    /// A possible problem and its fix.
+    Warning(String, &'static str),
+    /// A definite problem and its fix. The command exits with 1.
+    Failed(String, &'static str),
 }
 
-use DoctorFinding::{Bad, Doubt, Good};
+use DoctorFinding::{Failed, Passed, Warning};
 
-/// Looks at everything, and tells each finding when it is known.
+/// Runs all checks and prints each finding as soon as it is known.
 pub(crate) async fn doctor(config: Config) -> anyhow::Result<u8> {
     let sources = config.sources()?;
-    let mut is_well = true;
-    let mut tell = |finding: DoctorFinding| {
+    let mut is_healthy = true;
+    let mut report = |finding: DoctorFinding| {
+        is_healthy &= !matches!(finding, Failed(..));
         let (mark, text, remedy) = match finding {
-            Good(text) => ("fine ", text, None),
-            Doubt(text, remedy) => ("doubt", text, Some(remedy)),
-            Bad(text, remedy) => ("WRONG", text, Some(remedy)),
+            Passed(text) => ("ok", text, None),
+            Warning(text, remedy) => ("warning", text, Some(remedy)),
+            Failed(text, remedy) => ("error", text, Some(remedy)),
         };
-        is_well &= mark != "WRONG";
-        output::line(&format!("{mark}  {text}"));
+        output::line(&format!("{mark:<7}  {text}"));
         if let Some(remedy) = remedy {
-            output::line(&format!("       {remedy}"));
+            output::line(&format!("         {remedy}"));
         }
     };
     for source in sources.received() {
-        tell(signature(source));
+        report(check_signature(source));
     }
     for warning in config.missing_event_ids().chain(config.writable_secrets()) {
-        tell(Doubt(warning.to_string(), "see docs/guide/warnings.md"));
+        report(Warning(warning.to_string(), "see docs/guide/warnings.md"));
     }
-    secrets(&config).into_iter().for_each(&mut tell);
+    check_secret_expiry(&config)
+        .into_iter()
+        .for_each(&mut report);
     match run::open_store(&config).await {
         Ok(store) => {
-            database(&store).await.into_iter().for_each(&mut tell);
-            columns(&store, &sources, &config)
+            check_database(&store)
                 .await
                 .into_iter()
-                .for_each(&mut tell);
+                .for_each(&mut report);
+            check_columns(&store, &sources, &config)
+                .await
+                .into_iter()
+                .for_each(&mut report);
         }
-        Err(error) => tell(Bad(
+        Err(error) => report(Failed(
             format!("the database: {error:#}"),
-            "start it, or correct store.url; `sekali migrate` makes what is missing in it",
+            "start the database or correct store.url; `sekali migrate` creates missing tables",
         )),
     }
     if let Database::Sqlite(path) = config.database()? {
-        tell(room(&path));
+        report(check_disk_space(&path));
     }
     if let Some(lock) = &config.lock {
-        tell(redis(lock).await?);
+        report(check_redis(lock).await?);
     }
     for destination in &config.destination {
         if let Some(address) = destination.address() {
-            tell(reach(&format!("destination {}", destination.id), &address).await);
+            report(check_connection(&format!("destination {}", destination.id), &address).await);
         }
     }
     for source in sources.received() {
         if let Some(url) = source.public_url.clone() {
-            tell(public(source, &url).await);
+            report(check_public_url(source, &url).await);
         } else if let Some(url) = &config.server.public_url {
-            tell(public(source, &format!("{url}/hooks/{}", source.path)).await);
+            report(check_public_url(source, &format!("{url}/hooks/{}", source.path)).await);
         }
     }
-    Ok(if is_well { DONE } else { FAILED })
+    Ok(if is_healthy { DONE } else { FAILED })
 }
 
-/// Signs a request as the sender would, and holds it against the source.
-fn signature(source: &Source) -> DoctorFinding {
+/// Signs a request as the sender would, and checks that the source verifies it.
+fn check_signature(source: &Source) -> DoctorFinding {
     let id = &source.id;
     let Some(verifier) = source.verifier() else {
-        let remedy = "give it secrets, or let only the sender's addresses in with allow_from";
-        return Doubt(
+        let remedy =
+            "set secrets, or restrict the source to the sender's addresses with allow_from";
+        return Warning(
             format!("source {id} is not signed: anybody can send to it"),
             remedy,
         );
@@ -112,25 +117,27 @@ fn signature(source: &Source) -> DoctorFinding {
     let (body, now_ms) = (Bytes::from_static(b"{}"), Clock::System.now_ms());
     let request = sekali_verify::Outgoing::post("https://localhost/", HeaderMap::new(), body);
     let Ok(signed) = verifier.sign_request(request, now_ms) else {
-        // Its sender has the key, or signs fields that this body lacks.
-        return Good(format!(
-            "source {id}: its keys are set up; only a request of its sender shows whether they fit"
+        // Only the sender has the signing key, or the scheme signs fields that this body lacks.
+        return Passed(format!(
+            "source {id}: keys are configured, but only a real request from the sender can test them"
         ));
     };
     match source.verify(&signed.request(), now_ms, &NoDocuments) {
-        Ok(_) => Good(format!("source {id} takes what its secret signs")),
-        Err(rejection) => Bad(
+        Ok(_) => Passed(format!(
+            "source {id} accepts a request signed with its secret"
+        )),
+        Err(rejection) => Failed(
             format!(
-                "source {id} refuses what its own secret signs: {}",
+                "source {id} rejects a request signed with its own secret: {}",
                 rejection.code()
             ),
-            "`sekali providers NAME` says which secret and which settings its provider needs",
+            "run `sekali providers NAME` to see which secret and settings the provider needs",
         ),
     }
 }
 
-/// Tells of secrets that end soon, or have ended.
-fn secrets(config: &Config) -> Vec<DoctorFinding> {
+/// Warns about secrets that have expired or expire soon.
+fn check_secret_expiry(config: &Config) -> Vec<DoctorFinding> {
     let now_ms = Clock::System.now_ms();
     let mut findings = Vec::new();
     for source in &config.source {
@@ -138,15 +145,18 @@ fn secrets(config: &Config) -> Vec<DoctorFinding> {
             let Some(until) = secret.until else { continue };
             let left_ms = until.as_millisecond() - now_ms;
             let text = format!(
-                "source {}: the secret {} ends at {until}",
+                "source {}: the secret {} is valid only until {until}",
                 source.id, secret.from
             );
             if left_ms <= 0 {
-                findings.push(Doubt(text, "take it out of the configuration"));
-            } else if left_ms < ENDS_WITHIN_MS {
-                findings.push(Doubt(
+                findings.push(Warning(
                     text,
-                    "see that the sender signs with the next one by then",
+                    "it has expired; remove it from the configuration",
+                ));
+            } else if left_ms < EXPIRY_WARNING_MS {
+                findings.push(Warning(
+                    text,
+                    "make sure that the sender uses the next secret by then",
                 ));
             }
         }
@@ -154,64 +164,70 @@ fn secrets(config: &Config) -> Vec<DoctorFinding> {
     findings
 }
 
-/// Asks the database for a write, for its time, and for what slows it down.
-async fn database(store: &Store) -> Vec<DoctorFinding> {
+/// Checks that the database accepts writes, then checks its clock, stalled sources, rejected signatures and settings.
+async fn check_database(store: &Store) -> Vec<DoctorFinding> {
     if let Err(error) = store.read(Ping).await {
-        let remedy = "its log says why; a standby or a full disk takes no writes";
-        return vec![Bad(
-            format!("the database takes no writes: {}", chain(&error)),
+        let remedy = "check the database's log; it may be a standby, or its disk may be full";
+        return vec![Failed(
+            format!("the database does not accept writes: {}", chain(&error)),
             remedy,
         )];
     }
-    let mut findings = vec![Good(format!(
-        "the database {} takes writes",
+    let mut findings = vec![Passed(format!(
+        "the database {} accepts writes",
         store.database()
     ))];
     findings.extend(
         store
             .warnings()
             .iter()
-            .map(|warning| Doubt(warning.to_string(), "see docs/guide/warnings.md")),
+            .map(|warning| Warning(warning.to_string(), "see docs/guide/warnings.md")),
     );
-    if let Ok(theirs) = store.read(ReadClock).await {
-        let behind = Clock::System.now_ms() - theirs;
-        findings.push(if behind.abs() < CLOCKS_DIFFER_MS {
-Good("its clock and this one agree".to_owned())} else {
-Doubt(
-                format!("its clock differs from this one by {behind} ms"),
-                "have both follow NTP: signed times are held against this one, leases against the database's",
-            )});
+    if let Ok(database_ms) = store.read(ReadClock).await {
+        let skew_ms = Clock::System.now_ms() - database_ms;
+        findings.push(if skew_ms.abs() < MAX_CLOCK_SKEW_MS {
+            Passed("the database's clock matches the local clock".to_owned())
+        } else {
+            Warning(
+                format!("the database's clock differs from the local clock by {skew_ms} ms"),
+                "sync both with NTP: signatures use the local clock, leases the database's",
+            )
+        });
     }
     match read_stalls(store).await {
-        Ok(stalls) if stalls.is_empty() => findings.push(Good("no source is stalled".to_owned())),
+        Ok(stalls) if stalls.is_empty() => findings.push(Passed("no source is stalled".to_owned())),
         Ok(stalls) => findings.extend(stalls.iter().map(|stall| {
             // Without an error, `serve` may just be stopped, and `doctor` must not keep a script from starting it.
-            let finding = if stall.error.is_some() { Bad } else { Doubt };
+            let finding = if stall.error.is_some() {
+                Failed
+            } else {
+                Warning
+            };
             finding(
                 stall.to_string(),
                 "the events are stored, and will be applied once the cause is removed",
             )
         })),
-        Err(error) => findings.push(Bad(
+        Err(error) => findings.push(Failed(
             chain(&error),
             "no event is applied while the queue cannot be read; see docs/guide/database-roles.md",
         )),
     }
     // Only a warning, since anyone can send wrong signatures.
     for suspect in store.read(ReadWrongSignatures).await.unwrap_or_default() {
-        findings.push(Doubt(suspect.to_string(), WrongSignatures::ADVICE));
+        findings.push(Warning(suspect.to_string(), WrongSignatures::ADVICE));
     }
     match store.read(ReadDatabaseWarnings).await {
-        Ok(strains) => findings.extend(strains.into_iter().map(strain)),
-        Err(error) => findings.push(Doubt(
-            format!("the database's settings: {}", chain(&error)),
-            "let the role read them, or compare them with docs/guide/scale.md yourself",
+        Ok(warnings) => findings.extend(warnings.into_iter().map(database_finding)),
+        Err(error) => findings.push(Warning(
+            format!("could not read the database's settings: {}", chain(&error)),
+            "allow the database role to read them, or compare them with docs/guide/scale.md yourself",
         )),
     }
     findings
 }
 
-async fn columns(store: &Store, sources: &Sources, config: &Config) -> Vec<DoctorFinding> {
+async fn check_columns(store: &Store, sources: &Sources, config: &Config) -> Vec<DoctorFinding> {
     if config.check.accept.contains(&WarningCode::AlwaysNull) {
         return Vec::new();
     }
@@ -219,106 +235,105 @@ async fn columns(store: &Store, sources: &Sources, config: &Config) -> Vec<Docto
         Ok(warnings) => warnings
             .iter()
             .map(|warning| {
-                Doubt(
+                Warning(
                     warning.to_string(),
-                    "if the place is wrong, correct it and run `sekali rebuild TABLE`; `sekali events show ID` prints a payload",
+                    "if the path is wrong, correct it and run `sekali rebuild TABLE`; `sekali events show ID` prints a payload",
                 )
             })
             .collect(),
-        Err(error) => vec![Doubt(chain(&error), "see docs/guide/database-roles.md")],
+        Err(error) => vec![Warning(chain(&error), "see docs/guide/database-roles.md")],
     }
 }
 
-fn strain(strain: DatabaseWarning) -> DoctorFinding {
-    match strain {
+fn database_finding(warning: DatabaseWarning) -> DoctorFinding {
+    match warning {
         DatabaseWarning::Small {
             setting,
             bytes,
             should_be,
-        } => Doubt(
+        } => Warning(
             format!(
                 "the database's {setting} is {} MB; a busy inbox slows down below {} MB",
                 bytes >> 20,
                 should_be >> 20
             ),
-            "raise it in the server's configuration, and start the server again",
+            "raise it in the database server's configuration, then restart the database",
         ),
-        DatabaseWarning::OldTransaction { seconds } => Doubt(
+        DatabaseWarning::OldTransaction { seconds } => Warning(
             format!(
-                "a transaction on the database has been open for {} minutes: what changes often gets slower until it ends",
+                "a transaction on the database has been open for {} minutes; busy tables get slower until it ends",
                 seconds / 60
             ),
-            "find it in pg_stat_activity by its xact_start; idle_in_transaction_session_timeout ends such ones",
+            "find it in pg_stat_activity by xact_start; set idle_in_transaction_session_timeout to end idle transactions",
         ),
     }
 }
 
-/// Asks how much room there is beside a file.
-fn room(path: &Path) -> DoctorFinding {
+/// Checks the free space on the file system that holds `path`.
+fn check_disk_space(path: &Path) -> DoctorFinding {
     let folder = path
         .parent()
         .filter(|folder| !folder.as_os_str().is_empty());
     match rustix::fs::statvfs(folder.unwrap_or(Path::new("."))) {
         Ok(disk) => {
             let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-            let text = format!("{} MB are free on the disk of the database", free >> 20);
-            if free < ROOM_BYTES {
-                Doubt(
+            let text = format!("{} MB free on the database's disk", free >> 20);
+            if free < MIN_FREE_BYTES {
+                Warning(
                     text,
-                    "make room: `sekali prune` removes what outlived its retention",
+                    "free up disk space; `sekali prune` deletes data that is older than its retention period",
                 )
             } else {
-                Good(text)
+                Passed(text)
             }
         }
-        Err(error) => Doubt(
-            format!("the disk of the database: {error}"),
-            "see that the folder is there",
+        Err(error) => Warning(
+            format!("could not check the database's disk: {error}"),
+            "make sure that the database's folder exists",
         ),
     }
 }
 
-async fn redis(lock: &LockConfig) -> anyhow::Result<DoctorFinding> {
+async fn check_redis(lock: &LockConfig) -> anyhow::Result<DoctorFinding> {
     let lock = lock.start()?;
     let is_up = async {
         while !lock.stats().is_up {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    Ok(match tokio::time::timeout(ASKS_FOR, is_up).await {
-        Ok(()) => Good("Redis answers".to_owned()),
-        Err(_) => Doubt(
-            "Redis does not answer".to_owned(),
-            "synchronous sources go on without their lock; correct lock.url, or start Redis",
+    Ok(match tokio::time::timeout(PROBE_TIMEOUT, is_up).await {
+        Ok(()) => Passed("Redis is reachable".to_owned()),
+        Err(_) => Warning(
+            "Redis is unreachable".to_owned(),
+            "start Redis or correct lock.url; until then, synchronous sources run without the lock",
         ),
     })
 }
 
-/// Opens a connection, and says nothing over it.
-async fn reach(what: &str, address: &str) -> DoctorFinding {
-    let remedy = "start it, or correct its url; messages wait meanwhile";
-    let found = address.to_owned();
+/// Opens a TCP connection without sending anything.
+async fn check_connection(what: &str, address: &str) -> DoctorFinding {
+    let remedy = "start the destination or correct its url; its messages stay queued until then";
+    let host = address.to_owned();
     let found =
-        tokio::task::spawn_blocking(move || found.to_socket_addrs().map(Vec::from_iter)).await;
+        tokio::task::spawn_blocking(move || host.to_socket_addrs().map(Vec::from_iter)).await;
     let Ok(Ok(addresses)) = found else {
-        return Bad(format!("{what}: the name {address} is not known"), remedy);
+        return Failed(format!("{what}: could not resolve {address}"), remedy);
     };
     let connected =
-        tokio::time::timeout(ASKS_FOR, tokio::net::TcpStream::connect(&*addresses)).await;
+        tokio::time::timeout(PROBE_TIMEOUT, tokio::net::TcpStream::connect(&*addresses)).await;
     match connected {
-        Ok(Ok(_)) => Good(format!("{what} is there, at {address}")),
-        Ok(Err(error)) => Bad(format!("{what} at {address}: {error}"), remedy),
-        Err(_) => Bad(format!("{what} at {address} does not answer"), remedy),
+        Ok(Ok(_)) => Passed(format!("{what} is reachable at {address}")),
+        Ok(Err(error)) => Failed(format!("{what} at {address}: {error}"), remedy),
+        Err(_) => Failed(format!("{what} at {address}: connection timed out"), remedy),
     }
 }
 
-/// Sends a delivery that is not signed to the address that senders know: this receiver refuses it.
-async fn public(source: &Source, url: &str) -> DoctorFinding {
-    const REMEDY: &str =
-        "start `sekali serve`, and have the proxy of that address pass everything on to it";
+/// Sends an unsigned request to the source's public URL, and expects Sekali's rejection in return.
+async fn check_public_url(source: &Source, url: &str) -> DoctorFinding {
+    const REMEDY: &str = "start `sekali serve`, and make sure that the proxy at this address forwards all requests to it";
     let target = match SendTarget::parse(url) {
         Ok(target) => target,
-        Err(error) => return Bad(format!("{url}: {error:#}"), REMEDY),
+        Err(error) => return Failed(format!("{url}: {error:#}"), REMEDY),
     };
     let requests = std::iter::once(Ok(SignedRequest {
         headers: HeaderMap::new(),
@@ -326,30 +341,30 @@ async fn public(source: &Source, url: &str) -> DoctorFinding {
         path: None,
         kind: "asked",
     }));
-    let pace = SendRate {
+    let rate = SendRate {
         concurrency: 1,
         per_second: None,
     };
     let (bar, mut replies) = (progress(Some(0)), Vec::<SendReply>::new());
-    let asked = send(&target, requests, identity, pace, &bar, &mut replies);
+    let probe = send(&target, requests, identity, rate, &bar, &mut replies);
     // Any failure leaves `replies` empty.
-    let _ = tokio::time::timeout(ASKS_FOR, asked).await;
+    let _ = tokio::time::timeout(PROBE_TIMEOUT, probe).await;
     match replies.pop() {
         Some(reply) if reply.status.is_some() && reply.outcome != "-" => {
-            Good(format!("source {} is reached at {url}", source.id))
+            Passed(format!("source {} is reachable at {url}", source.id))
         }
         Some(reply) => {
             let status = reply.status.map_or(reply.outcome, |status| {
-                format!("somebody else answers {status}")
+                format!("another server answered with {status}")
             });
-            Bad(
-                format!("source {} is not reached at {url}: {status}", source.id),
+            Failed(
+                format!("source {} is not reachable at {url}: {status}", source.id),
                 REMEDY,
             )
         }
-        None => Bad(
+        None => Failed(
             format!(
-                "source {} is not reached at {url} within {ASKS_FOR:?}",
+                "source {} is not reachable at {url} within {PROBE_TIMEOUT:?}",
                 source.id
             ),
             REMEDY,

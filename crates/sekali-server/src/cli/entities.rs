@@ -1,4 +1,4 @@
-//! `sekali entities`: the entities of a source, where one stands, its events and gaps, and a way to clear its position.
+//! `sekali entities`: shows entities with their positions, events and gaps, and resets positions.
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
@@ -14,16 +14,15 @@ use super::{ConfigArgs, DONE};
 use crate::hidden::hide_in_rows;
 use crate::run;
 
-/// Look at entities, and clear their position.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Entities {
     /// List the entities of a source, by type and id
     List(ListEntitiesArgs),
-    /// Show where an entity stands, its events and its gaps
+    /// Show an entity's current version, its events and any missing versions
     Show(ShowEntityArgs),
-    /// List entities whose events wait for earlier versions
+    /// List entities whose events are waiting for earlier versions
     Gaps(Gaps),
-    /// Clear an entity's position, so that a restored producer may start again from a lower version
+    /// Reset an entity's position, so that a sender restored from backup can restart at a lower version
     Reset(Reset),
 }
 
@@ -38,17 +37,17 @@ impl Entities {
     }
 }
 
-/// One entity.
+/// Arguments that identify one entity.
 #[derive(Debug, Args)]
 struct EntityArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// The source's id
+    /// Source id
     source: String,
-    /// The entity's type, where its id alone does not tell, and its id
+    /// Entity id, preceded by its type if the id is ambiguous
     #[arg(value_name = "[TYPE] ID", num_args = 1..=2, required = true)]
     entity: Vec<String>,
-    /// The tenant, where the source maps one
+    /// Tenant, if the source has tenants
     #[arg(long, default_value = "")]
     scope: String,
 }
@@ -67,7 +66,7 @@ impl EntityArgs {
         Ok(store.read(find).await?)
     }
 
-    /// Finds out which entity is meant.
+    /// Returns the entity's key. Looks up the type if none was given.
     async fn key(&self, store: &Store) -> anyhow::Result<EntityKey> {
         let entity_type = match &self.entity[..] {
             [entity_type, _] => entity_type.clone(),
@@ -75,11 +74,11 @@ impl EntityArgs {
                 let types = self.types(store).await?;
                 match &types.with_id[..] {
                     [only] => only.clone(),
-                    [] => return Err(unknown(self.id(), &types)),
+                    [] => return Err(not_found(self.id(), &types)),
                     several => bail!(
-                        "{} is the id of several entities; write one of the types {} before it",
+                        "{} is the id of several entities; put one of these types before it: {}",
                         self.id(),
-                        listed(several)
+                        quoted_list(several)
                     ),
                 }
             }
@@ -93,25 +92,25 @@ impl EntityArgs {
     }
 }
 
-/// Says that there is no such entity, and what there is.
-fn unknown(id: &str, types: &EntityTypes) -> anyhow::Error {
+/// Builds a "not found" error with a hint about the entities that do exist.
+fn not_found(id: &str, types: &EntityTypes) -> anyhow::Error {
     anyhow::Error::new(sekali::Error::NotFound {
         what: "entity",
         name: id.to_owned(),
     })
     .context(match (&types.with_id[..], &types.all[..]) {
-        (_, []) => "the source has no entities yet, or none in this scope".to_owned(),
-        ([only], _) if only.is_empty() => format!("{id} has no type: write only the id"),
+        (_, []) => "the source has no entities yet, or none for this tenant (--scope)".to_owned(),
+        ([only], _) if only.is_empty() => format!("{id} has no type: pass only the id"),
         ([], [only]) if only.is_empty() => {
-            "`sekali entities list` shows those that there are".to_owned()
+            "run `sekali entities list` to see the existing entities".to_owned()
         }
-        ([], all) => format!("the source has entities of the types {}", listed(all)),
-        (others, _) => format!("{id} has another type: {}", listed(others)),
+        ([], all) => format!("the source has entities of the types {}", quoted_list(all)),
+        (others, _) => format!("{id} has another type: {}", quoted_list(others)),
     })
 }
 
-/// Writes a word as it is typed into a shell, where one that is empty would be lost.
-fn typed(word: &str) -> String {
+/// Quotes a word for the shell if it is empty or has special characters.
+fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "-_.:/@".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         word.to_owned()
@@ -120,8 +119,8 @@ fn typed(word: &str) -> String {
     }
 }
 
-fn listed(types: &[String]) -> String {
-    let types: Vec<String> = types.iter().map(|kind| typed(kind)).collect();
+fn quoted_list(types: &[String]) -> String {
+    let types: Vec<String> = types.iter().map(|kind| shell_quote(kind)).collect();
     types.join(", ")
 }
 
@@ -129,18 +128,18 @@ fn listed(types: &[String]) -> String {
 pub(crate) struct ListEntitiesArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// The source's id
+    /// Source id
     source: String,
     /// Only entities of this type
     #[arg(long = "type", value_name = "ENTITY_TYPE")]
     entity_type: Option<String>,
-    /// The tenant, where the source maps one
+    /// Tenant, if the source has tenants
     #[arg(long, default_value = "")]
     scope: String,
-    /// Only those behind this one in the order of the list
+    /// Start after this entity (for paging)
     #[arg(long, num_args = 2, value_names = ["TYPE", "ID"])]
     after: Option<Vec<String>>,
-    /// How many at most
+    /// Maximum number of entities
     #[arg(long, default_value_t = 50)]
     limit: usize,
     /// Print JSON
@@ -150,7 +149,7 @@ pub(crate) struct ListEntitiesArgs {
 
 impl ListEntitiesArgs {
     async fn run(self) -> anyhow::Result<u8> {
-        let store = run::open_store(&self.config.load_about(Some(&self.source))?).await?;
+        let store = run::open_store(&self.config.load_for_source(Some(&self.source))?).await?;
         let after = self.after.map(|mut after| {
             let id = after.pop().unwrap_or_default();
             (after.pop().unwrap_or_default(), id)
@@ -179,10 +178,20 @@ impl ListEntitiesArgs {
                 if entity.deleted { "deleted" } else { "" }.to_owned(),
             ]
         };
-        let head = ["type", "id", "version", "occurred", "state", "through", ""];
+        let head = [
+            "type",
+            "id",
+            "version",
+            "occurred",
+            "state",
+            "last event",
+            "",
+        ];
         output::table(&head, entities.iter().map(row).collect());
-        if let (Some(last), true) = (entities.last(), entities.len() == limit) {
-            let (entity_type, id) = (typed(&last.entity_type), typed(&last.entity_id));
+        if let Some(last) = entities.last()
+            && entities.len() == limit
+        {
+            let (entity_type, id) = (shell_quote(&last.entity_type), shell_quote(&last.entity_id));
             output::line(&format!("there may be more: --after {entity_type} {id}"));
         }
         Ok(DONE)
@@ -200,14 +209,14 @@ pub(crate) struct ShowEntityArgs {
 
 impl ShowEntityArgs {
     async fn run(self) -> anyhow::Result<u8> {
-        let config = self.one.config.load_about(Some(&self.one.source))?;
+        let config = self.one.config.load_for_source(Some(&self.one.source))?;
         let store = run::open_store(&config).await?;
         let key = self.one.key(&store).await?;
         let shown = store.read(ShowEntity { entity: key }).await;
         let mut entity = match shown {
             Err(sekali::Error::NotFound { .. }) => {
                 let types = self.one.types(&store).await?;
-                return Err(unknown(self.one.id(), &types));
+                return Err(not_found(self.one.id(), &types));
             }
             shown => shown?,
         };
@@ -215,21 +224,21 @@ impl ShowEntityArgs {
         if self.json {
             output::json(&entity)?
         } else {
-            tell(&entity)
+            print_entity(&entity)
         }
         Ok(DONE)
     }
 }
 
-/// Tells about an entity to a person.
-pub(super) fn tell(entity: &EntityHistory) {
+/// Prints an entity's position, gaps and events.
+pub(super) fn print_entity(entity: &EntityHistory) {
     output::line(&format!(
         "\nEntity {} {} of source {}",
         entity.entity_type, entity.entity_id, entity.source
     ));
-    let place = match (entity.version, entity.occurred_at) {
+    let position = match (entity.version, entity.occurred_at) {
         (None, None) if entity.state.is_some() => or_dash(entity.state.as_deref()),
-        (None, None) if entity.last_event_id.is_none() => "nowhere yet".to_owned(),
+        (None, None) if entity.last_event_id.is_none() => "none yet".to_owned(),
         (version, occurred_at) => format!(
             "version {}, {}",
             or_dash(version),
@@ -237,11 +246,11 @@ pub(super) fn tell(entity: &EntityHistory) {
         ),
     };
     output::line(&format!(
-        "  stands at   {place}{}",
+        "  position    {position}{}",
         if entity.deleted { ", deleted" } else { "" }
     ));
     output::line(&format!(
-        "  through     {}",
+        "  last event  {}",
         or_dash(entity.last_event_id.as_deref())
     ));
     for gap in &entity.gaps {
@@ -273,10 +282,10 @@ pub(super) fn tell(entity: &EntityHistory) {
 pub(crate) struct Gaps {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Only of this source
+    /// Only entities of this source
     #[arg(long)]
     source: Option<String>,
-    /// How many at most
+    /// Maximum number of entities
     #[arg(long, default_value_t = 50)]
     limit: i64,
     /// Print JSON
@@ -286,7 +295,7 @@ pub(crate) struct Gaps {
 
 impl Gaps {
     async fn run(self) -> anyhow::Result<u8> {
-        let store = run::open_store(&self.config.load_about(self.source.as_deref())?).await?;
+        let store = run::open_store(&self.config.load_for_source(self.source.as_deref())?).await?;
         let list = ListGaps {
             source: self.source,
             limit: self.limit.clamp(1, 10_000),
@@ -311,8 +320,8 @@ impl Gaps {
             "source",
             "type",
             "id",
-            "stands at",
-            "waits with",
+            "version",
+            "lowest waiting",
             "events",
             "since",
         ];
@@ -325,7 +334,7 @@ impl Gaps {
 pub(crate) struct Reset {
     #[command(flatten)]
     one: EntityArgs,
-    /// Reset without asking
+    /// Confirm the reset
     #[arg(long)]
     yes: bool,
 }
@@ -334,14 +343,15 @@ impl Reset {
     async fn run(self) -> anyhow::Result<u8> {
         if !self.yes {
             bail!(
-                "after a reset the next event is applied whatever its version; repeat the command with --yes"
+                "after a reset, the next event is applied regardless of its version; repeat the command with --yes"
             );
         }
-        let store = run::open_store(&self.one.config.load_about(Some(&self.one.source))?).await?;
+        let store =
+            run::open_store(&self.one.config.load_for_source(Some(&self.one.source))?).await?;
         let entity = self.one.key(&store).await?;
         store.write(ResetEntity { entity }).await?;
         output::line(&format!(
-            "{} stands nowhere; its next event is applied whatever its version",
+            "{} was reset; its next event will be applied regardless of its version",
             self.one.id()
         ));
         Ok(DONE)

@@ -1,4 +1,4 @@
-//! `sekali events`: lists, the whole story of an event, and another try for it.
+//! `sekali events`: lists, shows, retries, replays, exports and erases events.
 
 use clap::{Args, Subcommand};
 use sekali::Store;
@@ -9,40 +9,39 @@ use super::{ConfigArgs, DONE};
 use crate::hidden::hide_in_rows;
 use crate::run;
 
-mod act;
+mod actions;
 mod export;
 mod filter;
 mod replay;
-mod story;
+mod scan;
+mod show;
 mod tail;
-mod walk;
 
-use act::{Accept, EraseArgs, RedriveArgs};
+use actions::{Accept, EraseArgs, RedriveArgs};
 use export::Export;
 use filter::FilterArgs;
 pub(crate) use filter::parse_time;
 use replay::Replay;
-use story::ShowEventArgs;
+use show::ShowEventArgs;
 use tail::TailArgs;
 
-/// Look at events, and give them another try.
 #[derive(Debug, Subcommand)]
 pub(crate) enum EventsCommand {
     /// List events, newest first
     List(ListEventsArgs),
-    /// Show events as they come, until it is interrupted
+    /// Follow new events and status changes until interrupted
     Tail(TailArgs),
-    /// Tell the whole story of an event
+    /// Show an event with its deliveries, attempts and outgoing messages
     Show(ShowEventArgs),
-    /// Give events in the dead letter, or waiting for a retry, another try
+    /// Retry events now that are dead-lettered or waiting for a retry
     Redrive(RedriveArgs),
-    /// Apply events again, or hand them on anew; order and guards count as always
+    /// Apply or deliver stored events again (ordering rules and guards still apply)
     Replay(Box<Replay>),
-    /// Write events with what was received, as lines of JSON
+    /// Export events with their headers and bodies as JSON lines
     Export(Box<Export>),
-    /// Accept a variant as an event of its own
+    /// Accept a variant (different content under a known event id) as a separate event
     Accept(Accept),
-    /// Erase an event's content; its key stays, so that it never becomes new again
+    /// Erase an event's content, but keep its id so that duplicates are still detected
     Erase(EraseArgs),
 }
 
@@ -67,10 +66,10 @@ pub(crate) struct ListEventsArgs {
     config: ConfigArgs,
     #[command(flatten)]
     filter: FilterArgs,
-    /// How many events at most
+    /// Maximum number of events
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(i64).range(1..=10_000))]
     limit: i64,
-    /// Only events below this number: the next page
+    /// Only events with a lower number (for paging)
     #[arg(long, value_name = "NUMBER")]
     before: Option<i64>,
     /// Print JSON
@@ -80,7 +79,7 @@ pub(crate) struct ListEventsArgs {
 
 impl ListEventsArgs {
     async fn run(self) -> anyhow::Result<u8> {
-        let config = self.config.load_about(self.filter.source.as_deref())?;
+        let config = self.config.load_for_source(self.filter.source.as_deref())?;
         let store = run::open_store(&config).await?;
         let list = self.filter.page(self.before, self.limit)?;
         let mut page = store.read(list).await?;
@@ -95,36 +94,38 @@ impl ListEventsArgs {
                 ],
                 rows,
             );
-            output::note(&foot(&store.read(CountStatuses).await?));
+            output::note(&status_summary(&store.read(CountStatuses).await?));
         }
         if let Some(next) = page.next {
-            output::note(&self.how_to_go_on(&page, next));
+            output::note(&self.next_page_hint(&page, next));
         }
         Ok(DONE)
     }
 
-    fn how_to_go_on(&self, page: &EventPage, next: i64) -> String {
+    fn next_page_hint(&self, page: &EventPage, next: i64) -> String {
         if page.events.len() as i64 == self.limit {
             format!("there may be more: --before {next}")
         } else {
             format!(
-                "events below #{next} were not looked at yet: --before {next} goes on, --until TIME starts further back"
+                "events below #{next} were not searched yet: continue with --before {next}, or skip back with --until TIME"
             )
         }
     }
 }
 
-/// Says where all events stand, or the newest ones.
-fn foot(counted: &StatusCounts) -> String {
+/// Formats the number of events per status. In a large inbox, only the newest events are counted.
+fn status_summary(counted: &StatusCounts) -> String {
     let counts: Vec<String> = counted
         .counts
         .iter()
         .map(|(status, count)| format!("{count} {status}"))
         .collect();
-    match counted.is_cut {
-        _ if counts.is_empty() => "\nthere are no events yet".to_owned(),
-        true => format!("\nof the newest {}: {}", counted.total(), counts.join(", ")),
-        false => format!("\n{} in all: {}", counted.total(), counts.join(", ")),
+    if counts.is_empty() {
+        "\nthere are no events yet".to_owned()
+    } else if counted.is_cut {
+        format!("\nof the newest {}: {}", counted.total(), counts.join(", "))
+    } else {
+        format!("\n{} in total: {}", counted.total(), counts.join(", "))
     }
 }
 
@@ -141,21 +142,21 @@ fn list_row(event: &EventRow) -> Vec<String> {
     ]
 }
 
-/// One event.
+/// Arguments that identify one event.
 #[derive(Debug, Args)]
 struct EventArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// The event's id, or `#` and its number
+    /// Event id, or #NUMBER from `events list`
     id: String,
-    /// The source, where the id alone is not enough
+    /// Source id, if the event id is ambiguous
     #[arg(long)]
     source: Option<String>,
 }
 
 impl EventArgs {
     async fn find(&self) -> anyhow::Result<(Store, Story)> {
-        let store = run::open_store(&self.config.load_about(self.source.as_deref())?).await?;
+        let store = run::open_store(&self.config.load_for_source(self.source.as_deref())?).await?;
         let story = store
             .read(ShowEvent {
                 id: self.id.clone(),

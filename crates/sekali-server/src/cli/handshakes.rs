@@ -1,4 +1,4 @@
-//! `sekali handshakes`: what providers asked at set-up, what became of it, and the tokens that they sent.
+//! `sekali handshakes`: lists providers' setup requests, newest first, with their outcomes and tokens.
 
 use clap::Args;
 use sekali::store::{HandshakeRow, ListHandshakes};
@@ -7,18 +7,17 @@ use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE};
 use crate::run;
 
-/// List what providers asked beside sending events, newest first.
 #[derive(Debug, Args)]
 pub(crate) struct Handshakes {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Only of this source
+    /// Only handshakes of this source
     #[arg(long, value_name = "ID")]
     source: Option<String>,
-    /// Show the secrets that came with them, such as Notion's verification token
+    /// Show the secrets that were received, such as Notion's verification token
     #[arg(long)]
     reveal: bool,
-    /// How many
+    /// Maximum number of handshakes
     #[arg(long, default_value_t = 50, value_name = "COUNT")]
     limit: u16,
     /// Print JSON
@@ -28,14 +27,14 @@ pub(crate) struct Handshakes {
 
 impl Handshakes {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
-        let store = run::open_store(&self.config.load_about(self.source.as_deref())?).await?;
+        let store = run::open_store(&self.config.load_for_source(self.source.as_deref())?).await?;
         let list = ListHandshakes {
             source: self.source.clone(),
             limit: self.limit.into(),
         };
         let rows = store.read(list).await?;
         if self.json {
-            let all: Vec<_> = rows.iter().map(|row| self.describe(row)).collect();
+            let all: Vec<_> = rows.iter().map(|row| self.to_json(row)).collect();
             output::json(&all)?;
             return Ok(DONE);
         }
@@ -64,8 +63,8 @@ impl Handshakes {
         secrets.dedup();
         if self.reveal && secrets.len() > 1 {
             output::note(
-                "there is more than one secret: anybody can send one of their own, so take the one that \
-                the provider shows, or that came from an address of the provider when you asked for it",
+                "there is more than one secret: anyone can send one, so use the one that \
+                the provider shows, or the one that came from the provider's address when you requested it",
             );
         }
         Ok(DONE)
@@ -81,7 +80,7 @@ impl Handshakes {
         })
     }
 
-    fn describe(&self, row: &HandshakeRow) -> serde_json::Value {
+    fn to_json(&self, row: &HandshakeRow) -> serde_json::Value {
         let mut value = serde_json::to_value(row).unwrap_or_default();
         if self.reveal {
             value["secret"] = self.secret(row).into();

@@ -1,4 +1,4 @@
-//! `sekali init`: a config file to start from, complete for a provider and a table where they are named.
+//! `sekali init`: generates a config file, either from the template or for a given provider and table.
 
 use std::fs::OpenOptions;
 use std::io::{BufRead, IsTerminal as _, Write};
@@ -20,37 +20,33 @@ mod object;
 mod plan;
 mod sample;
 
-/// Write a config file; what is there is never overwritten.
-///
-/// Without arguments it asks for a provider, a database and a table where somebody can answer, and else writes a file with
-/// every key and its default.
 #[derive(Clone, Debug, Default, Args)]
 #[command(group = ArgGroup::new("payload").args(["preset", "sample"]).multiple(true))]
 pub(crate) struct Init {
-    /// Where to write it [default: sekali.toml]; `-` writes to standard output
+    /// File to create, or `-` for standard output [default: sekali.toml]
     path: Option<PathBuf>,
-    /// The provider whose webhooks are received; `sekali providers` lists them
+    /// Provider to receive webhooks from (see `sekali providers`)
     #[arg(long, value_name = "NAME")]
     preset: Option<String>,
-    /// The database: sqlite:PATH, postgres://…, mysql://… or env:NAME
+    /// Database URL: sqlite:PATH, postgres://…, mysql://… or env:NAME
     #[arg(long, value_name = "URL")]
     store: Option<String>,
-    /// The table of yours that the events are to keep current
+    /// Table that events should update
     #[arg(long, requires = "payload")]
     table: Option<String>,
-    /// One event as JSON. Its fields are matched with the table's columns, and the row is shown
+    /// Sample event as JSON. Its fields are matched to the table's columns, and the resulting row is shown
     #[arg(long, value_name = "FILE")]
     sample: Option<PathBuf>,
-    /// The provider's object that the table keeps, such as customer; by default the table's name tells
+    /// Kind of provider object that the table stores, such as customer [default: inferred from the table name]
     #[arg(long, value_name = "NAME", requires = "payload")]
     object: Option<String>,
-    /// The column that holds the provider's id; by default one that is named so, or the primary key
+    /// Column that holds the provider's id [default: a column with a matching name, or the primary key]
     #[arg(long, value_name = "COLUMN", requires = "payload")]
     key: Option<String>,
-    /// Write a Dockerfile and a compose file, too
+    /// Also create a Dockerfile and a compose file
     #[arg(long)]
     docker: bool,
-    /// Write a unit for systemd, too
+    /// Also create a systemd unit
     #[arg(long)]
     systemd: bool,
 }
@@ -59,49 +55,49 @@ impl Init {
     pub(crate) async fn run(mut self) -> anyhow::Result<u8> {
         let path = self.path.take().unwrap_or_else(|| DEFAULT_FILE.into());
         let is_bare = self.is_bare();
-        let has_somebody = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+        let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
         if is_bare && path.exists() && (self.docker || self.systemd) {
             return self.deploy(&path);
         }
-        if is_bare && has_somebody && path.as_os_str() != "-" && !path.exists() {
+        if is_bare && is_interactive && path.as_os_str() != "-" && !path.exists() {
             self.ask(&mut std::io::stdin().lock(), &mut std::io::stderr())?;
         }
-        // Beside a file that is new, and under its name: other files have other tables.
+        // Named after the config file, because other config files in the folder have their own tables.
         let schema = if path.as_os_str() == "-" {
             Path::new(DEFAULT_FILE).with_extension("sql")
         } else {
             path.with_extension("sql")
         };
-        let made = if self.is_bare() {
-            file::Made::template(TEMPLATE)
+        let generated = if self.is_bare() {
+            file::GeneratedConfig::template(TEMPLATE)
         } else {
-            file::make(
+            file::generate(
                 &self,
                 &schema.file_name().unwrap_or_default().to_string_lossy(),
             )
             .await?
         };
         if path.as_os_str() == "-" {
-            output::line(made.config.trim_end());
-            if !made.summary.is_empty() {
-                output::note(made.summary.trim_end());
+            output::line(generated.config.trim_end());
+            if !generated.summary.is_empty() {
+                output::note(generated.summary.trim_end());
             }
-            if let Some(sql) = made.schema {
-                output::note(&format!("{} has to say:\n{sql}", schema.display()));
+            if let Some(sql) = generated.schema {
+                output::note(&format!("save this as {}:\n{sql}", schema.display()));
             }
             return Ok(super::DONE);
         }
         let config = if self.docker {
-            deploy::in_container(&made.config)
+            deploy::in_container(&generated.config)
         } else {
-            made.config
+            generated.config
         };
-        let setup = schema.file_name().filter(|_| made.schema.is_some());
+        let setup = schema.file_name().filter(|_| generated.schema.is_some());
         let mut files = vec![(path.clone(), config)];
         files.extend(self.deployment(&path, setup.map(Path::new))?);
-        files.extend(made.schema.map(|sql| (schema, sql)));
+        files.extend(generated.schema.map(|sql| (schema, sql)));
         write_all(&files)?;
-        output::note(&format!("\n{}{}", made.summary, made.next_steps));
+        output::note(&format!("\n{}{}", generated.summary, generated.next_steps));
         Ok(super::DONE)
     }
 
@@ -113,27 +109,27 @@ impl Init {
         self.preset.as_deref().unwrap_or("provider")
     }
 
-    /// Writes what runs a configuration that is there already, as far as it is missing.
+    /// Writes the missing deployment files for an existing configuration.
     fn deploy(&self, path: &Path) -> anyhow::Result<u8> {
         let setup = if self.docker {
             Config::load(Some(path))?.store.setup
         } else {
             None
         };
-        let (known, missing): (Vec<_>, Vec<_>) = self
+        let (existing, missing): (Vec<_>, Vec<_>) = self
             .deployment(path, setup.as_deref())?
             .into_iter()
             .partition(|(path, _)| path.exists());
-        for (path, _) in known {
+        for (path, _) in existing {
             output::note(&format!(
-                "{} is there already and was left as it is",
+                "{} already exists and was not changed",
                 path.display()
             ));
         }
         write_all(&missing)?;
         if self.docker {
             output::note(&format!(
-                "\nin a container, {} has to say: server.listen = \"{}\"",
+                "\nto run in a container, {} must set server.listen = \"{}\"",
                 path.display(),
                 deploy::LISTEN
             ));
@@ -141,7 +137,7 @@ impl Init {
         Ok(super::DONE)
     }
 
-    /// Makes the files that were asked for beside the configuration, which may name a file of set-up statements.
+    /// Generates the files for `--docker` and `--systemd`. `setup` is the configuration's `store.setup` file.
     fn deployment(
         &self,
         config: &Path,
@@ -157,7 +153,7 @@ impl Init {
         Ok(files)
     }
 
-    /// Asks for what was not said; an empty answer takes what stands in brackets.
+    /// Prompts for the provider, database and table. An empty answer selects the default in brackets.
     fn ask(
         &mut self,
         answers: &mut impl BufRead,
@@ -173,31 +169,31 @@ impl Init {
         };
         loop {
             self.preset =
-                ask("Whose webhooks? A provider such as stripe [none: a file with every key]")?;
+                ask("Which provider, such as stripe? [none: write a file with every key]")?;
             match &self.preset {
                 None => return Ok(()),
                 Some(name) if Preset::find(name).is_some() => break,
-                Some(name) => output::note(&format!(
-                    "{name} is not known; `sekali providers` lists all"
-                )),
+                Some(name) => {
+                    output::note(&format!("unknown provider {name}; see `sekali providers`"))
+                }
             }
         }
         self.store = ask("Which database? postgres://…, mysql://… [sqlite:sekali.db]")?;
-        self.table = ask("Which table of yours do the events keep current? [none yet]")?;
+        self.table = ask("Which table should events update? [none yet]")?;
         Ok(())
     }
 }
 
-/// Writes a text as TOML and JSON have it.
+/// Quotes a string for TOML or JSON.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// Writes files that are not there yet, or none of them.
+/// Creates the files. Writes nothing if any of them already exists.
 fn write_all(files: &[(PathBuf, String)]) -> anyhow::Result<()> {
     if let Some((path, _)) = files.iter().find(|(path, _)| path.exists()) {
         bail!(
-            "{} is there already and was left as it is; `sekali init -` prints a file to copy from",
+            "{} already exists and was not changed; `sekali init -` prints a config file to copy from",
             path.display()
         );
     }
@@ -219,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_answer_takes_the_default_and_a_wrong_one_is_asked_for_again() {
+    fn prompts_default_on_empty_input_and_repeat_on_invalid_input() {
         let ask = |answers: &str| {
             let (mut init, mut questions) = (Init::default(), Vec::new());
             init.ask(&mut answers.as_bytes(), &mut questions).unwrap();

@@ -1,7 +1,8 @@
-//! `sekali listen`: hands the events of a running server on to an application on this machine.
+//! `sekali listen`: forwards events from a running server to a local application.
 //!
-//! It is a worker of a destination with `kind = "pull"`, so that what comes while the machine sleeps waits on the server.
-//! Whatever the application answers is printed and counts: whoever develops wants to see an error once, and not for a day.
+//! It consumes a destination with `kind = "pull"`, so events wait on the server while this machine is offline. Any
+//! answer from the application is printed and acknowledged, even an error. A developer wants to see the error once, not
+//! a day of retries.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -21,54 +22,53 @@ use sekali_verify::{Outgoing, Verifier};
 use serde::Deserialize;
 
 use super::output;
-use super::send::{pair, provider};
+use super::send::{parse_setting, preset_verifier};
 use crate::config::resolve_secret;
 
-/// The largest answer with an event.
+/// The size limit for an answer, which may contain an event.
 const MAX_ANSWER_BYTES: usize = 64 << 20;
-/// How long nobody else gets an event that is on its way to the application.
+/// The lease duration while an event is in flight to the application.
 const HOLD: &str = "2m";
-const APPLICATION_WITHIN: Duration = Duration::from_secs(60);
-const SERVER_WITHIN: Duration = Duration::from_secs(45);
-/// How long it waits for somebody who cannot be reached.
-const REST: Duration = Duration::from_secs(1);
+const APPLICATION_TIMEOUT: Duration = Duration::from_secs(60);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(45);
+/// The pause before retrying an unreachable server or application.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// How much of an error's body is shown.
-const SHOWN: usize = 500;
+const MAX_EXCERPT_BYTES: usize = 500;
 
 #[derive(Debug, Args)]
 pub(crate) struct Listen {
-    /// Where the server's events are fetched: http://SERVER:8687/pull/DESTINATION
+    /// URL of a pull destination: http://SERVER:8687/pull/DESTINATION
     #[arg(value_name = "URL")]
     from: String,
-    /// The secret of that destination, env:NAME or file:PATH
+    /// Secret of the pull destination: env:NAME or file:PATH
     #[arg(long)]
     secret: String,
-    /// The application, such as http://127.0.0.1:3000/webhook
+    /// URL of your application, such as http://127.0.0.1:3000/webhook
     #[arg(long, value_name = "URL")]
     to: String,
-    /// Sign each request anew like this provider, so that the application can verify it
+    /// Sign each request as this provider would, so that your application can verify it
     #[arg(long, value_name = "NAME", requires = "sign_with")]
     sign_as: Option<String>,
-    /// The secret that the application verifies with, env:NAME or file:PATH
+    /// Signing secret for --sign-as: env:NAME or file:PATH
     #[arg(long, value_name = "SECRET", requires = "sign_as")]
     sign_with: Option<String>,
-    /// A setting of the provider's preset, NAME=VALUE
-    #[arg(long = "setting", value_name = "NAME=VALUE", requires = "sign_as", value_parser = pair)]
+    /// Setting for the provider's preset (repeatable)
+    #[arg(long = "setting", value_name = "NAME=VALUE", requires = "sign_as", value_parser = parse_setting)]
     settings: Vec<(String, String)>,
-    /// Only events of this source; the others are let go
+    /// Only events of this source. Other events are acknowledged without being forwarded
     #[arg(long)]
     source: Option<String>,
-    /// Only events of these types; `*` stands for any text
+    /// Only events of this type; `*` is a wildcard (repeatable)
     #[arg(long = "type", value_name = "PATTERN")]
     types: Vec<String>,
-    /// Only events for whose bodies this filter of jq holds
+    /// Only events whose body matches this jq filter
     #[arg(long = "where", value_name = "JQ")]
     payload: Option<String>,
 }
 
-/// Events, as the server lends them.
 #[derive(Deserialize)]
-struct Fetched {
+struct LeaseResponse {
     messages: Vec<FetchedMessage>,
 }
 
@@ -83,7 +83,6 @@ struct FetchedMessage {
     body_base64: String,
 }
 
-/// Somebody who listens.
 struct ListenSession {
     options: Listen,
     secret: HeaderValue,
@@ -94,16 +93,17 @@ struct ListenSession {
 
 impl Listen {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
-        let secret = resolve_secret(&self.secret, Path::new(""));
-        let secret = secret.map_err(|problem| anyhow!("--secret: {problem}"))?;
-        let secret = [b"Bearer ", secret.as_slice()].concat();
+        let secret = resolve_secret(&self.secret, Path::new(""))
+            .map_err(|problem| anyhow!("--secret: {problem}"))?;
+        let bearer = [b"Bearer ", secret.as_slice()].concat();
         let signer = match (&self.sign_as, &self.sign_with) {
-            (Some(name), Some(secret)) => Some(provider(name, &self.settings, secret)?.1),
+            (Some(name), Some(secret)) => Some(preset_verifier(name, &self.settings, secret)?.1),
             _ => None,
         };
         let filter = self.payload.as_deref().map(Filter::parse).transpose();
         let listener = ListenSession {
-            secret: HeaderValue::from_bytes(&secret).context("--secret fits into no header")?,
+            secret: HeaderValue::from_bytes(&bearer)
+                .context("--secret contains characters that are not allowed in a header")?,
             signer,
             filter: filter.map_err(|problem| anyhow!("--where: {problem}"))?,
             client: Applications::reading(MAX_ANSWER_BYTES)?,
@@ -114,20 +114,20 @@ impl Listen {
 }
 
 impl ListenSession {
-    /// Hands events on until the process is ended, or the server does not want it any more.
+    /// Forwards events until the process is stopped or the server rejects a lease request.
     async fn listen(&self) -> anyhow::Result<u8> {
-        let ask = format!(r#"{{"hold": "{HOLD}", "wait": "30s", "raw": true}}"#);
-        let mut was_there = None;
+        let lease_request = format!(r#"{{"hold": "{HOLD}", "wait": "30s", "raw": true}}"#);
+        let mut was_connected = None;
         loop {
-            let answer = match self.ask("lease", ask.clone()).await {
+            let answer = match self.call_server("lease", lease_request.clone()).await {
                 Ok(answer) if answer.status < 500 => answer,
-                trouble => {
-                    if was_there != Some(false) {
-                        let why = trouble.map_or_else(|why| why, |answer| said(&answer));
+                failure => {
+                    if was_connected != Some(false) {
+                        let why = failure.map_or_else(|why| why, |answer| body_excerpt(&answer));
                         output::note(&format!("waiting for the server: {why}"));
                     }
-                    was_there = Some(false);
-                    tokio::time::sleep(REST).await;
+                    was_connected = Some(false);
+                    tokio::time::sleep(RECONNECT_DELAY).await;
                     continue;
                 }
             };
@@ -136,31 +136,35 @@ impl ListenSession {
                     "{} answers {}: {}",
                     self.options.from,
                     answer.status,
-                    said(&answer)
+                    body_excerpt(&answer)
                 );
             }
-            if was_there != Some(true) {
+            if was_connected != Some(true) {
                 output::note(&format!("listening; events go to {}", self.options.to));
             }
-            was_there = Some(true);
-            let fetched: Fetched = serde_json::from_slice(&answer.body)
-                .with_context(|| format!("{} is no place to fetch events", self.options.from))?;
+            was_connected = Some(true);
+            let fetched: LeaseResponse =
+                serde_json::from_slice(&answer.body).with_context(|| {
+                    format!("{} is not the URL of a pull destination", self.options.from)
+                })?;
             for message in fetched.messages {
-                self.hand_on(&message).await?;
+                self.process(&message).await?;
                 output::check()?;
             }
         }
     }
 
-    async fn hand_on(&self, message: &FetchedMessage) -> anyhow::Result<()> {
-        let body = STANDARD.decode(&message.body_base64);
-        let body = Bytes::from(body.context("the server sent a body that cannot be read")?);
-        let delivered = if self.is_meant(message, &body) {
+    async fn process(&self, message: &FetchedMessage) -> anyhow::Result<()> {
+        let body: Bytes = STANDARD
+            .decode(&message.body_base64)
+            .context("the server sent a body that cannot be read")?
+            .into();
+        let delivered = if self.matches_filters(message, &body) {
             match self.deliver(message, &body).await {
                 Ok(delivered) => Some(delivered),
                 Err(problem) => {
-                    // It would meet the same the next time.
-                    output::note(&format!("{} is left out: {problem:#}", message.event_id));
+                    // A retry would fail in the same way.
+                    output::note(&format!("skipped {}: {problem:#}", message.event_id));
                     None
                 }
             }
@@ -168,8 +172,8 @@ impl ListenSession {
             None
         };
         let lease = serde_json::json!({ "lease": message.lease });
-        // Where it is too late, it comes again.
-        let _ = self.ask("ack", lease.to_string()).await;
+        // If the lease has expired, the server sends the event again.
+        let _ = self.call_server("ack", lease.to_string()).await;
         let Some((answer, took)) = delivered else {
             return Ok(());
         };
@@ -181,56 +185,57 @@ impl ListenSession {
         let (status, took) = (answer.status, took.as_millis());
         output::line(&format!("{event_type}  {event_id}  {status} in {took} ms"));
         if status >= 400 {
-            output::line(&format!("  {}", said(&answer)));
+            output::line(&format!("  {}", body_excerpt(&answer)));
         }
         Ok(())
     }
 
-    fn is_meant(&self, message: &FetchedMessage, body: &[u8]) -> bool {
+    fn matches_filters(&self, message: &FetchedMessage, body: &[u8]) -> bool {
         let Listen { source, types, .. } = &self.options;
         let mut patterns = types.iter();
         source
             .as_ref()
             .is_none_or(|source| *source == message.source)
-            && (types.is_empty() || patterns.any(|one| matches_pattern(one, &message.event_type)))
+            && (types.is_empty()
+                || patterns.any(|pattern| matches_pattern(pattern, &message.event_type)))
             && super::matches_where(self.filter.as_ref(), &message.event_id, Some(body))
     }
 
-    /// Gives an event to the application, once that is there.
+    /// Sends an event to the application, retrying until the application is reachable.
     async fn deliver(
         &self,
         message: &FetchedMessage,
         body: &Bytes,
     ) -> anyhow::Result<(StoredAnswer, Duration)> {
-        let mut is_told = false;
+        let mut is_reported = false;
         loop {
-            let began = Instant::now();
+            let started = Instant::now();
             match self.client.call(self.request(message, body)?).await {
-                Ok(answer) => return Ok((answer, began.elapsed())),
-                Err(why) if !is_told => {
+                Ok(answer) => return Ok((answer, started.elapsed())),
+                Err(why) if !is_reported => {
                     output::note(&format!("waiting for the application: {why}"))
                 }
                 Err(_) => {}
             }
-            is_told = true;
+            is_reported = true;
             let extend = serde_json::json!({ "lease": message.lease, "hold": HOLD });
-            // Where it is too late, the event comes twice: this one is handed on all the same.
-            let _ = self.ask("extend", extend.to_string()).await;
-            tokio::time::sleep(REST).await;
+            // If the lease has expired, deliver anyway. The application then gets the event twice.
+            let _ = self.call_server("extend", extend.to_string()).await;
+            tokio::time::sleep(RECONNECT_DELAY).await;
         }
     }
 
     fn request(&self, message: &FetchedMessage, body: &Bytes) -> anyhow::Result<Call> {
         let mut headers = HeaderMap::new();
-        let about = [
+        let metadata = [
             ("idempotency-key", &message.id),
             ("x-sekali-event-id", &message.event_id),
             ("x-sekali-event-type", &message.event_type),
             ("x-sekali-source", &message.source),
-        ];
-        let about = about.map(|(name, value)| (name.to_owned(), value.clone()));
-        for (name, value) in message.headers.clone().into_iter().chain(about) {
-            // An id may have letters that fit into no header; the body has it, too.
+        ]
+        .map(|(name, value)| (name.to_owned(), value.clone()));
+        for (name, value) in message.headers.clone().into_iter().chain(metadata) {
+            // Skip an id that is not a valid header value. It is also in the body.
             if let (Ok(name), Ok(value)) = (name.parse::<http::HeaderName>(), value.parse()) {
                 headers.insert(name, value);
             }
@@ -244,25 +249,25 @@ impl ListenSession {
             url: request.url,
             headers: request.headers,
             body: request.body,
-            timeout: APPLICATION_WITHIN,
+            timeout: APPLICATION_TIMEOUT,
             allow_private: true,
         })
     }
 
-    async fn ask(&self, what: &str, body: String) -> Result<StoredAnswer, String> {
+    async fn call_server(&self, what: &str, body: String) -> Result<StoredAnswer, String> {
         let call = Call {
             url: format!("{}/{what}", self.options.from.trim_end_matches('/')),
             headers: HeaderMap::from_iter([(header::AUTHORIZATION, self.secret.clone())]),
             body: body.into(),
-            timeout: SERVER_WITHIN,
+            timeout: SERVER_TIMEOUT,
             allow_private: true,
         };
         self.client.call(call).await
     }
 }
 
-/// Returns the beginning of what was answered.
-fn said(answer: &StoredAnswer) -> String {
-    let shown = &answer.body[..answer.body.len().min(SHOWN)];
+/// Returns the start of an answer's body.
+fn body_excerpt(answer: &StoredAnswer) -> String {
+    let shown = &answer.body[..answer.body.len().min(MAX_EXCERPT_BYTES)];
     String::from_utf8_lossy(shown).trim().to_owned()
 }

@@ -1,4 +1,4 @@
-//! `sekali messages`: those that are not sent, and what can be done about them.
+//! `sekali messages`: lists, retries and discards undelivered messages.
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
@@ -10,14 +10,13 @@ use super::{ConfigArgs, DONE};
 use crate::config::Config;
 use crate::run;
 
-/// Look at messages that are not sent, and give them another try.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Messages {
-    /// List the messages to a destination that wait for another try, or that were given up
+    /// List messages that are waiting for a retry, or dead letters with --dead
     List(ListMessagesArgs),
-    /// Send messages anew that failed or were given up
+    /// Retry failed or dead-lettered messages
     Redrive(ChangeMessagesArgs),
-    /// Have messages never sent that failed or were given up, so that those behind them may go
+    /// Discard failed or dead-lettered messages, which unblocks the messages queued after them
     Discard(ChangeMessagesArgs),
 }
 
@@ -31,7 +30,7 @@ impl Messages {
     }
 }
 
-/// Messages to one destination.
+/// The options that all `messages` subcommands share.
 #[derive(Debug, Args)]
 struct MessageSelection {
     #[command(flatten)]
@@ -42,15 +41,15 @@ struct MessageSelection {
 }
 
 impl MessageSelection {
-    /// Lists the destinations that are meant; one that nobody knows is a typing error.
+    /// Returns the destination in `--to`, or all destinations. Fails on an unknown id, which is probably a typo.
     fn destinations(&self, config: &Config) -> anyhow::Result<Vec<String>> {
         Ok(match &self.to {
-            Some(id) if !known(config).any(|known| known == id) => {
+            Some(id) if !destination_ids(config).any(|known| known == id) => {
                 let (what, name) = ("destination", id.clone());
                 return Err(Error::NotFound { what, name }.into());
             }
             Some(id) => vec![id.clone()],
-            None => known(config).map(str::to_owned).collect(),
+            None => destination_ids(config).map(str::to_owned).collect(),
         })
     }
 }
@@ -59,10 +58,10 @@ impl MessageSelection {
 pub(crate) struct ListMessagesArgs {
     #[command(flatten)]
     chosen: MessageSelection,
-    /// Those that were given up, and not those that wait
+    /// List dead letters (no longer retried) instead of waiting messages
     #[arg(long)]
     dead: bool,
-    /// How many messages to each destination at most
+    /// Maximum number of messages per destination
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(i64).range(1..=10_000))]
     limit: i64,
     /// Print JSON
@@ -88,7 +87,7 @@ impl ListMessagesArgs {
             output::json(&messages)?;
             return Ok(DONE);
         }
-        tell(&messages);
+        print_messages(&messages);
         let depth = store.read(ReadDepth).await?.destinations;
         let waiting: i64 = depth
             .iter()
@@ -98,7 +97,7 @@ impl ListMessagesArgs {
         let others = waiting - messages.len() as i64;
         if !self.dead && others > 0 {
             output::note(&format!(
-                "{others} more wait for their first try, or are on their way"
+                "{others} more are in flight or waiting for their first attempt"
             ));
         }
         Ok(DONE)
@@ -106,16 +105,16 @@ impl ListMessagesArgs {
 }
 
 /// Lists the destinations that are configured or retired.
-fn known(config: &Config) -> impl Iterator<Item = &str> {
+fn destination_ids(config: &Config) -> impl Iterator<Item = &str> {
     config
         .destination
         .iter()
-        .map(|of| of.id.as_str())
+        .map(|destination| destination.id.as_str())
         .chain(config.retired.iter().map(String::as_str))
 }
 
-/// Tells about messages to a person.
-pub(super) fn tell(messages: &[MessageRow]) {
+/// Prints messages as a table.
+pub(super) fn print_messages(messages: &[MessageRow]) {
     let rows = messages.iter().map(|message| {
         let reason = message.reason.as_deref().and_then(Reason::from_code);
         let why = message.message.as_deref();
@@ -138,8 +137,8 @@ pub(super) fn tell(messages: &[MessageRow]) {
     );
 }
 
-/// Tells about tries at sending to a person.
-pub(super) fn tell_sends(sends: &[SendRow]) {
+/// Prints send attempts as a table.
+pub(super) fn print_sends(sends: &[SendRow]) {
     let rows = sends.iter().map(|send| {
         vec![
             send.message_seq.to_string(),
@@ -163,13 +162,13 @@ pub(super) fn tell_sends(sends: &[SendRow]) {
 pub(crate) struct ChangeMessagesArgs {
     #[command(flatten)]
     chosen: MessageSelection,
-    /// Numbers of messages, as `messages list` gives them
+    /// Message numbers, from `messages list`
     #[arg(required_unless_present = "all")]
     numbers: Vec<String>,
-    /// All messages that were given up, with --to those to one destination
+    /// All dead letters, or with --to, those of one destination
     #[arg(long, conflicts_with = "numbers")]
     all: bool,
-    /// Only say how many messages it would be
+    /// Only count the messages that would be affected
     #[arg(long)]
     dry_run: bool,
 }
@@ -179,7 +178,7 @@ impl ChangeMessagesArgs {
         let config = self.chosen.config.load()?;
         let store = run::open_store(&config).await?;
         let verb = match act {
-            MessageAct::Redrive => "sent anew",
+            MessageAct::Redrive => "requeued",
             MessageAct::Discard => "discarded",
         };
         let mut count = 0;
@@ -191,7 +190,7 @@ impl ChangeMessagesArgs {
             let seqs = self
                 .numbers
                 .iter()
-                .map(|text| number(text))
+                .map(|text| parse_number(text))
                 .collect::<anyhow::Result<Vec<i64>>>()?;
             count = if self.dry_run {
                 seqs.len()
@@ -199,21 +198,20 @@ impl ChangeMessagesArgs {
                 store.write(ChangeMessages { seqs, act }).await?
             };
         }
-        let are = if self.dry_run { "would be" } else { "are" };
-        output::line(&format!("{count} messages {are} {verb}"));
+        let tense = if self.dry_run { "would be" } else { "were" };
+        output::line(&format!("{count} messages {tense} {verb}"));
         Ok(DONE)
     }
-}
 
-impl ChangeMessagesArgs {
-    /// Changes everything that was given up at a destination; what is given up meanwhile is not met twice.
+    /// Redrives or discards all dead letters of a destination. Pages by number, so a message that fails again meanwhile
+    /// is not handled twice.
     async fn change_dead(
         &self,
         store: &Store,
         destination: String,
         act: MessageAct,
     ) -> anyhow::Result<usize> {
-        /// Messages that are changed in one transaction.
+        /// Messages per transaction.
         const PAGE: i64 = 200;
         let (mut count, mut after) = (0, 0);
         loop {
@@ -233,7 +231,7 @@ impl ChangeMessagesArgs {
                 seqs.len()
             } else {
                 match store.write(ChangeMessages { seqs, act }).await {
-                    // Somebody else was quicker.
+                    // Another process changed them first.
                     Err(Error::Conflict { .. }) => 0,
                     changed => changed?,
                 }
@@ -242,12 +240,12 @@ impl ChangeMessagesArgs {
     }
 }
 
-/// Reads `#17`, `17`, or the id that a destination was given: `msg_17_…`.
-fn number(text: &str) -> anyhow::Result<i64> {
+/// Parses `#17`, `17`, or the message id that a destination received (`msg_17_…`).
+fn parse_number(text: &str) -> anyhow::Result<i64> {
     let digits = text.trim_start_matches("msg_").trim_start_matches('#');
     let digits = digits.split('_').next().unwrap_or_default();
     match digits.parse() {
-        Ok(number) => Ok(number),
-        Err(_) => bail!("{text} is no message; `sekali messages list` gives their numbers"),
+        Ok(seq) => Ok(seq),
+        Err(_) => bail!("{text} is not a message number; see `sekali messages list`"),
     }
 }

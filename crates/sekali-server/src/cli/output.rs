@@ -1,7 +1,7 @@
-//! What commands print: tables and sentences for a person, JSON for a script.
+//! Command output: text and tables for people, JSON for scripts.
 //!
-//! A failed write does not interrupt a command in the middle of a change. It is recorded, and fails the command at its end.
-//! A command that has no end calls [`check`] or [`is_closed`] as it goes.
+//! A failed write does not interrupt a command in the middle of a change. It is recorded, and fails the command when it
+//! finishes. Commands that run indefinitely poll [`check`] or [`is_closed`].
 
 use std::io::{self, ErrorKind, Write as _};
 use std::os::fd::AsFd as _;
@@ -17,7 +17,7 @@ use crate::unsafe_text::{escape, escape_json};
 /// The first failed write to standard output.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();
 
-/// Runs a write to standard output and records its failure. Nothing is written after one, so the output has no gaps.
+/// Runs a write to standard output and records any failure. Later writes are skipped, so the output has no gaps.
 pub(super) fn write(write: impl FnOnce(&mut io::Stdout) -> io::Result<()>) {
     let mut out = io::stdout();
     if !is_closed()
@@ -32,7 +32,7 @@ pub(super) fn is_closed() -> bool {
     FAILURE.get().is_some()
 }
 
-/// Fails if output was lost. A reader that went away, such as `head`, is no error.
+/// Fails if output was lost. A pipe closed by its reader, such as `head`, is not an error.
 pub(super) fn check() -> anyhow::Result<()> {
     match FAILURE.get() {
         Some(error) if error.kind() != ErrorKind::BrokenPipe => {
@@ -74,7 +74,7 @@ pub(crate) fn note(text: &str) {
     let _ = writeln!(io::stderr(), "{}", escape(text));
 }
 
-/// Writes an error and its causes, one a line.
+/// Writes an error and its causes to standard error, one per line.
 pub(crate) fn error(error: &anyhow::Error) {
     let mut causes = error.chain();
     if let Some(first) = causes.next() {
@@ -98,18 +98,18 @@ pub(crate) fn table(head: &[&str], rows: Vec<Vec<String>>) {
     line(&table.trim_fmt());
 }
 
-/// Writes a time in milliseconds UTC.
+/// Formats Unix milliseconds as a UTC timestamp.
 pub(crate) fn time(at_ms: i64) -> String {
     jiff::Timestamp::from_millisecond(at_ms).map_or_else(|_| at_ms.to_string(), |at| at.to_string())
 }
 
-/// Writes a time in nanoseconds UTC.
+/// Formats Unix nanoseconds as a UTC timestamp.
 pub(crate) fn time_ns(at_ns: i64) -> String {
     jiff::Timestamp::from_nanosecond(i128::from(at_ns))
         .map_or_else(|_| at_ns.to_string(), |at| at.to_string())
 }
 
-/// Writes a value, or a dash where there is none.
+/// Formats a value, or returns a dash for `None`.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }

@@ -1,4 +1,4 @@
-//! `sekali providers`: what is known about each provider, as a list, in full, as JSON, or as the page of the docs.
+//! `sekali providers`: describes the presets as a table, in detail, as JSON, or as `docs/providers.md`.
 
 use std::fmt::Write as _;
 
@@ -8,15 +8,14 @@ use serde_json::{Value, json};
 
 use super::{DONE, output};
 
-/// List the providers that are known, or show everything about one.
 #[derive(Debug, Args)]
 pub(crate) struct Providers {
-    /// Show this one in full
+    /// Provider to show in detail
     name: Option<String>,
     /// Print JSON
     #[arg(long, conflicts_with = "markdown")]
     json: bool,
-    /// Print the page of the documentation
+    /// Print the documentation page
     #[arg(long, hide = true)]
     markdown: bool,
 }
@@ -31,7 +30,7 @@ impl Providers {
             None => Preset::all().collect(),
         };
         if self.json {
-            let all: Vec<Value> = presets.into_iter().map(describe).collect();
+            let all: Vec<Value> = presets.into_iter().map(to_json).collect();
             output::json(&Value::from(all))?;
         } else if self.markdown {
             output::line(page().trim_end());
@@ -46,7 +45,7 @@ impl Providers {
                     preset.title.clone(),
                     preset.covers.word().to_owned(),
                     first(&ids(preset)),
-                    first(&places(&preset.map.event_type)),
+                    first(&paths(&preset.map.event_type)),
                 ]
             };
             let rows = presets.into_iter().map(row).collect();
@@ -56,12 +55,12 @@ impl Providers {
     }
 }
 
-/// The list has room for the place that is asked first; `sekali providers NAME` shows all.
+/// Returns the first value source in a list. The table has room for only one; `sekali providers NAME` shows all.
 fn first(list: &str) -> String {
     list.split(", ").next().unwrap_or_default().to_owned()
 }
 
-fn describe(preset: &Preset) -> Value {
+fn to_json(preset: &Preset) -> Value {
     let handshakes: Vec<&str> = preset
         .handshakes
         .iter()
@@ -91,12 +90,12 @@ fn describe(preset: &Preset) -> Value {
         "handshakes": handshakes,
         "batch": preset.batch.iter().map(sekali_verify::Pattern::as_str).collect::<Vec<_>>(),
         "event_id": ids(preset),
-        "event_type": places(&preset.map.event_type),
-        "entity_id": places(&preset.map.entity_id),
+        "event_type": paths(&preset.map.event_type),
+        "entity_id": paths(&preset.map.entity_id),
         "order": order(preset),
         "clock": preset.clock.word(),
         "clock_confirmed": preset.clock_confirmed,
-        "ties": ties(preset),
+        "ties": tie_breakers(preset),
         "success": preset.answer.status.unwrap_or(202),
         "retries": { "schedule": preset.retries.schedule, "window": preset.retries.window, "timestamp": preset.retries.timestamp.word() },
         "can_send": preset.can_sign(),
@@ -122,15 +121,15 @@ fn order(preset: &Preset) -> String {
     }
 }
 
-/// Says what decides between two events that happened at one time.
-fn ties(preset: &Preset) -> String {
+/// Describes the rules that order two events with equal times.
+fn tie_breakers(preset: &Preset) -> String {
     let mut rules = Vec::new();
     if !preset.rank.is_empty() {
         let rank: Vec<String> = preset.rank.iter().map(|kind| format!("`{kind}`")).collect();
         rules.push(rank.join(" < "));
     }
     match &preset.map.sequence {
-        Some(Sequence::Rises(places)) => rules.push(format!("`{}` rises", list_of(&places.0))),
+        Some(Sequence::Rises(paths)) => rules.push(format!("`{}` rises", list_of(&paths.0))),
         Some(Sequence::Follows(change)) => {
             rules.push(format!("`{}` says what was there before", change.previous))
         }
@@ -147,7 +146,7 @@ fn ties(preset: &Preset) -> String {
     rules.join(", then ")
 }
 
-fn places(list: &Option<ValueSources>) -> String {
+fn paths(list: &Option<ValueSources>) -> String {
     list.as_ref()
         .map_or_else(|| "-".to_owned(), |list| list_of(&list.0))
 }
@@ -157,14 +156,14 @@ fn list_of(list: &[ValueSource]) -> String {
     texts.join(", ")
 }
 
-/// Writes the page of the documentation.
+/// Generates `docs/providers.md`.
 fn page() -> String {
     let mut text = String::from(concat!(
         "# Providers\n\n",
-        "This page is made from the preset files by `sekali providers --markdown`; a test keeps it current. What stands under\n",
-        "*unconfirmed* rests on general knowledge and was not seen in a source: check it before you depend on it.\n\n",
-        "`preset = \"NAME\"` in a `[[source]]` takes everything below; what the source says itself replaces it. The language is\n",
-        "described in [Describe a provider](guide/own-provider.md). Some types have other entities and times than those\n",
+        "This page is generated from the preset files by `sekali providers --markdown`; a test keeps it current. Items marked\n",
+        "*unconfirmed* come from general knowledge and were not checked against a reference. Check them before you rely on them.\n\n",
+        "`preset = \"NAME\"` in a `[[source]]` applies the settings below. Keys set in the source override them. The format is\n",
+        "described in [Describe a provider](guide/own-provider.md). Some event types use different entities and times from those\n",
         "listed here; the `[[rule]]` tables in [the preset's file](../crates/sekali-verify/src/presets) name them.\n\n",
         "| preset | provider | signed | replay guard | success | retries |\n| --- | --- | --- | --- | --- | --- |\n",
     ));
@@ -186,7 +185,7 @@ fn page() -> String {
     text
 }
 
-/// The lines about one provider, of which empty ones are left out.
+/// Generates the Markdown section for one provider. Omits empty values.
 fn section(preset: &Preset) -> String {
     let mut text = format!(
         "\n## {}\n\n{}. The signature covers {}.\n\n",
@@ -194,7 +193,7 @@ fn section(preset: &Preset) -> String {
         preset.title,
         preset.covers.word()
     );
-    let lines = proof(preset)
+    let lines = verification(preset)
         .into_iter()
         .chain(mapping(preset))
         .chain(delivery(preset));
@@ -208,7 +207,7 @@ fn section(preset: &Preset) -> String {
 
 type ProviderLine = (String, String);
 
-fn proof(preset: &Preset) -> Vec<ProviderLine> {
+fn verification(preset: &Preset) -> Vec<ProviderLine> {
     let mut lines = vec![("secret".to_owned(), preset.secret.clone())];
     for (name, rule) in &preset.settings {
         let kind = match (&rule.default, rule.optional) {
@@ -223,7 +222,10 @@ fn proof(preset: &Preset) -> Vec<ProviderLine> {
         .iter()
         .map(|handshake| handshake.name.as_str());
     lines.extend([
-        ("may change unseen".to_owned(), preset.uncovered.join("; ")),
+        (
+            "not covered by the signature".to_owned(),
+            preset.uncovered.join("; "),
+        ),
         ("tolerance".to_owned(), seconds(preset.tolerance)),
         (
             "handshakes".to_owned(),
@@ -251,9 +253,9 @@ fn mapping(preset: &Preset) -> [ProviderLine; 10] {
         ),
         (
             "event type".to_owned(),
-            code(&places(&preset.map.event_type)),
+            code(&paths(&preset.map.event_type)),
         ),
-        ("entity".to_owned(), code(&places(&preset.map.entity_id))),
+        ("entity".to_owned(), code(&paths(&preset.map.entity_id))),
         ("order".to_owned(), code(&order(preset))),
         (
             "appended to some or all ids".to_owned(),
@@ -269,8 +271,8 @@ fn mapping(preset: &Preset) -> [ProviderLine; 10] {
             "with `revision = 2`".to_owned(),
             preset.rules().revision_2.clone().unwrap_or_default(),
         ),
-        ("times count".to_owned(), preset.clock.word().to_owned()),
-        ("at equal times".to_owned(), ties(preset)),
+        ("time resolution".to_owned(), preset.clock.word().to_owned()),
+        ("at equal times".to_owned(), tie_breakers(preset)),
         ("batch".to_owned(), patterns.collect::<Vec<_>>().join(", ")),
         (
             "may differ between deliveries of one event".to_owned(),
@@ -295,9 +297,9 @@ fn delivery(preset: &Preset) -> [ProviderLine; 7] {
         ("answer within".to_owned(), seconds(preset.answer.deadline)),
         ("retries".to_owned(), repeated),
         ("limits".to_owned(), preset.limits.join("; ")),
-        ("seen in".to_owned(), preset.confirmed.join("; ")),
+        ("confirmed by".to_owned(), preset.confirmed.join("; ")),
         (
-            "times and types seen in".to_owned(),
+            "times and types confirmed by".to_owned(),
             preset.clock_confirmed.join("; "),
         ),
         ("unconfirmed".to_owned(), preset.unconfirmed.join("; ")),
@@ -309,14 +311,14 @@ fn seconds(span: Option<sekali_verify::Span>) -> String {
 }
 
 fn code(list: &str) -> String {
-    let places: Vec<String> = list.split(", ").map(|place| format!("`{place}`")).collect();
-    places.join(", ")
+    let paths: Vec<String> = list.split(", ").map(|path| format!("`{path}`")).collect();
+    paths.join(", ")
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_page_of_the_documentation_is_current() {
+    fn the_docs_page_is_up_to_date() {
         let file = include_str!("../../../../docs/providers.md");
         assert_eq!(
             super::page().trim_end(),

@@ -1,36 +1,35 @@
-//! `sekali rebuild`: the rows of a table that effects keep are written anew, in place or in another table that takes its place.
+//! `sekali rebuild`: rebuilds a table from stored events, either in place or in a second table that then replaces it.
 
 use anyhow::bail;
 use clap::Args;
 use indicatif::ProgressBar;
 use sekali::store::SwapTables;
-use sekali::{Rebuild as Table, Rebuilt, Sources, Store};
+use sekali::{Rebuild, Rebuilt, Sources, Store};
 
 use super::{ConfigArgs, DONE, output};
 use crate::run;
 
-/// After how many passes what still moves is left to the last one.
+/// The maximum number of passes before the swap. One more pass after the swap picks up the remaining changes.
 const MAX_PASSES: usize = 5;
-/// How many entities may be left for the moment after the swap.
-const FEW: u64 = 200;
+/// Catching up stops once a pass finds at most this many changed entities.
+const MAX_CHANGES_BEFORE_SWAP: u64 = 200;
 
-/// Build a table of yours anew from the stored events.
 #[derive(Debug, Args)]
 pub(crate) struct RebuildArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// The table that `upsert` and `delete` effects keep
+    /// Table to rebuild, which `upsert` and `delete` effects maintain
     table: String,
-    /// Fill this table instead; it has to be there, with the columns and keys that the effects need
+    /// Write to this table instead. It must exist and have the columns and keys that the effects need
     #[arg(long, value_name = "TABLE")]
     into: Option<String>,
-    /// Put it into the place of the old table, which is renamed to …_old
+    /// Replace the original table with the --into table. The original is renamed to TABLE_old
     #[arg(long, requires = "into")]
     swap: bool,
-    /// Swap although some events cannot be used any more, so that rows may lack something
+    /// Swap even if some events are no longer usable, which may leave rows incomplete
     #[arg(long, requires = "swap")]
     force: bool,
-    /// Do not copy the rows and values of the old table that no stored event has
+    /// Use only stored events; do not copy other rows and values from the original table
     #[arg(long, requires = "into")]
     events_only: bool,
 }
@@ -40,22 +39,22 @@ impl RebuildArgs {
         let config = self.config.load()?;
         let (store, sources) = (run::open_store(&config).await?, config.sources()?);
         let into = self.into.as_ref().unwrap_or(&self.table);
-        let whole = self.fill(&store, &sources, into).await?;
-        let entities = whole.entities;
+        let rebuilt = self.fill(&store, &sources, into).await?;
+        let entities = rebuilt.entities;
         output::line(&format!("{into} has the rows of {entities} entities"));
-        if whole.incomplete > 0 {
-            let incomplete = whole.incomplete;
+        if rebuilt.incomplete > 0 {
+            let incomplete = rebuilt.incomplete;
             let result = if self.events_only {
-                "may lack something"
+                "may be incomplete"
             } else {
-                "keep old values and may lack something new"
+                "keep old values and may be out of date"
             };
             let problem = format!(
-                "events of {incomplete} entities are not kept any more, lack what the effects need or no longer match any effect, \
-                 so that their rows {result}"
+                "events of {incomplete} entities are no longer stored, lack fields that the effects need, or no longer match any effect, \
+                 so their rows {result}"
             );
             if self.swap && !self.force {
-                bail!("{problem}; --force swaps the tables all the same");
+                bail!("{problem}; use --force to swap the tables anyway");
             }
             output::note(&problem);
         }
@@ -64,7 +63,7 @@ impl RebuildArgs {
         }
         if !self.swap {
             output::line(
-                "the same command with --swap brings it up to date and puts it into place",
+                "repeat the command with --swap to bring the new table up to date and replace the original",
             );
             return Ok(DONE);
         }
@@ -76,31 +75,31 @@ impl RebuildArgs {
         };
         store.write(swap).await?;
         output::note(&format!(
-            "the tables are swapped; should this be interrupted now, `sekali rebuild {}` writes what moved meanwhile",
+            "the tables are swapped; if this command is interrupted now, run `sekali rebuild {}` to catch up",
             self.table
         ));
-        let placed = Table::new(&store, &sources, &self.table, &self.table).await?;
-        placed.pass(Some(whole.began_ms), |_| {}).await?;
+        let swapped = Rebuild::new(&store, &sources, &self.table, &self.table).await?;
+        swapped.pass(Some(rebuilt.began_ms), |_| {}).await?;
         output::line(&format!(
-            "{} is the new table; the old one is {old}: drop it once you do not need it any more",
+            "{} is the new table; the old one is {old}, which you can drop when you no longer need it",
             self.table
         ));
         Ok(DONE)
     }
 
-    /// Fills the new table, and goes on until few entities moved meanwhile; the result is told of the first pass, and since when the
-    /// last one has to be repeated.
+    /// Fills the table, then runs catch-up passes until few entities have changed. Returns the counts of the first pass
+    /// and the start time of the last, from which the pass after the swap continues.
     async fn fill(&self, store: &Store, sources: &Sources, into: &str) -> anyhow::Result<Rebuilt> {
-        let mut fresh = Table::new(store, sources, &self.table, into).await?;
+        let mut fresh = Rebuild::new(store, sources, &self.table, into).await?;
         if self.events_only {
             fresh = fresh.events_only();
         }
         let progress = ProgressBar::new_spinner();
-        let told = |entities| {
+        let on_progress = |entities| {
             progress.set_message(format!("{entities} entities"));
             progress.tick();
         };
-        let mut all = fresh.pass(None, told).await?;
+        let mut all = fresh.pass(None, on_progress).await?;
         if let copied @ 1.. = fresh.copied_rows() {
             output::note(&format!(
                 "{copied} rows that no stored event writes were copied from {}; if you changed the key, use an empty table and --events-only",
@@ -108,13 +107,13 @@ impl RebuildArgs {
             ));
         }
         if into == self.table {
-            // Under their locks nothing moved that was not met.
+            // An in-place rebuild locks the entities, so it misses no changes.
             return Ok(all);
         }
         for _ in 1..MAX_PASSES {
             let next = fresh.pass(Some(all.began_ms), |_| {}).await?;
             all.began_ms = next.began_ms;
-            if next.entities <= FEW {
+            if next.entities <= MAX_CHANGES_BEFORE_SWAP {
                 break;
             }
         }

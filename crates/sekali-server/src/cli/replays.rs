@@ -1,4 +1,4 @@
-//! `sekali replays`: which events are applied or handed on anew, how far that is, and an end to it.
+//! `sekali replays`: lists, pauses, resumes and cancels background replays.
 
 use clap::{Args, Subcommand};
 use sekali::reason::ReplayStatus;
@@ -8,16 +8,15 @@ use super::output::{self, time};
 use super::{ConfigArgs, DONE};
 use crate::run;
 
-/// Look at replays, and pause or cancel them.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Replays {
-    /// List replays, newest first, and how far they are
+    /// List replays with their progress, newest first
     List(ListReplaysArgs),
-    /// Have a replay rest
+    /// Pause a replay
     Pause(ReplayIdArgs),
-    /// Go on with a replay that was paused
+    /// Resume a paused replay
     Resume(ReplayIdArgs),
-    /// End a replay; what was done stays so
+    /// Cancel a replay (events that were already replayed are not rolled back)
     Cancel(ReplayIdArgs),
 }
 
@@ -25,9 +24,9 @@ impl Replays {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         match self {
             Self::List(args) => args.run().await,
-            Self::Pause(one) => one.change(ReplayStatus::Paused).await,
-            Self::Resume(one) => one.change(ReplayStatus::Running).await,
-            Self::Cancel(one) => one.change(ReplayStatus::Cancelled).await,
+            Self::Pause(args) => args.change(ReplayStatus::Paused).await,
+            Self::Resume(args) => args.change(ReplayStatus::Running).await,
+            Self::Cancel(args) => args.change(ReplayStatus::Cancelled).await,
         }
     }
 }
@@ -36,7 +35,7 @@ impl Replays {
 pub(crate) struct ListReplaysArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// How many at most
+    /// Maximum number of replays
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(i64).range(1..=10_000))]
     limit: i64,
     /// Print JSON
@@ -57,15 +56,7 @@ impl ListReplaysArgs {
             return Ok(DONE);
         }
         let head = [
-            "replay",
-            "status",
-            "looked at",
-            "replayed",
-            "passed over",
-            "does",
-            "by",
-            "why",
-            "started",
+            "replay", "status", "progress", "replayed", "skipped", "action", "by", "why", "started",
         ];
         output::table(&head, replays.iter().map(row).collect());
         Ok(DONE)
@@ -73,8 +64,8 @@ impl ListReplaysArgs {
 }
 
 fn row(replay: &ReplayRow) -> Vec<String> {
-    let does = match &replay.destination {
-        Some(to) => format!("hands on to {to}"),
+    let action = match &replay.destination {
+        Some(to) => format!("delivers to {to}"),
         None => "applies".to_owned(),
     };
     vec![
@@ -83,7 +74,7 @@ fn row(replay: &ReplayRow) -> Vec<String> {
         format!("#{} of #{}", replay.next_seq, replay.end_seq),
         replay.replayed.to_string(),
         replay.passed_over.to_string(),
-        does,
+        action,
         replay.started_by.clone(),
         replay.reason.clone(),
         time(replay.started_at),
@@ -94,7 +85,7 @@ fn row(replay: &ReplayRow) -> Vec<String> {
 pub(crate) struct ReplayIdArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// What the replay is called, as `replays list` gives it
+    /// Replay id, from `replays list`
     id: String,
 }
 

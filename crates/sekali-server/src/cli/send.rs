@@ -1,4 +1,4 @@
-//! `sekali send`: signs events like their provider and sends them, also as a provider in trouble does.
+//! `sekali send`: signs and sends events as a provider would, optionally duplicated or shuffled.
 
 use std::iter;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use sekali_verify::{
 };
 
 use super::output;
-use super::traffic::{Figures, SendRate, SendTarget, SignedRequest, progress, send};
+use super::traffic::{SendRate, SendStats, SendTarget, SignedRequest, progress, send};
 use super::{ConfigArgs, DONE, FAILED};
 use crate::config::{files, resolve_secret};
 
@@ -26,100 +26,95 @@ use ids::IdLocation;
 pub(super) use ids::event_id;
 use input::EventInput;
 
-/// Sign events and send them, as a provider would.
 #[derive(Debug, Args)]
 pub(crate) struct Send {
     #[command(flatten)]
     config: ConfigArgs,
-    /// A file of events, one a line (.jsonl) or one in all; `-` sends the lines of standard input as they arrive
+    /// File with a single event, or one event per line (.jsonl). `-` streams lines from standard input
     #[arg(default_value = "-")]
     file: PathBuf,
-    /// Take address, scheme, secret and the place of the id from this source of the config file
+    /// Use the address, scheme, secret and event id location of this configured source
     #[arg(long, value_name = "ID", conflicts_with_all = ["url", "secret", "preset", "settings"], required_unless_present = "url")]
     source: Option<String>,
-    /// Where to send, http://HOST:PORT/PATH or https://…; a redirect is not followed
+    /// URL to send to: http://HOST:PORT/PATH or https://… (redirects are not followed)
     #[arg(long, requires = "secret")]
     url: Option<String>,
-    /// A PEM file with a further authority that may vouch for the server
+    /// PEM file with an additional certificate authority to trust
     #[arg(long, value_name = "FILE", requires = "url")]
     ca_file: Option<PathBuf>,
-    /// The URL as the receiver is known to its sender, where that is signed and differs
+    /// URL to sign, if the signature covers the URL and the public one differs from --url
     #[arg(long, value_name = "URL", requires = "url")]
     public_url: Option<String>,
-    /// Where the secret is: env:NAME or file:PATH, not the secret itself
+    /// Signing secret: env:NAME or file:PATH, never the secret itself
     #[arg(long)]
     secret: Option<String>,
-    /// Sign like this provider; `sekali providers` lists them
+    /// Sign as this provider would (see `sekali providers`)
     #[arg(long, value_name = "NAME", conflicts_with = "scheme")]
     preset: Option<String>,
-    /// A setting of the preset, NAME=VALUE
-    #[arg(long = "setting", value_name = "NAME=VALUE", requires = "preset", value_parser = pair)]
+    /// Setting for the provider's preset (repeatable)
+    #[arg(long = "setting", value_name = "NAME=VALUE", requires = "preset", value_parser = parse_setting)]
     settings: Vec<(String, String)>,
-    /// How to sign, for senders that are no provider's
+    /// Signature scheme to use without a preset
     #[arg(long, default_value = "timestamped", value_parser = clap::builder::PossibleValuesParser::new(Scheme::generic_names()))]
     scheme: String,
-    /// Where the event id is in the body [default: /event_id, or what the source or preset says]
+    /// JSON pointer to the event id in the body [default: from the source or preset, otherwise /event_id]
     #[arg(long, value_name = "POINTER")]
     id: Option<Pointer>,
-    /// The header that repeats the event id; `none` for no header [default: X-Webhook-Id, or what the source or preset says]
+    /// Header to send the event id in, or `none` [default: from the source or preset, otherwise X-Webhook-Id]
     #[arg(long, value_name = "NAME")]
     id_header: Option<String>,
-    /// A further header, NAME:VALUE, such as the event's type
+    /// Additional header, such as the event type (repeatable)
     #[arg(long = "header", value_name = "NAME:VALUE", value_parser = header)]
     headers: Vec<(HeaderName, HeaderValue)>,
-    /// Send each event this many times more
+    /// Number of extra copies to send of each event
     #[arg(long, default_value_t = 0, value_name = "TIMES")]
     duplicates: usize,
-    /// Send in a random order, once the input has ended; the seed makes it the same again
+    /// Read all input, then send it in random order. The same seed gives the same order
     #[arg(long, value_name = "SEED", num_args = 0..=1, default_missing_value = "0")]
     shuffle: Option<u64>,
-    /// How many events a second; as fast as possible without
-    #[arg(long, value_name = "PER_SECOND", value_parser = positive)]
+    /// Events per second [default: unlimited]
+    #[arg(long, value_name = "PER_SECOND", value_parser = parse_rate)]
     rate: Option<f64>,
-    /// How many connections at once
+    /// Number of concurrent connections
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
     /// Print the signed requests as JSON lines instead of sending them
     #[arg(long)]
     print: bool,
-    /// Print the figures as JSON
+    /// Print the statistics as JSON
     #[arg(long)]
     json: bool,
 }
 
-fn positive(text: &str) -> Result<f64, String> {
+fn parse_rate(text: &str) -> Result<f64, String> {
     text.parse()
         .ok()
         .filter(|rate: &f64| rate.is_finite() && *rate > 0.0)
-        .ok_or_else(|| "a rate is above 0".to_owned())
+        .ok_or_else(|| "the rate must be a number above 0".to_owned())
 }
 
-pub(super) fn pair(text: &str) -> Result<(String, String), String> {
-    let pair = text.split_once('=').ok_or("write NAME=VALUE")?;
-    Ok((pair.0.to_owned(), pair.1.to_owned()))
+pub(super) fn parse_setting(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 fn header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
-    let (name, value) = text.split_once(':').ok_or("write NAME:VALUE")?;
+    let (name, value) = text.split_once(':').ok_or("expected NAME:VALUE")?;
     let name = name
         .trim()
         .parse()
-        .map_err(|_| format!("{name} is no header name"))?;
+        .map_err(|_| format!("{name} is not a valid header name"))?;
     let value = HeaderValue::from_str(value.trim());
-    Ok((
-        name,
-        value.map_err(|_| "the value fits into no header".to_owned())?,
-    ))
+    Ok((name, value.map_err(|_| "invalid header value".to_owned())?))
 }
 
-/// Unsigned requests in the order in which they are sent. Each is read when it is asked for.
+/// Unsigned requests in sending order, read lazily.
 type Requests = Box<dyn Iterator<Item = anyhow::Result<Request>> + std::marker::Send>;
 
-/// What signs the events.
 struct Signer {
     verifier: Verifier,
     ids: IdLocation,
-    /// The URL as the receiver knows it, which may be signed.
+    /// The receiver's public URL, which some schemes sign.
     url: String,
 }
 
@@ -137,31 +132,31 @@ impl Send {
                 .sign_request(first.clone(), Clock::System.now_ms())?;
         }
         let (signer, path) = (Arc::new(signer), target.path().to_owned());
-        let sign = move |request: Request| outgoing(&signer, &path, &request);
+        let sign = move |request: Request| sign_now(&signer, &path, &request);
         let bar = progress(len);
         let started = Instant::now();
-        let pace = SendRate {
+        let rate = SendRate {
             concurrency: usize::from(self.concurrency),
             per_second: self.rate,
         };
-        let mut figures = Figures::default();
-        let sent = send(&target, requests, sign, pace, &bar, &mut figures).await;
+        let mut stats = SendStats::default();
+        let sent = send(&target, requests, sign, rate, &bar, &mut stats).await;
         bar.finish_and_clear();
-        // After a faulty line, too, the user needs to know what was sent before it.
-        let count = figures.count();
+        // Print the statistics even after an invalid line, so the user knows what was sent before it.
+        let count = stats.count();
         if count > 0 {
             self.print(
-                &figures,
+                &stats,
                 count,
                 count as f64 / started.elapsed().as_secs_f64(),
             )?;
         }
         sent?;
-        let all_taken = figures
+        let all_accepted = stats
             .answers
             .keys()
             .all(|(status, _)| matches!(status, Some(200..300)));
-        Ok(if all_taken { DONE } else { FAILED })
+        Ok(if all_accepted { DONE } else { FAILED })
     }
 
     fn signer(&self) -> anyhow::Result<(SendTarget, Signer)> {
@@ -170,23 +165,26 @@ impl Send {
             let secret = self.secret.as_deref().unwrap_or_default();
             let (ids, verifier) = match &self.preset {
                 Some(name) => {
-                    let (preset, verifier) = provider(name, &self.settings, secret)?;
-                    let ids = preset.map.event_id.as_ref();
-                    let ids = ids.map_or(&[][..], |ids| ids.places());
-                    (IdLocation::among(ids.iter()), verifier)
+                    let (preset, verifier) = preset_verifier(name, &self.settings, secret)?;
+                    let ids = preset
+                        .map
+                        .event_id
+                        .as_ref()
+                        .map_or(&[][..], |ids| ids.places());
+                    (IdLocation::from_sources(ids.iter()), verifier)
                 }
                 None => {
                     let schemes: Vec<Scheme> =
                         Scheme::generic(&self.scheme).cloned().into_iter().collect();
                     let secret = read_secret(secret)?;
                     let verifier = Verifier::new(&schemes, &[secret], Settings::default(), WINDOW)?;
-                    (IdLocation::usual()?, verifier)
+                    (IdLocation::generic()?, verifier)
                 }
             };
             let roots = self.ca_file.as_deref().map(|path| {
                 files::read(path).with_context(|| format!("could not read {}", path.display()))
             });
-            let target = SendTarget::trusting(&url, roots.transpose()?.as_deref())?;
+            let target = SendTarget::with_roots(&url, roots.transpose()?.as_deref())?;
             let url = self.public_url.clone().unwrap_or(url);
             return Ok((target, Signer { verifier, ids, url }));
         };
@@ -209,7 +207,7 @@ impl Send {
         let target = SendTarget::parse(&address)?;
         let signer = Signer {
             verifier: verifier.clone(),
-            ids: IdLocation::among(source.mapping.all_id_places()),
+            ids: IdLocation::from_sources(source.mapping.all_id_places()),
             url: source.public_url.clone().unwrap_or(address),
         };
         Ok((target, signer))
@@ -219,7 +217,7 @@ impl Send {
     fn requests(&self, signer: &Signer) -> anyhow::Result<(Requests, Option<usize>)> {
         let ids = signer
             .ids
-            .unless(self.id_header.as_deref(), self.id.as_ref())?;
+            .with_overrides(self.id_header.as_deref(), self.id.as_ref())?;
         let (url, extra_headers) = (signer.url.clone(), self.headers.clone());
         let prepare = move |body: Bytes| {
             let mut headers = HeaderMap::new();
@@ -228,7 +226,7 @@ impl Send {
                 HeaderValue::from_static("application/json"),
             );
             if let Some(name) = &ids.header {
-                headers.insert(name, HeaderValue::from_str(&ids.of(&body)?)?);
+                headers.insert(name, HeaderValue::from_str(&ids.id_for(&body)?)?);
             }
             for (name, value) in &extra_headers {
                 headers.insert(name, value.clone());
@@ -259,9 +257,9 @@ impl Send {
         Ok((Box::new(requests), len))
     }
 
-    fn print(&self, figures: &Figures, count: usize, per_second: f64) -> anyhow::Result<()> {
-        let [median, p99, longest] = figures.times().map(|time| time.as_secs_f64() * 1000.0);
-        let answers = figures.answers.iter();
+    fn print(&self, stats: &SendStats, count: usize, per_second: f64) -> anyhow::Result<()> {
+        let [median, p99, longest] = stats.times().map(|time| time.as_secs_f64() * 1000.0);
+        let answers = stats.answers.iter();
         if self.json {
             let answers: Vec<_> = answers
                 .map(|((status, outcome), count)| serde_json::json!({ "status": status, "outcome": outcome, "count": count }))
@@ -280,33 +278,33 @@ impl Send {
         });
         output::table(&["status", "outcome", "count"], rows.collect());
         output::line(&format!(
-            "\n{count} sent, {per_second:.0} a second; answers took {median:.1} ms (median), {p99:.1} ms (99 %), {longest:.1} ms (longest)"
+            "\n{count} sent, {per_second:.0} per second; latency {median:.1} ms (median), {p99:.1} ms (p99), {longest:.1} ms (max)"
         ));
-        if figures
+        if stats
             .answers
             .iter()
             .any(|((_, outcome), _)| outcome == "rejected_signature")
         {
-            output::line("`sekali verify --rejected` tells why a signature was refused.");
+            output::line("Run `sekali verify --rejected` to see why a signature was rejected.");
         }
         Ok(())
     }
 }
 
-/// A sender needs no window: nothing is held against it.
+/// A placeholder: `Verifier` requires a window, but signing does not use it.
 const WINDOW: Window = Window {
     past_ms: 300_000,
     future_ms: 300_000,
 };
 
-/// Makes what signs like a provider.
-pub(super) fn provider(
+/// Finds a preset and creates a verifier that signs with its schemes.
+pub(super) fn preset_verifier(
     name: &str,
     settings: &[(String, String)],
     secret: &str,
 ) -> anyhow::Result<(&'static Preset, Verifier)> {
     let preset = Preset::find(name)
-        .with_context(|| format!("the preset {name} is unknown; `sekali providers` lists all"))?;
+        .with_context(|| format!("the preset {name} is unknown; see `sekali providers`"))?;
     let mut all = preset.defaults();
     for (name, value) in settings {
         all.insert(name, value);
@@ -316,7 +314,7 @@ pub(super) fn provider(
     Ok((preset, verifier))
 }
 
-/// Makes what signs with the scheme `timestamped`.
+/// Creates a verifier that signs with the `timestamped` scheme.
 pub(super) fn standard_verifier(secret: &str) -> anyhow::Result<Verifier> {
     let secret = Secret::new(secret)?;
     Ok(Verifier::new(
@@ -327,14 +325,14 @@ pub(super) fn standard_verifier(secret: &str) -> anyhow::Result<Verifier> {
     )?)
 }
 
-/// Signs a request now, for the path that it is sent to.
-fn outgoing(signer: &Signer, path: &str, request: &Request) -> SignedRequest {
-    // The first one was signed before anything was sent, so that these can be.
+/// Signs a request with the current time.
+fn sign_now(signer: &Signer, path: &str, request: &Request) -> SignedRequest {
+    // Signing is expected to succeed, because `run` tried it on the first request.
     let signed = signer
         .verifier
         .sign_request(request.clone(), Clock::System.now_ms())
         .unwrap_or_else(|_| request.clone());
-    // What the provider adds to the URL: a token in the query or behind the path.
+    // Some schemes append a token to the URL's path or query.
     let added = signed.url.strip_prefix(&signer.url).unwrap_or_default();
     SignedRequest {
         path: (!added.is_empty()).then(|| format!("{path}{added}")),

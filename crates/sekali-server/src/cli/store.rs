@@ -1,4 +1,4 @@
-//! `sekali check`, `migrate` and `prune`: the commands about the configuration and the database as a whole.
+//! `sekali check`, `migrate` and `prune`: commands that work on the whole configuration or database.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,20 +16,21 @@ use super::{ConfigArgs, DONE, output};
 use crate::config::{Config, LockConfig};
 use crate::{run, telemetry};
 
-/// Tells whether a configuration can be used: sources, secrets, and the effects against the database.
+/// Validates a configuration: its sources, its secrets, and its effects against the database.
 ///
-/// Nothing is changed: a database that is not there yet is tried out in the temporary folder.
+/// Changes nothing. If the SQLite file does not exist yet, a temporary database is used instead.
 pub(crate) async fn check(mut config: Config, is_strict: bool) -> anyhow::Result<u8> {
     let sources = config.sources()?;
     let destinations = destinations(&config, &sources)?;
     check_server(&config).await?;
     let database = config.database()?;
-    let trial = tempfile::tempdir().context("could not create a folder to try the database in")?;
+    let scratch =
+        tempfile::tempdir().context("could not create a folder for the temporary database")?;
     let is_new = matches!(&database, Database::Sqlite(path) if !path.exists());
     let store = if is_new {
         config.store.url = Some(format!(
             "sqlite:{}",
-            trial.path().join("trial.db").display()
+            scratch.path().join("trial.db").display()
         ));
         run::make_store(&config, false).await?
     } else {
@@ -41,24 +42,24 @@ pub(crate) async fn check(mut config: Config, is_strict: bool) -> anyhow::Result
     };
     report.warn(store.warnings().to_vec());
     let retired = check_retired(&store, &sources, &destinations, &config.retired).await;
-    // A database that is to be brought up to date first cannot say.
+    // Ignore other errors: a database that still needs migrating cannot run this query.
     if let Err(error @ Error::Config { .. }) = retired {
         return Err(config.placed(error).into());
     }
-    // In a database that was made for this check the statements have been run.
+    // The setup SQL has already run in the temporary database.
     let setup = config.setup()?.filter(|_| !is_new);
     report.warn(check_effects(&config, &store, &sources, setup).await?);
     for source in sources.iter() {
-        describe(source);
+        print_source(source);
         if config.server.public_url.is_none() && source.public_url.is_none() && source.signs_url() {
             output::line(
-                "  its signatures cover the URL, which is taken from what the request says: set public_url",
+                "  its signatures cover the URL, which is currently inferred from each request: set public_url",
             );
         }
     }
     for Destination { id, .. } in destinations {
         output::line(&format!(
-            "destination {id}: set up; this check does not ask it"
+            "destination {id}: configured (connection not tested)"
         ));
     }
     report.warn(config.warnings(&sources));
@@ -66,10 +67,10 @@ pub(crate) async fn check(mut config: Config, is_strict: bool) -> anyhow::Result
     if let Some(max_packet) = store.max_packet() {
         report.warn(config.oversized_bodies(&sources, max_packet));
     }
-    let state = if is_new { "will be made" } else { "reached" };
+    let state = if is_new { "will be created" } else { "reached" };
     output::line(&format!("database {database}: {state}"));
     if config.lock.is_some() {
-        output::line("lock in Redis: set up; that Redis is away never fails a delivery");
+        output::line("lock in Redis: configured; a Redis outage never fails a delivery");
     }
     if is_strict {
         report.require_accepted()?;
@@ -119,7 +120,7 @@ impl Report<'_> {
 /// Checks whatever else would keep `serve` from starting.
 async fn check_server(config: &Config) -> anyhow::Result<()> {
     telemetry::log_filter(&config.log)?;
-    // What is wrong with its settings; that Redis is away is no error.
+    // Validates only the settings. An unreachable Redis is not an error.
     config.lock.as_ref().map(LockConfig::start).transpose()?;
     config
         .trace
@@ -131,13 +132,13 @@ async fn check_server(config: &Config) -> anyhow::Result<()> {
     config.tls()?;
     for address in run::Listeners::in_use(config).await? {
         output::line(&format!(
-            "{address} is in use: by this receiver if it runs, else `serve` cannot start"
+            "{address} is in use; unless this receiver is already running there, `serve` will not start"
         ));
     }
     Ok(())
 }
 
-/// Holds the effects of all sources against the tables, as the set-up statements would leave these.
+/// Checks all effects against the tables as they would be after the setup SQL has run.
 async fn check_effects(
     config: &Config,
     store: &Store,
@@ -152,14 +153,13 @@ async fn check_effects(
     let all = checks(setup.map(|sql| Setup { sql }));
     let mut tries_setup = all.tries_setup();
     let mut checked = store.write(all.with_codes()).await;
-    let is_in_vain = |error: &Error| run::is_forbidden(error) || run::is_interrupted(error);
-    if tries_setup && checked.as_ref().is_err_and(is_in_vain) {
-        // Without the right `serve` goes on as well, and it takes the time that they need.
+    let is_inconclusive = |error: &Error| run::is_forbidden(error) || run::is_interrupted(error);
+    if tries_setup && checked.as_ref().is_err_and(is_inconclusive) {
+        // Neither error stops `serve`: it continues without the privilege, and lets slow setup SQL finish.
         tries_setup = false;
         checked = store.write(checks(None).with_codes()).await;
     }
-    let checked = checked.map_err(|error| config.placed(error));
-    let warnings = match checked {
+    let warnings = match checked.map_err(|error| config.placed(error)) {
         Err(
             error @ Error::Store {
                 step: Setup::STEP, ..
@@ -168,8 +168,9 @@ async fn check_effects(
             return Err(config.setup_failed(error));
         }
         checked if has_setup && !tries_setup => {
-            output::line("store.setup: read, but not tried out; `sekali migrate` runs it");
-            checked.context("if `store.setup` makes what is missing: `sekali migrate` runs it")?
+            output::line("store.setup: read, but not tested; `sekali migrate` runs it");
+            checked
+                .context("if `store.setup` creates what is missing, run `sekali migrate` first")?
         }
         checked => checked?,
     };
@@ -185,7 +186,7 @@ async fn check_effects(
     Ok(named.collect())
 }
 
-/// Checks where events are handed on to.
+/// Builds the destinations and checks the sources' references to them.
 fn destinations(config: &Config, sources: &Sources) -> anyhow::Result<Vec<Destination>> {
     let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
     let destinations = config.destinations(&forwarder)?;
@@ -195,7 +196,7 @@ fn destinations(config: &Config, sources: &Sources) -> anyhow::Result<Vec<Destin
     Ok(destinations)
 }
 
-fn describe(source: &Source) {
+fn print_source(source: &Source) {
     let id = &source.id;
     let effects = match source.effects.len() {
         1 => "1 effect".to_owned(),
@@ -223,7 +224,7 @@ fn describe(source: &Source) {
     ));
 }
 
-/// Brings the database up to date and runs the set-up statements.
+/// Migrates the database and runs the setup SQL.
 pub(crate) async fn migrate(config: Config) -> anyhow::Result<u8> {
     let store = run::make_store(&config, false).await?;
     for warning in store.warnings() {
@@ -233,7 +234,7 @@ pub(crate) async fn migrate(config: Config) -> anyhow::Result<u8> {
     Ok(DONE)
 }
 
-/// Remove what has outlived its retention, in small steps beside a running server.
+/// Arguments of `prune`, which deletes in small batches so that the server can keep running.
 #[derive(Debug, Args)]
 pub(crate) struct PruneArgs {
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `sekali token`: who may look at the console and the API, and who may change something there.
+//! `sekali token`: manages access tokens for the console and the API.
 
 use clap::{Args, Subcommand};
 use sekali::reason::Role;
@@ -10,14 +10,13 @@ use super::{ConfigArgs, DONE};
 use crate::admin::make_token;
 use crate::run;
 
-/// Say who may use the console and the API.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Make a token, and print it once
+    /// Create a token and print it (it is shown only once)
     Create(Create),
-    /// List the tokens, without their secrets
+    /// List tokens, without their secrets
     List(ListTokensArgs),
-    /// Take a token back; its sessions end at once
+    /// Revoke a token and end its sessions immediately
     Revoke(Revoke),
 }
 
@@ -35,23 +34,23 @@ impl TokenCommand {
 pub(crate) struct Create {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Whose it is, as the record will say
+    /// Name of the token's owner, shown in the audit log
     name: String,
-    /// What he may do: viewer looks, operator also gives events another try
+    /// Role: viewer (read-only) or operator (can also make changes, such as retrying events)
     #[arg(long, default_value = "viewer", value_parser = parse_role)]
     role: Role,
-    /// For how long it is good, such as 90d [default: until it is revoked]
+    /// How long the token is valid, such as 90d [default: until revoked]
     #[arg(long = "for", value_name = "SPAN", value_parser = parse_span)]
     good_for: Option<Span>,
 }
 
 fn parse_role(text: &str) -> Result<Role, String> {
-    Role::from_code(text).ok_or_else(|| "there are viewer and operator".to_owned())
+    Role::from_code(text).ok_or_else(|| "expected viewer or operator".to_owned())
 }
 
 fn parse_span(text: &str) -> Result<Span, String> {
     text.parse()
-        .map_err(|_| "write it like 12h or 90d".to_owned())
+        .map_err(|_| "expected a duration, such as 12h or 90d".to_owned())
 }
 
 impl Create {
@@ -61,7 +60,7 @@ impl Create {
         let (id, secret) = make_token(&store, &self.name, self.role, good_for).await?;
         output::line(&secret);
         output::note(&format!(
-            "this is the only time that it is shown; it is known as {id}"
+            "save this token now, it will not be shown again; its id is {id}"
         ));
         Ok(DONE)
     }
@@ -94,7 +93,7 @@ impl ListTokensArgs {
             ]
         };
         output::table(
-            &["token", "name", "role", "made", "ends"],
+            &["token", "name", "role", "created", "expires"],
             tokens.iter().map(row).collect(),
         );
         Ok(DONE)
@@ -105,7 +104,7 @@ impl ListTokensArgs {
 pub(crate) struct Revoke {
     #[command(flatten)]
     config: ConfigArgs,
-    /// What the token is known as, as `token list` gives it
+    /// Token id, from `token list`
     id: String,
 }
 
@@ -114,10 +113,7 @@ impl Revoke {
         let store = run::open_store(&self.config.load()?).await?;
         let id = self.id.clone();
         store.write(RevokeToken { id }).await?;
-        output::line(&format!(
-            "the token {} is good for nothing any more",
-            self.id
-        ));
+        output::line(&format!("the token {} was revoked", self.id));
         Ok(DONE)
     }
 }

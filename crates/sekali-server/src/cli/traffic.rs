@@ -1,4 +1,4 @@
-//! Sending webhooks: keep-alive connections, a rate, and figures at the end.
+//! The HTTP client for `send`, `demo` and `doctor`: keep-alive connections, a rate limit and statistics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +18,11 @@ use tokio::sync::{Mutex, mpsc};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-/// How long an answer may take.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// How much of an answer is read.
-const MAX_ANSWER: usize = 64 * 1024;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_ANSWER_BYTES: usize = 64 * 1024;
 /// If the next request takes longer than this to read, the input has paused.
 const INPUT_PAUSE: Duration = Duration::from_millis(2);
-/// How many leading bits of an answer time are kept. Percentiles are then right within 0.1 %.
+/// How many leading bits of a latency are kept. Percentiles are then accurate to 0.1 %.
 const TIME_BITS: u32 = 11;
 
 /// Where webhooks are sent.
@@ -32,40 +30,42 @@ const TIME_BITS: u32 = 11;
 pub(crate) struct SendTarget {
     /// The address to connect to.
     authority: String,
-    /// What the header says.
+    /// The value of the `Host` header.
     host: String,
     path: String,
-    /// The name that the certificate has to have, and who vouches for it; none without TLS.
+    /// The name expected in the certificate, and the connector that verifies it. `None` without TLS.
     tls: Option<(ServerName<'static>, TlsConnector)>,
 }
 
 impl SendTarget {
-    /// Gives the path and query that is sent to.
+    /// Returns the path and query.
     pub(crate) fn path(&self) -> &str {
         &self.path
     }
 
     pub(crate) fn parse(url: &str) -> anyhow::Result<Self> {
-        Self::trusting(url, None)
+        Self::with_roots(url, None)
     }
 
-    /// Reads a URL whose server may also prove itself by an authority of a PEM file.
-    pub(crate) fn trusting(url: &str, further_roots: Option<&[u8]>) -> anyhow::Result<Self> {
-        let uri: Uri = url.parse().with_context(|| format!("{url} is no URL"))?;
+    /// Parses a URL. `extra_roots` holds additional certificate authorities to trust, as PEM.
+    pub(crate) fn with_roots(url: &str, extra_roots: Option<&[u8]>) -> anyhow::Result<Self> {
+        let uri: Uri = url
+            .parse()
+            .with_context(|| format!("{url} is not a valid URL"))?;
         let host = uri.host().context("the URL has no host")?.to_owned();
-        let (usual_port, tls) = match uri.scheme_str() {
+        let (default_port, tls) = match uri.scheme_str() {
             Some("http") => (80, None),
             Some("https") => {
                 let bare = host.trim_matches(['[', ']']).to_owned();
                 let name = ServerName::try_from(bare).context("the URL has no host")?;
-                let connector = tls_connector(further_roots).map_err(anyhow::Error::msg)?;
+                let connector = tls_connector(extra_roots).map_err(anyhow::Error::msg)?;
                 (443, Some((name, connector)))
             }
-            _ => bail!("{url}: write http:// or https://"),
+            _ => bail!("{url}: the URL must start with http:// or https://"),
         };
-        let port = uri.port_u16().unwrap_or(usual_port);
+        let port = uri.port_u16().unwrap_or(default_port);
         let authority = format!("{host}:{port}");
-        let host = if port == usual_port {
+        let host = if port == default_port {
             host
         } else {
             authority.clone()
@@ -88,33 +88,33 @@ impl SendTarget {
 pub(crate) struct SignedRequest {
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
-    /// The path and query, where it is not the target's.
+    /// Overrides the target's path and query.
     pub(crate) path: Option<String>,
-    /// What it is, for the figures.
+    /// A label that groups replies in reports.
     pub(crate) kind: &'static str,
 }
 
-/// What came back.
+/// The result of sending one request.
 #[derive(Clone, Debug)]
 pub(crate) struct SendReply {
     pub(crate) kind: &'static str,
-    /// `None` where there was no answer.
+    /// `None` if there was no answer.
     pub(crate) status: Option<u16>,
-    /// The outcome that a Sekali answer names.
+    /// The `outcome` field of the answer, `-` if it has none, or the error if there was no answer.
     pub(crate) outcome: String,
     pub(crate) took: Duration,
 }
 
-/// How requests are sent.
+/// Limits on concurrency and rate.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SendRate {
-    /// Connections at once.
+    /// The number of concurrent connections.
     pub(crate) concurrency: usize,
-    /// Requests a second in all; as fast as possible without.
+    /// Requests per second across all connections. `None` is unlimited.
     pub(crate) per_second: Option<f64>,
 }
 
-/// Sends requests in their order over some connections, and adds what came back to `replies`.
+/// Sends requests in order over concurrent connections, and adds the results to `replies`.
 ///
 /// `requests` may block, and is read ahead by one request per connection. Its first error is returned once all earlier
 /// requests are answered. `sign` runs right before a request is sent, because a signed time must be fresh.
@@ -122,20 +122,20 @@ pub(crate) async fn send<T: Send + 'static>(
     target: &SendTarget,
     requests: impl Iterator<Item = anyhow::Result<T>> + Send + 'static,
     sign: impl Fn(T) -> SignedRequest + Clone + Send + 'static,
-    pace: SendRate,
+    rate: SendRate,
     progress: &ProgressBar,
     replies: &mut (impl Extend<SendReply> + Default + Send + 'static),
 ) -> anyhow::Result<()> {
-    let concurrency = pace.concurrency.max(1);
+    let concurrency = rate.concurrency.max(1);
     let (sender, queue) = mpsc::channel(concurrency);
-    let reader = tokio::task::spawn_blocking(move || feed(requests, pace.per_second, &sender));
+    let reader = tokio::task::spawn_blocking(move || feed(requests, rate.per_second, &sender));
     let queue = Arc::new(Mutex::new(queue));
     let collected = Arc::new(Mutex::new(std::mem::take(replies)));
-    let mut lanes = tokio::task::JoinSet::new();
+    let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..concurrency {
         let (target, sign, progress) = (target.clone(), sign.clone(), progress.clone());
         let (queue, collected) = (queue.clone(), collected.clone());
-        lanes.spawn(async move {
+        tasks.spawn(async move {
             let mut connection = None;
             loop {
                 let Some(request) = queue.lock().await.recv().await else {
@@ -148,8 +148,8 @@ pub(crate) async fn send<T: Send + 'static>(
             }
         });
     }
-    while let Some(lane) = lanes.join_next().await {
-        lane.context("a connection's task failed")?;
+    while let Some(task) = tasks.join_next().await {
+        task.context("a connection's task failed")?;
     }
     *replies = std::mem::take(&mut *collected.lock().await);
     reader.await.context("the task that reads events failed")?
@@ -162,12 +162,12 @@ fn feed<T>(
     queue: &mpsc::Sender<T>,
 ) -> anyhow::Result<()> {
     let mut due = Instant::now();
-    let mut asked_at = due;
+    let mut read_started = due;
     for request in requests {
         let request = request?;
         if let Some(per_second) = per_second {
             let now = Instant::now();
-            if now - asked_at > INPUT_PAUSE {
+            if now - read_started > INPUT_PAUSE {
                 due = due.max(now);
             }
             std::thread::sleep(due.saturating_duration_since(now));
@@ -176,7 +176,7 @@ fn feed<T>(
         if queue.blocking_send(request).is_err() {
             break;
         }
-        asked_at = Instant::now();
+        read_started = Instant::now();
     }
     Ok(())
 }
@@ -189,7 +189,8 @@ async fn send_one(
     request: &SignedRequest,
 ) -> SendReply {
     let started = Instant::now();
-    let exchange = tokio::time::timeout(ANSWER_WITHIN, exchange(connection, target, request)).await;
+    let exchange =
+        tokio::time::timeout(ANSWER_TIMEOUT, exchange(connection, target, request)).await;
     let (status, outcome) = match exchange {
         Ok(Ok((status, outcome))) => (Some(status), outcome),
         Ok(Err(error)) => {
@@ -214,7 +215,7 @@ async fn exchange(
     target: &SendTarget,
     request: &SignedRequest,
 ) -> anyhow::Result<(u16, String)> {
-    // A connection that the server closed in between is opened again; the request was not read then.
+    // Reconnect if the server closed the idle connection. This request has not been sent yet.
     let is_usable = match connection.as_mut() {
         Some(open) => open.ready().await.is_ok(),
         None => false,
@@ -240,7 +241,7 @@ async fn exchange(
     }
     let response = open.send_request(message).await?;
     let status = response.status().as_u16();
-    let body = Limited::new(response.into_body(), MAX_ANSWER)
+    let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES)
         .collect()
         .await
         .map_err(|error| anyhow::anyhow!(error))?;
@@ -271,7 +272,7 @@ async fn open(
     Ok(sender)
 }
 
-/// Draws progress on a terminal, and nothing elsewhere.
+/// Creates a progress bar, which is drawn only on a terminal.
 pub(crate) fn progress(len: Option<usize>) -> ProgressBar {
     let (bar, template) = match len {
         Some(len) => (
@@ -286,23 +287,23 @@ pub(crate) fn progress(len: Option<usize>) -> ProgressBar {
     bar
 }
 
-/// Figures over what came back. Their size does not grow with the number of replies.
+/// Statistics about replies. Memory use does not grow with the number of replies.
 #[derive(Default)]
-pub(crate) struct Figures {
-    /// How often each status and outcome came.
+pub(crate) struct SendStats {
+    /// The number of replies for each status and outcome.
     pub(crate) answers: BTreeMap<(Option<u16>, String), usize>,
-    /// How many answers took each time, in microseconds rounded down to [`TIME_BITS`].
+    /// The number of replies for each latency, in microseconds rounded down to [`TIME_BITS`] bits.
     histogram: BTreeMap<u64, usize>,
     longest: Duration,
 }
 
-impl Figures {
+impl SendStats {
     /// Returns how many requests were sent.
     pub(crate) fn count(&self) -> usize {
         self.answers.values().sum()
     }
 
-    /// Returns the median, the 99th percentile and the longest answer time.
+    /// Returns the median, 99th percentile and maximum latency.
     pub(crate) fn times(&self) -> [Duration; 3] {
         let percentile = |percent: usize| {
             let rank = self.count() * percent / 100;
@@ -317,7 +318,7 @@ impl Figures {
     }
 }
 
-impl Extend<SendReply> for Figures {
+impl Extend<SendReply> for SendStats {
     fn extend<I: IntoIterator<Item = SendReply>>(&mut self, replies: I) {
         for reply in replies {
             let micros = reply.took.as_micros() as u64;
@@ -340,16 +341,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_do_not_need_every_time() {
-        let mut figures = Figures::default();
-        figures.extend((0..=100_000).map(|micros| SendReply {
+    fn percentiles_are_accurate_with_bounded_memory() {
+        let mut stats = SendStats::default();
+        stats.extend((0..=100_000).map(|micros| SendReply {
             kind: "sent",
             status: Some(202),
             outcome: String::new(),
             took: Duration::from_micros(micros),
         }));
-        assert!(figures.histogram.len() < 10_000);
-        for (time, exact) in figures.times().iter().zip([50_000, 99_000, 100_000]) {
+        assert!(stats.histogram.len() < 10_000);
+        for (time, exact) in stats.times().iter().zip([50_000, 99_000, 100_000]) {
             assert!(time.as_micros().abs_diff(exact) <= exact / 1000, "{time:?}");
         }
     }

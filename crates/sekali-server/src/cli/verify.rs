@@ -1,4 +1,4 @@
-//! `sekali verify`: why does this captured request not verify?
+//! `sekali verify`: verifies a captured request and explains any failure. Never prints the correct signature.
 
 use std::path::{Path, PathBuf};
 
@@ -14,50 +14,46 @@ use sekali_verify::{
 };
 use serde_json::json;
 
-use super::capture::{self, Captured};
+use super::capture::{self, CapturedRequest};
 use super::{ConfigArgs, DONE, FAILED, output};
 use crate::config::{Config, files, resolve_secret};
 use crate::run;
 
-/// Tell whether a captured request verifies, and if not, why.
-///
-/// The request is a file with raw HTTP, what `curl -v` prints, a HAR file or JSON with url, headers and body; or one that the
-/// source kept (`keep_rejected`). The right signature is never shown.
 #[derive(Debug, Args)]
 pub(crate) struct Verify {
     #[command(flatten)]
     config: ConfigArgs,
-    /// The file with the captured request; `-` for standard input
+    /// File with the captured request, or `-` for standard input
     #[arg(required_unless_present_any = ["rejected", "list"])]
     file: Option<PathBuf>,
-    /// Take the body from this file
+    /// Read the body from this file
     #[arg(long, value_name = "FILE")]
     body: Option<PathBuf>,
-    /// Hold it against this source of the config file
+    /// Verify with the scheme and secrets of this configured source
     #[arg(long, value_name = "ID", required_unless_present_any = ["preset", "rejected", "list"])]
     source: Option<String>,
-    /// Hold it against this provider
+    /// Verify with this provider's scheme
     #[arg(long, value_name = "NAME", conflicts_with = "source")]
     preset: Option<String>,
-    /// The secret, env:NAME or file:PATH
+    /// Secret for --preset: env:NAME or file:PATH
     #[arg(long, requires = "preset")]
     secret: Option<String>,
-    /// A setting of the preset, NAME=VALUE
-    #[arg(long = "setting", value_name = "NAME=VALUE", requires = "preset", value_parser = super::send::pair)]
+    /// Setting for the provider's preset (repeatable)
+    #[arg(long = "setting", value_name = "NAME=VALUE", requires = "preset", value_parser = super::send::parse_setting)]
     settings: Vec<(String, String)>,
-    /// The file that the key's address answers, a certificate or a key set
+    /// Certificate or key set, as downloaded from the provider's key URL
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// The URL that the sender called
+    /// URL that the sender called
     #[arg(long)]
     url: Option<String>,
-    /// The time of receipt, RFC 3339 [default: now, or when a kept request arrived]
+    /// When the request was received, in RFC 3339 [default: now, or the arrival time with --rejected]
     #[arg(long, value_name = "TIME")]
     at: Option<jiff::Timestamp>,
-    /// Take a request that was kept, the newest or the one with this number
+    /// Verify a stored rejected request: the one with this id, or the newest
     #[arg(long, value_name = "ID", num_args = 0..=1, default_missing_value = "0", conflicts_with = "file")]
     rejected: Option<i64>,
-    /// List the requests that were kept
+    /// List stored rejected requests (see `keep_rejected`)
     #[arg(long, conflicts_with_all = ["file", "rejected"])]
     list: bool,
     /// Print JSON
@@ -65,8 +61,8 @@ pub(crate) struct Verify {
     json: bool,
 }
 
-/// What a request is held against.
-struct Against {
+/// The schemes, secrets and settings that a request is verified with.
+struct VerificationSetup {
     schemes: Vec<Scheme>,
     secrets: Vec<Secret>,
     others: Vec<(String, Secret)>,
@@ -75,7 +71,7 @@ struct Against {
     public_url: Option<String>,
 }
 
-/// The one key document of a file.
+/// The contents of `--key`, returned for every key lookup.
 struct KeyFile(Option<Bytes>);
 
 impl KeyDocuments for KeyFile {
@@ -87,27 +83,27 @@ impl KeyDocuments for KeyFile {
 impl Verify {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         if self.list {
-            return self.list_kept().await;
+            return self.list_rejected().await;
         }
         let mut at_ms = self.at.map(jiff::Timestamp::as_millisecond);
         let (mut captured, source) = match &self.file {
             Some(file) => (capture::parse(&read(file)?)?, self.source.clone()),
             None => {
-                let row = self.kept().await?;
+                let row = self.find_rejected().await?;
                 at_ms = at_ms.or(Some(row.at_ms));
                 let source = self.source.clone().unwrap_or_else(|| row.source.clone());
-                (of_row(row)?, Some(source))
+                (captured_from_row(row)?, Some(source))
             }
         };
         if let Some(file) = &self.body {
             captured.body = read(file)?.into();
         }
-        let against = match (&self.preset, source) {
-            (Some(preset), _) => self.against_preset(preset)?,
-            (None, Some(source)) => against_source(&self.config.load()?, &source)?,
-            (None, None) => bail!("name a source or a preset"),
+        let setup = match (&self.preset, source) {
+            (Some(preset), _) => self.preset_setup(preset)?,
+            (None, Some(source)) => source_setup(&self.config.load()?, &source)?,
+            (None, None) => bail!("pass --source or --preset"),
         };
-        let diagnosis = self.diagnose(&captured, &against, at_ms)?;
+        let diagnosis = self.diagnose(&captured, &setup, at_ms)?;
         self.print(&diagnosis)?;
         Ok(if diagnosis.code == "verified" {
             DONE
@@ -118,12 +114,12 @@ impl Verify {
 
     fn diagnose(
         &self,
-        captured: &Captured,
-        against: &Against,
+        captured: &CapturedRequest,
+        setup: &VerificationSetup,
         at_ms: Option<i64>,
     ) -> anyhow::Result<Diagnosis> {
         let key = self.key.as_deref().map(read).transpose()?;
-        let url = self.url(captured, against);
+        let url = self.url(captured, setup);
         let request = Request {
             method: &captured.method,
             url: &url,
@@ -132,11 +128,11 @@ impl Verify {
             body: &captured.body,
         };
         let suspect = Suspect {
-            schemes: &against.schemes,
-            secrets: &against.secrets,
-            others: &against.others,
-            settings: &against.settings,
-            window: against.window,
+            schemes: &setup.schemes,
+            secrets: &setup.secrets,
+            others: &setup.others,
+            settings: &setup.settings,
+            window: setup.window,
         };
         let now_ms = at_ms.unwrap_or_else(|| Clock::System.now_ms());
         Ok(diagnose(
@@ -147,24 +143,24 @@ impl Verify {
         ))
     }
 
-    fn url(&self, captured: &Captured, against: &Against) -> String {
-        if let Some(url) = self.url.as_ref().or(against.public_url.as_ref()) {
+    fn url(&self, captured: &CapturedRequest, setup: &VerificationSetup) -> String {
+        if let Some(url) = self.url.as_ref().or(setup.public_url.as_ref()) {
             return url.clone();
         }
         if captured.url.contains("://") {
             return captured.url.clone();
         }
-        let host = captured.headers.get(http::header::HOST);
-        let host = host
+        let host = captured
+            .headers
+            .get(http::header::HOST)
             .and_then(|host| host.to_str().ok())
             .unwrap_or("localhost");
         format!("http://{host}{}", captured.url)
     }
 
-    fn against_preset(&self, name: &str) -> anyhow::Result<Against> {
-        let preset = Preset::find(name).with_context(|| {
-            format!("the preset {name} is unknown; `sekali providers` lists all")
-        })?;
+    fn preset_setup(&self, name: &str) -> anyhow::Result<VerificationSetup> {
+        let preset = Preset::find(name)
+            .with_context(|| format!("the preset {name} is unknown; see `sekali providers`"))?;
         let mut settings = preset.defaults();
         for (name, value) in &self.settings {
             settings.insert(name, value);
@@ -174,7 +170,7 @@ impl Verify {
                 resolve_secret(from, Path::new("")).map_err(|problem| anyhow::anyhow!(problem))?;
             anyhow::Ok(Secret::new(bytes)?)
         });
-        Ok(Against {
+        Ok(VerificationSetup {
             schemes: preset.schemes.clone(),
             secrets: secret.transpose()?.into_iter().collect(),
             others: Vec::new(),
@@ -184,7 +180,7 @@ impl Verify {
         })
     }
 
-    async fn kept(&self) -> anyhow::Result<RejectedRow> {
+    async fn find_rejected(&self) -> anyhow::Result<RejectedRow> {
         let store = run::open_store(&self.config.load()?).await?;
         let found = match self.rejected {
             Some(id) if id > 0 => store.read(FindRejected { id }).await?,
@@ -200,11 +196,11 @@ impl Verify {
             }
         };
         let name = self.rejected.unwrap_or_default().to_string();
-        let what = "kept request (a source with keep_rejected keeps those it refuses)";
+        let what = "rejected request (only sources with keep_rejected store them)";
         found.ok_or_else(|| sekali::Error::NotFound { what, name }.into())
     }
 
-    async fn list_kept(&self) -> anyhow::Result<u8> {
+    async fn list_rejected(&self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         let list = ListRejected {
             source: self.source.clone(),
@@ -252,23 +248,23 @@ impl Verify {
         }
         if diagnosis.code != "verified" && diagnosis.findings.is_empty() {
             output::line(
-                "  none of the usual reasons explains it: compare the secret with the provider's, character by character",
+                "  no common cause found; compare the secret with the provider's, character by character",
             );
         }
         Ok(())
     }
 }
 
-fn against_source(config: &Config, id: &str) -> anyhow::Result<Against> {
+fn source_setup(config: &Config, id: &str) -> anyhow::Result<VerificationSetup> {
     let sources = config.sources()?;
     let name = id.to_owned();
     let source = sources.get(id).ok_or(sekali::Error::NotFound {
         what: "source",
         name,
     })?;
-    let verifier = source
-        .verifier()
-        .with_context(|| format!("source {id} is not signed: everything is let through"))?;
+    let verifier = source.verifier().with_context(|| {
+        format!("source {id} is not signed, so there is no signature to verify")
+    })?;
     let others = sources
         .iter()
         .filter(|other| *other.id != *id)
@@ -279,7 +275,7 @@ fn against_source(config: &Config, id: &str) -> anyhow::Result<Against> {
                 .flat_map(sekali_verify::Verifier::secrets)
                 .map(|secret| (other.id.to_string(), secret))
         });
-    Ok(Against {
+    Ok(VerificationSetup {
         schemes: verifier.schemes(),
         secrets: verifier.secrets(),
         others: others.collect(),
@@ -289,19 +285,19 @@ fn against_source(config: &Config, id: &str) -> anyhow::Result<Against> {
     })
 }
 
-fn of_row(row: RejectedRow) -> anyhow::Result<Captured> {
+fn captured_from_row(row: RejectedRow) -> anyhow::Result<CapturedRequest> {
     let headers: serde_json::Value = serde_json::from_str(&row.headers)?;
     let request = json!({ "method": row.method, "url": row.url, "headers": headers, "body": "" });
     let captured = capture::parse(request.to_string().as_bytes())?;
     let method: Method = row.method.parse()?;
-    Ok(Captured {
+    Ok(CapturedRequest {
         method,
         body: row.body.into(),
         ..captured
     })
 }
 
-/// Gives the path behind the source's name, where the URL is one of ours.
+/// Returns the path after `/hooks/SOURCE/`, or an empty string if there is none.
 fn tail(url: &str) -> &str {
     let Some((_, path)) = url.split_once("/hooks/") else {
         return "";

@@ -1,4 +1,4 @@
-//! What became of it all: the table, and whether the documents are the expected ones.
+//! Prints the demo's results and compares the table with the expected documents.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use sekali::db::{Conn, Row, Transaction};
 use sekali::error::DbError;
 use sekali::{Error, Store};
 
-use super::trouble::KINDS;
+use super::requests::KINDS;
 use super::{EVENTS, EXPECTED};
 use crate::cli::output;
 use crate::cli::traffic::SendReply;
 
-/// Prints what was sent, answered and made of it, and tells whether the documents are the expected ones.
+/// Prints what was sent, answered and stored. Returns whether the documents match the expected ones.
 pub(super) async fn report(store: &Store, replies: &[SendReply]) -> anyhow::Result<bool> {
     print_table(replies);
     let statuses = store
@@ -24,7 +24,7 @@ pub(super) async fn report(store: &Store, replies: &[SendReply]) -> anyhow::Resu
         .map(|row| format!("{} {}", row[1], row[0]))
         .collect();
     output::line(&format!(
-        "\nIn the inbox, each event once: {}.",
+        "\nEvents in the inbox, each stored once: {}.",
         inbox.join(", ")
     ));
     let variants = store
@@ -41,10 +41,10 @@ pub(super) async fn report(store: &Store, replies: &[SendReply]) -> anyhow::Resu
         .filter(|reply| reply.outcome == "accepted")
         .count();
     for problem in problems.iter().take(10) {
-        output::line(&format!("WRONG: {problem}"));
+        output::line(&format!("error: {problem}"));
     }
-    let agrees = problems.is_empty() && accepted == EVENTS.lines().count();
-    output::line(&if agrees {
+    let passed = problems.is_empty() && accepted == EVENTS.lines().count();
+    output::line(&if passed {
         format!(
             "The {} documents in research_documents are exactly the expected ones.",
             found.len()
@@ -55,10 +55,10 @@ pub(super) async fn report(store: &Store, replies: &[SendReply]) -> anyhow::Resu
             problems.len()
         )
     });
-    Ok(agrees)
+    Ok(passed)
 }
 
-/// Prints what was sent, what was answered and what it means, by kind.
+/// Prints one row per kind of request, with its answers and their meaning.
 fn print_table(replies: &[SendReply]) {
     let mut rows = Vec::new();
     for (kind, meaning) in KINDS {
@@ -120,7 +120,7 @@ impl Transaction for Query {
     }
 }
 
-/// The expected rows, without the documents that were withdrawn.
+/// Returns the expected row for each id, or `None` if the document was withdrawn.
 pub(super) fn expected() -> anyhow::Result<BTreeMap<String, Option<Vec<String>>>> {
     let all: BTreeMap<String, serde_json::Value> = serde_json::from_str(EXPECTED)?;
     let row = |(id, document): (String, serde_json::Value)| {
@@ -149,12 +149,12 @@ fn compare(expected: &BTreeMap<String, Option<Vec<String>>>, found: &[Vec<String
     let mut problems = Vec::new();
     for (id, row) in expected {
         match (row, found.get(id.as_str())) {
-            (Some(row), Some(stands)) if row == *stands => {}
+            (Some(row), Some(actual)) if row == *actual => {}
             (None, None) => {}
-            (row, stands) => problems.push(format!("{id} should be {row:?} and is {stands:?}")),
+            (row, actual) => problems.push(format!("{id}: expected {row:?}, found {actual:?}")),
         }
     }
     let surplus = found.keys().filter(|id| !expected.contains_key(**id));
-    problems.extend(surplus.map(|id| format!("{id} should not be there")));
+    problems.extend(surplus.map(|id| format!("{id}: unexpected row")));
     problems
 }

@@ -1,4 +1,4 @@
-//! `sekali events export`: events with what was received, a line of JSON for each, the oldest first.
+//! `sekali events export`: writes events with their headers and bodies as JSON lines, oldest first.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -10,7 +10,7 @@ use sekali::store::{EventRow, StoredEvent};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::walk::EventSelection;
+use super::scan::EventSelection;
 use crate::body::without_private;
 use crate::cli::output::{time, time_ns};
 use crate::cli::{ConfigArgs, DONE, output};
@@ -18,10 +18,9 @@ use crate::destination::embed;
 use crate::run;
 use crate::unsafe_text::escape_json;
 
-/// What a line looks like.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// What `events list --json` shows of an event, with its headers and its body
+    /// The fields of `events list --json`, plus headers and body
     #[default]
     Sekali,
     /// CloudEvents 1.0
@@ -34,18 +33,18 @@ pub(crate) struct Export {
     config: ConfigArgs,
     #[command(flatten)]
     chosen: EventSelection,
-    /// What the lines look like
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
-    /// The file that is written, instead of standard output
+    /// Write to this file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Write the values of `admin.private` as well
+    /// Include the values that `admin.private` hides
     #[arg(long)]
     private: bool,
 }
 
-/// An event as this receiver knows it.
+/// An event in the `sekali` format.
 #[derive(Serialize)]
 struct ExportedEvent<'e> {
     #[serde(flatten)]
@@ -58,7 +57,8 @@ struct ExportedEvent<'e> {
     body_base64: Option<String>,
 }
 
-/// An event in the format of CloudEvents: <https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md>.
+/// An event in the [CloudEvents
+/// format](https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md).
 #[derive(Serialize)]
 struct CloudEvent<'e> {
     specversion: &'static str,
@@ -81,7 +81,7 @@ impl Export {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let config = self
             .config
-            .load_about(self.chosen.filter.source.as_deref())?;
+            .load_for_source(self.chosen.filter.source.as_deref())?;
         let store = run::open_store(&config).await?;
         let private = if self.private { &[] } else { config.private() };
         let path = self.output.as_deref();
@@ -93,35 +93,41 @@ impl Export {
             None => Box::new(std::io::stdout()),
         });
         let mut count = 0;
-        let written = self.chosen.walk(&store).await?.each(|mut event| {
-            if let Some(body) = &mut event.body {
-                *body = without_private(body, private).into_owned();
-            }
-            let line = match self.format {
-                Format::Sekali => serde_json::to_string(&line(&event)),
-                Format::Cloudevents => serde_json::to_string(&cloud_event(&event)),
-            };
-            writeln!(out, "{}", escape_json(&line?))?;
-            count += 1;
-            Ok(())
-        });
-        let written = written.await.and_then(|()| Ok(out.flush()?));
+        let written = self
+            .chosen
+            .scan(&store)
+            .await?
+            .for_each(|mut event| {
+                if let Some(body) = &mut event.body {
+                    *body = without_private(body, private).into_owned();
+                }
+                let line = match self.format {
+                    Format::Sekali => serde_json::to_string(&exported_event(&event)),
+                    Format::Cloudevents => serde_json::to_string(&cloud_event(&event)),
+                };
+                writeln!(out, "{}", escape_json(&line?))?;
+                count += 1;
+                Ok(())
+            })
+            .await
+            .and_then(|()| Ok(out.flush()?));
         match written {
-            // Whoever read it, such as `head`, has enough.
-            Err(error) if path.is_none() && is_over(&error) => return Ok(DONE),
+            // The reader, such as `head`, closed the pipe.
+            Err(error) if path.is_none() && is_broken_pipe(&error) => return Ok(DONE),
             written => written.context("could not write the events")?,
         }
-        output::note(&format!("{count} events are written"));
+        output::note(&format!("{count} events exported"));
         Ok(DONE)
     }
 }
 
-fn is_over(error: &anyhow::Error) -> bool {
-    let error = error.downcast_ref::<std::io::Error>();
-    error.is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
+fn is_broken_pipe(error: &anyhow::Error) -> bool {
+    error
+        .downcast_ref::<std::io::Error>()
+        .is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
 }
 
-fn line(event: &StoredEvent) -> ExportedEvent<'_> {
+fn exported_event(event: &StoredEvent) -> ExportedEvent<'_> {
     let (body, body_base64) = event.body.as_deref().map(embed).unwrap_or_default();
     ExportedEvent {
         event: &event.row,
@@ -134,7 +140,7 @@ fn line(event: &StoredEvent) -> ExportedEvent<'_> {
 fn cloud_event(event: &StoredEvent) -> CloudEvent<'_> {
     let row = &event.row;
     let (data, data_base64) = event.body.as_deref().map(embed).unwrap_or_default();
-    // Together with the id it names the event.
+    // CloudEvents requires `source` plus `id` to be unique, so `source` includes the tenant.
     let scope = if row.scope.is_empty() {
         String::new()
     } else {

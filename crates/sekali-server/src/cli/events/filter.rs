@@ -1,4 +1,4 @@
-//! Which events a command is about: the arguments that all lists of events share.
+//! The filter options that the `events` subcommands share.
 
 use anyhow::bail;
 use clap::Args;
@@ -6,19 +6,18 @@ use sekali::source::Span;
 use sekali::store::{EventFilter, ListEvents};
 use sekali::{Clock, Reason, Status};
 
-/// Which events.
 #[derive(Debug, Args)]
 pub(super) struct FilterArgs {
     /// Only events of this source
     #[arg(long)]
     pub(super) source: Option<String>,
-    /// Only events that stand there: received, processed, failed, dead_letter, …
+    /// Only events with this status: received, processed, failed, dead_letter, …
     #[arg(long, value_parser = parse_status)]
     pub(super) status: Option<Status>,
-    /// Only events that stand there for this reason: constraint, older_version, …
+    /// Only events with this reason code: constraint, older_version, …
     #[arg(long, value_parser = parse_reason)]
     reason: Option<Reason>,
-    /// Only events whose id starts so
+    /// Only events whose id starts with this prefix
     #[arg(long, value_name = "PREFIX")]
     id: Option<String>,
     /// Only events of this entity
@@ -27,10 +26,10 @@ pub(super) struct FilterArgs {
     /// Only events of this type
     #[arg(long = "type", value_name = "EVENT_TYPE")]
     event_type: Option<String>,
-    /// Only events received since then: 2026-12-01T08:00:00Z, or a span back such as 2h
+    /// Only events received since this time: 2026-12-01T08:00:00Z, or 2h for two hours ago
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     since: Option<i64>,
-    /// Only events received before then: 2026-12-01T08:00:00Z, or a span back such as 2h
+    /// Only events received before this time: 2026-12-01T08:00:00Z, or 2h for two hours ago
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     until: Option<i64>,
 }
@@ -38,7 +37,7 @@ pub(super) struct FilterArgs {
 fn parse_status(text: &str) -> Result<Status, String> {
     Status::from_code(text).ok_or_else(|| {
         let known: Vec<_> = Status::ALL.iter().map(|status| status.code()).collect();
-        format!("there are {}", known.join(", "))
+        format!("expected one of {}", known.join(", "))
     })
 }
 
@@ -46,45 +45,45 @@ fn parse_reason(text: &str) -> Result<Reason, String> {
     Reason::from_code(text).ok_or_else(|| {
         let codes = Reason::ALL.iter().map(|reason| reason.code());
         let words = || text.split(['_', '-', ' ']).filter(|word| word.len() > 3);
-        let near: Vec<_> = codes
+        let similar: Vec<_> = codes
             .filter(|code| words().any(|word| code.contains(word)))
             .collect();
-        if near.is_empty() {
-            "there is none of that name; `events list` shows those that occur".to_owned()
+        if similar.is_empty() {
+            "unknown reason; `events list` shows the reason of each event".to_owned()
         } else {
-            format!("those like it are {}", near.join(", "))
+            format!("unknown reason; similar ones are {}", similar.join(", "))
         }
     })
 }
 
-/// Reads a time, or a span back from now, into milliseconds UTC.
+/// Parses a timestamp, or a duration before now, into Unix milliseconds.
 pub(crate) fn parse_time(text: &str) -> Result<i64, String> {
     if let Some(at_ns) = sekali_verify::parse_time(text) {
         return Ok(at_ns.div_euclid(1_000_000));
     }
     let back = text.parse::<Span>().map_err(|_| {
-        "write a time with its offset, such as 2026-12-01T08:00:00Z, or a span back, such as 30m, 2h or 7d"
+        "expected a time with an offset, such as 2026-12-01T08:00:00Z, or an age, such as 30m, 2h or 7d"
     })?;
     let back_ms = i64::try_from(back.0.as_millis()).unwrap_or(i64::MAX);
     Ok(Clock::System.now_ms().saturating_sub(back_ms))
 }
 
 impl FilterArgs {
-    /// Asks for the events below a number.
+    /// Builds the query for one page of events below `before_seq`.
     pub(super) fn page(&self, before_seq: Option<i64>, limit: i64) -> anyhow::Result<ListEvents> {
         Ok(ListEvents {
-            filter: self.meant()?,
+            filter: self.to_filter()?,
             before_seq,
             limit,
         })
     }
 
-    /// Says which events are meant.
-    pub(super) fn meant(&self) -> anyhow::Result<EventFilter> {
+    /// Converts the options to the store's filter. Fails if the time range is empty.
+    pub(super) fn to_filter(&self) -> anyhow::Result<EventFilter> {
         if let (Some(since), Some(until)) = (self.since, self.until)
             && since >= until
         {
-            bail!("--since is not before --until, so that no event can match; swap the two");
+            bail!("--since must be earlier than --until; swap the two");
         }
         Ok(EventFilter {
             source: self.source.clone(),
@@ -104,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_instants_or_spans_back() {
+    fn parses_absolute_and_relative_times() {
         assert_eq!(parse_time("1970-01-01T00:00:01.5Z"), Ok(1500));
         assert_eq!(parse_time("1970-01-01T02:00:00+02:00"), Ok(0));
         let then = parse_time("1h").unwrap();
@@ -116,11 +115,11 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_that_does_not_exist_is_answered_with_those_that_are_near() {
+    fn suggests_similar_reasons() {
         assert_eq!(parse_reason("constraint"), Ok(Reason::Constraint));
         assert_eq!(
             parse_reason("old_version").unwrap_err().split(", ").next(),
-            Some("those like it are version_invalid")
+            Some("unknown reason; similar ones are version_invalid")
         );
         assert!(parse_reason("x").unwrap_err().contains("events list"));
     }

@@ -1,11 +1,11 @@
-//! `sekali events replay`: one event at once, or all that a filter chooses, by and by.
+//! `sekali events replay`: requeues one event, or starts a rate-limited background replay of all matching events.
 
 use anyhow::bail;
 use clap::Args;
 use sekali::Error;
 use sekali::store::{Redrive, ShowEvent, StartReplay};
 
-use super::walk::EventSelection;
+use super::scan::EventSelection;
 use crate::cli::{ConfigArgs, DONE, output};
 use crate::config::{Config, environment};
 use crate::run;
@@ -14,24 +14,25 @@ use crate::run;
 pub(crate) struct Replay {
     #[command(flatten)]
     config: ConfigArgs,
-    /// The event's id, or `#` and its number; without one, a filter chooses, and the running server does it by and by
+    /// Event id, or #NUMBER. If omitted, the running server replays all events that match the filter options in the
+    /// background
     #[arg(value_name = "ID", conflicts_with_all = ["to", "payload", "per_second", "dry_run"])]
     event: Option<String>,
     #[command(flatten)]
     chosen: EventSelection,
-    /// Hand the events on to this destination anew, instead of applying them
+    /// Deliver the events to this destination again instead of applying them
     #[arg(long, value_name = "DESTINATION")]
     to: Option<String>,
-    /// Also apply events that are finished; what only counts in your tables counts them again
+    /// Also apply finished events. Effects that are not idempotent, such as counters, are repeated
     #[arg(long, conflicts_with = "to")]
     force: bool,
-    /// Why, for the record
+    /// Reason to record with the replay
     #[arg(long, value_name = "REASON", required_unless_present_any = ["event", "dry_run"])]
     because: Option<String>,
-    /// How many events a second at most
+    /// Maximum number of events per second
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(i64).range(1..=100_000))]
     per_second: i64,
-    /// Only say how many events are chosen
+    /// Only count the matching events
     #[arg(long)]
     dry_run: bool,
 }
@@ -40,7 +41,7 @@ impl Replay {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let config = self
             .config
-            .load_about(self.chosen.filter.source.as_deref())?;
+            .load_for_source(self.chosen.filter.source.as_deref())?;
         let store = run::open_store(&config).await?;
         if let Some(id) = &self.event {
             let show = ShowEvent {
@@ -48,8 +49,10 @@ impl Replay {
                 source: self.chosen.filter.source.clone(),
             };
             let event = store.read(show).await?.event;
-            let why = self.because.as_deref();
-            let why = why.map_or(String::new(), |why| format!(": {why}"));
+            let why = self
+                .because
+                .as_deref()
+                .map_or(String::new(), |why| format!(": {why}"));
             let redrive = Redrive {
                 seqs: vec![event.seq],
                 force: self.force,
@@ -57,7 +60,7 @@ impl Replay {
             };
             store.write(redrive).await?;
             output::line(&format!(
-                "{} is applied again; `sekali events show` tells what became of it",
+                "{} will be applied again; run `sekali events show` to see the result",
                 event.event_id
             ));
             return Ok(DONE);
@@ -65,16 +68,16 @@ impl Replay {
         if let Some(to) = &self.to {
             check_destination(&config, to)?;
         }
-        let count = self.chosen.walk(&store).await?.count().await?;
+        let count = self.chosen.scan(&store).await?.count().await?;
         if self.dry_run {
-            output::line(&format!("{count} events are chosen"));
+            output::line(&format!("{count} events match"));
             return Ok(DONE);
         }
         if count == 0 {
-            bail!("no event is chosen");
+            bail!("no events match the filter");
         }
         let replay = StartReplay {
-            filter: self.chosen.filter.meant()?,
+            filter: self.chosen.filter.to_filter()?,
             payload_filter: self.chosen.payload.clone(),
             destination: self.to.clone(),
             force: self.force,
@@ -84,27 +87,31 @@ impl Replay {
         };
         let id = store.write(replay).await?;
         output::line(&format!(
-            "the replay {id} of {count} events is started; `sekali replays list` tells how far it is"
+            "the replay {id} of {count} events has started; run `sekali replays list` to see its progress"
         ));
         Ok(DONE)
     }
 }
 
-/// A destination that gets nothing of any source would get nothing now either.
+/// Fails unless the destination exists and an effect delivers to it. Otherwise the replay would send nothing.
 fn check_destination(config: &Config, to: &str) -> anyhow::Result<()> {
-    if !config.destination.iter().any(|of| of.id == to) {
+    if !config
+        .destination
+        .iter()
+        .any(|destination| destination.id == to)
+    {
         let (what, name) = ("destination", to.to_owned());
         return Err(Error::NotFound { what, name }.into());
     }
     let sources = config.sources()?;
     let mut effects = sources.iter().flat_map(|source| &source.effects);
     if !effects.any(|effect| effect.destination() == Some(to)) {
-        bail!("no source hands events on to {to}; give one an effect with to = \"{to}\" first");
+        bail!("no source delivers events to {to}; first add an effect with to = \"{to}\"");
     }
     Ok(())
 }
 
-/// Returns who is at the terminal, for the record.
+/// Returns the login name to record with a replay.
 fn operator() -> String {
     ["SUDO_USER", "USER", "LOGNAME"]
         .into_iter()

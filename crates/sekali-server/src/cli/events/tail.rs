@@ -1,4 +1,4 @@
-//! `sekali events tail`: events as they come, and again when they stand elsewhere.
+//! `sekali events tail`: prints each event when it arrives, and again when its status changes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,29 +14,27 @@ use crate::config::Config;
 use crate::hidden::hide_in_rows;
 use crate::run;
 
-/// How often the inbox is asked.
-const LOOKS_EVERY: Duration = Duration::from_millis(500);
-/// How many of the newest events are looked at each time.
-const NEWEST: i64 = 1000;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How many of the newest events each poll reads.
+const POLL_LIMIT: i64 = 1000;
 
-/// Show events as they come, until it is interrupted; one that is applied later is shown again then.
 #[derive(Debug, Args)]
 pub(crate) struct TailArgs {
     #[command(flatten)]
     config: ConfigArgs,
     #[command(flatten)]
     filter: FilterArgs,
-    /// How many events that are there already are shown first
+    /// Number of existing events to show first
     #[arg(short = 'n', long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(0..=1000))]
     lines: u16,
-    /// Print JSON, an event a line
+    /// Print JSON, one event per line
     #[arg(long)]
     json: bool,
 }
 
 impl TailArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
-        let config = self.config.load_about(self.filter.source.as_deref())?;
+        let config = self.config.load_for_source(self.filter.source.as_deref())?;
         let store = run::open_store(&config).await?;
         let mut seen = BTreeMap::new();
         let mut first = self.newest(&store, &config).await?;
@@ -47,34 +45,37 @@ impl TailArgs {
         let mut events = first;
         loop {
             for event in events {
-                let known = seen.insert(event.seq, event.status.clone());
-                if known.as_ref() != Some(&event.status) {
+                let previous_status = seen.insert(event.seq, event.status.clone());
+                if previous_status.as_ref() != Some(&event.status) {
                     self.show(&event)?;
                 }
             }
             if output::is_closed() {
                 return Ok(DONE);
             }
-            while seen.len() > 2 * NEWEST as usize {
+            while seen.len() > 2 * POLL_LIMIT as usize {
                 seen.pop_first();
             }
             tokio::select! {
-                () = tokio::time::sleep(LOOKS_EVERY) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
                 () = output::reader_gone() => return Ok(DONE),
             }
             events = self.newest(&store, &config).await?;
-            let is_flood = events.len() as i64 == NEWEST
+            let is_flood = events.len() as i64 == POLL_LIMIT
                 && !seen.is_empty()
                 && events.iter().all(|event| !seen.contains_key(&event.seq));
             if is_flood {
-                output::note("… more events came than are shown");
+                output::note("… events are arriving too fast; some are not shown");
             }
         }
     }
 
-    /// Reads the newest events that match, the oldest of them first.
+    /// Reads the newest matching events, in ascending order.
     async fn newest(&self, store: &Store, config: &Config) -> anyhow::Result<Vec<EventRow>> {
-        let mut events = store.read(self.filter.page(None, NEWEST)?).await?.events;
+        let mut events = store
+            .read(self.filter.page(None, POLL_LIMIT)?)
+            .await?
+            .events;
         events.reverse();
         if self.json {
             hide_in_rows(&mut events, store, config.private()).await?;

@@ -1,19 +1,19 @@
-//! Which field fills which column.
+//! Matches a table's columns to an object's fields.
 //!
-//! A column is mapped only if the object has a field of that name and of a type that fits. Every other column is taken for
-//! the user's own, since writing it would destroy data.
+//! A column is mapped only if the object has a field with that name and a compatible type. Every other column is
+//! assumed to belong to the application, since writing it would destroy data.
 
 use anyhow::Context as _;
 use sekali::db::{Table, TableColumn};
 use sekali::effect::check_name;
 use sekali_verify::FieldKind;
 
-use super::object::{Field, Object, plain};
+use super::object::{Field, Object, normalize};
 
 pub(super) const ENTITY_ID: &str = "event:entity_id";
 
-/// A column and the place that fills it.
-pub(super) struct Mapped {
+/// A column and its value source.
+pub(super) struct MappedColumn {
     pub(super) column: String,
     pub(super) from: String,
 }
@@ -22,33 +22,33 @@ pub(super) struct Mapped {
 #[derive(Default)]
 pub(super) struct RowMap {
     /// `None` if no column is known to hold the provider's id.
-    pub(super) key: Option<Mapped>,
-    /// Whether the rows are the provider's objects, and not rows of the user that refer to them.
+    pub(super) key: Option<MappedColumn>,
+    /// Whether the rows mirror the provider's objects, rather than being application rows that refer to them.
     pub(super) is_mirror: bool,
-    pub(super) columns: Vec<Mapped>,
-    /// The other columns, each with the reason.
+    pub(super) columns: Vec<MappedColumn>,
+    /// The remaining columns, each with the reason why it is not mapped.
     pub(super) unmapped: Vec<(String, &'static str)>,
 }
 
-impl Mapped {
-    pub(super) fn new(column: &str, place: &str) -> Self {
+impl MappedColumn {
+    pub(super) fn new(column: &str, path: &str) -> Self {
         Self {
             column: column.to_owned(),
-            from: place.to_owned(),
+            from: path.to_owned(),
         }
     }
 }
 
-/// How sure it is that a column means a field, from least to most.
+/// How well a column's name matches a field, from weakest to strongest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Likeness {
+enum MatchStrength {
     Alias,
     Name,
     /// Such as `stripe_status`.
-    NamesProvider,
+    ProviderPrefix,
 }
 
-/// Matches the columns of a table that exists with the fields of an object.
+/// Matches the columns of an existing table to the fields of an object.
 pub(super) struct Matcher<'a> {
     pub(super) provider: &'a str,
     pub(super) object: &'a Object,
@@ -70,16 +70,13 @@ impl Matcher<'_> {
         };
         let mut map = RowMap {
             key: key.map(|key| {
-                // Stored events keep their entity id. A key that names its field can be corrected and redriven.
-                let other = self.field(key).filter(|(likeness, field)| {
-                    plain(&key.name) != "id"
+                // A stored event's entity id never changes. A key read from a field can be corrected and redriven.
+                let other = self.field(key).filter(|(strength, field)| {
+                    normalize(&key.name) != "id"
                         && (field.name != self.object.id
-                            || (is_chosen && *likeness == Likeness::Name))
+                            || (is_chosen && *strength == MatchStrength::Name))
                 });
-                Mapped::new(
-                    &key.name,
-                    other.map_or(ENTITY_ID, |(_, field)| &field.place),
-                )
+                MappedColumn::new(&key.name, other.map_or(ENTITY_ID, |(_, field)| &field.path))
             }),
             is_mirror: key.is_some_and(|key| key.is_primary),
             ..RowMap::default()
@@ -88,7 +85,7 @@ impl Matcher<'_> {
             .iter()
             .filter(|column| key.is_none_or(|key| key.name != column.name))
         {
-            match self.fill(column) {
+            match self.map_column(column) {
                 Ok(mapped) => map.columns.push(mapped),
                 Err(reason) => map.unmapped.push((column.name.clone(), reason)),
             }
@@ -96,22 +93,22 @@ impl Matcher<'_> {
         Ok(map)
     }
 
-    fn field(&self, column: &TableColumn) -> Option<(Likeness, &Field)> {
-        let (object, name) = (self.object, plain(&column.name));
+    fn field(&self, column: &TableColumn) -> Option<(MatchStrength, &Field)> {
+        let (object, name) = (self.object, normalize(&column.name));
         let find = |name: &str| match object.field(name) {
-            Some(field) => Some((Likeness::Name, field)),
-            None if name == plain(&object.name) + "id" => {
-                Some((Likeness::Alias, object.field(&object.id)?))
+            Some(field) => Some((MatchStrength::Name, field)),
+            None if name == normalize(&object.name) + "id" => {
+                Some((MatchStrength::Alias, object.field(&object.id)?))
             }
-            None => Some((Likeness::Alias, object.aliased(name)?)),
+            None => Some((MatchStrength::Alias, object.aliased(name)?)),
         };
-        name.strip_prefix(&plain(self.provider))
+        name.strip_prefix(&normalize(self.provider))
             .and_then(find)
-            .map(|(_, field)| (Likeness::NamesProvider, field))
+            .map(|(_, field)| (MatchStrength::ProviderPrefix, field))
             .or_else(|| find(&name))
     }
 
-    /// Finds the column that holds the provider's id. A number that the database counts is never that.
+    /// Finds the column that holds the provider's id. Generated columns never qualify.
     fn key(&self) -> Option<&TableColumn> {
         let id = self.object.field(&self.object.id);
         let is_unique = |column: &TableColumn| {
@@ -127,17 +124,17 @@ impl Matcher<'_> {
             {
                 return None;
             }
-            let name = plain(&column.name);
+            let name = normalize(&column.name);
             let names_id = match self.field(column) {
-                Some((likeness, field)) => (field.name == self.object.id).then_some(likeness),
+                Some((strength, field)) => (field.name == self.object.id).then_some(strength),
                 None => ["externalid", "providerid"]
                     .contains(&&*name)
-                    .then_some(Likeness::Alias),
+                    .then_some(MatchStrength::Alias),
             };
             let rank = match names_id {
-                Some(Likeness::NamesProvider) => 0,
+                Some(MatchStrength::ProviderPrefix) => 0,
                 Some(_) if name != "id" && is_unique(column) => 1,
-                // Beside `external_id`, a primary key without a default is one that the application makes.
+                // Prefer `external_id` to the primary key, which the application then generates itself.
                 Some(_) if !column.is_primary => 2,
                 _ if column.is_primary && is_unique(column) && column.default.is_none() => 3,
                 _ => return None,
@@ -149,38 +146,39 @@ impl Matcher<'_> {
             .map(|(_, column)| column)
     }
 
-    /// Maps a column, or says why not.
-    fn fill(&self, column: &TableColumn) -> Result<Mapped, &'static str> {
+    /// Maps a column, or returns the reason why it stays unmapped.
+    fn map_column(&self, column: &TableColumn) -> Result<MappedColumn, &'static str> {
         if column.is_generated || !column.default.as_deref().is_none_or(is_constant) {
             return Err("the database fills it");
         }
         if column.is_primary {
             return Err("it is your own key");
         }
-        let (likeness, field) = self.field(column).ok_or("no such field is known")?;
-        check_name(&column.name).map_err(|_| "an effect cannot name it")?;
+        let (strength, field) = self.field(column).ok_or("no such field is known")?;
+        check_name(&column.name).map_err(|_| "its name is not allowed in an effect")?;
         if !fits(field, column) {
-            return Err("the field of this name has another type");
+            return Err("the field with this name has a different type");
         }
-        // Beside `stripe_status` or `payment_status`, a plain `status` is the user's own.
+        // If the table has `stripe_status` or `payment_status`, a plain `status` belongs to the application.
         let has_better_column = self.table.columns.iter().any(|other| {
-            self.field(other).is_some_and(|(theirs, same)| {
-                same.place == field.place
-                    && (theirs, other.name.len()) > (likeness, column.name.len())
+            self.field(other).is_some_and(|(other_strength, same)| {
+                same.path == field.path
+                    && (other_strength, other.name.len()) > (strength, column.name.len())
             })
         });
         if has_better_column {
-            return Err("another column has this field");
+            return Err("another column is a better match for this field");
         }
-        Ok(Mapped::new(&column.name, &field.place))
+        Ok(MappedColumn::new(&column.name, &field.path))
     }
 }
 
-/// Returns whether a column can mean a field. An integer `customer_id` cannot hold `cus_1`: it refers to the user's own rows.
+/// Returns whether a column's type suits a field. An integer `customer_id` cannot hold `cus_1`, so it must refer to the
+/// application's own rows.
 fn fits(field: &Field, column: &TableColumn) -> bool {
     let is = |words: &[&str]| words.iter().any(|word| column.type_name.contains(word));
     match field.kind {
-        // Its values are the user's own words.
+        // An enum holds the application's values, not the provider's.
         _ if is(&["enum"]) => false,
         Some(kind) if is(&["[]"]) => kind == FieldKind::Json,
         Some(FieldKind::Text | FieldKind::Json) => !is(&[
@@ -191,7 +189,7 @@ fn fits(field: &Field, column: &TableColumn) -> bool {
     }
 }
 
-/// Returns whether a default is a value, and not something that the database computes.
+/// Returns whether a column default is a literal rather than a computed expression.
 fn is_constant(sql: &str) -> bool {
     match sql
         .strip_prefix('\'')

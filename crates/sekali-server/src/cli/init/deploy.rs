@@ -1,4 +1,4 @@
-//! Files for running the receiver: a unit for systemd, an image and a compose file.
+//! Generates deployment files: a systemd unit, a Dockerfile and a compose file.
 
 use std::path::{Path, PathBuf};
 
@@ -8,10 +8,10 @@ const SYSTEMD: &str = include_str!("../../../deploy/sekali.service");
 const DOCKERFILE: &str = include_str!("../../../deploy/Dockerfile");
 const COMPOSE: &str = include_str!("../../../deploy/compose.yaml");
 
-/// All addresses of a container: nothing outside of it reaches its loopback.
+/// Binds all interfaces, because a container's loopback is unreachable from outside.
 pub(super) const LISTEN: &str = "0.0.0.0:8686";
 
-/// Has a configuration listen on all addresses of its container.
+/// Sets `server.listen` to [`LISTEN`] in the text of a config file.
 pub(super) fn in_container(config: &str) -> String {
     let listen = format!(
         "[server]\nlisten = \"{LISTEN}\"                # all addresses of the container\n"
@@ -23,15 +23,19 @@ pub(super) fn in_container(config: &str) -> String {
     }
 }
 
-/// Makes the files of an image with this configuration, and with the set-up statements that it names.
+/// Generates a Dockerfile, and a compose file that mounts the config file and its setup SQL.
 pub(super) fn docker(config: &Path, setup: Option<&Path>) -> [(PathBuf, String); 2] {
     const MOUNT: &str = "      - ./sekali.toml:/data/sekali.toml:ro\n";
     let name = config.file_name().unwrap_or_default().to_string_lossy();
     let mut mounts = MOUNT.replace("./sekali.toml", &format!("./{name}"));
     if let Some(setup) = setup {
-        // An absolute path stays as it is, on both sides.
-        let (here, there) = (Path::new(".").join(setup), Path::new("/data").join(setup));
-        mounts += &format!("      - {}:{}:ro\n", here.display(), there.display());
+        // An absolute path is the same on the host and in the container.
+        let (on_host, in_container) = (Path::new(".").join(setup), Path::new("/data").join(setup));
+        mounts += &format!(
+            "      - {}:{}:ro\n",
+            on_host.display(),
+            in_container.display()
+        );
     }
     [
         (config.with_file_name("Dockerfile"), DOCKERFILE.to_owned()),
@@ -42,11 +46,11 @@ pub(super) fn docker(config: &Path, setup: Option<&Path>) -> [(PathBuf, String);
     ]
 }
 
-/// Makes the unit of this binary and this configuration.
+/// Generates a systemd unit for this binary and this config file.
 pub(super) fn systemd(config: &Path) -> anyhow::Result<(PathBuf, String)> {
-    let binary = std::env::current_exe().context("could not find out where this binary is")?;
+    let binary = std::env::current_exe().context("could not determine the path of this binary")?;
     let config =
-        std::path::absolute(config).context("could not find out where the file will be")?;
+        std::path::absolute(config).context("could not determine the path of the config file")?;
     let home = config.parent().unwrap_or(Path::new("/"));
     let unit = SYSTEMD
         .replace("/usr/local/bin/sekali", &binary.display().to_string())

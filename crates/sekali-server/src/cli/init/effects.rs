@@ -1,4 +1,4 @@
-//! The effects that keep a table current, as text of a config file.
+//! Generates the TOML for the effects that keep a table up to date.
 
 use std::fmt::Write as _;
 
@@ -8,16 +8,16 @@ use super::columns::{ENTITY_ID, RowMap};
 use super::object::Object;
 use super::quoted;
 
-/// Writes the effects. They are comments if too little is known to write a row.
+/// Returns the effects as TOML. They are commented out if the key is unknown or no column is mapped.
 pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
-    let (key, place) = map
+    let (key, path) = map
         .key
         .as_ref()
         .map_or(("COLUMN", ENTITY_ID), |key| (&key.column, &key.from));
-    let place = if place == ENTITY_ID {
-        object.key_place()
+    let path = if path == ENTITY_ID {
+        object.key_source()
     } else {
-        place
+        path
     };
     let head = |kind: &str, when: &[String]| {
         let mut text = format!("[[source.effect]]\nkind = \"{kind}\"\ntable = \"{table}\"\n");
@@ -31,7 +31,7 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
         if !object.has_order {
             text.push_str("order = \"none\"\n");
         }
-        text + &format!("key = {{ {key} = {} }}\n", quoted(place))
+        text + &format!("key = {{ {key} = {} }}\n", quoted(path))
     };
     let mut text = head("upsert", &object.changed) + &columns(map, object.missing);
     if !object.ended.is_empty() {
@@ -41,21 +41,21 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
         } else {
             let _ = write!(
                 text,
-                "\n# The rows have a key of your own, so they are not deleted. This would delete them:\n{}",
+                "\n# The table has its own primary key, so rows are not deleted. To delete them, uncomment this:\n{}",
                 commented(&delete)
             );
         }
     }
     if map.key.is_none() || map.columns.is_empty() {
         return format!(
-            "\n# Complete this effect, and remove the comment marks:\n{}",
+            "\n# Complete this effect, then uncomment it:\n{}",
             commented(&text)
         );
     }
     let order = if object.has_order {
         "An older event never overwrites a newer one"
     } else {
-        "Its events have no order, so the last to arrive counts"
+        "These events have no order, so the last one to arrive wins"
     };
     format!("\n# Keeps {table} current. {order}.\n{text}")
 }

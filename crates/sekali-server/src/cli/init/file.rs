@@ -1,4 +1,4 @@
-//! The text of a config file for one provider, with an effect on a table where one is named.
+//! Generates the config file for one provider, with effects if a table is given.
 
 use std::fmt::Write as _;
 
@@ -10,40 +10,41 @@ use super::plan::InitPlan;
 use super::sample::SamplePayload;
 use super::{Init, quoted};
 
-/// What is written, and what there is to do then.
-pub(super) struct Made {
+/// The generated files, and the notes to print after writing them.
+pub(super) struct GeneratedConfig {
     pub(super) config: String,
-    /// The statement that makes a table which is not there yet.
+    /// The `create table` statement, if the table does not exist yet.
     pub(super) schema: Option<String>,
     /// What events will do to the table.
     pub(super) summary: String,
     pub(super) next_steps: String,
 }
 
-impl Made {
-    /// Takes the file with every key.
+impl GeneratedConfig {
+    /// Wraps a config file that has no source yet.
     pub(super) fn template(text: &str) -> Self {
         Self {
             config: text.to_owned(),
             schema: None,
             summary: String::new(),
-            next_steps: "add a source, see that `sekali check` agrees, then start `sekali serve`"
-                .to_owned(),
+            next_steps:
+                "next: add a source, validate the file with `sekali check`, then run `sekali serve`"
+                    .to_owned(),
         }
     }
 }
 
-/// Makes a file for what was named; `setup` is where its schema will be.
-pub(super) async fn make(init: &Init, setup: &str) -> anyhow::Result<Made> {
+/// Generates a config file from the options. `setup` is the name of the SQL file for the schema.
+pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<GeneratedConfig> {
     let mut config = format!(
-        "# `sekali check --strict` tells whether this file can be used, `sekali init -` shows every key.\n\n\
+        "# `sekali check --strict` validates this file. `sekali init -` shows every key.\n\n\
          [metrics]\nnegative_buckets = false     # strict OpenMetrics parsers refuse them\n\n\
          [store]\nurl = {}\n",
         quoted(init.store.as_deref().unwrap_or("sqlite:sekali.db"))
     );
     let find = |name| {
         Preset::find(name)
-            .with_context(|| format!("the preset {name} is unknown; `sekali providers` lists all"))
+            .with_context(|| format!("the preset {name} is unknown; see `sekali providers`"))
     };
     let preset = init.preset.as_deref().map(find).transpose()?;
     let sample = init
@@ -52,7 +53,7 @@ pub(super) async fn make(init: &Init, setup: &str) -> anyhow::Result<Made> {
         .map(|path| SamplePayload::read(path, preset))
         .transpose()?;
     let plan = match (&init.table, &sample, preset) {
-        (None, None, None) => return Ok(Made::template(&config)),
+        (None, None, None) => return Ok(GeneratedConfig::template(&config)),
         (None, None, Some(_)) => None,
         _ => Some(InitPlan::new(init, preset, sample.as_ref()).await?),
     };
@@ -70,15 +71,18 @@ pub(super) async fn make(init: &Init, setup: &str) -> anyhow::Result<Made> {
     }
     let id = init.source_id();
     let secret = format!("{}_WEBHOOK_SECRET", id.to_uppercase().replace('-', "_"));
-    config += &preset.map_or_else(|| own_source(id, &secret), |preset| source(preset, &secret));
-    config += "keep_rejected = 5     # requests with a wrong signature that are kept for `sekali verify`\n";
+    config += &preset.map_or_else(
+        || custom_source(id, &secret),
+        |preset| source(preset, &secret),
+    );
+    config += "keep_rejected = 5     # how many requests with an invalid signature to keep for `sekali verify`\n";
     if let (None, Some(sample), Some(plan)) = (preset, &sample, &plan) {
         config += &sample.map(&plan.object);
     }
     config += &plan.as_ref().map_or(EXAMPLE.to_owned(), |plan| {
         effects(&plan.table, &plan.object, &plan.map)
     });
-    Ok(Made {
+    Ok(GeneratedConfig {
         config,
         summary: plan
             .as_ref()
@@ -89,11 +93,11 @@ pub(super) async fn make(init: &Init, setup: &str) -> anyhow::Result<Made> {
     })
 }
 
-const EXAMPLE: &str = "\n# What an event does to a table of yours, in the transaction that marks it as applied:\n#\n\
+const EXAMPLE: &str = "\n# An effect updates your table in the same transaction that marks the event as applied:\n#\n\
     # [[source.effect]]\n# kind = \"upsert\"\n# when = [\"thing.created\", \"thing.updated\"]\n# table = \"things\"\n\
     # key = { id = \"event:entity_id\" }\n# columns = { changed_at = \"event:occurred_at\" }\n";
 
-fn own_source(id: &str, secret: &str) -> String {
+fn custom_source(id: &str, secret: &str) -> String {
     format!(
         "\n# POST /hooks/{id}\n[[source]]\nid = \"{id}\"\n\
          # A sample does not show how the provider signs. This scheme expects X-Signature: <hex HMAC-SHA256 of the body>.\n\
@@ -123,7 +127,7 @@ fn source(preset: &Preset, secret: &str) -> String {
             let _ = writeln!(text, "settings.{name} = \"{value}\"     # {}", rule.about);
         }
     }
-    // Not a setting, which would keep later corrections of the preset from this source.
+    // Written as a comment, because an explicit setting would override later fixes to the preset.
     let ids: Vec<_> = preset
         .map
         .event_id
@@ -147,7 +151,7 @@ fn next_steps(id: &str, preset: Option<&Preset>, secret: &str) -> String {
         ),
     };
     format!(
-        "next:\n{first}  sekali check --strict        # whether it can be used\n  sekali serve                 # and have {} \
+        "next:\n{first}  sekali check --strict        # validate the configuration\n  sekali serve                 # then configure {} to \
          send to https://YOUR-HOST/hooks/{id}",
         preset.map_or("the provider", |preset| &preset.title)
     )

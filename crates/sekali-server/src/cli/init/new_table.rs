@@ -7,18 +7,18 @@ use sekali::db::Table;
 use sekali::effect::check_name;
 use sekali_verify::FieldKind;
 
-use super::columns::{ENTITY_ID, Mapped, RowMap};
-use super::object::{Field, Object, plain};
+use super::columns::{ENTITY_ID, MappedColumn, RowMap};
+use super::object::{Field, Object, normalize};
 
-/// A key called `id`, and these columns.
+/// The table's columns, apart from the primary key `id`.
 pub(super) struct NewTable(Vec<Field>);
 
 impl NewTable {
-    /// Keeps the object whole if it is JSON, and otherwise only what happened and when.
+    /// Proposes one column for the whole object if it is JSON. Otherwise proposes only the event's type and time.
     pub(super) fn whole(object: &Object) -> Self {
-        let column = |name: &str, place: &str, kind| Field {
+        let column = |name: &str, path: &str, kind| Field {
             name: name.to_owned(),
-            place: place.to_owned(),
+            path: path.to_owned(),
             kind: Some(kind),
         };
         Self(if object.at.starts_with('/') {
@@ -35,11 +35,11 @@ impl NewTable {
         })
     }
 
-    /// Has a column for each of the object's own fields.
+    /// Proposes a column for each of the object's fields.
     pub(super) fn by_field(object: &Object) -> Self {
         let is_column = |name: &str| {
             name != object.id
-                && plain(name) != "id"
+                && normalize(name) != "id"
                 && !name.contains('.')
                 && check_name(name).is_ok()
         };
@@ -53,20 +53,20 @@ impl NewTable {
         )
     }
 
-    /// Returns whether a table has just these columns, as it has if an earlier `init` proposed it.
-    pub(super) fn is(&self, table: &Table) -> bool {
+    /// Returns whether `table` has exactly these columns, as it does if an earlier `init` proposed it.
+    pub(super) fn matches(&self, table: &Table) -> bool {
         let own = std::iter::once("id").chain(self.0.iter().map(|column| &*column.name));
         own.eq(table.columns.iter().map(|column| &*column.name))
     }
 
     pub(super) fn map(&self) -> RowMap {
         RowMap {
-            key: Some(Mapped::new("id", ENTITY_ID)),
+            key: Some(MappedColumn::new("id", ENTITY_ID)),
             is_mirror: true,
             columns: self
                 .0
                 .iter()
-                .map(|column| Mapped::new(&column.name, &column.place))
+                .map(|column| MappedColumn::new(&column.name, &column.path))
                 .collect(),
             unmapped: Vec::new(),
         }
@@ -93,7 +93,7 @@ impl NewTable {
         for column in &self.0 {
             let kind = match column.kind {
                 Some(FieldKind::Json) => json,
-                // An amount that is whole in the sample may have a fraction in the next event.
+                // An amount that is an integer in the sample may have a fraction in the next event.
                 Some(FieldKind::Integer | FieldKind::Decimal) => number,
                 Some(FieldKind::Boolean) => "boolean",
                 _ => "text",

@@ -1,4 +1,4 @@
-//! The object that a table keeps: its fields, and the events that carry it. Known from a preset, from a sample, or from both.
+//! The provider object that a table stores: its fields and its event types, taken from a preset, a sample, or both.
 
 use std::collections::BTreeMap;
 
@@ -7,39 +7,39 @@ use sekali_verify::{FieldKind, Missing, PayloadObject, Preset, ValueSource, Valu
 
 use super::columns::ENTITY_ID;
 
-/// A value that events really carry.
+/// A field that events are known to contain.
 #[derive(Clone, Debug)]
 pub(super) struct Field {
     /// Its name inside the object, such as `address/city`.
     pub(super) name: String,
-    /// Where an effect reads it.
-    pub(super) place: String,
+    /// The value source that an effect uses to read it.
+    pub(super) path: String,
     /// `None` if a sample does not show the type.
     pub(super) kind: Option<FieldKind>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Object {
-    /// What it is called, in the singular.
+    /// The singular name, such as `customer`.
     pub(super) name: String,
-    /// What precedes a field's name in its place.
+    /// The prefix of its fields' paths.
     pub(super) at: String,
     /// The name of the field that is the entity id.
     pub(super) id: String,
     pub(super) fields: Vec<Field>,
     pub(super) aliases: BTreeMap<String, String>,
-    /// The event types that change it; all if there are none.
+    /// The event types that change it. Empty means all types.
     pub(super) changed: Vec<String>,
     pub(super) ended: Vec<String>,
-    /// Whether its events say which of them is newer.
+    /// Whether its events have a version or a time to order them by.
     pub(super) has_order: bool,
     pub(super) missing: Missing,
-    /// Whether the entity of its events is another object.
+    /// Whether it is part of another object, which is the entity of its events.
     pub(super) is_part: bool,
 }
 
-/// Drops case and separators, so that `customerId`, `customer_id` and `customer/id` are one name.
-pub(super) fn plain(name: &str) -> String {
+/// Drops case and separators, so that `customerId`, `customer_id` and `customer/id` compare equal.
+pub(super) fn normalize(name: &str) -> String {
     name.chars()
         .filter(|character| character.is_alphanumeric())
         .flat_map(char::to_lowercase)
@@ -48,49 +48,50 @@ pub(super) fn plain(name: &str) -> String {
 
 impl Object {
     /// Finds a preset's object by its name. If the preset does not describe it, it has no fields.
-    pub(super) fn of_preset(preset: &Preset, name: &str) -> Self {
+    pub(super) fn from_preset(preset: &Preset, name: &str) -> Self {
         let objects = preset.payloads().objects;
-        let is_meant = |known: &String| {
-            [plain(known), plain(preset.name) + &plain(known)].contains(&plain(name))
+        let matches_name = |known: &String| {
+            [normalize(known), normalize(preset.name) + &normalize(known)]
+                .contains(&normalize(name))
         };
         let described = objects
             .iter()
-            .find(|(known, _)| is_meant(known))
+            .find(|(known, _)| matches_name(known))
             .or_else(|| {
                 objects
                     .iter()
-                    .find(|(_, object)| object.names.iter().any(is_meant))
+                    .find(|(_, object)| object.names.iter().any(matches_name))
             })
-            // Every event carries this one.
+            // Fall back to the object that every event contains.
             .or_else(|| objects.iter().find(|(_, object)| object.changed.is_empty()));
         let object = described.map_or_else(
             || Self::undescribed(preset, name),
             |(name, object)| Self::described(name, object),
         );
-        let has_places = preset
+        let has_order_fields = preset
             .map
             .version
             .iter()
             .chain(&preset.map.occurred_at)
-            .any(|places| !places.0.is_empty());
+            .any(|paths| !paths.0.is_empty());
         Self {
             missing: preset.payloads().missing,
-            has_order: has_places && !object.is_part,
+            has_order: has_order_fields && !object.is_part,
             ..object
         }
     }
 
-    /// Returns where the key of its row comes from.
-    pub(super) fn key_place(&self) -> &str {
+    /// Returns the value source of the row's key.
+    pub(super) fn key_source(&self) -> &str {
         self.field(&self.id)
             .filter(|_| self.is_part)
-            .map_or(ENTITY_ID, |field| &field.place)
+            .map_or(ENTITY_ID, |field| &field.path)
     }
 
     fn described(name: &str, object: &PayloadObject) -> Self {
         let field = |(name, kind): (&str, FieldKind)| Field {
             name: name.to_owned(),
-            place: format!("{}{name}", object.at),
+            path: format!("{}{name}", object.at),
             kind: Some(kind),
         };
         Self {
@@ -108,7 +109,7 @@ impl Object {
 
     fn undescribed(preset: &Preset, name: &str) -> Self {
         let around_id = || {
-            let id = id_places(preset, name).into_iter().next()?;
+            let id = id_paths(preset, name).into_iter().next()?;
             Some(id[..=id.rfind(['/', '[', ':'])?].to_owned())
         };
         Self {
@@ -126,46 +127,50 @@ impl Object {
         }
     }
 
-    /// Finds a field by its own name.
+    /// Finds a field by name, ignoring aliases.
     pub(super) fn field(&self, name: &str) -> Option<&Field> {
         self.fields
             .iter()
-            .find(|field| plain(&field.name) == plain(name))
+            .find(|field| normalize(&field.name) == normalize(name))
     }
 
-    /// Finds a field by another name that it is known under.
+    /// Finds a field by an alias.
     pub(super) fn aliased(&self, name: &str) -> Option<&Field> {
         let (_, field) = self
             .aliases
             .iter()
-            .find(|(alias, _)| plain(alias) == plain(name))?;
+            .find(|(alias, _)| normalize(alias) == normalize(name))?;
         self.fields.iter().find(|known| known.name == *field)
     }
 }
 
-/// Lists the places in the body where a preset looks for the entity id. Those that name the object come first.
-pub(super) fn id_places(preset: &Preset, object: &str) -> Vec<String> {
+/// Lists the body paths from which a preset reads the entity id. Paths that contain the object's name come first.
+pub(super) fn id_paths(preset: &Preset, object: &str) -> Vec<String> {
     let changing = preset.things.changing(object);
     let is_about = |pattern: &String| changing.iter().any(|own| matches_pattern(pattern, own));
-    let ruled = preset
+    let from_rule = preset
         .rules()
         .rules
         .iter()
         .filter(|rule| rule.types.iter().any(is_about))
         .filter_map(|rule| rule.entity_id.as_ref())
         .next_back();
-    let mut places: Vec<String> = ruled
+    let mut paths: Vec<String> = from_rule
         .or(preset.map.entity_id.as_ref())
         .into_iter()
         .flat_map(ValueSources::all)
-        .filter(|place| {
+        .filter(|path| {
             matches!(
-                place,
+                path,
                 ValueSource::Body(_) | ValueSource::Form(_) | ValueSource::Xml(_)
             )
         })
         .map(ToString::to_string)
         .collect();
-    places.sort_by_key(|place| !place.split('/').any(|step| plain(step) == plain(object)));
-    places
+    paths.sort_by_key(|path| {
+        !path
+            .split('/')
+            .any(|step| normalize(step) == normalize(object))
+    });
+    paths
 }

@@ -22,7 +22,7 @@ pub(super) struct InitPlan {
     pub(super) map: RowMap,
     /// The statement that creates the table, if it does not exist.
     pub(super) schema: Option<String>,
-    /// A table whose name is like that of the missing one.
+    /// An existing table with a similar name, suggested if the table is missing.
     similar: Option<String>,
 }
 
@@ -34,13 +34,13 @@ impl InitPlan {
     ) -> anyhow::Result<Self> {
         anyhow::ensure!(
             preset.is_none() || init.table.is_some(),
-            "name a table with --table; it tells which of the provider's events are meant"
+            "--table is required; it determines which of the provider's events are used"
         );
         let name = init.table.as_deref().unwrap_or("items");
         check_name(name).map_err(anyhow::Error::msg)?;
         let mut config = Config::default();
         config.store.url.clone_from(&init.store);
-        // Nothing is written here; `serve` will say what is wrong with the server.
+        // `init` only reads. `serve` reports unsafe durability settings later.
         config.store.allow_unsafe_durability = true;
         let (table, others) = read_catalogue(&config, name).await?;
         let object = find_object(init, name, table.as_ref(), preset, sample)?;
@@ -50,7 +50,7 @@ impl InitPlan {
             NewTable::whole(&object)
         };
         let map = match &table {
-            Some(table) if !proposed.is(table) => Matcher {
+            Some(table) if !proposed.matches(table) => Matcher {
                 provider: init.source_id(),
                 object: &object,
                 table,
@@ -74,7 +74,7 @@ impl InitPlan {
         })
     }
 
-    /// Describes the row that events will write, and what is left to the user.
+    /// Describes which columns events will write and which they leave unchanged.
     pub(super) fn summary(&self, sample: Option<&SamplePayload>) -> String {
         let Self {
             table, object, map, ..
@@ -103,20 +103,20 @@ impl InitPlan {
         };
         let _ = writeln!(
             text,
-            "each event overwrites these columns of {table}; remove any that your own code keeps:"
+            "each event overwrites these columns of {table}; remove any that your application maintains:"
         );
         let id = object
             .field(&object.id)
-            .map_or(ENTITY_ID, |field| &field.place);
+            .map_or(ENTITY_ID, |field| &field.path);
         for mapped in std::iter::once(key).chain(&map.columns) {
-            let place = match &*mapped.from {
+            let path = match &*mapped.from {
                 ENTITY_ID => id,
                 "" => "the whole body",
-                place => place,
+                path => path,
             };
-            let _ = write!(text, "  {:24} from {}", mapped.column, place.escape_debug());
+            let _ = write!(text, "  {:24} from {}", mapped.column, path.escape_debug());
             if let Some(sample) = sample {
-                let _ = match sample.value(place) {
+                let _ = match sample.value(path) {
                     Some(value) => write!(text, " = {value:?}"),
                     None => write!(text, ", for which the sample has no value"),
                 };
@@ -145,7 +145,7 @@ async fn read_catalogue(
     }
     let store = run::try_store(config)
         .await
-        .context("the columns of the table are read from the database")?;
+        .context("could not open the database to read the table's columns")?;
     Ok((
         store.read(ReadTable::new(name)).await?,
         store.read(ListTables).await?,
@@ -165,7 +165,7 @@ fn find_object(
             .context("--table needs --preset or --sample")?
             .object(&name, table, init.key.as_deref());
     };
-    let mut object = Object::of_preset(preset, &name);
+    let mut object = Object::from_preset(preset, &name);
     if object.fields.is_empty() && sample.is_none() && table.is_some() && init.object.is_some() {
         let known: Vec<_> = preset.payloads().objects.into_keys().collect();
         anyhow::bail!(

@@ -1,4 +1,4 @@
-//! A sample event: the fields that it has, and which of them are ids, the type and the time.
+//! Reads a sample event and infers which fields hold the ids, the type and the time.
 
 use std::cmp::Reverse;
 use std::fmt::Write as _;
@@ -8,16 +8,16 @@ use anyhow::{Context as _, ensure};
 use sekali::db::Table;
 use sekali_verify::{FieldKind, Json, JsonError, Missing, Preset, elements, parse_time};
 
-use super::object::{Field, Object, id_places, plain};
+use super::object::{Field, Object, id_paths, normalize};
 use super::quoted;
 
-/// Every member of a JSON document, at any depth. Of a list, only the first element is looked at.
+/// Every member of a JSON document, at any depth. Only the first element of each array is included.
 pub(super) struct SamplePayload {
     members: Vec<SampleMember>,
 }
 
 struct SampleMember {
-    /// The pointer of the object that has it, with a slash at its end.
+    /// The JSON pointer of the containing object, with a trailing slash.
     parent: String,
     pointer: String,
     kind: Option<FieldKind>,
@@ -32,7 +32,7 @@ impl SamplePayload {
             crate::config::files::read(path).with_context(|| format!("could not read {name}"))?;
         let mut json = Json::parse(&body)
             .map_err(|error| syntax_error(&body, &error))
-            .with_context(|| format!("{name} has to hold one event, as JSON in UTF-8"))?;
+            .with_context(|| format!("{name} must contain one event, as JSON in UTF-8"))?;
         if let Some(preset) = preset
             && let Ok(Some(batch)) = elements(&body, &preset.batch)
             && let Some(first) = batch.first()
@@ -41,7 +41,7 @@ impl SamplePayload {
         }
         ensure!(
             matches!(json, Json::Object(_)),
-            "{name} has to hold one event, as a JSON object"
+            "{name} must contain one event, as a JSON object"
         );
         let mut sample = Self {
             members: Vec::new(),
@@ -59,7 +59,7 @@ impl SamplePayload {
             Json::Array(items) => items.iter().take(1).map(|first| ("0", first)).collect(),
             _ => return,
         };
-        // In a place, braces and `*` have a meaning of their own.
+        // Braces and `*` are special characters in a path.
         for (name, json) in members
             .into_iter()
             .filter(|(name, _)| !name.contains(['{', '*']))
@@ -78,22 +78,22 @@ impl SamplePayload {
         }
     }
 
-    pub(super) fn value(&self, place: &str) -> Option<&str> {
+    pub(super) fn value(&self, path: &str) -> Option<&str> {
         self.members
             .iter()
-            .find(|member| member.pointer == place)?
+            .find(|member| member.pointer == path)?
             .value
             .as_deref()
     }
 
-    /// Finds the first of some names that an object has with a text or a number.
+    /// Finds the first of `names` that has a scalar value in the object at `parent`.
     fn find(&self, parent: &str, names: &[&str]) -> Option<&SampleMember> {
         names.iter().find_map(|name| {
             self.members.iter().find(|member| {
                 let is_scalar = member.value.is_some() && member.kind != Some(FieldKind::Json);
                 is_scalar
                     && member.parent == parent
-                    && plain(&member.pointer[parent.len()..]) == plain(name)
+                    && normalize(&member.pointer[parent.len()..]) == normalize(name)
             })
         })
     }
@@ -102,7 +102,7 @@ impl SamplePayload {
         self.members.iter().filter_map(move |member| {
             Some(Field {
                 name: member.pointer.strip_prefix(at)?.to_owned(),
-                place: member.pointer.clone(),
+                path: member.pointer.clone(),
                 kind: member.kind,
             })
         })
@@ -111,10 +111,10 @@ impl SamplePayload {
     /// Adds the sample's fields to a preset's object.
     pub(super) fn complete(&self, object: &mut Object, preset: &Preset) -> anyhow::Result<()> {
         if object.fields.is_empty() {
-            let places = id_places(preset, &object.name);
-            if let Some(id) = places
+            let paths = id_paths(preset, &object.name);
+            if let Some(id) = paths
                 .iter()
-                .find_map(|place| self.members.iter().find(|member| member.pointer == *place))
+                .find_map(|path| self.members.iter().find(|member| member.pointer == *path))
             {
                 if preset.things.at.is_none() {
                     object.at.clone_from(&id.parent);
@@ -142,7 +142,7 @@ impl SamplePayload {
         Ok(())
     }
 
-    /// Finds the object in an event of a provider without a preset. It has an id, and most of the table's columns.
+    /// Infers the object if there is no preset. Objects with an id are ranked by name, then by matching columns.
     pub(super) fn object(
         &self,
         name: &str,
@@ -166,10 +166,10 @@ impl SamplePayload {
             let known = columns.iter().filter(|column| {
                 !column.is_primary && self.find(&id.parent, &[&column.name]).is_some()
             });
-            let step = plain(id.parent.rsplit('/').nth(1).unwrap_or_default());
+            let step = normalize(id.parent.rsplit('/').nth(1).unwrap_or_default());
             let is_content = ["data", "object", "payload", "resource"].contains(&&*step);
             (
-                step == plain(name),
+                step == normalize(name),
                 is_content,
                 known.count(),
                 Reverse(id.parent.len()),
@@ -189,7 +189,7 @@ impl SamplePayload {
             );
         };
         let fields: Vec<_> = self.fields(&id.parent).collect();
-        // A text called `customer` is what a column `customer_id` holds.
+        // A string field `customer` can fill a column `customer_id`.
         let references = fields
             .iter()
             .filter(|field| field.kind == Some(FieldKind::Text));
@@ -217,7 +217,7 @@ impl SamplePayload {
         self.find("/", &["event_type", "event_name", "event", "type", "topic"])
     }
 
-    /// Finds when the event happened. A time of creation is the event's only if the object is nested in an envelope.
+    /// Finds the event's time. A top-level creation time counts only if the object is nested in an envelope.
     fn time(&self, at: &str) -> Option<&SampleMember> {
         [
             self.find("/", &["occurred_at", "event_time"]),
@@ -261,7 +261,7 @@ impl SamplePayload {
     }
 }
 
-/// Quotes the line in which a file stops being JSON.
+/// Builds an error with the line number and the start of the invalid JSON.
 fn syntax_error(body: &[u8], error: &JsonError) -> anyhow::Error {
     let JsonError::Syntax { offset } = *error else {
         return anyhow::anyhow!("{error}");
@@ -287,7 +287,7 @@ fn kind_of(json: &Json<'_>) -> Option<FieldKind> {
         Json::Array(_) | Json::Object(_) => FieldKind::Json,
         Json::String(text) => match text.as_str()? {
             text if parse_time(text).is_some() => FieldKind::Time,
-            // An amount, or a telephone number.
+            // The type is ambiguous: it could be an amount or a phone number.
             text if text.is_empty() || text.parse::<f64>().is_ok() => return None,
             _ => FieldKind::Text,
         },

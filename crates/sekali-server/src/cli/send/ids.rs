@@ -1,4 +1,4 @@
-//! Where the id of an event stands: a sender writes it into a header, too, if its receiver reads one.
+//! Finds an event's id, so that `send` can repeat it in the header that the receiver reads.
 
 use anyhow::Context as _;
 use http::HeaderName;
@@ -12,11 +12,11 @@ pub(super) struct IdLocation {
 }
 
 impl IdLocation {
-    /// Takes the first header and the first pointer among a receiver's places.
-    pub(super) fn among<'p>(places: impl Iterator<Item = &'p ValueSource>) -> Self {
+    /// Picks the first header and the first JSON pointer from a receiver's value sources.
+    pub(super) fn from_sources<'p>(sources: impl Iterator<Item = &'p ValueSource>) -> Self {
         let (mut header, mut body) = (None, None);
-        for place in places {
-            match place {
+        for source in sources {
+            match source {
                 ValueSource::Header(name) => header = header.or_else(|| Some(name.clone())),
                 ValueSource::Body(path) => body = body.or_else(|| path.pointer().cloned()),
                 _ => {}
@@ -25,16 +25,16 @@ impl IdLocation {
         Self { header, body }
     }
 
-    /// Where senders that are no provider's have it.
-    pub(super) fn usual() -> anyhow::Result<Self> {
+    /// Returns the default location for senders without a preset.
+    pub(super) fn generic() -> anyhow::Result<Self> {
         Ok(Self {
             header: Some(HeaderName::from_static("x-webhook-id")),
             body: Some("/event_id".parse()?),
         })
     }
 
-    /// Takes what was said on the command line instead, where something was.
-    pub(super) fn unless(
+    /// Applies `--id-header` and `--id`, if given.
+    pub(super) fn with_overrides(
         &self,
         header: Option<&str>,
         body: Option<&Pointer>,
@@ -43,7 +43,7 @@ impl IdLocation {
             Some("none") => None,
             Some(name) => {
                 let parsed = name.parse();
-                Some(parsed.with_context(|| format!("{name} is no header name"))?)
+                Some(parsed.with_context(|| format!("{name} is not a valid header name"))?)
             }
             None => self.header.clone(),
         };
@@ -51,11 +51,11 @@ impl IdLocation {
         Ok(Self { header, body })
     }
 
-    /// Reads the id out of a body, or makes one where it only stands in the header.
-    pub(super) fn of(&self, body: &[u8]) -> anyhow::Result<String> {
+    /// Reads the id from a body. If the id is sent only in a header, derives it from the body's hash.
+    pub(super) fn id_for(&self, body: &[u8]) -> anyhow::Result<String> {
         match &self.body {
-            Some(place) => {
-                event_id(body, place).with_context(|| format!("an event has no id at {place}"))
+            Some(pointer) => {
+                event_id(body, pointer).with_context(|| format!("an event has no id at {pointer}"))
             }
             None => Ok(format!("evt_{}", hex::encode(&Sha256::digest(body)[..12]))),
         }

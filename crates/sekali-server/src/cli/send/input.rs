@@ -11,10 +11,10 @@ use tempfile::SpooledTempFile;
 
 use crate::cli::output;
 
-/// The size at which an event from a pipe or a device counts as endless. It is ten times what GitHub sends at most.
+/// The size limit for an event from a pipe or device, which may never end. Ten times GitHub's maximum payload.
 const MAX_EVENT_BYTES: u64 = 256 << 20;
 
-/// A file or standard input, with one event per line or one in all.
+/// A file or standard input that holds a single event, or one event per line.
 pub(super) struct EventInput {
     reader: BufReader<File>,
     name: String,
@@ -63,13 +63,14 @@ impl EventInput {
             .read_body()
             .with_context(|| format!("could not read {}", self.name))?;
         self.has_events |= body.is_some();
-        ensure!(self.has_events, "{} holds no events", self.name);
+        ensure!(self.has_events, "{} contains no events", self.name);
         body.map(prepare)
             .transpose()
             .with_context(|| format!("could not send line {} of {}", self.line, self.name))
     }
 
-    /// Checks and counts the events of a regular file, so that a faulty one is not sent in part. Returns `None` for a pipe.
+    /// Validates and counts the events in a regular file, so that an invalid file is not partly sent. Returns `None`
+    /// for a pipe.
     pub(super) fn check<T>(
         &mut self,
         prepare: impl Fn(Bytes) -> anyhow::Result<T>,

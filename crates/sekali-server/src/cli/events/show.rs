@@ -1,4 +1,4 @@
-//! The whole story of an event, told to a person.
+//! `sekali events show`: prints an event with its deliveries, attempts, messages, variants and entity.
 
 use clap::Args;
 use sekali::Reason;
@@ -15,7 +15,7 @@ use crate::hidden::hide_in;
 pub(crate) struct ShowEventArgs {
     #[command(flatten)]
     one: EventArgs,
-    /// Print the body, too
+    /// Also print the body
     #[arg(long)]
     body: bool,
     /// Print JSON
@@ -28,54 +28,59 @@ impl ShowEventArgs {
         let (store, mut story) = self.one.find().await?;
         let config = self.one.config.load()?;
         hide_in(&mut story, &store, config.private()).await?;
-        let body = story.body.as_deref();
-        let body = body.map(|body| without_private(body, config.private()));
-        let body = body.as_deref().map(String::from_utf8_lossy);
+        let redacted = story
+            .body
+            .as_deref()
+            .map(|body| without_private(body, config.private()));
+        let body = redacted.as_deref().map(String::from_utf8_lossy);
         if self.json {
             let mut value = serde_json::to_value(&story)?;
-            if let (true, Some(object)) = (self.body, value.as_object_mut()) {
+            if self.body
+                && let Some(object) = value.as_object_mut()
+            {
                 object.insert("body".into(), body.map(|body| body.into_owned()).into());
             }
             output::json(&value)?;
             return Ok(DONE);
         }
-        tell(&story);
-        if let (true, Some(body)) = (self.body, body) {
+        print_history(&story);
+        if self.body
+            && let Some(body) = body
+        {
             output::line(&format!("\nBody\n{body}"));
         }
         Ok(DONE)
     }
 }
 
-/// Tells a story to a person.
-fn tell(story: &Story) {
-    tell_facts(&story.event, story.body.is_some());
-    tell_deliveries(story);
-    tell_attempts(story);
+fn print_history(story: &Story) {
+    print_details(&story.event, story.body.is_some());
+    print_deliveries(story);
+    print_attempts(story);
     if !story.messages.is_empty() {
-        output::line("\nHanded on");
-        messages::tell(&story.messages);
+        output::line("\nOutgoing messages");
+        messages::print_messages(&story.messages);
     }
     if !story.sends.is_empty() {
-        output::line("\nTries at that");
-        messages::tell_sends(&story.sends);
+        output::line("\nSend attempts");
+        messages::print_sends(&story.sends);
     }
     if !story.variants.is_empty() {
-        tell_variants(&story.variants);
+        print_variants(&story.variants);
     }
     if let Some(entity) = &story.entity {
-        entities::tell(entity);
+        entities::print_entity(entity);
     }
 }
 
-fn tell_facts(event: &EventRow, has_body: bool) {
+fn print_details(event: &EventRow, has_body: bool) {
     let reason = event.reason.as_deref().and_then(Reason::from_code);
     let signature =
         event.signature_valid.map_or(
             "unsigned source",
-            |valid| if valid { "valid" } else { "wrong" },
+            |valid| if valid { "valid" } else { "invalid" },
         );
-    let gone = if has_body { "" } else { " (not kept any more)" };
+    let gone = if has_body { "" } else { " (no longer stored)" };
     output::line(&format!(
         "Event {} (#{}) of source {}",
         event.event_id, event.seq, event.source
@@ -92,7 +97,7 @@ fn tell_facts(event: &EventRow, has_body: bool) {
         ("finished", or_dash(event.processed_at.map(time))),
         ("signature", signature.to_owned()),
         ("content", or_dash(event.content_hash.as_deref())),
-        ("comes from", or_dash(event.source_url.as_deref())),
+        ("source URL", or_dash(event.source_url.as_deref())),
         ("body", format!("sha256:{}{gone}", event.payload_hash)),
         (
             "status",
@@ -114,7 +119,7 @@ fn tell_facts(event: &EventRow, has_body: bool) {
     }
 }
 
-fn tell_deliveries(story: &Story) {
+fn print_deliveries(story: &Story) {
     output::line("\nDeliveries");
     let rows = story.deliveries.iter().map(|delivery| {
         vec![
@@ -132,8 +137,8 @@ fn tell_deliveries(story: &Story) {
     );
 }
 
-fn tell_variants(variants: &[VariantRow]) {
-    output::line("\nOther content under this id (kept as evidence, not applied)");
+fn print_variants(variants: &[VariantRow]) {
+    output::line("\nVariants: different content under this id (kept as evidence, not applied)");
     let rows = variants.iter().map(|variant| {
         vec![
             variant.id.to_string(),
@@ -149,10 +154,10 @@ fn tell_variants(variants: &[VariantRow]) {
     );
 }
 
-fn tell_attempts(story: &Story) {
+fn print_attempts(story: &Story) {
     output::line("\nAttempts");
     let rows = story.attempts.iter().map(|attempt| {
-        let decisions = attempt
+        let decisions: Vec<_> = attempt
             .decisions
             .as_array()
             .into_iter()
@@ -162,15 +167,16 @@ fn tell_attempts(story: &Story) {
                 let tie = decision["tie"]
                     .as_str()
                     .map(|rule| format!("(equal times: {rule} decides)"));
-                let parts = [text("decision"), text("reason"), tie.unwrap_or_default()];
-                let parts = parts.into_iter().filter(|part| !part.is_empty());
+                let parts = [text("decision"), text("reason"), tie.unwrap_or_default()]
+                    .into_iter()
+                    .filter(|part| !part.is_empty());
                 format!(
                     "{}: {}",
                     text("effect"),
                     parts.collect::<Vec<_>>().join(" ")
                 ) + &columns_note(decision)
-            });
-        let decisions: Vec<_> = decisions.collect();
+            })
+            .collect();
         let who = if attempt.attempt == 0 {
             "operator".to_owned()
         } else {

@@ -1,4 +1,4 @@
-//! Going through all events that are meant, from the oldest to the newest.
+//! Scans all events that match a filter, oldest first.
 
 use anyhow::anyhow;
 use clap::Args;
@@ -10,29 +10,29 @@ use sekali::store::{EventFilter, FindSpan, NextEvents, ReadEvents, StoredEvent};
 use super::filter::FilterArgs;
 use crate::cli::matches_where;
 
-/// How many numbers are asked for at once.
-const LEN: usize = 5_000;
+/// How many sequence numbers one query returns at most.
+const PAGE_SIZE: usize = 5_000;
 
-/// Which events, also by what their bodies say.
+/// The filter options, plus a jq filter on the body.
 #[derive(Debug, Args)]
 pub(super) struct EventSelection {
     #[command(flatten)]
     pub(super) filter: FilterArgs,
-    /// Only events for whose bodies this filter of jq holds: '.data.status == "paid"'
+    /// Only events whose body matches this jq filter, such as '.data.status == "paid"'
     #[arg(long = "where", value_name = "JQ")]
     pub(super) payload: Option<String>,
 }
 
 impl EventSelection {
-    /// Begins at the oldest event.
-    pub(super) async fn walk<'s>(&self, store: &'s Store) -> anyhow::Result<EventScan<'s>> {
+    /// Starts a scan at the oldest event.
+    pub(super) async fn scan<'s>(&self, store: &'s Store) -> anyhow::Result<EventScan<'s>> {
         let payload = self
             .payload
             .as_deref()
             .map(PayloadFilter::parse)
             .transpose()
             .map_err(|problem| anyhow!("--where: {problem}"))?;
-        let filter = self.filter.meant()?;
+        let filter = self.filter.to_filter()?;
         let span = FindSpan {
             filter: filter.clone(),
         };
@@ -48,7 +48,7 @@ impl EventSelection {
     }
 }
 
-/// A way through the events.
+/// A cursor over the matching events.
 pub(super) struct EventScan<'s> {
     store: &'s Store,
     filter: EventFilter,
@@ -59,8 +59,8 @@ pub(super) struct EventScan<'s> {
 }
 
 impl EventScan<'_> {
-    /// Returns the next numbers; none at the end.
-    async fn numbers(&mut self) -> anyhow::Result<Option<Vec<i64>>> {
+    /// Returns the next page of sequence numbers, or `None` at the end.
+    async fn next_page(&mut self) -> anyhow::Result<Option<Vec<i64>>> {
         if self.from >= self.below {
             self.progress.finish_and_clear();
             return Ok(None);
@@ -69,7 +69,7 @@ impl EventScan<'_> {
             filter: self.filter.clone(),
             from: self.from,
             below: self.below,
-            limit: LEN,
+            limit: PAGE_SIZE,
         };
         let (seqs, from) = self.store.read(next).await?;
         self.from = from;
@@ -79,40 +79,40 @@ impl EventScan<'_> {
         Ok(Some(seqs))
     }
 
-    /// Counts the events that are left.
+    /// Counts the remaining events.
     pub(super) async fn count(mut self) -> anyhow::Result<usize> {
         let mut count = 0;
         if self.payload.is_some() {
-            self.each(|_| {
+            self.for_each(|_| {
                 count += 1;
                 Ok(())
             })
             .await?;
             return Ok(count);
         }
-        while let Some(seqs) = self.numbers().await? {
+        while let Some(seqs) = self.next_page().await? {
             count += seqs.len();
         }
         Ok(count)
     }
 
-    /// Reads each event with its body and does something with it.
-    pub(super) async fn each(
+    /// Calls `visit` with each matching event, including its body.
+    pub(super) async fn for_each(
         mut self,
-        mut act: impl FnMut(StoredEvent) -> anyhow::Result<()>,
+        mut visit: impl FnMut(StoredEvent) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        while let Some(mut seqs) = self.numbers().await? {
+        while let Some(mut seqs) = self.next_page().await? {
             while !seqs.is_empty() {
                 let read = ReadEvents { seqs: seqs.clone() };
-                let (events, looked_at) = self.store.read(read).await?;
-                seqs.drain(..looked_at);
+                let (events, scanned) = self.store.read(read).await?;
+                seqs.drain(..scanned);
                 for event in events {
                     if matches_where(
                         self.payload.as_ref(),
                         &event.row.event_id,
                         event.body.as_deref(),
                     ) {
-                        act(event)?;
+                        visit(event)?;
                     }
                 }
             }

@@ -1,4 +1,4 @@
-//! What an operator does to events.
+//! `sekali events redrive`, `accept` and `erase`.
 
 use std::sync::Arc;
 
@@ -18,11 +18,11 @@ use crate::run;
 pub(crate) struct RedriveArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Ids of events, or `#` and their numbers; without one, a filter chooses
+    /// Event ids, or #NUMBER from `events list`. If omitted, the filter options select the events
     ids: Vec<String>,
     #[command(flatten)]
     filter: FilterArgs,
-    /// Only say how many events it would be
+    /// Only count the events that would be retried
     #[arg(long)]
     dry_run: bool,
 }
@@ -30,7 +30,7 @@ pub(crate) struct RedriveArgs {
 impl RedriveArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let store =
-            run::open_store(&self.config.load_about(self.filter.source.as_deref())?).await?;
+            run::open_store(&self.config.load_for_source(self.filter.source.as_deref())?).await?;
         if self.ids.is_empty() {
             return self.redrive_many(&store).await;
         }
@@ -49,16 +49,16 @@ impl RedriveArgs {
         } else {
             store.write(redrive(seqs)).await?
         };
-        say_redriven(count, self.dry_run);
+        print_redriven(count, self.dry_run);
         Ok(DONE)
     }
 
     async fn redrive_many(self, store: &Store) -> anyhow::Result<u8> {
         let mut page = self.filter.page(None, 1)?;
         expect_unfinished(&mut page.filter).map_err(anyhow::Error::msg)?;
-        let arm = (!self.dry_run).then_some(redrive);
-        let count = redrive_all(store, page, arm).await?;
-        say_redriven(count, self.dry_run);
+        let action = (!self.dry_run).then_some(redrive);
+        let count = redrive_all(store, page, action).await?;
+        print_redriven(count, self.dry_run);
         Ok(DONE)
     }
 }
@@ -71,16 +71,16 @@ fn redrive(seqs: Vec<i64>) -> Redrive {
     }
 }
 
-fn say_redriven(count: usize, dry_run: bool) {
-    let verb = if dry_run { "would get" } else { "get" };
-    output::line(&format!("{count} events {verb} another try"));
+fn print_redriven(count: usize, dry_run: bool) {
+    let verb = if dry_run { "would" } else { "will" };
+    output::line(&format!("{count} events {verb} be retried"));
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Accept {
     #[command(flatten)]
     one: EventArgs,
-    /// The number of the variant, as `events show` gives it
+    /// Variant number, from `events show`
     #[arg(long, value_name = "NUMBER")]
     variant: i64,
 }
@@ -92,11 +92,11 @@ impl Accept {
         let variant = story
             .variants
             .iter()
-            .find(|variant| variant.id == self.variant);
-        let variant = variant.ok_or(Error::NotFound {
-            what: "variant",
-            name,
-        })?;
+            .find(|variant| variant.id == self.variant)
+            .ok_or(Error::NotFound {
+                what: "variant",
+                name,
+            })?;
         let sources = self.one.config.load()?.sources()?;
         let source = sources
             .get(&story.event.source)
@@ -109,7 +109,7 @@ impl Accept {
                 event: Box::new(delivery),
             })
             .await?;
-        output::line(&format!("the variant is the event {event_id} now"));
+        output::line(&format!("the variant was accepted as event {event_id}"));
         Ok(DONE)
     }
 }
@@ -118,7 +118,7 @@ impl Accept {
 pub(crate) struct EraseArgs {
     #[command(flatten)]
     one: EventArgs,
-    /// Erase without asking
+    /// Confirm the erasure, which cannot be undone
     #[arg(long)]
     yes: bool,
 }
@@ -135,7 +135,7 @@ impl EraseArgs {
             })
             .await?;
         output::line(&format!(
-            "the content of {} is erased; its key and hashes remain",
+            "erased the content of {}; its id and hashes remain",
             story.event.event_id
         ));
         Ok(DONE)
