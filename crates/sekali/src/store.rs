@@ -1,8 +1,10 @@
-//! What is kept: the inbox and its queue, entities, deliveries and everything that explains them later.
+//! Storage for the inbox and its queue, the outbox, entities, and the history of deliveries and attempts.
 //!
-//! A file is about one table, or about one thing that is done to several. What always holds: a row is only changed by a
-//! statement whose condition names the state it expects, and whose row count is checked; nothing here calls upwards; there
-//! is no state in memory that matters after a crash.
+//! Each module covers one table, or one operation on several tables. These rules apply to all of them:
+//!
+//! - A state change is a statement whose condition names the expected state and whose row count is checked.
+//! - Nothing here calls a higher layer.
+//! - No state in memory matters after a crash.
 
 mod answers;
 mod attempts;
@@ -14,12 +16,12 @@ mod entities;
 mod handshakes;
 mod inbox;
 mod leases;
-mod lent;
 mod next_due;
 mod outbox;
 mod past;
 mod positions;
 mod prune;
+mod pull;
 mod queue;
 mod rebuild;
 mod rejected;
@@ -43,7 +45,6 @@ pub(crate) use entities::{EntityState, lock_entities, read_entity, save_entities
 pub use handshakes::{HandshakeOutcome, HandshakeRow, ListHandshakes, NoteHandshake};
 pub(crate) use inbox::{Admit, AdmitAtOnce, Admitted, WorkerLease};
 pub(crate) use leases::{LeaseDeadline, LeasedRows, Leases, ReadLeasedEvents, WaitingDelivery};
-pub(crate) use lent::{ExtendLease, Lend, LendMessages, ReadEnd};
 pub(crate) use next_due::{ReadNextDue, WorkKind};
 pub(crate) use outbox::{
     Before, HeldMessage, NewMessage, NextAttempt, ReadMessages, SettleMessages, SettledMessage,
@@ -55,12 +56,17 @@ pub(crate) use positions::{
     wake_followers, wake_steps,
 };
 pub use prune::{Cursor, Prune, Pruned, Retention};
+pub(crate) use pull::{ExtendLease, Lend, LendMessages, ReadEnd};
 pub(crate) use queue::{EVENTS, MESSAGES, Queue};
 pub use rebuild::SwapTables;
 pub(crate) use rebuild::{EventSummary, NextEntities, history, read_event, recent_until};
 pub use rejected::{FindRejected, KeepRejected, ListRejected, RejectedRow};
 pub use replays::{ChangeReplay, ListReplays, ReplayRow, StartReplay};
 pub(crate) use replays::{Moved, count_replayed, deliver_again, move_replay};
+pub use reports::access::{
+    ActRow, AddToken, AuditEntry, CloseSession, FindPerson, ListActs, ListTokens, OpenSession,
+    Person, Proves, Recorded, RevokeToken, SecretHash, TokenRow,
+};
 pub use reports::admin::{AcceptVariant, DismissVariant, Erase, Redrive, ResetEntity};
 pub use reports::alert_conditions::{AlertCondition, AlertConditions, ReadAlertConditions};
 pub use reports::database_warnings::{DatabaseWarning, ReadDatabaseWarnings};
@@ -71,13 +77,9 @@ pub use reports::history::{
     ListVariants, NextEvents, OpenVariant, ReadEvents, ReadLatest, ShowEntity, ShowEvent,
     StatusCounts, StoredEvent, Story, VariantRow, WaitingEntity,
 };
+pub use reports::idempotency::{FindRequest, Finished, IdempotentChange, RequestKey};
 pub use reports::latency::{AnswerLatency, ReadLatency};
 pub use reports::messages::{ChangeMessages, ListMessages, MessageAct, MessageRow, SendRow};
-pub use reports::people::{
-    ActRow, AddToken, AuditEntry, CloseSession, FindPerson, ListActs, ListTokens, OpenSession,
-    Person, Proves, Recorded, RevokeToken, SecretHash, TokenRow,
-};
-pub use reports::requests::{FindRequest, Finished, IdempotentChange, RequestKey};
 pub use reports::signatures::{ReadWrongSignatures, WrongSignatures};
 pub(crate) use settle::{AttemptResults, EncodedAnswer, RecordFailure, Settlement, settle};
 pub(crate) use stalls::{ReadDue, RecordStall, is_idle};

@@ -1,9 +1,9 @@
-//! The answers to events that were applied while their senders waited.
+//! Stored answers to synchronous deliveries, whose senders wait until the event is applied.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use super::claim::WORK_WITHIN;
+use super::claim::WORKER_TIMEOUT;
 use crate::db::rows::{BulkWrite, Rows, Select, Update};
 use crate::db::{Conn, Kind, Transaction, Value};
 use crate::model::error::{Result, StepContext as _};
@@ -18,7 +18,7 @@ static DELIVERY: Update = Update::new(
 )
 .by_index("webhook_deliveries_event");
 
-/// What the delivery was answered that waited for its event.
+/// The outcome of a synchronous delivery.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeliveryAnswer {
     pub(crate) seq: i64,
@@ -28,7 +28,7 @@ pub(crate) struct DeliveryAnswer {
     pub(crate) http_status: u16,
 }
 
-/// Completes the rows of deliveries whose events were applied before they were answered.
+/// Builds the update that records the outcomes of synchronous deliveries.
 pub(super) fn complete(answers: &[DeliveryAnswer]) -> BulkWrite<'static> {
     let mut rows = Rows::with_capacity(5, answers.len());
     for answer in answers {
@@ -50,7 +50,7 @@ static ANSWERS: Select = Select::new(
     &[Kind::Int],
 );
 
-/// Reads where events stand, and what they were answered with.
+/// Reads the status and stored answer of each event.
 pub(crate) struct ReadAnswers {
     pub(crate) seqs: Vec<i64>,
 }
@@ -83,9 +83,9 @@ static KEEP: Update = Update::new(
     &[Kind::Int, Kind::Bytes],
 );
 
-/// Stores answers of applications before the events' own effects run. Leaves an event alone that has ended meanwhile.
+/// Stores applications' answers before the events' other effects run. Skips events that have finished meanwhile.
 pub(crate) struct KeepAnswers {
-    /// The answers as they are stored, by inbox number.
+    /// Encoded answers, by event `seq`.
     pub(crate) answers: BTreeMap<i64, Vec<u8>>,
 }
 
@@ -94,7 +94,7 @@ impl Transaction for KeepAnswers {
     const STEP: &'static str = "store the answers of applications";
 
     fn within(&self) -> Duration {
-        WORK_WITHIN
+        WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {

@@ -8,19 +8,19 @@ use crate::model::reason::{Reason, Status};
 /// One try at applying an event.
 #[derive(Clone, Debug)]
 pub(crate) struct Attempt {
-    /// The event's number in the inbox.
+    /// The event's sequence number.
     pub(crate) seq: i64,
-    /// Which attempt it was, from 1; 0 for what an operator did.
+    /// The attempt number, starting at 1. Operator actions have 0.
     pub(crate) attempt: i64,
     /// When it started, in milliseconds UTC.
     pub(crate) started_at: i64,
     /// How long it took, in microseconds.
     pub(crate) duration_us: i64,
-    /// Where the event stands afterwards.
+    /// The event's status afterwards.
     pub(crate) status: Status,
-    /// Why.
+    /// The reason for that status.
     pub(crate) reason: Option<Reason>,
-    /// What happened, for a person.
+    /// A human-readable explanation.
     pub(crate) message: Option<String>,
     /// The decision of each effect, as a JSON array.
     pub(crate) decisions: String,
@@ -41,7 +41,6 @@ static ATTEMPTS: Insert = Insert::new(
     OnConflict::Fails,
 );
 
-/// Writes attempt rows.
 pub(crate) async fn insert_attempts(conn: &mut Conn<'_>, attempts: &[Attempt]) -> Result<()> {
     conn.change_all(&[record(attempts)])
         .await
@@ -49,7 +48,7 @@ pub(crate) async fn insert_attempts(conn: &mut Conn<'_>, attempts: &[Attempt]) -
         .map(drop)
 }
 
-/// Makes the rows of attempts.
+/// Builds the insert for attempt rows.
 pub(super) fn record(attempts: &[Attempt]) -> BulkWrite<'_> {
     let mut rows = Rows::with_capacity(8, attempts.len());
     for attempt in attempts {
@@ -67,14 +66,15 @@ pub(super) fn record(attempts: &[Attempt]) -> BulkWrite<'_> {
     BulkWrite::insert(&ATTEMPTS, rows)
 }
 
-/// Reads when an event began its present wait for a row, in milliseconds UTC. Only the beginning has an attempt row.
+/// Reads when an event started its current wait for a row, in milliseconds UTC. Only the start of a wait has an attempt
+/// row.
 pub(crate) struct ReadWaitingSince {
     pub(crate) seq: i64,
 }
 
 impl Transaction for ReadWaitingSince {
     type Output = Option<i64>;
-    const STEP: &'static str = "read since when an event waits";
+    const STEP: &'static str = "read when an event started waiting";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
         const SINCE: &str = "select started_at, duration_us from webhook_attempts \

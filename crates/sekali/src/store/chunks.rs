@@ -1,9 +1,11 @@
-//! Parcels: the events that one admission stored for one source, on their straight way to a worker.
+//! Queue chunks. A chunk is one small row that lists the events of one source from one admission batch.
 //!
-//! A parcel is the queue's unit: one narrow row for a whole batch, so that queueing, claiming and finishing cost an event
-//! next to nothing and leave next to nothing behind. It is written in the admission's own transaction: whoever sees the
-//! parcel can see its events, and no number of a transaction that commits late is ever passed over. What leaves the
-//! straight way, because it waits, fails or was left behind by a worker that died, is parked ([`super::scheduled`]).
+//! One row per batch makes queueing, claiming and finishing almost free per event, and leaves few dead rows. The chunk
+//! is written in the same transaction as its events. A worker that sees the chunk can therefore see the events, and a
+//! transaction that commits late is never skipped.
+//!
+//! An event that has to wait, fails or loses its worker leaves its chunk and is scheduled ([`super::scheduled`]). The
+//! tables call chunks `parcels`.
 
 use std::sync::Arc;
 
@@ -16,20 +18,20 @@ mod table;
 
 pub(super) use table::{ChunkTable, OF_EVENTS, OF_MESSAGES};
 
-/// A parcel that is not leased, or not any more.
+/// A chunk whose lease is absent or expired.
 #[derive(Clone, Debug)]
 pub(super) struct FreeChunk {
     pub(super) id: i64,
     pub(super) source: Arc<str>,
-    /// The numbers of its events.
+    /// The sequence numbers of its events.
     pub(super) seqs: Vec<i64>,
     pub(super) bytes: i64,
     received_at: i64,
-    /// Whether the lease of another worker had run out.
+    /// Whether another worker's lease on it expired.
     pub(super) is_expired: bool,
 }
 
-/// What is left of a parcel that a worker holds.
+/// The unfinished events of a leased chunk.
 #[derive(Clone, Debug)]
 pub(crate) struct ChunkRemainder {
     id: i64,
@@ -43,13 +45,13 @@ impl ChunkRemainder {
         Self {
             id,
             token: token.to_owned(),
-            seqs: text(seqs),
+            seqs: format_seqs(seqs),
             events: len(seqs),
         }
     }
 }
 
-/// What goes into a new parcel.
+/// A chunk to insert.
 pub(super) struct NewChunk<'p> {
     pub(super) source: &'p str,
     pub(super) seqs: Vec<i64>,
@@ -57,19 +59,19 @@ pub(super) struct NewChunk<'p> {
     pub(super) received_at: i64,
 }
 
-/// A lease, which ends by itself.
+/// A lease's expiry time and token.
 #[derive(Clone, Copy)]
 pub(super) struct Lease<'l> {
     pub(super) until: i64,
     pub(super) token: &'l str,
 }
 
-/// A new parcel with the text that stands for its events.
+/// A new chunk with the text for its `seqs` column.
 pub(crate) struct EncodedChunk<'p>(pub(super) NewChunk<'p>, String);
 
 impl<'p> From<NewChunk<'p>> for EncodedChunk<'p> {
     fn from(chunk: NewChunk<'p>) -> Self {
-        let seqs = text(&chunk.seqs);
+        let seqs = format_seqs(&chunk.seqs);
         Self(chunk, seqs)
     }
 }
@@ -90,14 +92,14 @@ fn row<'r>(
 }
 
 impl ChunkTable {
-    /// Makes the rows of new parcels that anybody may claim.
+    /// Builds the insert for chunks that any worker may claim.
     pub(super) fn queue<'p>(&'static self, chunks: &'p [EncodedChunk<'_>]) -> BulkWrite<'p> {
         let mut rows = Rows::with_capacity(7, chunks.len());
         chunks.iter().for_each(|chunk| rows.push(row(chunk, None)));
         BulkWrite::insert(&self.new, rows)
     }
 
-    /// Makes other changes, then writes a leased parcel and returns its id.
+    /// Runs the writes in `before`, then inserts a chunk that is already leased and returns its id.
     pub(super) async fn queue_leased(
         &'static self,
         conn: &mut Conn<'_>,
@@ -110,7 +112,7 @@ impl ChunkTable {
         conn.insert_after(before, &self.new, rows).await
     }
 
-    /// Locks the first parcels of sources that nobody holds; a source comes with its lowest id and how many at most.
+    /// Locks the oldest free chunks of each `(source, lowest id, limit)`. Returns each chunk with its source's index.
     pub(super) async fn lock_free<'s>(
         &'static self,
         conn: &mut Conn<'_>,
@@ -119,25 +121,30 @@ impl ChunkTable {
     ) -> Result<Vec<(usize, FreeChunk)>> {
         let mut rows = Rows::with_capacity(4, sources.len());
         let mut names = Vec::with_capacity(sources.len());
-        for (source, from, most) in sources {
+        for (source, from, limit) in sources {
             names.push(source);
-            rows.push([Value::Text(source), from.into(), now_ms.into(), most.into()]);
+            rows.push([
+                Value::Text(source),
+                from.into(),
+                now_ms.into(),
+                limit.into(),
+            ]);
         }
         let found = conn.select_all(&self.free, &rows, |index, row| {
             let chunk = FreeChunk {
                 id: row.int(0)?,
                 source: names[index].clone(),
-                seqs: numbers(&row.text(1)?),
+                seqs: parse_seqs(&row.text(1)?),
                 bytes: row.int(2)?,
                 received_at: row.int(3)?,
                 is_expired: row.opt_int(4)?.is_some(),
             };
             Ok((index, chunk))
         });
-        found.await.step("look for parcels")
+        found.await.step("find queue chunks")
     }
 
-    /// Leases parcels that this transaction has locked.
+    /// Leases chunks that this transaction has locked.
     pub(super) fn lease<'l>(
         &'static self,
         chunks: &[&FreeChunk],
@@ -151,7 +158,7 @@ impl ChunkTable {
         BulkWrite::update(&self.lease, rows)
     }
 
-    /// Takes the first events out of a parcel that this transaction has locked, and leases them as one of their own.
+    /// Moves the `first` events of a locked chunk into a new leased chunk. Returns its id and events.
     pub(super) async fn split(
         &'static self,
         conn: &mut Conn<'_>,
@@ -159,11 +166,11 @@ impl ChunkTable {
         first: usize,
         lease: &Lease<'_>,
     ) -> Result<(i64, Vec<i64>)> {
-        const STEP: &str = "split a parcel";
+        const STEP: &str = "split a queue chunk";
         let (taken, rest) = chunk.seqs.split_at(first);
-        // How many bytes each has is not known here, and only bounds the next claim.
+        // An estimate. Individual sizes are unknown here, and the value only limits the size of the next claim.
         let bytes = chunk.bytes / len(&chunk.seqs).max(1) * len(taken);
-        let rest_text = text(rest);
+        let rest_text = format_seqs(rest);
         let mut rows = Rows::with_capacity(4, 1);
         rows.push([
             chunk.id.into(),
@@ -180,7 +187,7 @@ impl ChunkTable {
         let id = self
             .queue_leased(
                 conn,
-                &[BulkWrite::update(&self.keep_free, rows)],
+                &[BulkWrite::update(&self.shrink_free, rows)],
                 &new,
                 lease,
             )
@@ -190,8 +197,9 @@ impl ChunkTable {
         Ok((id, taken.to_vec()))
     }
 
-    /// Writes what is left of parcels under their leases, and removes those of which nothing is; with a time the leases go on
-    /// until then, without one the parcels are given back.
+    /// Shrinks leased chunks to their unfinished events and deletes empty ones.
+    ///
+    /// The leases are extended to `until`, or released if it is `None`.
     pub(super) fn keep<'l>(
         &'static self,
         left: &'l [ChunkRemainder],
@@ -218,7 +226,7 @@ impl ChunkTable {
         ]
     }
 
-    /// Has leases go on until a time.
+    /// Extends the leases on these chunks.
     pub(super) fn renew<'l>(
         &'static self,
         chunks: impl Iterator<Item = i64>,
@@ -231,21 +239,21 @@ impl ChunkTable {
         BulkWrite::update(&self.renew, rows)
     }
 
-    /// Removes parcels that this transaction has locked.
+    /// Deletes chunks that this transaction has locked.
     pub(super) fn remove(&'static self, chunks: &[&FreeChunk]) -> BulkWrite<'static> {
         let ids = chunks.iter().map(|chunk| chunk.id);
         BulkWrite::delete(&self.remove, ids.collect())
     }
 
-    /// Lets all leases run out.
+    /// Expires all leases.
     pub(super) async fn expire(&'static self, conn: &mut Conn<'_>, now_ms: i64) -> Result<u64> {
         conn.execute(self.expire, &[now_ms.into(), now_ms.into()])
             .await
-            .step("take leases over")
+            .step("expire leases")
     }
 
-    /// Finds the lowest and the highest id of the parcels that each source has from an id on.
-    pub(super) async fn ends(
+    /// Returns each source's lowest and highest chunk id, searching from its queue head.
+    pub(super) async fn bounds(
         &'static self,
         conn: &mut Conn<'_>,
         from: &[(Arc<str>, QueueHead)],
@@ -254,25 +262,25 @@ impl ChunkTable {
         for (source, from) in from {
             rows.push([Value::Text(source), from.chunk.into()]);
         }
-        conn.select_all(&self.ends, &rows, |_, row| {
+        conn.select_all(&self.bounds, &rows, |_, row| {
             Ok(row.opt_int(0)?.zip(row.opt_int(1)?))
         })
         .await
-        .step("look where the queue begins")
+        .step("find the start of the queue")
     }
 }
 
 const NEWEST: &str = "select seqs from webhook_parcels where source = ? order by id desc limit ?";
-// The numbers of all sources together are in no order that every database can follow.
+// Sources are visited one by one, because not every database can scan the chunks of all sources in id order.
 const NEXT_SOURCE: &str = "select min(source) from webhook_parcels where source > ?";
 
-/// Lists events of the newest parcels, of one source or of all; at least `len`, where there are as many.
+/// Lists the events in the newest chunks of one source or of all. Returns at least `len`, if there are that many.
 pub(super) async fn newest(
     conn: &mut Conn<'_>,
     source: Option<&str>,
     len: usize,
 ) -> Result<Vec<i64>> {
-    const STEP: &str = "look into parcels";
+    const STEP: &str = "read queue chunks";
     let limit = i64::try_from(len).unwrap_or(i64::MAX);
     let (mut found, mut next) = (Vec::new(), source.map(str::to_owned));
     if source.is_none() {
@@ -280,7 +288,7 @@ pub(super) async fn newest(
     }
     while let Some(name) = next.filter(|_| found.len() < len) {
         let values = [Value::Text(&name), limit.into()];
-        let seqs = conn.fetch(NEWEST, &values, |row| Ok(numbers(&row.text(0)?)));
+        let seqs = conn.fetch(NEWEST, &values, |row| Ok(parse_seqs(&row.text(0)?)));
         found.extend(seqs.await.step(STEP)?.concat());
         next = match source {
             Some(_) => None,
@@ -300,14 +308,14 @@ fn len(seqs: &[i64]) -> i64 {
     i64::try_from(seqs.len()).unwrap_or(i64::MAX)
 }
 
-/// Writes numbers with commas between them.
-fn text(seqs: &[i64]) -> String {
+/// Formats the `seqs` column as a comma-separated list.
+fn format_seqs(seqs: &[i64]) -> String {
     let seqs: Vec<String> = seqs.iter().map(i64::to_string).collect();
     seqs.join(",")
 }
 
-/// Reads numbers with commas between them.
-pub(super) fn numbers(text: &str) -> Vec<i64> {
+/// Parses the `seqs` column.
+pub(super) fn parse_seqs(text: &str) -> Vec<i64> {
     text.split(',').filter_map(|seq| seq.parse().ok()).collect()
 }
 
@@ -316,9 +324,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_written_and_read() {
+    fn seqs_round_trip() {
         for seqs in [vec![], vec![7], vec![1, i64::MAX, 3]] {
-            assert_eq!(numbers(&text(&seqs)), seqs);
+            assert_eq!(parse_seqs(&format_seqs(&seqs)), seqs);
         }
     }
 }

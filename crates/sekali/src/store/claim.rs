@@ -1,8 +1,8 @@
-//! Claiming: a worker takes due events under a lease, from every source its share.
+//! Claiming: a worker leases due events, a fair share per source.
 //!
-//! A claim changes nothing but leases: of a parcel its one row, of a parked event the event's. It is committed before
-//! anything is applied: an event that kills the process still uses up an attempt. What a claim took is read afterwards,
-//! in a transaction of its own that can be run again ([`super::leases`]).
+//! A claim writes the lease on the chunk's row, or on the event's row if the event is scheduled. It commits before
+//! anything is applied, so an event that crashes the process still uses up an attempt. The claimed events are read
+//! afterwards, in a separate transaction that can be retried ([`super::leases`]).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,45 +15,44 @@ use super::scheduled::ScheduledRow;
 use crate::db::{Conn, Transaction};
 use crate::model::error::{Result, StepContext as _};
 
-/// How long a worker's own statements may take before the server, or the way to it, is given up: well below a lease.
-pub(super) const WORK_WITHIN: Duration = Duration::from_secs(10);
-/// Parcels of one source that a claim looks at.
+/// Timeout for a worker's bookkeeping transactions. Much shorter than a lease.
+pub(super) const WORKER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of chunks that a claim considers per source.
 const MAX_CHUNKS: i64 = 64;
 
-/// What a claim may take of one source.
+/// The limits of a claim for one source.
 #[derive(Clone, Debug)]
 pub(crate) struct FairShare {
     pub(crate) source: Arc<str>,
-    /// Events at most.
+    /// Maximum number of events.
     pub(crate) max_len: usize,
-    /// Where its queue begins.
     pub(crate) from: QueueHead,
 }
 
-/// What is known to be gone of a source's queue: an index may still have entries for it.
+/// The low-water mark of a source queue. Claims start here to skip the index entries of finished rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QueueHead {
-    /// Parcels below this id.
+    /// No chunk has a lower id.
     pub(crate) chunk: i64,
-    /// Parked events that were due before this time.
+    /// No scheduled event is due earlier.
     pub(crate) due_at: i64,
 }
 
 impl FairShare {
-    /// Returns how many events at most, for a statement.
-    pub(super) fn most(&self) -> i64 {
+    /// Returns `max_len` as an SQL parameter.
+    pub(super) fn limit(&self) -> i64 {
         i64::try_from(self.max_len).unwrap_or(i64::MAX)
     }
 
-    fn most_chunks(&self) -> i64 {
-        self.most().min(MAX_CHUNKS)
+    fn chunk_limit(&self) -> i64 {
+        self.limit().min(MAX_CHUNKS)
     }
 }
 
-/// Takes due events under a lease.
+/// Leases due events or messages.
 pub(crate) struct Claim {
     pub(crate) queue: &'static Queue,
-    /// The sources in the order of their turns.
+    /// The sources, in the order in which they are served.
     pub(crate) shares: Vec<FairShare>,
     pub(crate) max_len: usize,
     pub(crate) max_bytes: i64,
@@ -66,7 +65,7 @@ impl Transaction for Claim {
     const STEP: &'static str = "claim events";
 
     fn within(&self) -> Duration {
-        WORK_WITHIN
+        WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Leases> {
@@ -83,7 +82,7 @@ impl Transaction for Claim {
         let shares = self
             .shares
             .iter()
-            .map(|share| (&share.source, share.from.chunk, share.most_chunks()));
+            .map(|share| (&share.source, share.from.chunk, share.chunk_limit()));
         for (index, chunk) in self.queue.chunks.lock_free(conn, shares, now).await? {
             offers[index].chunks.push(chunk);
         }
@@ -91,7 +90,7 @@ impl Transaction for Claim {
     }
 }
 
-/// What one source has to offer.
+/// The claimable rows of one source.
 #[derive(Default)]
 struct Offer {
     scheduled: Vec<ScheduledRow>,
@@ -99,21 +98,21 @@ struct Offer {
 }
 
 impl Offer {
-    /// Tells whether it is as much as was asked for, so that there may be more behind it.
+    /// Returns whether a query hit its limit, so that the source may have more.
     fn fills(&self, share: &FairShare) -> bool {
-        let is_full = |len: usize, most: i64| i64::try_from(len).is_ok_and(|len| len >= most);
-        is_full(self.chunks.len(), share.most_chunks())
-            || is_full(self.scheduled.len(), share.most())
+        let is_full = |len: usize, limit: i64| i64::try_from(len).is_ok_and(|len| len >= limit);
+        is_full(self.chunks.len(), share.chunk_limit())
+            || is_full(self.scheduled.len(), share.limit())
     }
 }
 
-/// What was chosen of the offers.
+/// The rows that a claim selected from the offers.
 #[derive(Default)]
 struct Selection<'o> {
     scheduled: Vec<i64>,
     whole: Vec<&'o FreeChunk>,
-    /// Parcels of which only the first events are taken.
-    parts: Vec<(&'o FreeChunk, usize)>,
+    /// Chunks to split, each with the number of events to take.
+    splits: Vec<(&'o FreeChunk, usize)>,
     len: usize,
     bytes: i64,
     is_takeover: bool,
@@ -124,7 +123,7 @@ impl Claim {
     async fn take(&self, conn: &mut Conn<'_>, offers: &[Offer], now: i64) -> Result<Leases> {
         let all = || offers.iter().flat_map(|offer| &offer.chunks);
         let expired: Vec<&FreeChunk> = all().filter(|chunk| chunk.is_expired).collect();
-        let choice = self.choose(offers);
+        let selection = self.choose(offers);
         let lease = Lease {
             until: now.saturating_add(self.lease_ms),
             token: &self.token,
@@ -135,22 +134,22 @@ impl Claim {
         let changes = [
             scheduled.schedule(&expired, now),
             chunks.remove(&expired),
-            scheduled.take(choice.scheduled.iter().map(|seq| (*seq, lease))),
-            chunks.lease(&choice.whole, &lease),
+            scheduled.take(selection.scheduled.iter().map(|seq| (*seq, lease))),
+            chunks.lease(&selection.whole, &lease),
         ];
         conn.change_all(&changes).await.step(Self::STEP)?;
-        let mut taken: Vec<(i64, Vec<i64>)> = choice
+        let mut taken: Vec<(i64, Vec<i64>)> = selection
             .whole
             .iter()
             .map(|chunk| (chunk.id, chunk.seqs.clone()))
             .collect();
-        for (chunk, len) in &choice.parts {
+        for (chunk, len) in &selection.splits {
             taken.push(chunks.split(conn, chunk, *len, &lease).await?);
         }
         let offered = offers
             .iter()
             .map(|offer| offer.scheduled.len() + offer.chunks.len());
-        let chosen = choice.scheduled.len() + choice.whole.len();
+        let chosen = selection.scheduled.len() + selection.whole.len();
         let scheduled = offers.iter().flat_map(|offer| &offer.scheduled);
         Ok(Leases {
             due_at: scheduled
@@ -160,19 +159,19 @@ impl Claim {
             token: self.token.clone(),
             chunks: taken,
             deadline: LeaseDeadline::default(),
-            is_takeover: choice.is_takeover,
+            is_takeover: selection.is_takeover,
             is_more: offered.sum::<usize>() > chosen,
-            waiting: choice.waiting,
+            waiting: selection.waiting,
             answers: HashMap::new(),
             answered: Arc::default(),
-            scheduled: choice.scheduled,
+            scheduled: selection.scheduled,
         })
     }
 
-    /// Gives each source with something to offer its part of what the claim takes, and then whatever is left over.
+    /// Divides the claim evenly among the sources that have work, then fills any remaining capacity.
     ///
-    /// An event whose worker died is taken alone: it may be what killed that worker, and must not use up the attempts of
-    /// others if it does so again.
+    /// An event whose worker died is claimed alone. It may have caused the crash, and another crash must not use up the
+    /// attempts of other events.
     fn choose<'o>(&self, offers: &'o [Offer]) -> Selection<'o> {
         let scheduled = || offers.iter().flat_map(|offer| &offer.scheduled);
         if let Some(expired) = scheduled().find(|scheduled| scheduled.is_expired) {
@@ -184,30 +183,33 @@ impl Claim {
         }
         let has_any = |offer: &&Offer| !offer.scheduled.is_empty() || !offer.chunks.is_empty();
         let active = offers.iter().filter(has_any).count().max(1);
-        let part = self.max_len.div_ceil(active);
-        let mut choice = Selection::default();
-        let mut walks: Vec<OfferCursor<'o>> = offers.iter().map(OfferCursor::over).collect();
-        for most in [part, self.max_len] {
-            for (walk, share) in walks.iter_mut().zip(&self.shares) {
-                let most = most.min(share.max_len);
-                while walk.taken < most && self.has_room(&choice) && walk.take(&mut choice, most) {}
+        let even_share = self.max_len.div_ceil(active);
+        let mut selection = Selection::default();
+        let mut cursors: Vec<OfferCursor<'o>> = offers.iter().map(OfferCursor::over).collect();
+        for limit in [even_share, self.max_len] {
+            for (cursor, share) in cursors.iter_mut().zip(&self.shares) {
+                let limit = limit.min(share.max_len);
+                while cursor.taken < limit
+                    && self.has_room(&selection)
+                    && cursor.take(&mut selection, limit)
+                {}
             }
         }
-        let waiting = walks
+        let waiting = cursors
             .iter()
             .zip(offers)
             .zip(&self.shares)
-            .filter(|((walk, offer), share)| walk.has_more() || offer.fills(share));
-        choice.waiting = waiting.map(|(_, share)| share.source.clone()).collect();
-        choice
+            .filter(|((cursor, offer), share)| cursor.has_more() || offer.fills(share));
+        selection.waiting = waiting.map(|(_, share)| share.source.clone()).collect();
+        selection
     }
 
-    fn has_room(&self, choice: &Selection<'_>) -> bool {
-        choice.len == 0 || (choice.len < self.max_len && choice.bytes < self.max_bytes)
+    fn has_room(&self, selection: &Selection<'_>) -> bool {
+        selection.len == 0 || (selection.len < self.max_len && selection.bytes < self.max_bytes)
     }
 }
 
-/// How far a claim came with one source's offer.
+/// A claim's progress through one source's offer.
 struct OfferCursor<'o> {
     scheduled: std::slice::Iter<'o, ScheduledRow>,
     chunks: std::iter::Peekable<std::slice::Iter<'o, FreeChunk>>,
@@ -227,36 +229,37 @@ impl<'o> OfferCursor<'o> {
         self.scheduled.len() + self.chunks.len() > 0
     }
 
-    /// Takes the next event or parcel; of a parcel that is too large for the source only a part.
-    fn take(&mut self, choice: &mut Selection<'o>, most: usize) -> bool {
+    /// Selects the next scheduled event or chunk, and returns `false` if none fits.
+    ///
+    /// A chunk that is too large is split only if the source would otherwise get nothing.
+    fn take(&mut self, selection: &mut Selection<'o>, limit: usize) -> bool {
         if let Some(scheduled) = self.scheduled.next() {
-            choice.scheduled.push(scheduled.seq);
-            choice.bytes += scheduled.bytes;
-            choice.len += 1;
+            selection.scheduled.push(scheduled.seq);
+            selection.bytes += scheduled.bytes;
+            selection.len += 1;
             self.taken += 1;
             return true;
         }
         while self.chunks.next_if(|chunk| chunk.is_expired).is_some() {}
-        let room = most - self.taken;
-        let Some(chunk) = self.chunks.next_if(|chunk| chunk.seqs.len() <= room) else {
-            let Some(chunk) = self.chunks.peek().filter(|_| self.taken == 0) else {
+        let room = limit - self.taken;
+        let (bytes, len) =
+            if let Some(chunk) = self.chunks.next_if(|chunk| chunk.seqs.len() <= room) {
+                selection.whole.push(chunk);
+                (chunk.bytes, chunk.seqs.len())
+            } else if let Some(chunk) = self.chunks.peek().filter(|_| self.taken == 0) {
+                selection.splits.push((chunk, room));
+                (chunk.bytes, room)
+            } else {
                 return false;
             };
-            choice.parts.push((chunk, room));
-            choice.bytes += chunk.bytes;
-            choice.len += room;
-            self.taken += room;
-            return true;
-        };
-        choice.whole.push(chunk);
-        choice.bytes += chunk.bytes;
-        choice.len += chunk.seqs.len();
-        self.taken += chunk.seqs.len();
+        selection.bytes += bytes;
+        selection.len += len;
+        self.taken += len;
         true
     }
 }
 
-/// Gives back what was not worked on.
+/// Releases the leases on events or messages that were not processed.
 pub(crate) struct ReleaseLeases {
     pub(crate) queue: &'static Queue,
     pub(crate) taken: Leases,
@@ -264,10 +267,10 @@ pub(crate) struct ReleaseLeases {
 
 impl Transaction for ReleaseLeases {
     type Output = ();
-    const STEP: &'static str = "give leases back";
+    const STEP: &'static str = "release leases";
 
     fn within(&self) -> Duration {
-        WORK_WITHIN
+        WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
@@ -283,7 +286,7 @@ impl Transaction for ReleaseLeases {
     }
 }
 
-/// Renews the leases on what is still worked on; those that were taken over stay as they are.
+/// Renews the leases on work in progress. Skips those that another worker took over.
 pub(crate) struct Renew {
     pub(crate) queue: &'static Queue,
     pub(crate) taken: Leases,
@@ -295,7 +298,7 @@ impl Transaction for Renew {
     const STEP: &'static str = "renew leases";
 
     fn within(&self) -> Duration {
-        WORK_WITHIN
+        WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
@@ -319,32 +322,32 @@ pub(crate) struct ReadQueueBounds {
     pub(crate) from: Vec<(Arc<str>, QueueHead)>,
 }
 
-/// Where the queues begin and end.
+/// The bounds of the source queues at one moment.
 #[derive(Debug, Default)]
 pub(crate) struct QueueBounds {
-    /// The lowest and the highest parcel of each source.
+    /// Each source's lowest and highest chunk id.
     pub(crate) chunks: Vec<Option<(i64, i64)>>,
-    /// When the first parked event of each source was due, where one is.
+    /// Each source's earliest due time, if a scheduled event is due.
     pub(crate) due_at: Vec<Option<i64>>,
-    /// The time of the look.
+    /// When the bounds were read.
     pub(crate) now: i64,
-    /// Where the database tells: every transaction below the first number was over before this look, and every one that began
-    /// before its end is below the second.
+    /// The transaction ids `(oldest, next)`, if the database reports them. Transactions below `oldest` ended before
+    /// this read. Transactions that began before this read ended are below `next`.
     pub(crate) open: Option<(i64, i64)>,
 }
 
 impl Transaction for ReadQueueBounds {
     type Output = QueueBounds;
-    const STEP: &'static str = "look where the queue begins";
+    const STEP: &'static str = "find the start of the queue";
 
     fn within(&self) -> Duration {
-        WORK_WITHIN
+        WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<QueueBounds> {
         let oldest = conn.oldest_transaction().await.step(Self::STEP)?;
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let chunks = self.queue.chunks.ends(conn, &self.from).await?;
+        let chunks = self.queue.chunks.bounds(conn, &self.from).await?;
         let due_at = self
             .queue
             .scheduled
@@ -360,9 +363,9 @@ impl Transaction for ReadQueueBounds {
     }
 }
 
-/// Lets all leases run out: the process that starts on SQLite knows that no other one holds any.
+/// Expires all leases. A process that starts on SQLite is the only one, so no lease can still be in use.
 pub(crate) async fn take_over_all(conn: &mut Conn<'_>) -> Result<u64> {
-    let now = conn.now_ms().await.step("take leases over")?;
+    let now = conn.now_ms().await.step("expire leases")?;
     let mut expired = 0;
     for queue in [&EVENTS, &MESSAGES] {
         expired += queue.chunks.expire(conn, now).await?;
@@ -378,14 +381,14 @@ mod tests {
     use super::*;
     use crate::db::{Database, Store, StoreOptions};
 
-    /// A transaction that has its number, and stays until it is told to end.
+    /// A transaction that gets an id and stays open until `may_end` is notified.
     #[derive(Clone, Default)]
-    struct Stay {
+    struct OpenTransaction {
         began: Arc<Notify>,
         may_end: Arc<Notify>,
     }
 
-    impl Transaction for Stay {
+    impl Transaction for OpenTransaction {
         type Output = i64;
         const STEP: &'static str = "stay";
 
@@ -399,7 +402,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_look_counts_the_newest_transaction_among_those_at_work() {
+    async fn bounds_include_the_newest_open_transaction() {
         let url = sekali_testkit::postgres::server().database();
         let store = Store::open(StoreOptions {
             allow_unsafe_durability: true,
@@ -407,31 +410,34 @@ mod tests {
         })
         .await
         .unwrap();
-        let look = async || {
-            let ends = store
+        let read_bounds = async || {
+            let bounds = store
                 .read(ReadQueueBounds {
                     queue: &EVENTS,
                     from: Vec::new(),
                 })
                 .await;
-            ends.unwrap().open.unwrap()
+            bounds.unwrap().open.unwrap()
         };
-        let stay = Stay::default();
-        let looks = async {
-            stay.began.notified().await;
-            let looks = [look().await, look().await];
-            stay.may_end.notify_one();
-            looks
+        let transaction = OpenTransaction::default();
+        let readings = async {
+            transaction.began.notified().await;
+            let readings = [read_bounds().await, read_bounds().await];
+            transaction.may_end.notify_one();
+            readings
         };
-        let (number, looks) = tokio::join!(store.write(stay.clone()), looks);
+        let (number, readings) = tokio::join!(store.write(transaction.clone()), readings);
         let number = number.unwrap();
-        for (oldest, next) in looks {
+        for (oldest, next) in readings {
             assert!(
                 oldest <= number && number < next,
-                "{number} is at work: {oldest}, {next}"
+                "{number} is open: {oldest}, {next}"
             );
         }
-        let (oldest, _) = look().await;
-        assert!(oldest > number, "{number} is over, {oldest} is the oldest");
+        let (oldest, _) = read_bounds().await;
+        assert!(
+            oldest > number,
+            "{number} has ended, {oldest} is the oldest"
+        );
     }
 }

@@ -1,5 +1,7 @@
-//! Delivery rows: one for every request that arrived. Rejected ones are bounded, so that forged traffic cannot fill the
-//! disk: past the bound they are counted by source, outcome and minute.
+//! Delivery rows, one per request.
+//!
+//! Rows for rejected deliveries are limited so that forged traffic cannot fill the disk. Beyond the limit, rejections
+//! are only counted by source, outcome and minute.
 
 use crate::db::rows::{BulkWrite, Insert, OnConflict, Rows};
 use crate::db::{Conn, Kind, Transaction, Value};
@@ -24,7 +26,7 @@ static DELIVERIES: Insert = Insert::new(
     OnConflict::Fails,
 );
 
-/// Makes the rows of deliveries that went through admission.
+/// Builds the insert for admitted deliveries.
 pub(super) fn record<'d>(
     admitted: impl ExactSizeIterator<Item = (&'d Delivery, &'d Receipt)>,
 ) -> BulkWrite<'d> {
@@ -52,11 +54,11 @@ pub(super) fn record<'d>(
     BulkWrite::insert(&DELIVERIES, rows)
 }
 
-/// Writes rejected deliveries behind the answers: rows up to the bound, counts beyond it.
+/// Records rejected deliveries after they have been answered.
 pub(crate) struct WriteRejected {
-    /// Those that get a row.
+    /// Rejections within the limit, which get a row each.
     pub(crate) rows: Vec<Rejected>,
-    /// Those that are only counted.
+    /// Rejections beyond the limit, as `(minute, source, outcome, count)`.
     pub(crate) counted: Vec<(i64, std::sync::Arc<str>, crate::model::reason::Outcome, i64)>,
 }
 
@@ -97,7 +99,7 @@ impl Transaction for WriteRejected {
         conn.change(BulkWrite::insert(&DELIVERIES, rows))
             .await
             .step(Self::STEP)?;
-        // A row is met once in a statement: nothing in front says that no two counts have one key.
+        // One statement per count. Two counts may share a key, and an upsert can change a row only once.
         for (minute, source, outcome, count) in &self.counted {
             let mut row = Rows::with_capacity(4, 1);
             row.push([

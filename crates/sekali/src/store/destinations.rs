@@ -1,4 +1,4 @@
-//! Destinations, as far as operators have a say: which are paused, and what waits for them.
+//! Pausing and resuming destinations, and listing those with pending messages.
 
 use serde::Serialize;
 
@@ -11,11 +11,11 @@ use crate::model::limits::NEVER_MS;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PausedRow {
-    /// Its stable id.
+    /// The destination's stable id.
     pub id: String,
-    /// Since when, in milliseconds UTC.
+    /// When it was paused, in milliseconds UTC.
     pub paused_at: i64,
-    /// Why, as the operator said.
+    /// The operator's reason.
     pub reason: Option<String>,
 }
 
@@ -40,12 +40,12 @@ impl Transaction for PausedDestinations {
     }
 }
 
-/// Has every relay leave a destination alone; its messages wait.
+/// Pauses a destination on all nodes. Its messages stay queued.
 #[derive(Clone, Debug)]
 pub struct PauseDestination {
-    /// Its stable id.
+    /// The destination's stable id.
     pub id: String,
-    /// Why.
+    /// The operator's reason.
     pub reason: Option<String>,
 }
 
@@ -82,10 +82,10 @@ impl Transaction for PauseDestination {
     }
 }
 
-/// Has messages sent to a destination again.
+/// Resumes delivery to a paused destination.
 #[derive(Clone, Debug)]
 pub struct ResumeDestination {
-    /// Its stable id.
+    /// The destination's stable id.
     pub id: String,
 }
 
@@ -106,7 +106,7 @@ impl Transaction for ResumeDestination {
     }
 }
 
-/// Lists the destinations that messages still wait for.
+/// Lists the destinations that have pending messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingDestinations;
 

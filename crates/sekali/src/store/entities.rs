@@ -1,4 +1,4 @@
-//! Entities: the position that the gate compares with, locked before it is read.
+//! Entity rows. Each holds the position that the gate compares events with. Workers lock a row before reading it.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -8,20 +8,20 @@ use crate::model::error::{Result, StepContext as _};
 use crate::model::event::EntityKey;
 use crate::model::order::Position;
 
-/// What is known about an entity under its row lock.
+/// An entity's stored state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EntityState {
-    /// Where it stands; `None` before its first event and after a reset.
+    /// `None` before the first event and after a reset.
     pub(crate) position: Option<Position>,
     /// Whether its last effect was a delete.
     pub(crate) is_deleted: bool,
-    /// Whether an operator cleared its position and no event came since.
+    /// Whether an operator cleared its position and no event has been applied since.
     pub(crate) was_reset: bool,
-    /// The state of its state machine, where one keeps it here.
+    /// Its state machine's current state, if that is stored in this row.
     pub(crate) stands_in: Option<String>,
     /// Which events gave the columns their values, as [`Origins`](crate::model::order::origins::Origins) stores it.
     pub(crate) origins: Option<String>,
-    /// Whether this transaction moved it.
+    /// Whether this transaction changed it, so that it must be saved.
     pub(crate) has_moved: bool,
 }
 
@@ -50,9 +50,9 @@ const fn by_key() -> Select {
     )
 }
 
-/// Locks the rows of entities in the order of their keys and reads them; an entity without a row gets one first.
+/// Locks and reads entities in key order, creating missing rows first.
 ///
-/// A row that is missing cannot be locked, and two workers on the first events of a new entity would not see each other.
+/// A missing row cannot be locked, so two workers could otherwise apply a new entity's first events concurrently.
 pub(crate) async fn lock_entities(
     conn: &mut Conn<'_>,
     keys: impl Iterator<Item = EntityKey>,
@@ -139,7 +139,7 @@ static SAVE: Insert = Insert::new(
         ("origins", Kind::Text),
         ("updated_at", Kind::Int),
     ],
-    // The row is there and locked. Putting it in its place costs MySQL half of what finding it by a table of keys does.
+    // The row exists and is locked. On MySQL an upsert costs half as much as an update joined to a table of keys.
     OnConflict::Becomes {
         key: "source, scope, entity_type, entity_id",
         columns: &[
@@ -156,7 +156,7 @@ static SAVE: Insert = Insert::new(
     },
 );
 
-/// Moves the entities that have moved to their new positions.
+/// Builds the write that saves the entities that have changed.
 pub(super) fn save(states: &BTreeMap<EntityKey, EntityState>, now_ms: i64) -> BulkWrite<'_> {
     let mut rows = Rows::with_capacity(13, states.len());
     for (key, state) in states {

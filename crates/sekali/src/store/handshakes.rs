@@ -1,7 +1,7 @@
-//! Handshakes: what providers asked beside sending events, when, and what became of it.
+//! The log of handshakes: provider requests that carry no event, and their outcomes.
 //!
-//! Some bring a secret for the operator, which is kept here and shown only to somebody who asks for it. The newest
-//! thousand of a source are kept. Not all are verified, so that what they bring has a bound.
+//! Some handshakes carry a secret for the operator, which is stored here and shown only on request. Not all handshakes
+//! are verified, so their size is limited and only the newest 1,000 per source are kept.
 
 use std::sync::Arc;
 
@@ -12,19 +12,19 @@ use crate::db::{Conn, Transaction, Value};
 use crate::model::error::{Result, StepContext as _};
 use crate::model::limits::MAX_DETAIL_BYTES;
 
-/// How many are kept for each source.
+/// Maximum number of handshakes kept per source.
 const MAX_HANDSHAKES: i64 = 1000;
 
-/// What became of a handshake.
+/// The outcome of a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandshakeOutcome {
-    /// It was answered as the provider wants it.
+    /// The provider got the answer that it expects.
     Answered,
-    /// What it must show did not hold.
+    /// The request failed verification.
     Refused,
-    /// The address that it named was called.
+    /// The confirmation URL was called.
     Confirmed,
-    /// The address that it named could not be called.
+    /// The confirmation URL could not be called.
     Failed,
 }
 
@@ -45,24 +45,24 @@ impl HandshakeOutcome {
 pub struct NoteHandshake {
     /// The source's stable id.
     pub source: Arc<str>,
-    /// When it was asked, in milliseconds UTC.
+    /// When it arrived, in milliseconds UTC.
     pub at_ms: i64,
     /// The handshake's name.
     pub kind: String,
-    /// What became of it.
+    /// The handshake's outcome.
     pub outcome: HandshakeOutcome,
-    /// Who asked.
+    /// The sender's address.
     pub remote_address: Option<String>,
-    /// The address that was called, or the error; it is cut at [`MAX_DETAIL_BYTES`].
+    /// The URL that was called, or the error. Truncated to [`MAX_DETAIL_BYTES`].
     pub detail: Option<String>,
-    /// A secret for the operator; a longer one than [`MAX_DETAIL_BYTES`] is not kept, as a part of it is of no use.
+    /// A secret for the operator. Dropped if longer than [`MAX_DETAIL_BYTES`], since a truncated secret is useless.
     pub secret: Option<Secret>,
 }
 
 const INSERT: &str = "insert into webhook_handshakes (source, at_ms, kind, outcome, remote_address, detail, secret) \
     values (?, ?, ?, ?, ?, ?, ?)";
 
-const FORGET: &str = "delete from webhook_handshakes where source = ? and id <= \
+const DELETE_OLDEST: &str = "delete from webhook_handshakes where source = ? and id <= \
     (select id from (select id from webhook_handshakes where source = ? order by id desc limit 1 offset ?) as last)";
 
 impl Transaction for NoteHandshake {
@@ -74,8 +74,10 @@ impl Transaction for NoteHandshake {
             .detail
             .as_deref()
             .map(|text| &text[..text.floor_char_boundary(MAX_DETAIL_BYTES)]);
-        let secret = self.secret.as_ref().map(Secret::reveal);
-        let secret = secret
+        let secret = self
+            .secret
+            .as_ref()
+            .map(Secret::reveal)
             .filter(|secret| secret.len() <= MAX_DETAIL_BYTES)
             .map(String::from_utf8_lossy);
         let values = [
@@ -90,7 +92,7 @@ impl Transaction for NoteHandshake {
         conn.execute(INSERT, &values).await.step(Self::STEP)?;
         let source = Value::Text(&self.source);
         let bound = [source, source, MAX_HANDSHAKES.into()];
-        conn.execute(FORGET, &bound)
+        conn.execute(DELETE_OLDEST, &bound)
             .await
             .step(Self::STEP)
             .map(drop)
@@ -102,17 +104,17 @@ impl Transaction for NoteHandshake {
 pub struct HandshakeRow {
     /// The source's stable id.
     pub source: String,
-    /// When it was asked, in milliseconds UTC.
+    /// When it arrived, in milliseconds UTC.
     pub at_ms: i64,
     /// The handshake's name.
     pub kind: String,
-    /// What became of it.
+    /// The outcome code.
     pub outcome: String,
-    /// Who asked.
+    /// The sender's address.
     pub remote_address: Option<String>,
-    /// The address that was called, or the error.
+    /// The URL that was called, or the error.
     pub detail: Option<String>,
-    /// A secret for the operator; it is not part of what is written out.
+    /// A secret for the operator. Never serialized.
     #[serde(skip)]
     pub secret: Option<Secret>,
 }
@@ -122,7 +124,7 @@ pub struct HandshakeRow {
 pub struct ListHandshakes {
     /// The source's stable id.
     pub source: Option<String>,
-    /// How many at most.
+    /// Maximum number of results.
     pub limit: i64,
 }
 

@@ -1,9 +1,10 @@
 //! Admission into the inbox: every delivery of a batch becomes an event, a duplicate, a variant or a replay.
 //!
-//! The order of the questions matters. The unique key of (source, scope, event_id) is asked first, by inserting: a known
-//! id is a duplicate or a variant, never a replay. Only an id that is new can meet the replay guard. All rows of a batch
-//! are written in the order of their keys, so that two nodes cannot block each other; of twins in one batch the one that
-//! arrived first is stored.
+//! The order of the checks matters. The insert checks the unique key `(source, scope, event_id)` first, so a known id
+//! is a duplicate or a variant, never a replay. Only new ids reach the replay guard.
+//!
+//! Rows are written in key order so that two nodes cannot deadlock. If a batch contains an event twice, the delivery
+//! that arrived first is stored.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -18,20 +19,20 @@ use crate::model::event::{Delivery, EntityKey, Entry, Receipt, RequestLease};
 use crate::model::limits::NEVER_MS;
 use crate::model::reason::{Outcome, Reason, Status};
 
-mod at_once;
 mod exceptions;
+mod fast_path;
 mod known;
 
-pub(crate) use at_once::AdmitAtOnce;
+pub(crate) use fast_path::AdmitAtOnce;
 
-use known::{ExistingEvent, find_known, meet};
+use known::{ExistingEvent, admit_existing, find_known};
 
-/// How long an admission may take before a server that does not answer is given up.
-const WITHIN: Duration = Duration::from_secs(8);
+/// Timeout for an admission transaction.
+const ADMIT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Admits a batch of deliveries in one transaction.
 pub(crate) struct Admit {
-    /// The deliveries, in the order of their arrival.
+    /// The deliveries, in arrival order.
     pub(crate) deliveries: Arc<[Delivery]>,
     pub(crate) lease: Option<WorkerLease>,
 }
@@ -47,11 +48,11 @@ pub(crate) struct WorkerLease {
 pub(crate) struct Admitted<R> {
     /// One for each delivery.
     pub(crate) receipts: Vec<R>,
-    /// The id of the parcel that was written under the [`WorkerLease`].
+    /// The id of the chunk that was written under the [`WorkerLease`].
     pub(crate) leased: Option<i64>,
 }
 
-/// What an event is known by.
+/// An event's unique key: `(source, scope, event_id)`.
 type EventKey<'d> = (&'d str, &'d str, &'d str);
 
 impl Transaction for Admit {
@@ -59,13 +60,13 @@ impl Transaction for Admit {
     const STEP: &'static str = "admit deliveries";
 
     fn within(&self) -> Duration {
-        WITHIN
+        ADMIT_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        // By the database's clock, since a node whose own is ahead would hold its events back.
+        // Use the database's clock. A node whose own clock is ahead would delay its events.
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let all = &exceptions::under_former_ids(conn, &self.deliveries).await?[..];
+        let all = &exceptions::restore_former_ids(conn, &self.deliveries).await?[..];
         let mut order: Vec<usize> = (0..all.len()).collect();
         order.sort_by_key(|index| key(&all[*index]));
         let mut firsts = order.clone();
@@ -75,7 +76,7 @@ impl Transaction for Admit {
         let mut seqs = insert_events(conn, &events, now).await?;
         for (seq, delivery) in seqs.iter_mut().zip(&events) {
             if seq.is_none()
-                && let Some(repeated) = exceptions::past_replay_guard(conn, delivery).await?
+                && let Some(repeated) = exceptions::exempt_from_replay_guard(conn, delivery).await?
             {
                 *seq = insert_events(conn, &[&repeated], now)
                     .await?
@@ -88,7 +89,7 @@ impl Transaction for Admit {
             .zip(firsts)
             .filter_map(|(seq, index)| Some((seq?, index)))
             .collect();
-        let receipts = receipts(conn, all, order, (&new, now)).await?;
+        let receipts = receipts(conn, all, order, &new, now).await?;
         let lease = self.lease.as_ref().map(|lease| Lease {
             until: now.saturating_add(lease.ms),
             token: &lease.token,
@@ -100,12 +101,13 @@ impl Transaction for Admit {
     }
 }
 
-/// Says what became of each delivery, by the numbers of the events that are new.
+/// Determines the outcome of each delivery. `new` holds the `seq` and delivery index of each inserted event.
 async fn receipts(
     conn: &mut Conn<'_>,
     all: &[Delivery],
     order: Vec<usize>,
-    (new, now_ms): (&[(i64, usize)], i64),
+    new: &[(i64, usize)],
+    now_ms: i64,
 ) -> Result<Vec<Receipt>> {
     let new: HashMap<EventKey<'_>, (i64, usize)> = new
         .iter()
@@ -119,9 +121,9 @@ async fn receipts(
         let delivery = &all[index];
         let receipt = match new.get(&key(delivery)) {
             Some((seq, first)) if *first == index => accepted(*seq, delivery),
-            // Of twins in one batch the second meets the first.
+            // An earlier delivery in this batch inserted the event.
             Some((seq, first)) => {
-                meet(
+                admit_existing(
                     conn,
                     delivery,
                     Some(&ExistingEvent::of(*seq, &all[*first])),
@@ -129,14 +131,15 @@ async fn receipts(
                 )
                 .await?
             }
-            None => meet(conn, delivery, known.get(&key(delivery)), now_ms).await?,
+            None => admit_existing(conn, delivery, known.get(&key(delivery)), now_ms).await?,
         };
         receipts[index] = Some(receipt);
     }
     Ok(receipts.into_iter().flatten().collect())
 }
 
-/// Writes what belongs to new events, queues those that are due, and records the deliveries. Returns the id of a leased parcel.
+/// Stores the new events' payloads, queues those that are due, and records the deliveries. Returns the id of the leased
+/// chunk, if any.
 async fn write(
     conn: &mut Conn<'_>,
     all: &[Delivery],
@@ -160,12 +163,12 @@ async fn write(
     let chunks = chunks_of(&stored);
     let mut changes = vec![
         payloads,
-        positions::note(
+        positions::record(
             settled
                 .iter()
                 .map(|(key, version, seq)| (key, *version, *seq)),
         ),
-        held(all, receipts, now_ms),
+        lease_to_requests(all, receipts, now_ms),
         deliveries::record(all.iter().zip(receipts)),
     ];
     if let (Some(lease), [chunk]) = (lease, &chunks[..]) {
@@ -207,14 +210,16 @@ fn request_lease(is_new: bool) -> RequestLease {
     }
 }
 
-/// Returns the token of the leases that requests hold: one for all of this process, so that their events go together. An
-/// event in processing has one holder, and whoever comes late finds it settled.
+/// Returns the lease token for synchronous requests.
+///
+/// All requests of a process share one token so that their events can be batched. This is safe because an event in
+/// processing has one holder, and a late holder finds it settled.
 fn request_token() -> &'static str {
     static TOKEN: OnceLock<String> = OnceLock::new();
     TOKEN.get_or_init(|| format!("request-{:032x}", fastrand::u128(..)))
 }
 
-/// Lists the columns that every new event fills in the same way, and further ones.
+/// Lists the columns that both admission paths fill in the same way, followed by `$more`.
 macro_rules! event_columns {
     ($($more:tt)*) => {
         &[
@@ -258,14 +263,14 @@ static EVENTS: Insert = Insert::new(
 .returning("seq, source, scope, event_id")
 .marked_by("lease_token");
 
-/// Inserts events and returns the number of each that is new.
+/// Inserts events and returns the `seq` of each, or `None` if it conflicts with a stored event.
 async fn insert_events(
     conn: &mut Conn<'_>,
     deliveries: &[&Delivery],
     now_ms: i64,
 ) -> Result<Vec<Option<i64>>> {
     const STEP: &str = "store events";
-    // Where the database does not say which rows are new, they are known by a mark; a claim replaces it.
+    // If the database does not return inserted rows, a marker in `lease_token` identifies them. A claim overwrites it.
     let mark = (!conn.names_new_rows()).then(|| format!("new-{:032x}", fastrand::u128(..)));
     let mark = mark.as_deref();
     let fingerprints: Vec<_> = deliveries
@@ -276,13 +281,13 @@ async fn insert_events(
     for (delivery, fingerprint) in deliveries.iter().zip(&fingerprints) {
         rows.push_both(
             identity(delivery, fingerprint),
-            standing(delivery, mark, now_ms),
+            initial_state(delivery, mark, now_ms),
         );
     }
     conn.insert_new(&EVENTS, 3, &rows).await.step(STEP)
 }
 
-/// Returns what an event is, for the columns that every new one fills in the same way.
+/// Returns the values for the common columns of `event_columns!`.
 fn identity<'r>(delivery: &'r Delivery, fingerprint: &'r [u8]) -> [Value<'r>; 18] {
     let (event, provenance) = (&delivery.event, &delivery.event.provenance);
     [
@@ -307,8 +312,8 @@ fn identity<'r>(delivery: &'r Delivery, fingerprint: &'r [u8]) -> [Value<'r>; 18
     ]
 }
 
-/// Returns where an event stands first, for the other columns.
-fn standing<'r>(delivery: &'r Delivery, mark: Option<&'r str>, now_ms: i64) -> [Value<'r>; 7] {
+/// Returns the values for the remaining columns, which hold the event's initial state.
+fn initial_state<'r>(delivery: &'r Delivery, mark: Option<&'r str>, now_ms: i64) -> [Value<'r>; 7] {
     let event = &delivery.event;
     let (status, reason, due_at, done_at) = match event.entry {
         Entry::Due | Entry::Held(_) => (Status::Received, None, None, None),
@@ -354,7 +359,8 @@ fn payloads<'d>(stored: &[(i64, &'d Delivery)]) -> BulkWrite<'d> {
     BulkWrite::insert(&PAYLOADS, rows)
 }
 
-/// Finds the positions of events that no worker will look at: the versions behind them must not wait for them.
+/// Returns the positions of events settled at admission. No worker sees them, and later versions must not wait for
+/// them.
 fn settled(stored: &[(i64, &Delivery)]) -> Vec<(EntityKey, Option<i64>, i64)> {
     stored
         .iter()
@@ -366,8 +372,8 @@ fn settled(stored: &[(i64, &Delivery)]) -> Vec<(EntityKey, Option<i64>, i64)> {
         .collect()
 }
 
-/// Gives the requests that apply their new events themselves a lease on them.
-fn held<'r>(all: &[Delivery], receipts: &'r [Receipt], now_ms: i64) -> BulkWrite<'r> {
+/// Leases new events to the synchronous requests that will apply them.
+fn lease_to_requests<'r>(all: &[Delivery], receipts: &'r [Receipt], now_ms: i64) -> BulkWrite<'r> {
     let held = all.iter().zip(receipts).filter_map(|(delivery, receipt)| {
         let (Entry::Held(lease_ms), Some(token)) = (
             delivery.event.entry,
@@ -384,7 +390,7 @@ fn held<'r>(all: &[Delivery], receipts: &'r [Receipt], now_ms: i64) -> BulkWrite
     queue::EVENTS.scheduled.take(held)
 }
 
-/// Puts the events that are due into parcels, one for each source.
+/// Groups the due events into one chunk per source.
 fn chunks_of<'d>(arrived: &[(i64, &'d Delivery)]) -> Vec<EncodedChunk<'d>> {
     let mut chunks: BTreeMap<&str, NewChunk<'_>> = BTreeMap::new();
     for (seq, delivery) in arrived {

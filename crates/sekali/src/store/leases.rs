@@ -1,8 +1,7 @@
-//! What a worker holds, and reading it: the events and their payloads.
+//! Tracks a worker's leases, and reads the leased events and their payloads.
 //!
-//! On MySQL a locking read may see a row whose transaction a plain read that starts just after still counts as open:
-//! InnoDB ends a transaction in two steps. Nothing is concluded from a row that such a read does not find: whoever needs
-//! it reads again, in a new transaction.
+//! InnoDB commits in two steps. On MySQL a locking read can therefore see a row that a plain read just after it cannot
+//! see yet. A missing row thus proves nothing, and the caller must read again in a new transaction.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::chunks::ChunkRemainder;
-use super::claim::WORK_WITHIN;
+use super::claim::WORKER_TIMEOUT;
 use crate::db::rows::{Rows, Select};
 use crate::db::{Conn, Kind, Row, Transaction};
 use crate::model::error::DbError;
@@ -20,80 +19,77 @@ use crate::model::order::Position;
 use crate::model::private::Private;
 use crate::model::reason::{Reason, Status};
 
-/// What a worker holds.
+/// The leases that a worker holds from one claim.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leases {
     pub(crate) token: String,
-    /// Parcels by their ids, with the numbers of their events.
+    /// The id of each leased chunk, with its events' sequence numbers.
     pub(crate) chunks: Vec<(i64, Vec<i64>)>,
-    /// Parked events.
+    /// Scheduled events, which are leased individually.
     pub(crate) scheduled: Vec<i64>,
-    /// When they were due.
+    /// The due time of each scheduled event.
     pub(crate) due_at: HashMap<i64, i64>,
-    /// When all of this was claimed.
     pub(crate) claimed_at: i64,
-    /// Until when nobody else has it.
     pub(crate) deadline: LeaseDeadline,
-    /// Whether it is an event whose worker never came back, which is always taken alone.
+    /// Whether this is an event whose previous lease expired. Such an event is always claimed alone.
     pub(crate) is_takeover: bool,
-    /// Whether there may be more to take at once.
+    /// Whether another claim may find work immediately.
     pub(crate) is_more: bool,
-    /// The lines of which more waits than was taken.
+    /// The sources or destinations that have more work than this claim took.
     pub(crate) waiting: Vec<Arc<str>>,
-    /// When the deliveries arrived that wait for their events, by the events.
+    /// The synchronous deliveries that wait for these events, by event `seq`.
     pub(crate) answers: HashMap<i64, WaitingDelivery>,
-    /// Where those events went.
+    /// The results for those deliveries, by event `seq`.
     pub(crate) answered: Arc<Mutex<HashMap<i64, Answered>>>,
 }
 
-/// Until when a lease surely holds, by the clock of the process that has it; clones share it.
+/// The local time until which a lease is certain to be valid. Clones share the value.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseDeadline(Arc<Mutex<Option<Instant>>>);
 
 impl LeaseDeadline {
-    /// Notes that a lease was taken or renewed, by a statement that began then.
+    /// Records that a statement that started at `began` acquired or renewed the lease.
     pub(crate) fn holds(&self, began: Instant, lease: Duration) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(began + lease);
     }
 
-    /// Tells whether somebody else may have it by now.
+    /// Returns whether the lease may have expired.
     pub(crate) fn is_over(&self) -> bool {
         let until = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         until.is_some_and(|until| Instant::now() >= until)
     }
 }
 
-/// A delivery that waits for its event.
+/// A synchronous delivery that waits for its event to be applied.
 #[derive(Clone, Debug)]
 pub(crate) struct WaitingDelivery {
     pub(crate) received_at: i64,
-    /// Whether it still does: one that was answered otherwise keeps its row.
+    /// Whether the request is still waiting. If it was already answered, its delivery row is not updated.
     pub(crate) is_waited: Arc<AtomicBool>,
-    /// Whether the last holder of its event never came back.
+    /// Whether the previous lease on its event expired.
     pub(crate) was_taken_over: bool,
 }
 
 impl Leases {
-    /// Takes out where events went that requests wait for.
+    /// Takes the results collected for synchronous requests.
     pub(crate) fn take_answered(&self) -> HashMap<i64, Answered> {
         std::mem::take(&mut *self.answered.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Returns when the delivery arrived that waits for an event.
+    /// Returns the arrival time of the delivery that is waiting for event `seq`, if any.
     pub(crate) fn waited_for(&self, seq: i64) -> Option<i64> {
-        let waits = self.answers.get(&seq)?;
-        waits
+        let delivery = self.answers.get(&seq)?;
+        delivery
             .is_waited
             .load(Ordering::Relaxed)
-            .then_some(waits.received_at)
+            .then_some(delivery.received_at)
     }
 
-    /// Tells whether nothing is held.
     pub(crate) fn is_empty(&self) -> bool {
         self.chunks.is_empty() && self.scheduled.is_empty()
     }
 
-    /// Notes where an event went that a request waits for.
+    /// Records an event's result if it belongs to a synchronous request.
     pub(crate) fn note(&self, seq: i64, answered: impl FnOnce() -> Answered) {
         if self.answers.contains_key(&seq) {
             let mut all = self.answered.lock().unwrap_or_else(PoisonError::into_inner);
@@ -101,7 +97,7 @@ impl Leases {
         }
     }
 
-    /// Lets go of events that a transaction finished, and of the parcels that it left empty and so removed.
+    /// Drops the events that a transaction finished, and the chunks that it emptied and deleted.
     pub(crate) fn finish(&mut self, is_done: impl Fn(i64) -> bool) {
         self.scheduled.retain(|seq| !is_done(*seq));
         self.chunks.retain_mut(|(_, seqs)| {
@@ -111,16 +107,16 @@ impl Leases {
         });
     }
 
-    /// Takes some of it out, with all of their parcels.
-    pub(crate) fn part(&mut self, is_of: impl Fn(i64) -> bool) -> Self {
-        let is_part = |(_, seqs): &(i64, Vec<i64>)| seqs.iter().any(|seq| is_of(*seq));
+    /// Splits off the matching events. A chunk moves as a whole if any of its events matches.
+    pub(crate) fn part(&mut self, matches: impl Fn(i64) -> bool) -> Self {
+        let has_match = |(_, seqs): &(i64, Vec<i64>)| seqs.iter().any(|seq| matches(*seq));
         let (chunks, others) = std::mem::take(&mut self.chunks)
             .into_iter()
-            .partition(is_part);
+            .partition(has_match);
         self.chunks = others;
         let (scheduled, others) = std::mem::take(&mut self.scheduled)
             .into_iter()
-            .partition(|seq| is_of(*seq));
+            .partition(|seq| matches(*seq));
         self.scheduled = others;
         Self {
             chunks,
@@ -129,7 +125,7 @@ impl Leases {
         }
     }
 
-    /// Lets go of events that were seen to stand elsewhere; giving back removes the parcels that are empty then.
+    /// Drops events that are no longer leased. Empty chunks are kept, so that releasing the leases deletes them.
     pub(crate) fn remove(&mut self, is_done: impl Fn(i64) -> bool) {
         self.scheduled.retain(|seq| !is_done(*seq));
         for (_, seqs) in &mut self.chunks {
@@ -137,13 +133,13 @@ impl Leases {
         }
     }
 
-    /// Forgets an event with all of its parcel, which stays leased until its time is over.
+    /// Forgets an event and its whole chunk. The chunk stays leased until the lease expires.
     pub(crate) fn forget(&mut self, lost: i64) {
         self.scheduled.retain(|seq| *seq != lost);
         self.chunks.retain(|(_, seqs)| !seqs.contains(&lost));
     }
 
-    /// Counts how many of these events are held before the first that is not.
+    /// Returns the length of the prefix of `seqs` that is leased.
     pub(crate) fn holding(&self, seqs: impl Iterator<Item = i64>) -> usize {
         let scheduled: HashSet<i64> = self.scheduled.iter().copied().collect();
         let queued: HashSet<i64> = self
@@ -156,7 +152,7 @@ impl Leases {
             .count()
     }
 
-    /// Returns what is left of the parcels that some of these events are in, once they are done.
+    /// Returns the remainder of each chunk that contains a finished event.
     pub(crate) fn left_after(&self, is_done: impl Fn(i64) -> bool) -> Vec<ChunkRemainder> {
         self.chunks
             .iter()
@@ -168,7 +164,7 @@ impl Leases {
             .collect()
     }
 
-    /// Returns all parcels as they are held.
+    /// Returns the current contents of all leased chunks.
     pub(super) fn left(&self) -> Vec<ChunkRemainder> {
         self.chunks
             .iter()
@@ -177,17 +173,17 @@ impl Leases {
     }
 }
 
-/// What a claim took, as far as it can be seen.
+/// The result of reading claimed rows.
 #[derive(Debug)]
 pub(crate) struct LeasedRows<T> {
-    /// What is held, in the order in which it was taken.
+    /// Rows that are still leased, in claim order.
     pub(crate) held: Vec<T>,
-    /// Numbers of what stands elsewhere by now: finished, erased or taken over.
+    /// Rows that have since been finished, erased or taken over.
     pub(crate) gone: Vec<i64>,
-    /// Numbers of what was not seen, although it was stored before it was queued.
+    /// Rows that are not visible to this read, although they were stored before they were queued.
     pub(crate) unseen: Vec<i64>,
-    /// How many were seen without something that is stored with them.
-    pub(crate) in_part: usize,
+    /// The number of rows whose payload was not visible.
+    pub(crate) without_payload: usize,
 }
 
 impl<T> From<Vec<T>> for LeasedRows<T> {
@@ -196,21 +192,21 @@ impl<T> From<Vec<T>> for LeasedRows<T> {
             held,
             gone: Vec::new(),
             unseen: Vec::new(),
-            in_part: 0,
+            without_payload: 0,
         }
     }
 }
 
 impl<T> LeasedRows<T> {
-    /// Tells whether all was seen that must be there.
+    /// Returns whether every row and payload was visible.
     pub(crate) fn is_whole(&self) -> bool {
-        self.unseen.is_empty() && self.in_part == 0
+        self.unseen.is_empty() && self.without_payload == 0
     }
 }
 
-/// Reads the rows of what was taken. `read` is given the token that a parked row has to have, and returns `None` for a row
-/// that is not held any more.
-pub(super) async fn see<T: Send>(
+/// Reads claimed rows. `read` gets the expected lease token if the row is scheduled, and returns `None` if the row is
+/// no longer leased.
+pub(super) async fn read_leased<T: Send>(
     conn: &mut Conn<'_>,
     taken: &Leases,
     rows: &'static Select,
@@ -223,20 +219,20 @@ pub(super) async fn see<T: Send>(
         .map(|seq| (*seq, true))
         .chain(queued.map(|seq| (*seq, false)))
         .collect();
-    let numbers: Rows<'_> = wanted.iter().map(|(seq, _)| *seq).collect();
+    let seqs: Rows<'_> = wanted.iter().map(|(seq, _)| *seq).collect();
     let mut found: HashMap<usize, Option<T>> = conn
-        .select_all(rows, &numbers, |index, row| {
+        .select_all(rows, &seqs, |index, row| {
             let token = wanted[index].1.then_some(&*taken.token);
             Ok((index, read(row, token)?))
         })
         .await
-        .step("read what was claimed")?
+        .step("read claimed rows")?
         .into_iter()
         .collect();
     let mut seen = LeasedRows::from(Vec::with_capacity(wanted.len()));
     for (index, (seq, _)) in wanted.into_iter().enumerate() {
         match found.remove(&index) {
-            Some(Some(one)) => seen.held.push(one),
+            Some(Some(row)) => seen.held.push(row),
             Some(None) => seen.gone.push(seq),
             None => seen.unseen.push(seq),
         }
@@ -260,51 +256,53 @@ static EVENTS: Select = Select::new(
 
 impl Transaction for ReadLeasedEvents {
     type Output = LeasedRows<ClaimedEvent>;
-    const STEP: &'static str = "read what was claimed";
+    const STEP: &'static str = "read claimed rows";
 
     fn within(&self) -> Duration {
-        WORK_WITHIN
+        WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<LeasedRows<ClaimedEvent>> {
         let taken = &self.taken;
         let read = |row: &Row<'_>, token: Option<&str>| {
-            if is_held(row, [15, 18, 19], token)? {
+            if is_held(row, 15, 18, 19, token)? {
                 claimed(row, token, taken).map(Some)
             } else {
                 Ok(None)
             }
         };
-        let mut events = see(conn, taken, &EVENTS, read).await?;
+        let mut events = read_leased(conn, taken, &EVENTS, read).await?;
         let without_body = events.held.iter().filter(|event| event.body.is_none());
-        events.in_part = without_body.count();
+        events.without_payload = without_body.count();
         Ok(events)
     }
 }
 
-/// Tells whether something still stands as it was claimed: under a token of its own, or untouched in its parcel. The places
-/// are those of its status, of when it is due, and of its token.
+/// Returns whether a row is still leased under `token` or, without a token, is still unprocessed in its chunk.
 pub(super) fn is_held(
     row: &Row<'_>,
-    [status, due_at, own]: [usize; 3],
+    status_column: usize,
+    due_at_column: usize,
+    token_column: usize,
     token: Option<&str>,
 ) -> Result<bool, DbError> {
-    let status = row.text(status)?;
+    let status = row.text(status_column)?;
     Ok(match token {
         Some(token) => {
-            status == Status::Processing.code() && row.opt_text(own)?.as_deref() == Some(token)
+            status == Status::Processing.code()
+                && row.opt_text(token_column)?.as_deref() == Some(token)
         }
-        None => status == Status::Received.code() && row.opt_int(due_at)?.is_none(),
+        None => status == Status::Received.code() && row.opt_int(due_at_column)?.is_none(),
     })
 }
 
-/// Reads an event with its payload, wherever it stands and whoever holds it.
+/// Reads an event and its payload, regardless of status and lease.
 pub(super) async fn event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<(Status, ClaimedEvent)>> {
-    let numbers: Rows<'_> = std::iter::once(seq).collect();
-    let nobody = Leases::default();
-    let found = conn.select_all(&EVENTS, &numbers, |_, row| {
+    let seqs: Rows<'_> = std::iter::once(seq).collect();
+    let no_leases = Leases::default();
+    let found = conn.select_all(&EVENTS, &seqs, |_, row| {
         let status = Status::from_code(&row.text(15)?).unwrap_or(Status::Received);
-        Ok((status, claimed(row, None, &nobody)?))
+        Ok((status, claimed(row, None, &no_leases)?))
     });
     Ok(found.await.step("read an event")?.pop())
 }
@@ -316,7 +314,7 @@ fn claimed(row: &Row<'_>, token: Option<&str>, taken: &Leases) -> Result<Claimed
         rank: row.int(9)?,
         event_id: row.text(3)?,
     };
-    // Headers that somebody filled with another type: the payload cannot be read, and only this event fails.
+    // If `headers` was overwritten with another type, treat the payload as unreadable, so that only this event fails.
     let headers = row.opt_text(20).ok().flatten();
     let (seq, received_at) = (row.int(0)?, row.int(13)?);
     let due_at = taken.due_at.get(&seq).copied().unwrap_or(received_at);
@@ -333,13 +331,13 @@ fn claimed(row: &Row<'_>, token: Option<&str>, taken: &Leases) -> Result<Claimed
         payload_hash: row.opt_bytes(12)?.unwrap_or_default(),
         received_at,
         waited_ms: taken.claimed_at.saturating_sub(due_at).max(0),
-        // A parked event's was counted by its claim.
+        // The claim already counted the attempt of a scheduled event.
         attempt: row.int(14)? + i64::from(token.is_none()),
         was_taken_over: taken.is_takeover
             || taken
                 .answers
                 .get(&seq)
-                .is_some_and(|waits| waits.was_taken_over),
+                .is_some_and(|delivery| delivery.was_taken_over),
         waited_for: row.opt_text(16)?.as_deref().and_then(Reason::from_code),
         bypasses_equal_version: row.int(17)? != 0,
         token: token.map(str::to_owned),

@@ -1,4 +1,4 @@
-//! The one statement that an idle node repeats: when is there work next?
+//! Reads when work is next due. This is the only statement that an idle node repeats.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ impl WorkKind {
     }
 }
 
-/// Reads how long it is until each kind of work is due. It touches no other table, since a role may lack the right to.
+/// Reads how long it is until each kind of work is due. Reads no other table, since the database role may lack access.
 pub(crate) struct ReadNextDue(pub(crate) Vec<WorkKind>);
 
 impl Transaction for ReadNextDue {
@@ -41,7 +41,7 @@ impl Transaction for ReadNextDue {
     const STEP: &'static str = "look for due work";
 
     fn within(&self) -> Duration {
-        super::claim::WORK_WITHIN
+        super::claim::WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {

@@ -1,8 +1,7 @@
-//! The outbox: messages, written in the transaction that applies their events, and what becomes of them.
+//! The outbox: messages for destinations, written in the transaction that applies their events.
 //!
-//! A message has an identity of its own. Whoever gets it twice, since an answer was lost, knows it by that; what is handed
-//! on again on purpose is another message. Those that have an `order_key` go one after the other: the next once the one
-//! before it is done.
+//! Each message has its own id. A destination can use it to detect a duplicate caused by a lost answer. A deliberate
+//! replay creates a new message with a new id. Messages with the same `order_key` are sent one at a time, in order.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -11,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::chunks::{EncodedChunk, NewChunk};
-use super::claim::WORK_WITHIN;
-use super::leases::{LeasedRows, Leases, is_held, see};
+use super::claim::WORKER_TIMEOUT;
+use super::leases::{LeasedRows, Leases, is_held, read_leased};
 use super::queue::MESSAGES;
 use crate::db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
 use crate::db::{Conn, Kind, Row, Transaction, Value};
@@ -25,23 +24,23 @@ mod settle;
 pub(super) use settle::{ATTEMPTS, wake};
 pub(crate) use settle::{NextAttempt, SettleMessages, SettledMessage};
 
-/// Bodies of one insert, which MySQL gets as one packet.
+/// Maximum total body size per insert, because MySQL receives a statement as one packet.
 const MAX_INSERT_BYTES: usize = 4 << 20;
 
-/// A message that is written.
+/// A message to insert.
 pub(crate) struct NewMessage<'m> {
     pub(crate) destination: &'m str,
-    /// The event that it hands on.
+    /// The event that it delivers.
     pub(crate) inbox_seq: i64,
     pub(crate) effect: &'m str,
     pub(crate) order_key: Option<i64>,
     pub(crate) topic: Option<&'m str>,
-    /// What is sent instead of the event's own body.
+    /// A transformed body to send instead of the event's own.
     pub(crate) body: Option<&'m [u8]>,
     pub(crate) bytes: i64,
-    /// Whether the event's entity stood above it.
+    /// Whether the entity was already past this event.
     pub(crate) is_stale: bool,
-    /// Why it can never be sent.
+    /// The transform error, if any. Such a message becomes a dead letter and can never be sent.
     pub(crate) problem: Option<&'m str>,
 }
 
@@ -69,7 +68,7 @@ static NEW: Insert = Insert::new(
 .returning("seq, nonce")
 .marked_by("lease_token");
 
-/// Writes messages, and returns the parcels that they go into.
+/// Inserts messages and returns their chunks, which the caller must queue.
 pub(crate) async fn write_messages<'m>(
     conn: &mut Conn<'_>,
     messages: &[NewMessage<'m>],
@@ -110,7 +109,7 @@ pub(crate) async fn write_messages<'m>(
     Ok(chunks.into_values().map(EncodedChunk::from).collect())
 }
 
-/// Inserts messages, and returns the number of each.
+/// Inserts messages and returns the `seq` of each.
 async fn insert(
     conn: &mut Conn<'_>,
     messages: &[NewMessage<'_>],
@@ -127,7 +126,7 @@ async fn insert(
             None => Status::Received,
             Some(_) => Status::DeadLetter,
         };
-        let given_up = message.problem.map(|_| Reason::TransformFailed.code());
+        let reason = message.problem.map(|_| Reason::TransformFailed.code());
         rows.push([
             Value::Text(nonce),
             Value::Text(message.destination),
@@ -140,7 +139,7 @@ async fn insert(
             i64::from(message.is_stale).into(),
             now_ms.into(),
             Value::Text(status.code()),
-            given_up.into(),
+            reason.into(),
             message.problem.into(),
             message.problem.map(|_| NEVER_MS).into(),
             mark.as_deref().into(),
@@ -149,24 +148,24 @@ async fn insert(
     conn.insert_new(&NEW, 1, &rows).await.step("write messages")
 }
 
-/// Puts parcels of messages into their queue.
+/// Builds the insert that queues message chunks.
 pub(super) fn queue<'p>(chunks: &'p [EncodedChunk<'_>]) -> BulkWrite<'p> {
     MESSAGES.chunks.queue(chunks)
 }
 
-/// A message under a lease.
+/// A leased message.
 #[derive(Clone, Debug)]
 pub(crate) struct HeldMessage {
     pub(crate) seq: i64,
-    /// What its receiver knows it by.
+    /// The message id that the destination sees.
     pub(crate) id: String,
     pub(crate) destination: String,
     pub(crate) order_key: Option<i64>,
     pub(crate) topic: Option<String>,
     pub(crate) is_stale: bool,
-    /// Which attempt this is, from 1.
+    /// The attempt number, starting at 1.
     pub(crate) attempt: i64,
-    /// The token of its own lease; `None` where its parcel is leased.
+    /// Its own lease token, or `None` if it is leased through its chunk.
     pub(crate) token: Option<String>,
     pub(crate) source: String,
     pub(crate) scope: String,
@@ -176,29 +175,29 @@ pub(crate) struct HeldMessage {
     pub(crate) entity_id: String,
     pub(crate) received_at: i64,
     pub(crate) traceparent: Option<String>,
-    /// The headers that were kept of the event's delivery.
+    /// The stored headers of the event's delivery.
     pub(crate) headers: String,
-    /// `None` where the event's payload is gone.
+    /// `None` if the event's payload is no longer stored.
     pub(crate) body: Option<Bytes>,
-    /// Whether its body was made of the event's.
+    /// Whether `body` is the result of a transform.
     pub(crate) is_made: bool,
-    /// The one that has to be done before it.
+    /// The message that must finish first.
     pub(crate) before: Option<Before>,
 }
 
-/// A message that comes before another one.
+/// An earlier message with the same order key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Before {
     pub(crate) seq: i64,
     pub(crate) status: Status,
-    /// When it is looked at again, where it waits by itself.
+    /// Its due time, if it is scheduled.
     pub(crate) due_at: Option<i64>,
 }
 
 /// Reads the messages that a claim took.
 pub(crate) struct ReadMessages {
     pub(crate) taken: Leases,
-    /// The destinations at which a dead letter keeps those behind it waiting.
+    /// The destinations at which a dead letter blocks later messages.
     pub(crate) blocking: Arc<HashSet<Arc<str>>>,
 }
 
@@ -212,9 +211,10 @@ static HELD: Select = Select::new(
     &[Kind::Int],
 );
 
-/// Finds what a message has to wait for, or the last one that was sent: what comes before that was passed by it. A row: order
-/// key, number of the message, 1, and whether a dead letter counts.
-static BEFORE: Select = Select::new(
+/// Finds the nearest earlier message that is either blocking or sent. A sent message has already passed all before it.
+///
+/// Parameters: order key, message `seq`, limit (1), whether dead letters block.
+static PREDECESSOR: Select = Select::new(
     "seq, processing_status, next_attempt_at, processed_at",
     "webhook_outbox",
     "order_key = {0} and seq < {1} and (processing_status in ('processed', 'received', 'processing', 'failed') \
@@ -228,18 +228,18 @@ impl Transaction for ReadMessages {
     const STEP: &'static str = "read messages";
 
     fn within(&self) -> Duration {
-        WORK_WITHIN
+        WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<LeasedRows<HeldMessage>> {
         let read = |row: &Row<'_>, token: Option<&str>| {
-            if is_held(row, [17, 18, 19], token)? {
+            if is_held(row, 17, 18, 19, token)? {
                 message(row, token).map(Some)
             } else {
                 Ok(None)
             }
         };
-        let mut seen = see(conn, &self.taken, &HELD, read).await?;
+        let mut seen = read_leased(conn, &self.taken, &HELD, read).await?;
         let ordered: Vec<(usize, i64)> = seen
             .held
             .iter()
@@ -252,7 +252,7 @@ impl Transaction for ReadMessages {
             let blocks = i64::from(self.blocking.contains(&*message.destination));
             rows.push([(*key).into(), message.seq.into(), 1.into(), blocks.into()]);
         }
-        let before = conn.select_all(&BEFORE, &rows, |index, row| {
+        let before = conn.select_all(&PREDECESSOR, &rows, |index, row| {
             let before = Before {
                 seq: row.int(0)?,
                 status: Status::from_code(&row.text(1)?).unwrap_or(Status::Received),
@@ -276,7 +276,7 @@ fn message(row: &Row<'_>, token: Option<&str>) -> Result<HeldMessage, DbError> {
         order_key: row.opt_int(3)?,
         topic: row.opt_text(4)?,
         is_stale: row.int(5)? != 0,
-        // A parked one's was counted by its claim.
+        // The claim already counted the attempt of a scheduled message.
         attempt: row.int(6)? + i64::from(token.is_none()),
         token: token.map(str::to_owned),
         source: row.text(7)?,

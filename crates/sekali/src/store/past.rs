@@ -1,4 +1,4 @@
-//! Events that are looked at again: with their bodies, and with how they and their entities stand.
+//! Reads stored events and the effects that they had, without leasing them. Used for replays, for example.
 
 use std::collections::HashMap;
 
@@ -12,7 +12,7 @@ use crate::model::error::{Result, StepContext as _};
 use crate::model::event::{ClaimedEvent, EntityKey};
 use crate::model::reason::Status;
 
-/// Finds the number of an event by its id.
+/// Returns the `seq` of the event with this id.
 pub(crate) async fn number_of(
     conn: &mut Conn<'_>,
     key: &EntityKey,
@@ -26,39 +26,39 @@ pub(crate) async fn number_of(
         .step("find an event by its id")
 }
 
-/// Reads an event with its body, wherever it stands; `None` where it is not kept any more.
+/// Reads an event and its body, regardless of status. Returns `None` if it was pruned.
 pub(crate) async fn find_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<ClaimedEvent>> {
     Ok(event(conn, seq).await?.map(|(_, event)| event))
 }
 
-/// An event that nobody holds for this.
+/// A stored event, read without a lease.
 pub(crate) struct PastEvent {
     pub(crate) event: ClaimedEvent,
     pub(crate) status: Status,
-    /// Whether its entity stands at another event.
+    /// Whether another event set its entity's current position.
     pub(crate) is_passed: bool,
 }
 
-/// Reads events, as many of the first as fit into the memory that is meant for that.
+/// Reads events in the given order until their bodies reach [`MAX_BYTES`].
 pub(crate) struct ReadPast {
     pub(crate) seqs: Vec<i64>,
 }
 
-const STANDS_AT: &str = "select last_event_id from webhook_entities \
+const LAST_EVENT_ID: &str = "select last_event_id from webhook_entities \
     where source = ? and scope = ? and entity_type = ? and entity_id = ?";
 
 impl Transaction for ReadPast {
-    /// The events, and how many of the numbers were looked at.
+    /// The events, and how many entries of `seqs` were consumed.
     type Output = (Vec<PastEvent>, usize);
     const STEP: &'static str = "read events to replay";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<(Vec<PastEvent>, usize)> {
-        let (mut events, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
+        let (mut events, mut bytes, mut consumed) = (Vec::new(), 0, 0);
         for seq in &self.seqs {
             if bytes >= MAX_BYTES {
                 break;
             }
-            looked_at += 1;
+            consumed += 1;
             let Some((status, event)) = event(conn, *seq).await? else {
                 continue;
             };
@@ -69,11 +69,11 @@ impl Transaction for ReadPast {
                 status,
             });
         }
-        Ok((events, looked_at))
+        Ok((events, consumed))
     }
 }
 
-/// Reads which effects some events had, by the number of each event. Of one whose attempts are gone nothing is known.
+/// Reads the applied effects of each event, by `seq`. The entry is empty if the event's attempts were pruned.
 pub(crate) struct ReadHad {
     pub(crate) seqs: Vec<i64>,
 }
@@ -81,7 +81,7 @@ pub(crate) struct ReadHad {
 /// The effects that ran, by name. If the event was late, each has the columns that it wrote.
 pub(crate) type AppliedEffects = HashMap<String, Option<Vec<String>>>;
 
-/// What an attempt says about an effect, as far as that matters here.
+/// The fields that this module needs from an entry of `webhook_attempts.decisions`.
 #[derive(Deserialize)]
 struct StoredDecision {
     effect: String,
@@ -96,22 +96,26 @@ impl Transaction for ReadHad {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         const DECISIONS: &str = "select decisions from webhook_attempts where inbox_seq = ? and status = 'processed' \
             order by id desc limit 50";
-        let mut had = HashMap::new();
+        let mut effects = HashMap::new();
         for seq in &self.seqs {
             let event = [(*seq).into()];
-            let told = conn
+            let attempts = conn
                 .fetch(DECISIONS, &event, |row| row.text(0))
                 .await
                 .step(Self::STEP)?
                 .into_iter()
                 .flat_map(|text| serde_json::from_str::<Vec<StoredDecision>>(&text));
-            let applied = told.flatten().filter(|told| told.decision == "applied");
-            had.insert(
+            let applied = attempts
+                .flatten()
+                .filter(|stored| stored.decision == "applied");
+            effects.insert(
                 *seq,
-                applied.map(|told| (told.effect, told.columns)).collect(),
+                applied
+                    .map(|stored| (stored.effect, stored.columns))
+                    .collect(),
             );
         }
-        Ok(had)
+        Ok(effects)
     }
 }
 
@@ -121,7 +125,7 @@ async fn is_passed(conn: &mut Conn<'_>, event: &ClaimedEvent) -> Result<bool> {
     };
     let entity = columns(&entity);
     let last = conn
-        .fetch_one(STANDS_AT, &entity, |row| row.opt_text(0))
+        .fetch_one(LAST_EVENT_ID, &entity, |row| row.opt_text(0))
         .await
         .step(ReadPast::STEP)?
         .flatten();

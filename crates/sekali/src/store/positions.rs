@@ -1,7 +1,7 @@
-//! Positions: which events are about an entity, in the order of their versions.
+//! The position index, which lists each entity's events in version order.
 //!
-//! An event is noted when a worker first looks at it, or at admission where no worker will. That is what conflicts, gaps
-//! and the history of an entity are found by; what an event's position is stands in the inbox and is never changed.
+//! An event is added when a worker first processes it, or at admission if no worker will. The index is used to find
+//! conflicts, gaps and an entity's history. The position itself is stored in the inbox and never changes.
 
 use std::collections::HashSet;
 
@@ -12,10 +12,10 @@ use crate::model::error::{Result, StepContext as _};
 use crate::model::event::ClaimedEvent;
 use crate::model::event::EntityKey;
 
-/// Stands for an event without a version; versions start at 0.
+/// Sentinel for an event without a version. Real versions start at 0.
 const NO_VERSION: i64 = -1;
 
-static NOTE: Insert = Insert::new(
+static INSERT: Insert = Insert::new(
     "webhook_positions",
     &[
         ("source", Kind::Key),
@@ -28,32 +28,32 @@ static NOTE: Insert = Insert::new(
     OnConflict::Stays,
 );
 
-/// What is noted about an event: its entity, its version and its number.
+/// An index entry: `(entity, version, event seq)`.
 pub(crate) type PositionRow<'k> = (&'k EntityKey, Option<i64>, i64);
 
-/// Notes which entities events are about.
+/// Adds events to the position index.
 pub(crate) async fn note_positions<'k>(
     conn: &mut Conn<'_>,
     events: impl Iterator<Item = PositionRow<'k>>,
 ) -> Result<()> {
-    conn.change_all(&[note(events)])
+    conn.change_all(&[record(events)])
         .await
-        .step("note positions")
+        .step("record positions")
         .map(drop)
 }
 
-/// Makes the rows that note which entities events are about.
-pub(super) fn note<'k>(events: impl Iterator<Item = PositionRow<'k>>) -> BulkWrite<'k> {
+/// Builds the insert for index entries.
+pub(super) fn record<'k>(events: impl Iterator<Item = PositionRow<'k>>) -> BulkWrite<'k> {
     let mut rows = Rows::with_capacity(6, events.size_hint().0);
     for (key, version, seq) in events {
         let [source, scope, entity_type, entity_id] = columns(key);
         let version = version.unwrap_or(NO_VERSION).into();
         rows.push([source, scope, entity_type, entity_id, version, seq.into()]);
     }
-    BulkWrite::insert(&NOTE, rows)
+    BulkWrite::insert(&INSERT, rows)
 }
 
-/// Starts a query over the events of an entity, `i`, by their positions, `p`.
+/// Builds a query over one entity's events (`i`), joined to their positions (`p`).
 macro_rules! of_entity {
     ($columns:literal, $condition:literal) => {
         concat!(
@@ -85,7 +85,7 @@ static CONFLICTING: Select = Select::new(
 )
 .first();
 
-/// Finds which of these events claim a version of their entity that a noted event claims with other content.
+/// Returns the events that have the same entity and version as an indexed event, but different content.
 pub(crate) async fn conflicting(
     conn: &mut Conn<'_>,
     events: &[(&EntityKey, &ClaimedEvent)],
@@ -115,15 +115,15 @@ pub(crate) async fn conflicting(
     Ok(seqs.into_iter().collect())
 }
 
-const PASSED: &str = of_entity!(
+const FINISHED_VERSIONS: &str = of_entity!(
     "count(distinct p.source_version)",
     "and p.source_version >= ? and p.source_version < ? \
      and i.processing_status not in ('received', 'processing', 'failed')"
 );
 
-/// Returns how many of the versions from `from` up to but without `below` have not been passed yet.
+/// Counts the versions in `from..below` that are not finished.
 ///
-/// A version counts as passed once its event was processed, ignored or given up.
+/// A version is finished once its event is processed, ignored or a dead letter.
 pub(crate) async fn missing_versions(
     conn: &mut Conn<'_>,
     key: &EntityKey,
@@ -132,12 +132,12 @@ pub(crate) async fn missing_versions(
 ) -> Result<i64> {
     let mut values = columns(key).to_vec();
     values.extend([Value::Int(from), Value::Int(below)]);
-    let passed = conn
-        .fetch_one(PASSED, &values, |row| row.int(0))
+    let finished = conn
+        .fetch_one(FINISHED_VERSIONS, &values, |row| row.int(0))
         .await
-        .step("count the versions before")?
+        .step("count earlier versions")?
         .unwrap_or(0);
-    Ok(below.saturating_sub(from).saturating_sub(passed))
+    Ok(below.saturating_sub(from).saturating_sub(finished))
 }
 
 const WAITING_SINCE: &str = of_entity!(
@@ -145,7 +145,7 @@ const WAITING_SINCE: &str = of_entity!(
     "and p.source_version >= ? and i.processing_status in ('received', 'processing')"
 );
 
-/// Finds when the first of the events that wait at or above a version was received.
+/// Returns the earliest arrival time of the waiting events at or above `version`.
 pub(crate) async fn waiting_since(
     conn: &mut Conn<'_>,
     key: &EntityKey,
@@ -155,7 +155,7 @@ pub(crate) async fn waiting_since(
     values.push(version.into());
     conn.fetch_one(WAITING_SINCE, &values, |row| row.opt_int(0))
         .await
-        .step("find what waits")
+        .step("find waiting events")
         .map(Option::flatten)
 }
 
@@ -165,7 +165,7 @@ const IS_ANY_WAITING: &str = of_entity!(
      and i.processing_status in ('received', 'processing') limit 1"
 );
 
-/// Tells whether an event waits whose version lies from `from` up to but without `below`.
+/// Returns whether an event with a version in `from..below` is waiting.
 pub(crate) async fn is_any_waiting(
     conn: &mut Conn<'_>,
     key: &EntityKey,
@@ -175,16 +175,18 @@ pub(crate) async fn is_any_waiting(
     let mut values = columns(key).to_vec();
     values.extend([Value::Int(from), Value::Int(below)]);
     let found = conn.fetch_one(IS_ANY_WAITING, &values, |_| Ok(())).await;
-    found.step("find what waits").map(|found| found.is_some())
+    found
+        .step("find waiting events")
+        .map(|found| found.is_some())
 }
 
-const WAITING_BEHIND: &str = of_entity!(
+const WAITING_FOR_VERSION: &str = of_entity!(
     "i.seq",
     "and p.source_version > ? and i.processing_status = 'received' and i.status_reason = 'waiting_for_version' \
      and i.next_attempt_at > ?"
 );
 
-const WAITING_STEPS: &str = of_entity!(
+const WAITING_FOR_TRANSITION_OR_ROW: &str = of_entity!(
     "i.seq",
     "and i.processing_status = 'received' and i.status_reason in ('waiting_for_transition', 'waiting_for_row') and i.next_attempt_at > ?"
 );
@@ -196,7 +198,7 @@ static WAKE: Update = Update::new(
     &[Kind::Int, Kind::Int],
 );
 
-/// Makes the events that wait for this or an earlier version of an entity due now, and counts them.
+/// Wakes the entity's events above `version` that wait for an earlier version. Returns how many it woke.
 pub(crate) async fn wake_followers(
     conn: &mut Conn<'_>,
     key: &EntityKey,
@@ -205,14 +207,14 @@ pub(crate) async fn wake_followers(
 ) -> Result<u64> {
     let mut values = columns(key).to_vec();
     values.extend([version.unwrap_or(NO_VERSION).into(), Value::Int(now_ms)]);
-    wake(conn, WAITING_BEHIND, &values, now_ms).await
+    wake(conn, WAITING_FOR_VERSION, &values, now_ms).await
 }
 
-/// Makes the events of an entity due now that wait for another step of its state machine.
+/// Wakes the entity's events that wait for a state transition or a row. Returns how many it woke.
 pub(crate) async fn wake_steps(conn: &mut Conn<'_>, key: &EntityKey, now_ms: i64) -> Result<u64> {
     let mut values = columns(key).to_vec();
     values.push(now_ms.into());
-    wake(conn, WAITING_STEPS, &values, now_ms).await
+    wake(conn, WAITING_FOR_TRANSITION_OR_ROW, &values, now_ms).await
 }
 
 async fn wake(
@@ -221,7 +223,7 @@ async fn wake(
     values: &[Value<'_>],
     now_ms: i64,
 ) -> Result<u64> {
-    const STEP: &str = "wake the followers";
+    const STEP: &str = "wake waiting events";
     let waiting = conn.fetch(waiting, values, |row| row.int(0)).await;
     let mut rows = Rows::with_capacity(2, 0);
     for seq in waiting.step(STEP)? {

@@ -1,7 +1,7 @@
-//! Retention: old payloads, deliveries, attempts and keys go in small batches, so that admission is never kept waiting.
+//! Retention. Deletes old payloads, deliveries, attempts and keys in small batches, so that admission is not blocked.
 //!
-//! Keys outlive payloads by far: an event whose payload was pruned is still known. Pending events are never touched, and
-//! neither are entities and their tombstones.
+//! Keys are kept much longer than payloads, so a duplicate is still detected after the payload is pruned. Pending
+//! events, entities and tombstones are never deleted.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,42 +10,44 @@ use crate::db::rows::{BulkWrite, Delete, Rows, Select};
 use crate::db::{Conn, Kind, Transaction, Value};
 use crate::model::error::{Result, StepContext as _};
 
-/// How long things are kept, in milliseconds; `None` keeps them for ever.
+/// Retention periods in milliseconds. `None` means forever.
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {
     /// Bodies and variants of finished events.
     pub payloads_ms: Option<i64>,
     /// Rows of deliveries, attempts, messages that were sent, handshakes and rejected requests.
     pub audit_ms: Option<i64>,
-    /// Keys of finished events, with everything that is left of them.
+    /// Keys of finished events, including the rest of their inbox rows.
     pub keys_ms: Option<i64>,
 }
 
 impl Retention {
-    /// Returns how long messages are kept: what was made of payloads no longer than these.
+    /// Returns the retention of messages. They contain payload data, so they must not outlive payloads.
     fn messages_ms(&self) -> Option<i64> {
-        let keeps = [self.audit_ms, self.payloads_ms];
-        keeps.into_iter().flatten().min()
+        [self.audit_ms, self.payloads_ms]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 
-/// Looks at one small batch of each table, from its oldest rows on, and removes what has outlived its retention.
+/// Scans one small batch of each table, oldest rows first, and deletes expired rows.
 ///
-/// Rows stand in the order of their times, but for a clock that was set back: a batch that ends with a row that is too young
-/// to go, whoever's it is, ends the walk, so that a big table of young rows costs nothing.
+/// Ids follow time, unless a clock was set back. A scan therefore stops when a batch ends with a row that is too recent
+/// for every source's retention. A large table of recent rows costs only one batch.
 #[derive(Clone, Debug)]
 pub struct Prune {
-    /// How long things are kept.
+    /// The default retention.
     pub retention: Retention,
-    /// How long those of some sources are kept, by their ids.
+    /// Retention overrides, by source id.
     pub of_sources: Arc<HashMap<String, Retention>>,
-    /// Rows of each table that are looked at.
+    /// The number of rows to scan per table.
     pub batch_len: i64,
     /// Where the last batch ended.
     pub from: Cursor,
 }
 
-/// How far the walks through the tables came.
+/// The progress of pruning in each table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cursor {
     payloads: PruneScan,
@@ -56,32 +58,34 @@ pub struct Cursor {
     sends: PruneScan,
 }
 
-/// A walk through one table.
+/// The progress of pruning in one table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct PruneScan {
-    /// The number of the last row that was looked at.
+    /// The id after which the next batch starts.
     at: i64,
-    /// Whether what follows is too young.
+    /// Whether all remaining rows are too recent.
     is_done: bool,
 }
 
 impl Cursor {
-    /// Tells whether there is nothing old any more.
+    /// Returns whether every table's scan has finished.
     pub fn is_done(&self) -> bool {
         let audit = [self.deliveries, self.attempts, self.messages, self.sends];
         audit
             .iter()
             .chain([&self.payloads, &self.keys])
-            .all(|walk| walk.is_done)
+            .all(|scan| scan.is_done)
     }
 
-    /// Goes on where the walks ended. What they passed over, since it was pending or its source keeps it longer, is only met by
-    /// one that begins anew.
+    /// Returns a cursor that resumes where the scans stopped.
+    ///
+    /// Rows that were skipped, because they were pending or their source keeps them longer, are only revisited with a
+    /// new cursor.
     #[must_use]
     pub fn go_on(self) -> Self {
-        let go_on = |walk: PruneScan| PruneScan {
+        let go_on = |scan: PruneScan| PruneScan {
             is_done: false,
-            ..walk
+            ..scan
         };
         Self {
             payloads: go_on(self.payloads),
@@ -101,9 +105,9 @@ pub struct Pruned {
     pub payloads: u64,
     /// Variants.
     pub variants: u64,
-    /// Rows of deliveries, handshakes and rejected requests, and counts.
+    /// Deliveries, handshakes, rejected requests and rejection counts.
     pub deliveries: u64,
-    /// Attempt rows, those of messages among them.
+    /// Attempts to apply events or send messages.
     pub attempts: u64,
     /// Messages.
     pub messages: u64,
@@ -112,7 +116,7 @@ pub struct Pruned {
 }
 
 impl Pruned {
-    /// Returns the number of all rows.
+    /// Returns the total number of removed rows.
     pub fn total(&self) -> u64 {
         self.payloads + self.variants + self.deliveries + self.attempts + self.messages + self.keys
     }
@@ -128,7 +132,7 @@ impl Pruned {
     }
 }
 
-/// Chooses a batch of rows: their numbers, their times, whether they may go, and whose they are.
+/// Like the queries below, selects a batch of `(id, time, is deletable, source)`.
 const PAYLOADS: &str = "select p.seq, i.received_at, i.processing_status not in ('received', 'processing', 'failed', \
     'dead_letter') and not exists (select 1 from webhook_outbox o where o.inbox_seq = p.seq \
     and o.processing_status not in ('processed', 'discarded')), i.source \
@@ -152,16 +156,16 @@ const MESSAGES: &str = "select seq, created_at, processing_status = 'processed' 
 const SENDS: &str = "select id, started_at, 1, (select i.source from webhook_outbox o join webhook_inbox i on i.seq = o.inbox_seq \
     where o.seq = a.message_seq) from webhook_outbox_attempts a where id > ? order by id limit ?";
 
-static DELETE_PAYLOAD: Delete = Delete::new("webhook_payloads", "seq = {0}", NUMBER);
+static DELETE_PAYLOAD: Delete = Delete::new("webhook_payloads", "seq = {0}", ID);
 
-static DELETE_VARIANTS: Delete = Delete::new("webhook_variants", "inbox_seq = {0}", NUMBER);
+static DELETE_VARIANTS: Delete = Delete::new("webhook_variants", "inbox_seq = {0}", ID);
 
-/// Finds the positions of events that go.
+/// Finds the position index keys of the events to delete.
 static POSITIONS: Select = Select::new(
     "entity_id, entity_type, source, scope, coalesce(source_version, -1), seq",
     "webhook_inbox",
     "seq = {0}",
-    NUMBER,
+    ID,
 );
 
 static DELETE_POSITIONS: Delete = Delete::new(
@@ -177,17 +181,17 @@ static DELETE_POSITIONS: Delete = Delete::new(
     ],
 );
 
-static DELETE_KEY: Delete = Delete::new("webhook_inbox", "seq = {0}", NUMBER);
+static DELETE_KEY: Delete = Delete::new("webhook_inbox", "seq = {0}", ID);
 
-static DELETE_DELIVERY: Delete = Delete::new("webhook_deliveries", "id = {0}", NUMBER);
+static DELETE_DELIVERY: Delete = Delete::new("webhook_deliveries", "id = {0}", ID);
 
-static DELETE_ATTEMPT: Delete = Delete::new("webhook_attempts", "id = {0}", NUMBER);
+static DELETE_ATTEMPT: Delete = Delete::new("webhook_attempts", "id = {0}", ID);
 
-static DELETE_MESSAGE: Delete = Delete::new("webhook_outbox", "seq = {0}", NUMBER);
+static DELETE_MESSAGE: Delete = Delete::new("webhook_outbox", "seq = {0}", ID);
 
-static DELETE_SEND: Delete = Delete::new("webhook_outbox_attempts", "id = {0}", NUMBER);
+static DELETE_SEND: Delete = Delete::new("webhook_outbox_attempts", "id = {0}", ID);
 
-const NUMBER: &[Kind] = &[Kind::Int];
+const ID: &[Kind] = &[Kind::Int];
 
 const DELETE_COUNTS: &str = "delete from webhook_rejections where minute < ?";
 
@@ -195,8 +199,8 @@ const DELETE_HANDSHAKES: &str = "delete from webhook_handshakes where at_ms < ?"
 
 const DELETE_REJECTED: &str = "delete from webhook_rejected_requests where at_ms < ?";
 
-/// Which part of a retention counts.
-type Keeps = fn(&Retention) -> Option<i64>;
+/// Selects the retention period that applies to a table.
+type RetentionPeriod = fn(&Retention) -> Option<i64>;
 
 impl Transaction for Prune {
     /// What was removed, and where the next batch starts.
@@ -206,23 +210,23 @@ impl Transaction for Prune {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<(Pruned, Cursor)> {
         let now = conn.now_ms().await.step(Self::STEP)?;
         let (mut pruned, mut next) = (Pruned::default(), self.from);
-        let payloads: Keeps = |of| of.payloads_ms;
-        let (old, end) = self
-            .old(conn, PAYLOADS, next.payloads, payloads, now)
+        let payloads: RetentionPeriod = |retention| retention.payloads_ms;
+        let (expired, end) = self
+            .expired(conn, PAYLOADS, next.payloads, payloads, now)
             .await?;
         next.payloads = end;
-        pruned.payloads = delete(conn, &DELETE_PAYLOAD, &old).await?;
-        pruned.variants = delete(conn, &DELETE_VARIANTS, &old).await?;
-        let (old, end) = self
-            .old(conn, KEYS, next.keys, |of| of.keys_ms, now)
+        pruned.payloads = delete(conn, &DELETE_PAYLOAD, &expired).await?;
+        pruned.variants = delete(conn, &DELETE_VARIANTS, &expired).await?;
+        let (expired, end) = self
+            .expired(conn, KEYS, next.keys, |retention| retention.keys_ms, now)
             .await?;
         next.keys = end;
-        delete_positions(conn, &old).await?;
-        // Those of an erased event, which had no payload to go with.
-        pruned.variants += delete(conn, &DELETE_VARIANTS, &old).await?;
-        pruned.keys = delete(conn, &DELETE_KEY, &old).await?;
-        let audit: Keeps = |of| of.audit_ms;
-        let walks = [
+        delete_positions(conn, &expired).await?;
+        // An erased event has no payload row, so the payload scan missed its variants.
+        pruned.variants += delete(conn, &DELETE_VARIANTS, &expired).await?;
+        pruned.keys = delete(conn, &DELETE_KEY, &expired).await?;
+        let audit: RetentionPeriod = |retention| retention.audit_ms;
+        let scans = [
             (DELIVERIES, &DELETE_DELIVERY, &mut next.deliveries, audit),
             (ATTEMPTS, &DELETE_ATTEMPT, &mut next.attempts, audit),
             (
@@ -233,13 +237,13 @@ impl Transaction for Prune {
             ),
             (SENDS, &DELETE_SEND, &mut next.sends, audit),
         ];
-        let mut gone = [0; 4];
-        for ((batch, rows, walk, keeps), gone) in walks.into_iter().zip(&mut gone) {
-            let (old, end) = self.old(conn, batch, *walk, keeps, now).await?;
-            *walk = end;
-            *gone = delete(conn, rows, &old).await?;
+        let mut deleted = [0; 4];
+        for ((batch, rows, scan, period), deleted) in scans.into_iter().zip(&mut deleted) {
+            let (expired, end) = self.expired(conn, batch, *scan, period, now).await?;
+            *scan = end;
+            *deleted = delete(conn, rows, &expired).await?;
         }
-        let [deliveries, attempts, messages, sends] = gone;
+        let [deliveries, attempts, messages, sends] = deleted;
         (pruned.deliveries, pruned.attempts) = (deliveries, attempts + sends);
         pruned.messages = messages;
         if let Some(keep) = self.retention.audit_ms {
@@ -248,10 +252,10 @@ impl Transaction for Prune {
                 .execute(DELETE_COUNTS, &[(before / 60_000).into()])
                 .await;
             pruned.deliveries += counts.step(Self::STEP)?;
-            // Both are bounded for each source, so that there is never much to delete.
+            // Both tables are limited per source, so they need no batching.
             for sql in [DELETE_HANDSHAKES, DELETE_REJECTED] {
-                let gone = conn.execute(sql, &[before.into()]).await;
-                pruned.deliveries += gone.step(Self::STEP)?;
+                let deleted = conn.execute(sql, &[before.into()]).await;
+                pruned.deliveries += deleted.step(Self::STEP)?;
             }
         }
         Ok((pruned, next))
@@ -259,58 +263,62 @@ impl Transaction for Prune {
 }
 
 impl Prune {
-    /// Returns what may go of the next batch, and how far the walk came.
-    async fn old(
+    /// Scans the next batch. Returns the ids to delete and the new progress.
+    async fn expired(
         &self,
         conn: &mut Conn<'_>,
         batch: &'static str,
-        walk: PruneScan,
-        keeps: Keeps,
+        scan: PruneScan,
+        period: RetentionPeriod,
         now: i64,
     ) -> Result<(Vec<i64>, PruneScan)> {
-        let before = |of: &Retention| keeps(of).map(|keep| now.saturating_sub(keep));
+        let before = |retention: &Retention| period(retention).map(|keep| now.saturating_sub(keep));
         let all = self.of_sources.values().chain([&self.retention]);
-        // What is younger than that is nobody's to go.
-        let youngest = all.filter_map(before).max();
-        let (Some(youngest), false) = (youngest, walk.is_done) else {
+        // No source's rows expire if they are newer than this.
+        let latest_cutoff = all.filter_map(before).max();
+        let (Some(latest_cutoff), false) = (latest_cutoff, scan.is_done) else {
             return Ok((
                 Vec::new(),
                 PruneScan {
                     is_done: true,
-                    ..walk
+                    ..scan
                 },
             ));
         };
-        let values: [Value<'_>; 2] = [walk.at.into(), self.batch_len.into()];
-        let rows = conn.fetch(batch, &values, |row| {
-            let source = row.opt_text(3)?;
-            let own = source.and_then(|source| self.of_sources.get(&source));
-            let before = before(own.unwrap_or(&self.retention));
-            let (at, may_go) = (row.int(1)?, row.int(2)? != 0);
-            let is_old = before.is_some_and(|before| at < before);
-            Ok((row.int(0)?, at, may_go && is_old))
-        });
-        let rows = rows.await.step(Self::STEP)?;
-        let is_whole = i64::try_from(rows.len()).is_ok_and(|len| len == self.batch_len);
-        let last = rows.last().filter(|(_, at, _)| is_whole && *at < youngest);
+        let values: [Value<'_>; 2] = [scan.at.into(), self.batch_len.into()];
+        let rows = conn
+            .fetch(batch, &values, |row| {
+                let source = row.opt_text(3)?;
+                let own = source.and_then(|source| self.of_sources.get(&source));
+                let before = before(own.unwrap_or(&self.retention));
+                let (at, is_deletable) = (row.int(1)?, row.int(2)? != 0);
+                let is_old = before.is_some_and(|before| at < before);
+                Ok((row.int(0)?, at, is_deletable && is_old))
+            })
+            .await
+            .step(Self::STEP)?;
+        let is_full = i64::try_from(rows.len()).is_ok_and(|len| len == self.batch_len);
+        let last = rows
+            .last()
+            .filter(|(_, at, _)| is_full && *at < latest_cutoff);
         let next = PruneScan {
-            at: last.map_or(walk.at, |(number, ..)| *number),
+            at: last.map_or(scan.at, |(id, ..)| *id),
             is_done: last.is_none(),
         };
-        let old = rows.into_iter().filter(|(.., goes)| *goes);
-        Ok((old.map(|(number, ..)| number).collect(), next))
+        let expired = rows.into_iter().filter(|(.., is_expired)| *is_expired);
+        Ok((expired.map(|(id, ..)| id).collect(), next))
     }
 }
 
-async fn delete(conn: &mut Conn<'_>, delete: &'static Delete, numbers: &[i64]) -> Result<u64> {
-    let rows: Rows<'_> = numbers.iter().copied().collect();
+async fn delete(conn: &mut Conn<'_>, delete: &'static Delete, ids: &[i64]) -> Result<u64> {
+    let rows: Rows<'_> = ids.iter().copied().collect();
     conn.change(BulkWrite::delete(delete, rows))
         .await
         .step(Prune::STEP)
 }
 
-async fn delete_positions(conn: &mut Conn<'_>, numbers: &[i64]) -> Result<()> {
-    let rows: Rows<'_> = numbers.iter().copied().collect();
+async fn delete_positions(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
+    let rows: Rows<'_> = ids.iter().copied().collect();
     let found = conn
         .select_all(&POSITIONS, &rows, |_, row| {
             let key = [row.text(0)?, row.text(1)?, row.text(2)?, row.text(3)?];

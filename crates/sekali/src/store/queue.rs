@@ -1,21 +1,21 @@
-//! The two queues: of events that are to be applied, and of messages that are to be handed on.
+//! The two queues: events to apply and messages to deliver.
 //!
-//! Each is a table of parcels beside the table whose rows are parked. What a claim takes, how leases are renewed and given
-//! back, and from where on is looked, is the same for both ([`super::claim`]).
+//! Each consists of a chunk table and the scheduled rows of the inbox or outbox. Both use the same code to claim, renew
+//! and release leases and to find the low-water mark ([`super::claim`]).
 
 use super::{chunks, scheduled};
 
 /// The tables of a queue.
 pub(crate) struct Queue {
-    /// Who works on it, for messages.
+    /// Consumer name, used in log messages.
     pub(crate) works: &'static str,
-    /// What that one does first.
+    /// Name of the claim step, used in errors and metrics.
     pub(crate) claims: &'static str,
     pub(super) chunks: &'static chunks::ChunkTable,
     pub(super) scheduled: &'static scheduled::ScheduledTable,
 }
 
-/// Events, in a line for each source.
+/// Events, queued per source.
 pub(crate) static EVENTS: Queue = Queue {
     works: "worker",
     claims: "claim events",
@@ -23,7 +23,7 @@ pub(crate) static EVENTS: Queue = Queue {
     scheduled: &scheduled::OF_EVENTS,
 };
 
-/// Messages, in a line for each destination.
+/// Messages, queued per destination.
 pub(crate) static MESSAGES: Queue = Queue {
     works: "relay",
     claims: "claim messages",

@@ -1,4 +1,4 @@
-//! What a table is built anew from: the entities of a source, and what is known of the events of each.
+//! Queries for rebuilding a table from a source's entities and their stored events.
 
 use crate::db::{Conn, Transaction, Value, quoted};
 use crate::model::error::{Error, Result, StepContext as _};
@@ -9,19 +9,19 @@ use crate::model::reason::Status;
 use super::entities::columns;
 use super::past::find_event;
 
-/// Reads the next entities of a source, in the order of their keys.
+/// Reads the next page of a source's entities, in key order.
 #[derive(Clone, Debug)]
 pub(crate) struct NextEntities {
     pub(crate) source: String,
-    /// The last one that was read.
+    /// The last entity of the previous page.
     pub(crate) after: Option<EntityKey>,
-    /// Only those that moved then or later, in milliseconds UTC.
+    /// Only entities updated at or after this time, in milliseconds UTC.
     pub(crate) since_ms: i64,
     pub(crate) limit: i64,
 }
 
-// What follows on a key, as three ranges of it: no database reads more than it gives back.
-const BEHIND: [&str; 3] = [
+// "After this key", split into three index ranges so that no database reads more rows than it returns.
+const AFTER_KEY: [&str; 3] = [
     "scope = ? and entity_type = ? and entity_id > ?",
     "scope = ? and entity_type > ? and entity_id > ?",
     "scope > ? and entity_type >= ? and entity_id > ?",
@@ -38,13 +38,13 @@ impl Transaction for NextEntities {
             .map(|key| [&*key.scope, &*key.entity_type, &*key.entity_id])
             .unwrap_or_default();
         let mut found = Vec::new();
-        for (behind, key) in BEHIND.iter().zip([
+        for (range, key) in AFTER_KEY.iter().zip([
             [scope, entity_type, entity_id],
             [scope, entity_type, ""],
             [scope, "", ""],
         ]) {
             let sql = format!(
-                "select scope, entity_type, entity_id from webhook_entities where source = ? and {behind} \
+                "select scope, entity_type, entity_id from webhook_entities where source = ? and {range} \
                  and updated_at >= ? order by scope, entity_type, entity_id limit ?"
             );
             let left = self.limit - i64::try_from(found.len()).unwrap_or(i64::MAX);
@@ -68,7 +68,7 @@ impl Transaction for NextEntities {
     }
 }
 
-/// An event, as far as it is told without its body.
+/// An event's metadata, without its body.
 #[derive(Clone)]
 pub(crate) struct EventSummary {
     pub(crate) seq: i64,
@@ -85,12 +85,12 @@ const HISTORY: &str = "select i.seq, i.event_type, i.source_version, i.occurred_
     from webhook_positions p join webhook_inbox i on i.seq = p.seq \
     where p.source = ? and p.scope = ? and p.entity_type = ? and p.entity_id = ?";
 
-/// Reads the events of an entity, as they arrived.
+/// Reads an entity's events in arrival order.
 pub(crate) async fn history(conn: &mut Conn<'_>, key: &EntityKey) -> Result<Vec<EventSummary>> {
     select(conn, "order by i.seq", &columns(key)).await
 }
 
-/// Reads an entity's last events that happened no later than a position, the last to arrive first.
+/// Reads up to 32 of an entity's events at or before `position`, highest version and latest arrival first.
 pub(crate) async fn recent_until(
     conn: &mut Conn<'_>,
     key: &EntityKey,
@@ -108,7 +108,7 @@ async fn select(
     values: &[Value<'_>],
 ) -> Result<Vec<EventSummary>> {
     let sql = format!("{HISTORY} {rest}");
-    let known = conn.fetch(&sql, values, |row| {
+    let events = conn.fetch(&sql, values, |row| {
         Ok(EventSummary {
             seq: row.int(0)?,
             event_type: row.text(1)?,
@@ -123,10 +123,10 @@ async fn select(
             precedes_reset: row.int(8)? != 0,
         })
     });
-    known.await.step("read the events of an entity")
+    events.await.step("read the events of an entity")
 }
 
-/// Reads an event of which the history tells.
+/// Reads an event that [`history`] listed. Fails if it no longer exists.
 pub(crate) async fn read_event(conn: &mut Conn<'_>, seq: i64) -> Result<ClaimedEvent> {
     find_event(conn, seq).await?.ok_or_else(|| Error::NotFound {
         what: "event",
@@ -134,14 +134,14 @@ pub(crate) async fn read_event(conn: &mut Conn<'_>, seq: i64) -> Result<ClaimedE
     })
 }
 
-/// Puts a table in the place of another one, which keeps its rows under a third name.
+/// Replaces a table with another one, and keeps the original under a new name.
 #[derive(Clone, Debug)]
 pub struct SwapTables {
-    /// The name that both are known by.
+    /// The table to replace.
     pub table: String,
-    /// The one that takes it.
+    /// The replacement, which is renamed to `table`.
     pub fresh: String,
-    /// The name that the old one gets.
+    /// The new name of the original table.
     pub old: String,
 }
 
@@ -152,13 +152,13 @@ impl Transaction for SwapTables {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let Self { table, fresh, old } = self;
         let sql = match conn {
-            // One statement, since each commits by itself.
+            // A single statement, because MySQL commits each rename statement separately.
             Conn::MySql { .. } => {
                 let [table, fresh, old] = [table, fresh, old].map(|name| quoted(name, '`'));
                 format!("rename table {table} to {old}, {fresh} to {table}")
             }
             Conn::Sqlite { .. } | Conn::Postgres { .. } => {
-                // Only a table's first name may say where it is.
+                // The name after `rename to` must not include a schema.
                 let [plain, old] = [table, old].map(|name| name.rsplit('.').next().unwrap_or(name));
                 let [table, fresh, plain, old] =
                     [table, fresh, plain, old].map(|name| quoted(name, '"'));

@@ -1,6 +1,6 @@
-//! Requests with a wrong signature, kept to be looked at: a ring of a few for each source that wants it.
+//! Stores the latest requests with a wrong signature for debugging, if the source sets `keep_rejected`.
 //!
-//! They come from anybody, so that their number is bounded where they are written.
+//! These requests are unauthenticated, so every insert also enforces the limit.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::model::error::DbError;
 use crate::model::error::{Result, StepContext as _};
 use crate::model::reason::Reason;
 
-/// Keeps a request, and forgets the oldest beyond the bound.
+/// Stores a rejected request and deletes the oldest ones beyond the limit.
 #[derive(Clone, Debug)]
 pub struct KeepRejected {
     /// The source's stable id.
@@ -21,27 +21,27 @@ pub struct KeepRejected {
     pub at_ms: i64,
     /// Why it was refused.
     pub reason: Reason,
-    /// The method.
+    /// The HTTP method.
     pub method: String,
-    /// The URL as its sender called it.
+    /// The URL that the sender requested.
     pub url: String,
     /// All headers, as a JSON list of pairs.
     pub headers: String,
     /// The raw body.
     pub body: Bytes,
-    /// How many are kept.
+    /// Maximum number of requests to keep for the source.
     pub keep: u32,
 }
 
 const INSERT: &str = "insert into webhook_rejected_requests (source, at_ms, reason, method, url, headers, body) \
     values (?, ?, ?, ?, ?, ?, ?)";
 
-const FORGET: &str = "delete from webhook_rejected_requests where source = ? and id <= \
+const DELETE_OLDEST: &str = "delete from webhook_rejected_requests where source = ? and id <= \
     (select id from (select id from webhook_rejected_requests where source = ? order by id desc limit 1 offset ?) as last)";
 
 impl Transaction for KeepRejected {
     type Output = ();
-    const STEP: &'static str = "keep a rejected request";
+    const STEP: &'static str = "store a rejected request";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let source = Value::Text(&self.source);
@@ -56,17 +56,17 @@ impl Transaction for KeepRejected {
         ];
         conn.execute(INSERT, &values).await.step(Self::STEP)?;
         let bound = [source, source, i64::from(self.keep).into()];
-        conn.execute(FORGET, &bound)
+        conn.execute(DELETE_OLDEST, &bound)
             .await
             .step(Self::STEP)
             .map(drop)
     }
 }
 
-/// A request that was kept.
+/// A stored rejected request.
 #[derive(Clone, Debug, Serialize)]
 pub struct RejectedRow {
-    /// Its number.
+    /// The request's id.
     pub id: i64,
     /// The source's stable id.
     pub source: String,
@@ -74,17 +74,17 @@ pub struct RejectedRow {
     pub at_ms: i64,
     /// Why it was refused.
     pub reason: String,
-    /// The method.
+    /// The HTTP method.
     pub method: String,
-    /// The URL as its sender called it.
+    /// The URL that the sender requested.
     #[serde(skip)]
     pub url: String,
     /// All headers, as a JSON list of pairs.
     #[serde(skip)]
     pub headers: String,
-    /// How many bytes the body has.
+    /// The body's size in bytes.
     pub bytes: i64,
-    /// The raw body; a list leaves it out.
+    /// The raw body. Empty in the results of [`ListRejected`].
     #[serde(skip)]
     pub body: Vec<u8>,
 }
@@ -112,12 +112,12 @@ fn read(row: &Row<'_>) -> Result<RejectedRow, DbError> {
     })
 }
 
-/// Lists the newest of them, of one source or of all.
+/// Lists the newest rejected requests, of one source or of all.
 #[derive(Clone, Debug)]
 pub struct ListRejected {
     /// The source's stable id.
     pub source: Option<String>,
-    /// How many at most.
+    /// Maximum number of results.
     pub limit: i64,
 }
 
@@ -135,10 +135,10 @@ impl Transaction for ListRejected {
     }
 }
 
-/// Finds one of them.
+/// Reads a rejected request, including its body.
 #[derive(Clone, Copy, Debug)]
 pub struct FindRejected {
-    /// Its number.
+    /// The request's id.
     pub id: i64,
 }
 

@@ -1,77 +1,78 @@
-//! Replays: which events are applied or handed on anew, who wanted that and why, and how far it has come.
+//! Replays: jobs that apply or deliver stored events again.
 //!
-//! The row of a replay is its whole state. Whoever does the next events moves its place in the same transaction, on the
-//! condition that nobody else has. So any number of nodes may try, a crash repeats nothing, and to pause is to change a row.
+//! A replay's whole state is one row. The node that replays a batch advances the cursor in the same transaction,
+//! provided that no other node has. So any number of nodes can take part, a crash repeats nothing, and pausing is a
+//! single update.
 
 use serde::Serialize;
 
 use super::attempts::{Attempt, insert_attempts};
 use super::outbox::{self, NewMessage, write_messages};
-use super::reports::admin::by_operator;
+use super::reports::admin::operator_attempt;
 use super::reports::history::{EventFilter, FindSpan};
 use crate::db::{Conn, Row, Transaction, Value};
 use crate::model::error::{DbError, Error, Result, StepContext as _, storable};
 use crate::model::reason::{Reason, ReplayStatus, Status};
 
-/// What is replayed, and how.
+/// Starts a replay.
 #[derive(Clone, Debug)]
 pub struct StartReplay {
-    /// Which events.
+    /// Selects the events to replay.
     pub filter: EventFilter,
-    /// A filter of jq that has to hold for their bodies.
+    /// A jq filter that their bodies must match.
     pub payload_filter: Option<String>,
-    /// Where they are handed on to anew; without one they are applied again.
+    /// The destination to deliver them to. If absent, the events are applied again.
     pub destination: Option<String>,
     /// Whether events that are finished are applied again, too.
     pub force: bool,
-    /// How many a second at most.
+    /// Maximum number of events per second.
     pub per_second: i64,
-    /// Who wants it.
+    /// Who started the replay.
     pub started_by: String,
-    /// Why.
+    /// The operator's reason.
     pub reason: String,
 }
 
-/// A replay and how far it has come.
+/// A replay and its progress.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ReplayRow {
-    /// What it is called.
+    /// The replay's id.
     pub id: String,
-    /// Who wanted it.
+    /// Who started the replay.
     pub started_by: String,
-    /// Why.
+    /// The operator's reason.
     pub reason: String,
-    /// Which events.
+    /// Selects the events to replay.
     pub filter: EventFilter,
-    /// What has to hold for their bodies.
+    /// A jq filter that their bodies must match.
     pub payload_filter: Option<String>,
-    /// Where they are handed on to; without one they are applied again.
+    /// The destination to deliver them to. If absent, the events are applied again.
     pub destination: Option<String>,
     /// Whether finished events are applied again, too.
     pub force: bool,
-    /// How many a second at most.
+    /// Maximum number of events per second.
     pub per_second: i64,
-    /// Where it stands.
+    /// The replay's status.
     pub status: ReplayStatus,
-    /// The next event that is looked at.
+    /// The sequence number at which the replay continues.
     pub next_seq: i64,
-    /// The first event that is not meant any more.
+    /// The sequence number at which the replay ends (exclusive).
     pub end_seq: i64,
-    /// How many events were applied or handed on.
+    /// The number of events applied or delivered.
     pub replayed: i64,
-    /// How many match and could not be: their payload is gone, or they are on their way by themselves.
+    /// The number of matching events that were skipped because their payload is gone or they are still pending.
     pub passed_over: i64,
     /// When it began, in milliseconds UTC.
     pub started_at: i64,
-    /// When it may go on, in milliseconds UTC.
+    /// When the next batch is due, in milliseconds UTC.
     pub due_at: i64,
     /// When it ended, in milliseconds UTC.
     pub ended_at: Option<i64>,
 }
 
 impl ReplayRow {
-    /// Says who wants it and why, for the story of each event.
+    /// Returns the note for each replayed event's history: who started the replay and why.
     pub(crate) fn note(&self) -> String {
         let Self {
             id,
@@ -87,7 +88,7 @@ const START: &str = "insert into webhook_replays (id, started_by, reason, filter
     per_second, status, next_seq, end_seq, started_at, due_at) values (?, ?, ?, ?, ?, ?, ?, ?, 'running', ?, ?, ?, ?)";
 
 impl Transaction for StartReplay {
-    /// What it is called.
+    /// The replay's id.
     type Output = String;
     const STEP: &'static str = "start a replay";
 
@@ -97,7 +98,7 @@ impl Transaction for StartReplay {
         let filter = self.filter.clone();
         let (begin, end) = FindSpan { filter }.run(conn).await?;
         let id = format!("{:08x}", fastrand::u32(..));
-        // Texts and numbers have a JSON form.
+        // Serializing strings and numbers cannot fail.
         let filter = serde_json::to_string(&self.filter).unwrap_or_default();
         let values = [
             Value::Text(&id),
@@ -121,9 +122,9 @@ impl Transaction for StartReplay {
 /// Lists replays, the newest first.
 #[derive(Clone, Copy, Debug)]
 pub struct ListReplays {
-    /// Only those that stand there.
+    /// Only replays with this status.
     pub status: Option<ReplayStatus>,
-    /// How many at most.
+    /// Maximum number of results.
     pub limit: i64,
 }
 
@@ -169,15 +170,15 @@ fn replay(row: &Row<'_>) -> Result<ReplayRow, DbError> {
 /// Pauses, resumes or cancels a replay.
 #[derive(Clone, Debug)]
 pub struct ChangeReplay {
-    /// What it is called.
+    /// The replay's id.
     pub id: String,
-    /// Where it shall stand.
+    /// The new status.
     pub to: ReplayStatus,
 }
 
 const CHANGE: &str =
     "update webhook_replays set status = ?, due_at = ?, ended_at = ? where id = ? and status = ?";
-const STANDS: &str = "select status from webhook_replays where id = ?";
+const STATUS: &str = "select status from webhook_replays where id = ?";
 
 impl Transaction for ChangeReplay {
     type Output = ();
@@ -187,8 +188,8 @@ impl Transaction for ChangeReplay {
         conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         let (id, to) = (Value::Text(&self.id), self.to);
-        let stands = conn
-            .fetch_one(STANDS, &[id], |row| row.text(0))
+        let current = conn
+            .fetch_one(STATUS, &[id], |row| row.text(0))
             .await
             .step(Self::STEP)?
             .ok_or_else(|| Error::NotFound {
@@ -196,11 +197,11 @@ impl Transaction for ChangeReplay {
                 name: self.id.clone(),
             })?;
         let is_possible = match to {
-            ReplayStatus::Running => stands == ReplayStatus::Paused.code(),
-            ReplayStatus::Paused => stands == ReplayStatus::Running.code(),
+            ReplayStatus::Running => current == ReplayStatus::Paused.code(),
+            ReplayStatus::Paused => current == ReplayStatus::Running.code(),
             _ => [ReplayStatus::Running, ReplayStatus::Paused]
                 .map(ReplayStatus::code)
-                .contains(&&*stands),
+                .contains(&&*current),
         };
         let ended_at = (to == ReplayStatus::Cancelled).then_some(now);
         let values = [
@@ -208,7 +209,7 @@ impl Transaction for ChangeReplay {
             now.into(),
             ended_at.into(),
             id,
-            Value::Text(&stands),
+            Value::Text(&current),
         ];
         let changed = if is_possible {
             conn.execute(CHANGE, &values).await.step(Self::STEP)?
@@ -218,27 +219,28 @@ impl Transaction for ChangeReplay {
         match changed {
             1 => Ok(()),
             _ => Err(Error::Conflict {
-                problem: format!("the replay {} is {stands}", self.id),
+                problem: format!("the replay {} is {current}", self.id),
             }),
         }
     }
 }
 
-/// How far a step takes a replay.
+/// The progress that one batch makes in a replay.
 #[derive(Clone, Debug)]
 pub(crate) struct Moved {
     pub(crate) id: String,
     pub(crate) from: i64,
     pub(crate) to: i64,
     pub(crate) is_end: bool,
-    /// How long it rests afterwards.
+    /// The pause before the next batch.
     pub(crate) rest_ms: i64,
 }
 
-const MOVE: &str = "update webhook_replays set next_seq = ?, due_at = ?, status = ?, ended_at = ? \
+const ADVANCE: &str = "update webhook_replays set next_seq = ?, due_at = ?, status = ?, ended_at = ? \
     where id = ? and next_seq = ? and status = 'running' and due_at <= ?";
 
-/// Moves the place of a replay; tells whether it was still there, so that what is between may be done.
+/// Advances a replay's cursor. Returns `false` if another node did so first, or the replay is not running or not due.
+/// The caller must then skip the batch.
 pub(crate) async fn move_replay(conn: &mut Conn<'_>, moved: &Moved, now_ms: i64) -> Result<bool> {
     let status = if moved.is_end {
         ReplayStatus::Done
@@ -254,13 +256,13 @@ pub(crate) async fn move_replay(conn: &mut Conn<'_>, moved: &Moved, now_ms: i64)
         moved.from.into(),
         now_ms.into(),
     ];
-    let done = conn.execute(MOVE, &values).await;
-    Ok(done.step("move a replay")? == 1)
+    let done = conn.execute(ADVANCE, &values).await;
+    Ok(done.step("advance a replay")? == 1)
 }
 
 const COUNT: &str = "update webhook_replays set replayed = replayed + ?, passed_over = passed_over + ? where id = ?";
 
-/// Counts what was done between two places of a replay.
+/// Adds a batch's results to the replay's counters.
 pub(crate) async fn count_replayed(
     conn: &mut Conn<'_>,
     id: &str,
@@ -274,15 +276,15 @@ pub(crate) async fn count_replayed(
     ];
     conn.execute(COUNT, &values)
         .await
-        .step("count what was replayed")
+        .step("count replayed events")
         .map(drop)
 }
 
-/// Writes messages and queues them, and notes with each event that it was handed on anew.
+/// Inserts and queues messages, and records the replay in each event's history.
 pub(crate) async fn deliver_again(
     conn: &mut Conn<'_>,
     messages: &[NewMessage<'_>],
-    stand: &[(i64, Status)],
+    statuses: &[(i64, Status)],
     note: &str,
     now_ms: i64,
 ) -> Result<()> {
@@ -290,11 +292,11 @@ pub(crate) async fn deliver_again(
     conn.change_all(&[outbox::queue(&written)])
         .await
         .step("queue messages")?;
-    let attempts: Vec<Attempt> = stand
+    let attempts: Vec<Attempt> = statuses
         .iter()
         .map(|(seq, status)| Attempt {
             message: Some(note.to_owned()),
-            ..by_operator(*seq, now_ms, *status, Reason::Replayed)
+            ..operator_attempt(*seq, now_ms, *status, Reason::Replayed)
         })
         .collect();
     insert_attempts(conn, &attempts).await

@@ -1,8 +1,8 @@
-//! Parked events: those that stand in the inbox by themselves until their time, and not in a parcel.
+//! Scheduled events and messages. These are queued by their own row's due time instead of in a chunk.
 //!
-//! An event is parked where it waits, where it failed and is tried again, where an operator armed it anew, and where the
-//! worker that held its parcel never came back. `next_attempt_at` is when it is due; under a lease, when that ends. In the
-//! dead letter it stands for ever.
+//! An event is scheduled when it has to wait, is retried or is redriven, or when the lease on its chunk expires.
+//! `next_attempt_at` holds its due time, or the lease's expiry time while it is leased. A dead letter is never due.
+//! Index names call these rows `parked`.
 
 use std::sync::Arc;
 
@@ -17,17 +17,17 @@ mod table;
 
 pub(super) use table::{OF_EVENTS, OF_MESSAGES, ScheduledTable};
 
-/// A parked event that is due.
+/// A scheduled event or message that is due.
 pub(super) struct ScheduledRow {
     pub(super) seq: i64,
     pub(super) bytes: i64,
     pub(super) due_at: i64,
-    /// Whether its worker never came back.
+    /// Whether another worker's lease on it expired.
     pub(super) is_expired: bool,
 }
 
 impl ScheduledTable {
-    /// Locks the first events of each source that are due; they come with the place of their source.
+    /// Locks the earliest due events of each source. Returns each event with its source's index in `shares`.
     pub(super) async fn lock_due(
         &'static self,
         conn: &mut Conn<'_>,
@@ -37,7 +37,7 @@ impl ScheduledTable {
         let mut rows = Rows::with_capacity(4, shares.len());
         for share in shares {
             let (source, from) = (Value::Text(&share.source), share.from.due_at);
-            rows.push([source, now_ms.into(), share.most().into(), from.into()]);
+            rows.push([source, now_ms.into(), share.limit().into(), from.into()]);
         }
         let due = conn.select_all(&self.due, &rows, |index, row| {
             let scheduled = ScheduledRow {
@@ -51,7 +51,7 @@ impl ScheduledTable {
         due.await.step("look for events that are due")
     }
 
-    /// Finds when the first event of each source was due, from a time on.
+    /// Returns the earliest due time among each source's due events, searching from its queue head.
     pub(super) async fn first_due(
         &'static self,
         conn: &mut Conn<'_>,
@@ -65,13 +65,13 @@ impl ScheduledTable {
         }
         let mut first = vec![None; from.len()];
         let found = conn.select_all(&self.first, &rows, |index, row| Ok((index, row.int(0)?)));
-        for (index, due_at) in found.await.step("look where the queue begins")? {
+        for (index, due_at) in found.await.step("find the start of the queue")? {
             first[index] = Some(due_at);
         }
         Ok(first)
     }
 
-    /// Leases events that this transaction has locked; the attempt counts from now on.
+    /// Leases events that this transaction has locked, and counts an attempt for each.
     pub(super) fn take<'l>(
         &'static self,
         events: impl Iterator<Item = (i64, Lease<'l>)>,
@@ -83,7 +83,7 @@ impl ScheduledTable {
         BulkWrite::update(&self.take, rows)
     }
 
-    /// Parks the events of parcels whose worker never came back: each had its attempt, and is taken over alone.
+    /// Schedules the events of chunks whose lease expired. Each uses up an attempt and is then claimed alone.
     pub(super) fn schedule(
         &'static self,
         chunks: &[&FreeChunk],
@@ -97,12 +97,12 @@ impl ScheduledTable {
         self.lease(&seqs.copied().collect::<Vec<_>>(), &lease)
     }
 
-    /// Leases events that stand in leased parcels, each by itself; the attempt counts from now on.
+    /// Leases events from leased chunks individually, and counts an attempt for each.
     pub(super) fn lease<'l>(&'static self, seqs: &[i64], lease: &Lease<'l>) -> BulkWrite<'l> {
         BulkWrite::update(&self.schedule, leased(seqs, lease))
     }
 
-    /// Gives events back that were not worked on.
+    /// Releases events that were not processed. Their attempt does not count.
     pub(super) fn release<'l>(
         &'static self,
         seqs: &[i64],
@@ -113,16 +113,16 @@ impl ScheduledTable {
         BulkWrite::update(&self.release, leased(seqs, &Lease { until, token }))
     }
 
-    /// Has leases go on until a time.
+    /// Extends the leases on these events.
     pub(super) fn renew<'l>(&'static self, seqs: &[i64], lease: &Lease<'l>) -> BulkWrite<'l> {
         BulkWrite::update(&self.renew, leased(seqs, lease))
     }
 
-    /// Lets all leases run out.
+    /// Expires all leases.
     pub(super) async fn expire(&'static self, conn: &mut Conn<'_>, now_ms: i64) -> Result<u64> {
         conn.execute(self.expire, &[now_ms.into(), now_ms.into()])
             .await
-            .step("take leases over")
+            .step("expire leases")
     }
 }
 

@@ -1,7 +1,7 @@
-//! Settling: where events go at the end of an attempt.
+//! Settling: saves the new state of events at the end of an attempt.
 //!
-//! Every change asks for the lease under which the event was worked on, its own or that of its parcel, so that a worker
-//! whose lease was taken over changes nothing and its transaction rolls back.
+//! Every write checks the lease on the event or its chunk. If another worker took the lease over, the transaction rolls
+//! back and changes nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::answers::{self, DeliveryAnswer};
 use super::attempts::{self, Attempt};
 use super::chunks::{ChunkRemainder, EncodedChunk};
-use super::claim::WORK_WITHIN;
+use super::claim::WORKER_TIMEOUT;
 use super::entities::{self, EntityState};
 use super::outbox;
 use super::positions::{self, PositionRow, wake_followers};
@@ -21,18 +21,18 @@ use crate::model::event::EntityKey;
 use crate::model::limits::NEVER_MS;
 use crate::model::reason::{Reason, Status};
 
-/// Where an event goes at the end of an attempt.
+/// An event's new state after an attempt.
 #[derive(Clone, Debug)]
 pub(crate) struct Settlement {
     pub(crate) seq: i64,
-    /// The token of its own lease; `None` where its parcel is leased.
+    /// Its own lease token, or `None` if it is leased through its chunk.
     pub(crate) token: Option<String>,
     pub(crate) status: Status,
     pub(crate) reason: Option<Reason>,
     pub(crate) message: Option<String>,
-    /// When it is looked at again; for a status that is pending.
+    /// When to try again, if the status is pending.
     pub(crate) next_attempt_at: Option<i64>,
-    /// How many attempts count: without this one where the event only waited.
+    /// The number of attempts that count toward the retry limit. Excludes this one if the event only waited.
     pub(crate) attempts: i64,
 }
 
@@ -54,7 +54,7 @@ static SETTLE: Update = Update::new(
     ],
 );
 
-/// The same with the answer that is kept.
+/// Like [`SETTLE`], but also stores the answer.
 static SETTLE_ANSWERED: Update = Update::new(
     "webhook_inbox",
     "processing_status = {2}, status_reason = {3}, error_message = {4}, processed_at = {5}, next_attempt_at = {6}, \
@@ -76,11 +76,11 @@ static SETTLE_ANSWERED: Update = Update::new(
     ],
 );
 
-/// An answer that is kept with its event: the event's number, the answer as it is stored, and its status code.
+/// An answer to store with its event: `(event seq, encoded answer, HTTP status)`.
 pub(crate) type EncodedAnswer = (i64, Vec<u8>, u16);
 
-/// Makes the rows that say where events go, and what they were answered with.
-fn settling<'s>(
+/// Builds the update that saves the events' new states and answers.
+fn settlement_update<'s>(
     settlements: impl Iterator<Item = &'s Settlement>,
     kept: &'s [EncodedAnswer],
     now_ms: i64,
@@ -118,7 +118,7 @@ fn settling<'s>(
     }
 }
 
-/// Writes where events go before the transaction is over.
+/// Saves the events' new states now instead of at the end of the transaction.
 pub(crate) async fn settle<'s>(
     conn: &mut Conn<'_>,
     settlements: impl Iterator<Item = &'s Settlement>,
@@ -126,8 +126,8 @@ pub(crate) async fn settle<'s>(
     now_ms: i64,
 ) -> Result<()> {
     let settlements: Vec<&Settlement> = settlements.collect();
-    let settling = settling(settlements.iter().copied(), kept, now_ms);
-    let settled = conn.change_all(&[settling]).await;
+    let settlement_update = settlement_update(settlements.iter().copied(), kept, now_ms);
+    let settled = conn.change_all(&[settlement_update]).await;
     match settlements.first() {
         Some(first) if settled.step("settle events")?[0] != settlements.len() as u64 => {
             Err(Error::LostLease { seq: first.seq })
@@ -136,35 +136,35 @@ pub(crate) async fn settle<'s>(
     }
 }
 
-/// What an attempt at some events leaves behind.
+/// Everything to write after an attempt to apply a batch of events.
 pub(crate) struct AttemptResults<'e> {
     pub(crate) settlements: Vec<&'e Settlement>,
     pub(crate) attempts: &'e [Attempt],
-    /// Entities that have moved; none where nothing was applied.
+    /// The entities' new states, or `None` if nothing was applied.
     pub(crate) entities: Option<&'e BTreeMap<EntityKey, EntityState>>,
-    /// The events that were not noted yet.
+    /// Events to add to the position index.
     pub(crate) positions: Vec<PositionRow<'e>>,
-    /// What is left of the parcels that the events are in, and until when those are leased.
+    /// The remainders of the events' chunks. Their leases are extended to `until`.
     pub(crate) left: &'e [ChunkRemainder],
     pub(crate) until: i64,
-    /// The answers that are kept with the events.
+    /// Answers to store with the events.
     pub(crate) kept: &'e [EncodedAnswer],
-    /// What the deliveries are answered that wait for their events.
+    /// The outcomes of synchronous deliveries.
     pub(crate) answers: &'e [DeliveryAnswer],
-    /// The messages that were written with them.
+    /// The message chunks to queue.
     pub(crate) messages: &'e [EncodedChunk<'e>],
 }
 
 impl AttemptResults<'_> {
-    /// Writes all of it, in one round trip; fails where a lease was taken over, so that the whole transaction rolls back.
+    /// Writes everything in one round trip. Fails if a lease was taken over, which rolls back the transaction.
     pub(crate) async fn write(self, conn: &mut Conn<'_>, now_ms: i64) -> Result<()> {
         let [kept, done] = EVENTS.chunks.keep(self.left, Some(self.until));
         let mut changes = vec![
-            settling(self.settlements.iter().copied(), self.kept, now_ms),
+            settlement_update(self.settlements.iter().copied(), self.kept, now_ms),
             kept,
             done,
             attempts::record(self.attempts),
-            positions::note(self.positions.into_iter()),
+            positions::record(self.positions.into_iter()),
             answers::complete(self.answers),
             outbox::queue(self.messages),
         ];
@@ -183,21 +183,21 @@ impl AttemptResults<'_> {
     }
 }
 
-/// Records that an attempt failed; nothing is changed where the lease was taken over.
+/// Records a failed attempt. Changes nothing if the lease was taken over.
 pub(crate) struct RecordFailure {
     pub(crate) settlement: Settlement,
-    /// After how long it is tried again, by the database's clock.
+    /// The retry delay, measured on the database's clock.
     pub(crate) next_attempt_in_ms: Option<i64>,
-    /// `None` if the event only goes on waiting.
+    /// `None` if the event only continues to wait.
     pub(crate) attempt: Option<Attempt>,
     pub(crate) entity: Option<EntityKey>,
     pub(crate) version: Option<i64>,
     /// Whether later versions may wait for this one.
     pub(crate) has_followers: bool,
-    /// What it leaves of its parcel.
+    /// The remainder of the event's chunk.
     pub(crate) left: Vec<ChunkRemainder>,
     pub(crate) lease_ms: i64,
-    /// What the delivery is answered that waits for it.
+    /// The outcome of the synchronous delivery, if there is one.
     pub(crate) answer: Option<DeliveryAnswer>,
 }
 
@@ -206,7 +206,7 @@ impl Transaction for RecordFailure {
     const STEP: &'static str = "record a failed attempt";
 
     fn within(&self) -> Duration {
-        WORK_WITHIN
+        WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
@@ -217,7 +217,7 @@ impl Transaction for RecordFailure {
                 .map(|delay| now.saturating_add(delay)),
             ..self.settlement.clone()
         };
-        // An event that is given up before it comes to the gate is noted here.
+        // An event that failed before it reached the gate is not in the position index yet.
         let entity = self.entity.as_ref();
         let position = entity.map(|entity| (entity, self.version, self.settlement.seq));
         let ended = AttemptResults {

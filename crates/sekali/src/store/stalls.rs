@@ -1,7 +1,7 @@
 //! Stalls: sources whose events are due while none is applied.
 //!
-//! A stall is read from the database alone, so `doctor` and every node see the same. The workers' error gets there as
-//! the `error_message` of the source's oldest due event. The next attempt at that event overwrites it.
+//! Stalls are detected from the database alone, so `doctor` and all nodes agree. Workers store their error in the
+//! `error_message` of the source's oldest due event. The next attempt at that event overwrites it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::chunks::numbers;
-use super::claim::WORK_WITHIN;
+use super::chunks::parse_seqs;
+use super::claim::WORKER_TIMEOUT;
 use crate::db::{Conn, Store, Transaction};
 use crate::model::error::{Result, StepContext as _, storable};
 use crate::model::limits::NEVER_MS;
 
 /// How long events may be due without any attempt ending.
 const STALLED_AFTER_MS: i64 = 30_000;
-/// Begins an `error_message` that is about the store and not about the event.
-const MARK: &str = "stalled: ";
+/// Prefix of an `error_message` that describes a store failure rather than the event.
+const STALL_PREFIX: &str = "stalled: ";
 
 /// A source whose events are due while none is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -64,7 +64,7 @@ pub async fn read_stalls(store: &Store) -> Result<Vec<Stall>> {
 
 /// Returns whether no attempt has ended lately, on any node.
 pub(crate) async fn is_idle(store: &Store) -> bool {
-    // The table of attempts may be the very thing that is broken.
+    // The attempts table may itself be the cause of the stall.
     store.read(ReadIdle).await.unwrap_or(true)
 }
 
@@ -72,7 +72,7 @@ pub(crate) async fn is_idle(store: &Store) -> bool {
 #[derive(Debug)]
 pub(crate) struct DueEvents {
     pub(crate) source: String,
-    /// The inbox number of the oldest.
+    /// The `seq` of the oldest event.
     pub(crate) oldest: i64,
     pub(crate) error: Option<String>,
     count: i64,
@@ -80,7 +80,7 @@ pub(crate) struct DueEvents {
 }
 
 impl DueEvents {
-    /// Returns the stall, if this is one. A backlog that is being worked off is none, however old it is.
+    /// Returns the stall, if any. A backlog that workers are processing is not a stall, however old it is.
     pub(crate) fn stall(&self, is_idle: bool) -> Option<Stall> {
         let is_stalled = self.error.is_some() || (is_idle && self.due_for_ms >= STALLED_AFTER_MS);
         is_stalled.then(|| Stall {
@@ -109,14 +109,17 @@ impl Transaction for ReadDue {
     const STEP: &'static str = "read which events are due";
 
     fn within(&self) -> Duration {
-        WORK_WITHIN
+        WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<DueEvents>> {
         let now = conn.now_ms().await.step(Self::STEP)?;
         let queued = conn
             .fetch(&QUEUED.replace("{int}", conn.integer()), &[], |row| {
-                let oldest = numbers(&row.text(3)?).into_iter().min().unwrap_or(i64::MAX);
+                let oldest = parse_seqs(&row.text(3)?)
+                    .into_iter()
+                    .min()
+                    .unwrap_or(i64::MAX);
                 Ok((row.text(0)?, row.int(1)?, row.int(2)?, oldest))
             })
             .await
@@ -147,7 +150,7 @@ impl Transaction for ReadDue {
                 .step(Self::STEP)?;
             due.error = message
                 .flatten()
-                .and_then(|text| text.strip_prefix(MARK).map(str::to_owned));
+                .and_then(|text| text.strip_prefix(STALL_PREFIX).map(str::to_owned));
         }
         Ok(sources.into_values().collect())
     }
@@ -160,7 +163,7 @@ impl Transaction for ReadIdle {
     const STEP: &'static str = "read the last attempt";
 
     fn within(&self) -> Duration {
-        WORK_WITHIN
+        WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
@@ -186,13 +189,13 @@ impl Transaction for RecordStall {
     const STEP: &'static str = "record why events are not applied";
 
     fn within(&self) -> Duration {
-        WORK_WITHIN
+        WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         const RECORD: &str = "update webhook_inbox set error_message = ? \
             where seq = ? and processing_status in ('received', 'failed', 'processing')";
-        let message = storable(&format!("{MARK}{}", self.error));
+        let message = storable(&format!("{STALL_PREFIX}{}", self.error));
         conn.execute(RECORD, &[message.as_str().into(), self.seq.into()])
             .await
             .step(Self::STEP)

@@ -1,4 +1,6 @@
-//! Variants: content that came under a known id, or under a second id, kept as evidence and never applied by itself.
+//! Variants: different content under a known id, or known content under a new id.
+//!
+//! Variants are stored as evidence and never applied automatically.
 
 use crate::db::{Conn, Value};
 use crate::model::error::{Result, StepContext as _};
@@ -15,11 +17,15 @@ const COUNT: &str = "select count(*) from webhook_variants where inbox_seq = ?";
 const INSERT: &str = "insert into webhook_variants (inbox_seq, event_id, payload_hash, seen, first_at, last_at, headers, \
     body) values (?, ?, ?, 1, ?, ?, ?, ?)";
 
-/// Keeps a delivery's content as evidence beside event `seq`; past the bound it is only counted, by its delivery row.
-pub(super) async fn keep_variant(conn: &mut Conn<'_>, seq: i64, delivery: &Delivery) -> Result<()> {
-    const STEP: &str = "keep a variant";
+/// Stores a delivery as a variant of event `seq`. Beyond [`MAX_VARIANTS`], only its delivery row records it.
+pub(super) async fn store_variant(
+    conn: &mut Conn<'_>,
+    seq: i64,
+    delivery: &Delivery,
+) -> Result<()> {
+    const STEP: &str = "store a variant";
     if !conn.is_local() {
-        // Another node may be at the same: nothing is kept twice, and no more than may be.
+        // Lock the event so that concurrent nodes neither store a variant twice nor exceed the limit.
         conn.fetch_one(LOCK, &[seq.into()], |_| Ok(()))
             .await
             .step(STEP)?;

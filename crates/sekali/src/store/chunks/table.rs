@@ -1,30 +1,30 @@
-//! The statements about parcels, written once for the queue of events and that of messages.
+//! SQL for queue chunks, shared by the event queue and the message queue.
 
 use crate::db::Kind;
 use crate::db::rows::{Delete, Insert, OnConflict, Select, Update};
 
-/// The statements about the parcels of one queue.
+/// The statements for one chunk table.
 pub(in crate::store) struct ChunkTable {
     pub(super) new: Insert,
     pub(super) free: Select,
     pub(super) lease: Update,
-    pub(super) keep_free: Update,
+    pub(super) shrink_free: Update,
     pub(super) keep: Update,
     pub(super) done: Delete,
     pub(super) renew: Update,
     pub(super) remove: Delete,
     pub(super) expire: &'static str,
-    pub(super) ends: Select,
+    pub(super) bounds: Select,
 }
 
-/// Writes the statements for a table, the column that names its lines, and the index in which these stand one by one.
+/// Builds the statements for `$table`. `$column` holds the source or destination, and `$index` starts with it.
 macro_rules! table {
-    ($table:literal, $line:literal, $index:literal) => {
+    ($table:literal, $column:literal, $index:literal) => {
         ChunkTable {
             new: Insert::new(
                 $table,
                 &[
-                    ($line, Kind::Key),
+                    ($column, Kind::Key),
                     ("seqs", Kind::Text),
                     ("events", Kind::Int),
                     ("bytes", Kind::Int),
@@ -34,13 +34,13 @@ macro_rules! table {
                 ],
                 OnConflict::Fails,
             )
-            .returning(concat!("id, ", $line)),
-            // Line, lowest id, now, how many at most.
+            .returning(concat!("id, ", $column)),
+            // Parameters: source or destination, lowest id, now, limit.
             free: Select::new(
                 "id, seqs, bytes, received_at, lease_until",
                 $table,
                 concat!(
-                    $line,
+                    $column,
                     " = {0} and id >= {1} and (lease_until is null or lease_until <= {2})"
                 ),
                 &[Kind::Key, Kind::Int, Kind::Int, Kind::Int],
@@ -52,7 +52,7 @@ macro_rules! table {
                 "id = {0}",
                 &[Kind::Int, Kind::Int, Kind::Key],
             ),
-            keep_free: Update::new(
+            shrink_free: Update::new(
                 $table,
                 "seqs = {1}, events = {2}, bytes = {3}",
                 "id = {0}",
@@ -89,10 +89,10 @@ macro_rules! table {
                 $table,
                 " set lease_until = ? where lease_token is not null and lease_until > ?"
             ),
-            ends: Select::new(
+            bounds: Select::new(
                 "min(id), max(id)",
                 $table,
-                concat!($line, " = {0} and id >= {1}"),
+                concat!($column, " = {0} and id >= {1}"),
                 &[Kind::Key, Kind::Int],
             )
             .summing(),

@@ -12,8 +12,9 @@ use crate::model::error::Result;
 use crate::model::event::{Delivery, variant_id};
 use crate::model::pattern::matches_pattern;
 
-/// Gives a delivery its former id if an event of the same type and content is stored under that, so that it stays a duplicate.
-pub(super) async fn under_former_ids<'d>(
+/// Restores a delivery's former id if an event with the same type and content is stored under it. The delivery then
+/// still counts as a duplicate.
+pub(super) async fn restore_former_ids<'d>(
     conn: &mut Conn<'_>,
     deliveries: &'d [Delivery],
 ) -> Result<Cow<'d, [Delivery]>> {
@@ -41,7 +42,7 @@ pub(super) async fn under_former_ids<'d>(
     for ((index, id), key) in candidates.iter().zip(&keys) {
         let delivery = &deliveries[*index];
         if let Some(known) = known.get(key)
-            // A revision may have found a type for it since.
+            // The event may have been stored before a preset revision could determine its type.
             && [&delivery.event.event_type, "unknown"].contains(&&*known.event_type)
             && is_same_content(conn, delivery, known).await?
         {
@@ -51,10 +52,11 @@ pub(super) async fn under_former_ids<'d>(
     Ok(all)
 }
 
-/// Returns the delivery with another replay key, if it may repeat the body of the event that holds its own.
+/// Returns a copy of the delivery that passes the replay guard, if a rule allows it to repeat a stored event's body.
 ///
-/// Both have to be of one rule's types. Types are not signed, so a captured update could otherwise come back as a deletion.
-pub(super) async fn past_replay_guard(
+/// The same rule must cover both event types. Types are not signed, so a captured update could otherwise be replayed as
+/// a deletion.
+pub(super) async fn exempt_from_replay_guard(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
 ) -> Result<Option<Delivery>> {

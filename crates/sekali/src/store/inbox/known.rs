@@ -1,4 +1,4 @@
-//! What becomes of deliveries that bring no new event: duplicates, variants, replays and late retries.
+//! Handles deliveries that carry no new event: duplicates, variants, replays and late retries.
 
 use std::collections::HashMap;
 
@@ -8,23 +8,23 @@ use crate::db::{Conn, Kind, Value};
 use crate::model::error::{Error, Result, StepContext as _};
 use crate::model::event::{Delivery, Entry, Fingerprint, Receipt, RequestLease, StoredAnswer};
 use crate::model::reason::{Outcome, Reason, Status};
-use crate::store::variants::keep_variant;
+use crate::store::variants::store_variant;
 
-/// What the inbox knows about an event id.
+/// The event that is already stored under a delivery's id.
 pub(super) struct ExistingEvent {
     seq: i64,
     pub(super) event_type: String,
     payload_hash: Option<Vec<u8>>,
     fingerprint: Option<Vec<u8>>,
-    /// Where it stands; `None` where it came in the same batch.
-    standing: Option<ExistingState>,
+    /// `None` if the event was inserted by this batch.
+    state: Option<ExistingState>,
 }
 
-/// Where a known event stands.
+/// The processing state of a stored event.
 struct ExistingState {
     status: Option<Status>,
     reason: Option<Reason>,
-    /// When it is due again, or until when it is leased; `None` in a parcel.
+    /// Its due time or lease expiry. `None` while it is in a chunk.
     next_attempt_at: Option<i64>,
     answer: Option<StoredAnswer>,
 }
@@ -37,13 +37,13 @@ impl ExistingEvent {
             event_type: event.event_type.clone(),
             payload_hash: Some(event.payload_hash.to_vec()),
             fingerprint: Some(event.fingerprint.to_bytes().to_vec()),
-            standing: None,
+            state: None,
         }
     }
 }
 
-/// Says what becomes of a delivery that brought no new event.
-pub(super) async fn meet(
+/// Determines the outcome of a delivery that inserted no event.
+pub(super) async fn admit_existing(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
     known: Option<&ExistingEvent>,
@@ -63,16 +63,18 @@ async fn admit_known(
     now_ms: i64,
 ) -> Result<Receipt> {
     if is_same_content(conn, delivery, known).await? {
-        return repeated(conn, delivery, known, now_ms).await;
+        return admit_duplicate(conn, delivery, known, now_ms).await;
     }
-    keep_variant(conn, known.seq, delivery).await?;
+    store_variant(conn, known.seq, delivery).await?;
     let outcome = Outcome::InconsistentDuplicate;
     Ok(Receipt::new(outcome, None, Some(known.seq)))
 }
 
-/// Meets an event again that is known with the same content. Where the sender waits for the event to be applied, he gets
-/// the answer that was given before; what failed, was given up or left behind is taken up again by his request.
-async fn repeated(
+/// Handles a delivery whose id and content match a stored event.
+///
+/// A synchronous request gets the stored answer. If the event failed, is a dead letter or lost its worker, the request
+/// leases it for another attempt instead.
+async fn admit_duplicate(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
     known: &ExistingEvent,
@@ -84,35 +86,35 @@ async fn repeated(
     let Entry::Held(lease_ms) = delivery.event.entry else {
         return Ok(duplicate);
     };
-    let Some(standing) = &known.standing else {
+    let Some(state) = &known.state else {
         return Ok(in_progress);
     };
-    let is_free = match standing.status {
+    let is_free = match state.status {
         Some(Status::Failed | Status::DeadLetter) => true,
-        // Its lease has run out, or it was given back and nobody has taken it yet.
+        // Its lease expired, or it was released and has not been claimed again.
         Some(Status::Processing | Status::Received)
-            if standing.next_attempt_at.is_some_and(|due| due <= now_ms) =>
+            if state.next_attempt_at.is_some_and(|due| due <= now_ms) =>
         {
             true
         }
         Some(Status::Processing) => false,
-        // It is on its way to a worker.
-        Some(Status::Received) if standing.next_attempt_at.is_none() => return Ok(in_progress),
+        // It is queued in a chunk.
+        Some(Status::Received) if state.next_attempt_at.is_none() => return Ok(in_progress),
         _ => {
             return Ok(Receipt {
-                stored: standing.answer.clone(),
+                stored: state.answer.clone(),
                 ..duplicate
             });
         }
     };
     let token = request_token();
     let lease = now_ms.saturating_add(lease_ms);
-    if is_free && take_up(conn, seq, standing, lease, token).await? {
+    if is_free && lease_for_retry(conn, seq, state, lease, token).await? {
         return Ok(Receipt {
             lease: Some(RequestLease {
-                // One that ended its process each time is given up again, until a person redrives it.
-                was_taken_over: standing.status == Some(Status::Processing)
-                    || standing.reason == Some(Reason::AttemptsExhausted),
+                // An event that crashed the process on every attempt stays a dead letter until an operator redrives it.
+                was_taken_over: state.status == Some(Status::Processing)
+                    || state.reason == Some(Reason::AttemptsExhausted),
                 ..request_lease(false)
             }),
             ..Receipt::new(Outcome::Accepted, None, Some(seq))
@@ -121,14 +123,14 @@ async fn repeated(
     Ok(in_progress)
 }
 
-const TAKE_UP: &str = "update webhook_inbox set processing_status = 'processing', attempts = attempts + 1, lease_until = ?, \
+const LEASE_FOR_RETRY: &str = "update webhook_inbox set processing_status = 'processing', attempts = attempts + 1, lease_until = ?, \
     next_attempt_at = ?, lease_token = ? where seq = ? and processing_status = ? and next_attempt_at = ?";
 
-/// Leases an event anew as long as it stands as it was seen.
-async fn take_up(
+/// Leases an event if its state is unchanged since it was read. Returns whether it was leased.
+async fn lease_for_retry(
     conn: &mut Conn<'_>,
     seq: i64,
-    standing: &ExistingState,
+    state: &ExistingState,
     until: i64,
     token: &str,
 ) -> Result<bool> {
@@ -137,23 +139,25 @@ async fn take_up(
         until.into(),
         token.into(),
         seq.into(),
-        standing.status.map(Status::code).into(),
-        standing.next_attempt_at.into(),
+        state.status.map(Status::code).into(),
+        state.next_attempt_at.into(),
     ];
-    let taken = conn.execute(TAKE_UP, &values).await;
-    taken.step("take an event up again").map(|taken| taken > 0)
+    let taken = conn.execute(LEASE_FOR_RETRY, &values).await;
+    taken
+        .step("lease an event for a retry")
+        .map(|taken| taken > 0)
 }
 
 async fn admit_replay(conn: &mut Conn<'_>, delivery: &Delivery) -> Result<Receipt> {
-    // What was met a moment ago and is gone now was pruned: whoever sends again finds the place free.
+    // If the conflicting event is gone, it was just pruned. The sender's retry will be accepted.
     let (seq, _) = find_by_replay_key(conn, delivery)
         .await?
         .ok_or(Error::Busy { queue: "database" })?;
-    keep_variant(conn, seq, delivery).await?;
+    store_variant(conn, seq, delivery).await?;
     Ok(Receipt::new(Outcome::Replay, None, Some(seq)))
 }
 
-/// Lets a delivery outside of the time window through only as the duplicate of what is known.
+/// Accepts a delivery outside the time window only if it is an exact duplicate of a stored event.
 async fn late_retry(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
@@ -167,7 +171,7 @@ async fn late_retry(
     match known.filter(is_same) {
         Some(known) => Ok(Receipt {
             reason: Some(reason),
-            ..repeated(conn, delivery, known, now_ms).await?
+            ..admit_duplicate(conn, delivery, known, now_ms).await?
         }),
         None => Ok(Receipt::new(Outcome::Timestamp, Some(reason), None)),
     }
@@ -192,7 +196,7 @@ pub(super) async fn is_same_content(
     if stored.revision == event.fingerprint.revision {
         return Ok(stored == event.fingerprint);
     }
-    // The list of volatile paths changed since: the stored body is asked again, if it is still there.
+    // The volatile paths have changed since the event was stored. Compare with the stored body, if it still exists.
     let Some(body) = read_body(conn, known.seq).await? else {
         return Ok(false);
     };
@@ -214,7 +218,7 @@ static BY_ID: Select = Select::new(
     &[Kind::Key, Kind::Key, Kind::Key],
 );
 
-/// Finds the events that deliveries without a new one are about.
+/// Looks up stored events by key.
 pub(super) async fn find_known<'d>(
     conn: &mut Conn<'_>,
     keys: impl Iterator<Item = EventKey<'d>>,
@@ -225,32 +229,34 @@ pub(super) async fn find_known<'d>(
     for (source, scope, event_id) in &keys {
         rows.push([(*source).into(), (*scope).into(), (*event_id).into()]);
     }
-    let found = conn.select_all(&BY_ID, &rows, |index, row| {
-        let known = ExistingEvent {
-            seq: row.int(0)?,
-            event_type: row.text(7)?,
-            payload_hash: row.opt_bytes(1)?,
-            fingerprint: row.opt_bytes(2)?,
-            standing: Some(ExistingState {
-                status: Status::from_code(&row.text(3)?),
-                reason: row.opt_text(6)?.as_deref().and_then(Reason::from_code),
-                next_attempt_at: row.opt_int(4)?,
-                answer: row
-                    .opt_bytes(5)?
-                    .as_deref()
-                    .and_then(StoredAnswer::from_bytes),
-            }),
-        };
-        Ok((keys[index], known))
-    });
-    let found = found.await.step("find events by their ids")?;
+    let found = conn
+        .select_all(&BY_ID, &rows, |index, row| {
+            let known = ExistingEvent {
+                seq: row.int(0)?,
+                event_type: row.text(7)?,
+                payload_hash: row.opt_bytes(1)?,
+                fingerprint: row.opt_bytes(2)?,
+                state: Some(ExistingState {
+                    status: Status::from_code(&row.text(3)?),
+                    reason: row.opt_text(6)?.as_deref().and_then(Reason::from_code),
+                    next_attempt_at: row.opt_int(4)?,
+                    answer: row
+                        .opt_bytes(5)?
+                        .as_deref()
+                        .and_then(StoredAnswer::from_bytes),
+                }),
+            };
+            Ok((keys[index], known))
+        })
+        .await
+        .step("find events by their ids")?;
     Ok(found.into_iter().collect())
 }
 
 const FIND_BY_REPLAY_KEY: &str =
     "select seq, event_type from webhook_inbox where source = ? and replay_key = ?";
 
-/// Returns the number and the type of the first event with these signed bytes.
+/// Returns the `seq` and type of the first event with these signed bytes.
 pub(super) async fn find_by_replay_key(
     conn: &mut Conn<'_>,
     delivery: &Delivery,

@@ -1,55 +1,55 @@
-//! Where messages go, and what that means for those behind them.
+//! Records the results of send attempts and wakes the messages that waited for them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::BEFORE;
+use super::PREDECESSOR;
 use crate::db::rows::{BulkWrite, Insert, OnConflict, Rows, Select, Update};
 use crate::db::{Conn, Kind, Transaction, Value};
 use crate::model::error::{Result, StepContext as _};
 use crate::model::limits::NEVER_MS;
 use crate::model::reason::{Reason, Status};
 use crate::store::chunks::ChunkRemainder;
-use crate::store::claim::WORK_WITHIN;
+use crate::store::claim::WORKER_TIMEOUT;
 use crate::store::queue::MESSAGES;
 
-/// How long a message waits for another one without looking.
+/// Maximum time before a waiting message checks its predecessor again.
 const LONGEST_WAIT_MS: i64 = 60_000;
 
-/// When something is looked at again, in milliseconds.
+/// When a message is next due, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NextAttempt {
-    /// After a time.
+    /// After this delay.
     In(i64),
-    /// At a time of the database's clock, and in a minute at most.
+    /// At this time on the database's clock, but after a minute at the latest.
     At(i64),
 }
 
-/// Where a message goes at the end of an attempt, or because another one comes first.
+/// A message's new state, after an attempt or when it must wait for its predecessor.
 #[derive(Clone, Debug)]
 pub(crate) struct SettledMessage {
     pub(crate) seq: i64,
     pub(crate) token: Option<String>,
-    /// Set where those behind it may wait for it.
+    /// Set if later messages may be waiting for this one.
     pub(crate) order_key: Option<i64>,
     pub(crate) status: Status,
     pub(crate) reason: Option<Reason>,
     pub(crate) message: Option<String>,
     pub(crate) http_status: Option<u16>,
-    /// When it is looked at again; for a status that is pending.
+    /// When to try again, if the status is pending.
     pub(crate) again: Option<NextAttempt>,
-    /// Which attempt it was; `None` where nothing was tried.
+    /// The attempt number, or `None` if no attempt was made.
     pub(crate) attempt: Option<i64>,
-    /// How many attempts count.
+    /// The number of attempts that count toward the retry limit.
     pub(crate) attempts: i64,
     pub(crate) duration_us: i64,
-    /// The row of the attempt, where it was written when a worker fetched the message.
+    /// The fencing token, if a worker pulled the message. It is the id of the existing attempt row.
     pub(crate) fence: Option<i64>,
 }
 
 impl SettledMessage {
-    /// Returns when it is looked at again; one that was given up stands there for ever.
+    /// Returns the value for `next_attempt_at`. A dead letter is never due.
     fn due_at(&self, now_ms: i64) -> Option<i64> {
         match (self.status, self.again) {
             (Status::DeadLetter, _) => Some(NEVER_MS),
@@ -94,8 +94,8 @@ pub(in crate::store) static ATTEMPTS: Insert = Insert::new(
     OnConflict::Fails,
 );
 
-/// The end of an attempt whose row is there.
-static ATTEMPT: Update = Update::new(
+/// Completes an existing attempt row.
+static FINISH_ATTEMPT: Update = Update::new(
     "webhook_outbox_attempts",
     "duration_us = {1}, status = {2}, reason = {3}, http_status = {4}, message = {5}",
     "id = {0}",
@@ -109,11 +109,11 @@ static ATTEMPT: Update = Update::new(
     ],
 );
 
-/// Messages behind one that is done that are looked at: with its own end each of them wakes the next ones.
-const WOKEN: i64 = 64;
+/// The number of successors that a finished message wakes. Each of them wakes more when it finishes.
+const WAKE_LIMIT: i64 = 64;
 
-/// A row: order key, number of the message, and how many at most.
-static NEXT: Select = Select::new(
+/// Parameters: order key, message `seq`, limit.
+static SUCCESSORS: Select = Select::new(
     "seq",
     "webhook_outbox",
     "order_key = {0} and seq > {1}",
@@ -128,7 +128,7 @@ static WAKE: Update = Update::new(
     &[Kind::Int, Kind::Int],
 );
 
-/// Has the next ones behind messages looked at; those come with their order keys.
+/// Wakes the successors of finished messages, which are given as `(order key, seq)`.
 pub(in crate::store) async fn wake(
     conn: &mut Conn<'_>,
     done: &[(i64, i64)],
@@ -137,10 +137,10 @@ pub(in crate::store) async fn wake(
     const STEP: &str = "wake messages";
     let mut rows = Rows::with_capacity(3, done.len());
     for (key, seq) in done {
-        rows.push([(*key).into(), (*seq).into(), WOKEN.into()]);
+        rows.push([(*key).into(), (*seq).into(), WAKE_LIMIT.into()]);
     }
     let next: BTreeSet<i64> = conn
-        .select_all(&NEXT, &rows, |_, row| row.int(0))
+        .select_all(&SUCCESSORS, &rows, |_, row| row.int(0))
         .await
         .step(STEP)?
         .into_iter()
@@ -155,7 +155,7 @@ pub(in crate::store) async fn wake(
         .map(drop)
 }
 
-/// Looks again at what the messages that were just parked wait for. A predecessor that ends while its follower is still
+/// Checks the predecessors of newly scheduled messages again. A predecessor that finishes while its follower is still
 /// leased cannot wake it, and the follower would sleep for a minute.
 async fn shorten_waits(conn: &mut Conn<'_>, settled: &[SettledMessage], now_ms: i64) -> Result<()> {
     const SOON_MS: i64 = 1000;
@@ -169,12 +169,12 @@ async fn shorten_waits(conn: &mut Conn<'_>, settled: &[SettledMessage], now_ms: 
     for (key, seq) in &waiting {
         rows.push([(*key).into(), (*seq).into(), 1.into(), 1.into()]);
     }
-    let sleeping = conn.select_all(&BEFORE, &rows, |index, row| {
+    let sleeping = conn.select_all(&PREDECESSOR, &rows, |index, row| {
         let sleeps = match Status::from_code(&row.text(1)?) {
             Some(Status::Received | Status::Failed) => {
                 row.opt_int(2)?.is_some_and(|due_at| due_at > now_ms)
             }
-            // An older dead letter was known when its follower was parked, so it blocks.
+            // An older dead letter was known when its follower was scheduled, so it blocks.
             Some(Status::DeadLetter) => row
                 .opt_int(3)?
                 .is_some_and(|ended_at| ended_at < now_ms - RECENT_MS),
@@ -198,21 +198,21 @@ async fn shorten_waits(conn: &mut Conn<'_>, settled: &[SettledMessage], now_ms: 
         .map(drop)
 }
 
-/// Writes where messages went. What was taken over in the meantime stays as it is: somebody else sends it again.
+/// Saves the new states of messages. Skips those whose lease was taken over, since the new holder sends them again.
 pub(crate) struct SettleMessages {
     pub(crate) settled: Arc<[SettledMessage]>,
-    /// What is left of their parcels.
+    /// The remainders of their chunks.
     pub(crate) left: Vec<ChunkRemainder>,
     pub(crate) lease_ms: i64,
 }
 
 impl Transaction for SettleMessages {
-    /// Whether all of them were still held.
+    /// Whether all leases were still held.
     type Output = bool;
     const STEP: &'static str = "settle messages";
 
     fn within(&self) -> Duration {
-        WORK_WITHIN
+        WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
@@ -220,7 +220,7 @@ impl Transaction for SettleMessages {
         let mut rows = Rows::with_capacity(9, self.settled.len());
         let mut attempts = Rows::with_capacity(8, self.settled.len());
         let mut ended = Rows::with_capacity(6, 0);
-        let mut passed = Vec::new();
+        let mut finished = Vec::new();
         for settled in &*self.settled {
             let (status, reason) = (Value::Text(settled.status.code()), settled.reason);
             let reason = Value::from(reason.map(Reason::code));
@@ -255,7 +255,7 @@ impl Transaction for SettleMessages {
                 ]);
             }
             if let (Some(key), true) = (settled.order_key, is_done) {
-                passed.push((key, settled.seq));
+                finished.push((key, settled.seq));
             }
         }
         let [kept, done] = MESSAGES
@@ -266,11 +266,11 @@ impl Transaction for SettleMessages {
             kept,
             done,
             BulkWrite::insert(&ATTEMPTS, attempts),
-            BulkWrite::update(&ATTEMPT, ended),
+            BulkWrite::update(&FINISH_ATTEMPT, ended),
         ];
         let changed = conn.change_all(&changes).await.step(Self::STEP)?;
-        // Apart from the others: those that wait may be among them.
-        wake(conn, &passed, now).await?;
+        // Runs after the writes above, which may have scheduled the messages to wake.
+        wake(conn, &finished, now).await?;
         shorten_waits(conn, &self.settled, now).await?;
         let held = [self.settled.len() as u64, self.left.len() as u64];
         Ok([changed[0], changed[1] + changed[2]] == held)

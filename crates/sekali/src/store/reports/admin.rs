@@ -1,4 +1,4 @@
-//! What an operator does to events and entities. Each leaves an attempt row, so that the story of an event shows it.
+//! Operator actions on events and entities. They are recorded as attempt rows, which appear in the event's history.
 
 use crate::db::{Conn, Transaction, Value};
 use crate::model::error::{Error, Result, StepContext as _, storable};
@@ -7,27 +7,27 @@ use crate::model::reason::{Reason, Status};
 use crate::store::attempts::{Attempt, insert_attempts};
 use crate::store::outbox::wake;
 
-/// Gives events another try: those in the dead letter, those that wait for a retry, and those that an application refused.
+/// Retries events now: dead letters, events that wait for a retry, and events that an application refused.
 #[derive(Clone, Debug)]
 pub struct Redrive {
-    /// The events' numbers in the inbox.
+    /// The events' sequence numbers.
     pub seqs: Vec<i64>,
-    /// Whether finished events are applied again, too (a replay); order and guards count as always.
+    /// Whether to also replay finished events. Ordering and guards still apply.
     pub force: bool,
-    /// Who wants it and why, for the story of each event.
+    /// Who requested this and why. Shown in each event's history.
     pub note: Option<String>,
 }
 
-/// A replay forgets the stored answer, so that an application is asked again.
-const REARM: &str = "update webhook_inbox set processing_status = 'received', status_reason = ?, attempts = 0, \
+/// A replay clears the stored answer, so that the application is called again.
+const REQUEUE: &str = "update webhook_inbox set processing_status = 'received', status_reason = ?, attempts = 0, \
     next_attempt_at = ?, lease_until = null, lease_token = null, error_message = null, processed_at = null, \
     response = case when ? = 0 then response end \
     where seq = ? and processing_status = ? and exists (select 1 from webhook_payloads p where p.seq = webhook_inbox.seq)";
 
-const STANDING: &str =
+const STATE: &str =
     "select processing_status, event_id, attempts, status_reason from webhook_inbox where seq = ?";
 
-/// How an event stands when an operator turns to it.
+/// An event's state before an operator action.
 struct StoredState {
     status: Option<Status>,
     event_id: String,
@@ -36,32 +36,32 @@ struct StoredState {
 }
 
 impl Transaction for Redrive {
-    /// How many events were armed again; those that cannot be are passed over, unless there is no other.
+    /// The number of requeued events. Ineligible events are skipped. It is an error if all are ineligible.
     type Output = usize;
     const STEP: &'static str = "redrive events";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
         conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let (mut armed, mut refused) = (0, None);
+        let (mut requeued, mut refused) = (0, None);
         for seq in &self.seqs {
-            match self.arm(conn, *seq, now).await {
-                Ok(()) => armed += 1,
+            match self.requeue(conn, *seq, now).await {
+                Ok(()) => requeued += 1,
                 Err(error @ Error::Conflict { .. }) => refused = refused.or(Some(error)),
                 Err(error) => return Err(error),
             }
         }
         match refused {
-            Some(error) if armed == 0 => Err(error),
-            _ => Ok(armed),
+            Some(error) if requeued == 0 => Err(error),
+            _ => Ok(requeued),
         }
     }
 }
 
 impl Redrive {
-    async fn arm(&self, conn: &mut Conn<'_>, seq: i64, now: i64) -> Result<()> {
+    async fn requeue(&self, conn: &mut Conn<'_>, seq: i64, now: i64) -> Result<()> {
         let found = find(conn, seq).await?;
-        let status = self.allows(&found)?;
+        let status = self.check_eligible(&found)?;
         let reason = if self.force {
             Reason::Replayed
         } else {
@@ -74,22 +74,22 @@ impl Redrive {
             seq.into(),
             Value::Text(status.code()),
         ];
-        if conn.execute(REARM, &values).await.step(Self::STEP)? != 1 {
+        if conn.execute(REQUEUE, &values).await.step(Self::STEP)? != 1 {
             let problem = format!("the payload of {} is gone", found.event_id);
             return Err(Error::Conflict { problem });
         }
         let attempt = Attempt {
             message: self.note.as_deref().map(storable),
-            ..by_operator(seq, now, Status::Received, reason)
+            ..operator_attempt(seq, now, Status::Received, reason)
         };
         insert_attempts(conn, &[attempt]).await
     }
 
-    /// Returns the status that the event leaves, or why it stays.
-    fn allows(&self, found: &StoredState) -> Result<Status> {
+    /// Returns the event's current status if it can be redriven, or an error that says why not.
+    fn check_eligible(&self, found: &StoredState) -> Result<Status> {
         let (id, why) = (&found.event_id, found.reason.map_or("", Reason::sentence));
         let problem = match found.status {
-            // It was given up when it was stored: there is nothing that another try could use.
+            // It became a dead letter at admission, so a retry cannot succeed.
             Some(Status::DeadLetter) if found.attempts == 0 => {
                 format!("{id} can never be applied: {why}")
             }
@@ -97,7 +97,9 @@ impl Redrive {
             Some(Status::Processed) if found.reason == Some(Reason::MessageRefused) => {
                 return Ok(Status::Processed);
             }
-            Some(Status::Received | Status::Processing) => format!("{id} is already on its way"),
+            Some(Status::Received | Status::Processing) => {
+                format!("{id} is already queued or being processed")
+            }
             Some(Status::Erased) => format!("the payload of {id} was erased"),
             Some(status) if self.force => return Ok(status),
             _ => format!("{id} is finished; applying it again needs a replay with --force"),
@@ -108,24 +110,29 @@ impl Redrive {
 
 async fn find(conn: &mut Conn<'_>, seq: i64) -> Result<StoredState> {
     let values = [seq.into()];
-    let found = conn.fetch_one(STANDING, &values, |row| {
+    conn.fetch_one(STATE, &values, |row| {
         Ok(StoredState {
             status: Status::from_code(&row.text(0)?),
             event_id: row.text(1)?,
             attempts: row.int(2)?,
             reason: row.opt_text(3)?.as_deref().and_then(Reason::from_code),
         })
-    });
-    let found = found.await.step("read how an event stands")?;
-    let name = || format!("number {seq}");
-    found.ok_or_else(|| Error::NotFound {
+    })
+    .await
+    .step("read an event's status")?
+    .ok_or_else(|| Error::NotFound {
         what: "event",
-        name: name(),
+        name: format!("number {seq}"),
     })
 }
 
-/// Makes the row that tells of what an operator did to an event.
-pub(in crate::store) fn by_operator(seq: i64, now: i64, status: Status, reason: Reason) -> Attempt {
+/// Creates the attempt row that records an operator action.
+pub(in crate::store) fn operator_attempt(
+    seq: i64,
+    now: i64,
+    status: Status,
+    reason: Reason,
+) -> Attempt {
     let message = Some(reason.sentence().to_owned());
     let decisions = "[]".to_owned();
     Attempt {
@@ -140,10 +147,12 @@ pub(in crate::store) fn by_operator(seq: i64, now: i64, status: Status, reason: 
     }
 }
 
-/// Erases an event's content: body, answer, variants and what was made of it for others, which is not sent any more. Key and hashes stay, so that it never becomes new again.
+/// Erases an event's body, stored answer, variant contents and message bodies, and discards its unsent messages.
+///
+/// The key and hashes are kept, so a redelivery is still a duplicate.
 #[derive(Clone, Debug)]
 pub struct Erase {
-    /// The event's number in the inbox.
+    /// The event's sequence number.
     pub seq: i64,
 }
 
@@ -151,7 +160,7 @@ const ERASE_EVENT: &str = "update webhook_inbox set processing_status = 'erased'
     response = null, error_message = null, next_attempt_at = null, lease_until = null, lease_token = null \
     where seq = ? and processing_status <> 'processing'";
 
-/// Whoever holds one under a lease may have sent it already.
+/// Skips leased messages, which may have been sent already.
 const DISCARD_MESSAGES: &str = "update webhook_outbox set processing_status = 'discarded', \
     status_reason = 'erased_by_operator', next_attempt_at = null \
     where inbox_seq = ? and processing_status in ('received', 'failed', 'dead_letter')";
@@ -174,15 +183,15 @@ impl Transaction for Erase {
                 problem: format!("{event_id} is being processed; try again in a moment"),
             });
         }
-        const BEFORE: &str = "select order_key, seq from webhook_outbox where inbox_seq = ? and order_key is not null";
+        const ORDERED_MESSAGES: &str = "select order_key, seq from webhook_outbox where inbox_seq = ? and order_key is not null";
         let seq = [self.seq.into()];
         let messages = conn
-            .fetch(BEFORE, &seq, |row| Ok((row.int(0)?, row.int(1)?)))
+            .fetch(ORDERED_MESSAGES, &seq, |row| Ok((row.int(0)?, row.int(1)?)))
             .await
             .step(Self::STEP)?;
         for sql in [
             "delete from webhook_payloads where seq = ?",
-            // What went wrong may quote it; what operators said about it stays.
+            // Error messages may quote the payload. Operators' notes (attempt 0) are kept.
             "update webhook_attempts set message = null where inbox_seq = ? and attempt > 0",
             "update webhook_variants set body = null, headers = '{}' where inbox_seq = ?",
             "update webhook_outbox set body = null, topic = null, error_message = null where inbox_seq = ?",
@@ -194,11 +203,11 @@ impl Transaction for Erase {
                 .await
                 .step(Self::STEP)?;
         }
-        // Those behind them need not wait any more.
+        // Discarded messages no longer block their successors.
         wake(conn, &messages, now).await?;
         insert_attempts(
             conn,
-            &[by_operator(
+            &[operator_attempt(
                 self.seq,
                 now,
                 Status::Erased,
@@ -209,7 +218,7 @@ impl Transaction for Erase {
     }
 }
 
-/// Clears an entity's position, for a producer that was restored and counts from a lower version again.
+/// Clears an entity's position. Use this if a producer was restored from a backup and restarts at a lower version.
 #[derive(Clone, Debug)]
 pub struct ResetEntity {
     /// The entity.
@@ -251,29 +260,33 @@ impl Transaction for ResetEntity {
             )
             .await;
         if let Some(seq) = last.step(Self::STEP)?.flatten() {
-            let status = find(conn, seq).await?.status;
-            let status = status.unwrap_or(Status::Processed);
-            insert_attempts(conn, &[by_operator(seq, now, status, Reason::EntityReset)]).await?;
+            let status = find(conn, seq).await?.status.unwrap_or(Status::Processed);
+            insert_attempts(
+                conn,
+                &[operator_attempt(seq, now, status, Reason::EntityReset)],
+            )
+            .await?;
         }
         Ok(())
     }
 }
 
-/// Makes a variant an event of its own, `<id>#<first 16 hex digits of its hash>`, that bypasses the equal-version rule.
+/// Stores a variant as a new event that bypasses the equal-version rule. Its id is `<id>#<first 16 hex digits of its
+/// hash>`.
 #[derive(Clone, Debug)]
 pub struct AcceptVariant {
-    /// The variant's number.
+    /// The variant's id.
     pub id: i64,
-    /// The variant as an event, identified anew from its stored body and headers.
+    /// The variant as an event, identified again from its stored body and headers.
     pub event: Box<crate::model::event::Delivery>,
 }
 
 const ACCEPT: &str = "update webhook_variants set decision = 'accepted' where id = ? and decision is null and body is not null";
 
-/// Says that a variant is nothing to act on; it stays as evidence.
+/// Marks a variant as needing no action. It is kept as evidence.
 #[derive(Clone, Copy, Debug)]
 pub struct DismissVariant {
-    /// The variant's number.
+    /// The variant's id.
     pub id: i64,
 }
 
@@ -291,7 +304,7 @@ impl Transaction for DismissVariant {
         {
             1 => Ok(()),
             _ => Err(Error::Conflict {
-                problem: "the variant was accepted or dismissed before".into(),
+                problem: "the variant was already accepted or dismissed".into(),
             }),
         }
     }
@@ -300,7 +313,7 @@ impl Transaction for DismissVariant {
 const BYPASS: &str = "update webhook_inbox set bypass_equal = 1 where seq = ?";
 
 impl Transaction for AcceptVariant {
-    /// The new event's number.
+    /// The new event's sequence number.
     type Output = i64;
     const STEP: &'static str = "accept a variant";
 
@@ -313,7 +326,8 @@ impl Transaction for AcceptVariant {
             != 1
         {
             return Err(Error::Conflict {
-                problem: "the variant was accepted before, or its content was erased".into(),
+                problem: "the variant was already accepted or dismissed, or its content was erased"
+                    .into(),
             });
         }
         let name = self.event.event.event_id.clone();
@@ -337,7 +351,7 @@ impl Transaction for AcceptVariant {
         let now = conn.now_ms().await.step(Self::STEP)?;
         insert_attempts(
             conn,
-            &[by_operator(
+            &[operator_attempt(
                 seq,
                 now,
                 Status::Received,

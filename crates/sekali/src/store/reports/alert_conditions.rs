@@ -1,4 +1,4 @@
-//! What a person should look at beside what [`ReadDepth`](crate::store::ReadDepth) counts.
+//! Alert conditions other than those that [`ReadDepth`](crate::store::ReadDepth) reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,29 +7,30 @@ use crate::db::{Conn, Transaction, Value};
 use crate::model::error::{Result, StepContext as _};
 use crate::model::limits::NEVER_MS;
 
-/// Things of one kind that a source or a destination has.
+/// One kind of problem at a source or destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AlertCondition {
-    /// How many there are.
+    /// The number of affected items.
     pub count: i64,
-    /// When the last of them came to be, in milliseconds UTC.
+    /// The time of the latest item, in milliseconds UTC.
     pub latest_at: i64,
 }
 
-/// What a person should look at; sources and destinations without anything are left out.
+/// The active alert conditions. Sources and destinations without any are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AlertConditions {
-    /// Messages that wait because their destination could not be reached, and not only once.
+    /// Messages that wait after repeated failures to reach their destination, by destination.
     pub unreachable: BTreeMap<String, AlertCondition>,
-    /// Other content under known ids that nobody decided about, by source; of a bounded number of the newest.
+    /// Variants that await a decision, by source. Only the newest 10,000 are counted.
     pub variants: BTreeMap<String, AlertCondition>,
 }
 
-/// Reads what a person should look at.
+/// Reads the active alert conditions.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadAlertConditions;
 
-/// After as many failed tries in a row the relay leaves a destination alone. A message that is on its way again waits still.
+/// The relay pauses a destination after the same number of consecutive failures. A message whose retry is in flight
+/// still counts as waiting.
 const UNREACHABLE: &str = "select destination, count(*), max(created_at) from webhook_outbox \
     where next_attempt_at < ? and status_reason = 'destination_unavailable' \
     group by destination having sum(attempts) >= 5";
@@ -40,7 +41,7 @@ const VARIANTS: &str = "select i.source, count(*), max(v.last_at) \
 
 impl Transaction for ReadAlertConditions {
     type Output = AlertConditions;
-    const STEP: &'static str = "read what a person should look at";
+    const STEP: &'static str = "read alert conditions";
 
     fn within(&self) -> Duration {
         Duration::from_secs(10)
@@ -59,13 +60,15 @@ async fn counted(
     statement: &'static str,
     values: &[Value<'_>],
 ) -> Result<BTreeMap<String, AlertCondition>> {
-    let rows = conn.fetch(statement, values, |row| {
-        let concern = AlertCondition {
-            count: row.int(1)?,
-            latest_at: row.int(2)?,
-        };
-        Ok((row.text(0)?, concern))
-    });
-    let rows = rows.await.step(ReadAlertConditions::STEP)?;
+    let rows = conn
+        .fetch(statement, values, |row| {
+            let condition = AlertCondition {
+                count: row.int(1)?,
+                latest_at: row.int(2)?,
+            };
+            Ok((row.text(0)?, condition))
+        })
+        .await
+        .step(ReadAlertConditions::STEP)?;
     Ok(rows.into_iter().collect())
 }

@@ -1,42 +1,42 @@
-//! What slows a busy inbox down on a database server, and is mended there.
+//! Detects problems on the database server that slow down a busy inbox.
 //!
-//! An inbox changes pages all over its indexes. MySQL and MariaDB have to write each of them out before their redo log comes
-//! round to what changed it: with a small log that is several times a minute, and half of the rate after a while. PostgreSQL
-//! keeps every version of a row for as long as the oldest transaction may look at it.
+//! An inbox changes pages all over its indexes. MySQL and MariaDB must flush each changed page before the redo log
+//! wraps around. With a small log this happens several times a minute and eventually halves throughput. PostgreSQL
+//! keeps every row version for as long as the oldest open transaction can see it.
 
 use crate::db::{Conn, Transaction};
 use crate::model::error::{Result, StepContext as _};
 
-/// Something that slows a busy inbox down.
+/// A database server problem that slows down a busy inbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DatabaseWarning {
-    /// A setting is smaller than it should be, both in bytes.
+    /// A size setting is below the recommended minimum.
     Small {
-        /// Its name.
+        /// The setting's name.
         setting: &'static str,
-        /// What it is.
+        /// Its current value, in bytes.
         bytes: u64,
-        /// What it should be at least.
+        /// The recommended minimum, in bytes.
         should_be: u64,
     },
-    /// Somebody's transaction is open.
+    /// Another session has a long-running transaction.
     OldTransaction {
-        /// For how long, in seconds.
+        /// The transaction's age, in seconds.
         seconds: u64,
     },
 }
 
-/// Looks for what slows a busy inbox down on the server; on SQLite there is nothing.
+/// Checks the database server for problems that slow down a busy inbox. Returns none on SQLite.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadDatabaseWarnings;
 
-/// What the redo log and the pages in memory should have. Measured: a million events about 10,000 entities stay as fast as
-/// the first of them.
-const ROOMY: u64 = 1 << 30;
-/// After how many seconds a transaction is an old one.
-const OLD: u64 = 600;
+/// Recommended size of the redo log and of the buffer pool. At this size, measured throughput stayed constant over a
+/// million events for 10,000 entities.
+const RECOMMENDED_BYTES: u64 = 1 << 30;
+/// The age at which an open transaction causes a warning.
+const OLD_TRANSACTION_SECS: u64 = 600;
 
-/// The redo log has another name since MySQL 8.0.30, where the older one is still shown.
+/// MySQL 8.0.30 replaced `innodb_log_file_size` with `innodb_redo_log_capacity`, but still shows both.
 const SETTINGS: &str = "show global variables where variable_name in \
     ('innodb_buffer_pool_size', 'innodb_log_file_size', 'innodb_redo_log_capacity')";
 
@@ -59,18 +59,19 @@ impl Transaction for ReadDatabaseWarnings {
                     .flatten()
                     .unwrap_or(0);
                 let seconds = u64::try_from(seconds).unwrap_or(0);
-                let old = (seconds >= OLD).then_some(DatabaseWarning::OldTransaction { seconds });
+                let old = (seconds >= OLD_TRANSACTION_SECS)
+                    .then_some(DatabaseWarning::OldTransaction { seconds });
                 Ok(old.into_iter().collect())
             }
             Conn::MySql { .. } => {
                 let settings = conn.fetch(SETTINGS, &[], |row| Ok((row.text(0)?, row.text(1)?)));
-                Ok(small(&settings.await.step(Self::STEP)?))
+                Ok(undersized(&settings.await.step(Self::STEP)?))
             }
         }
     }
 }
 
-fn small(settings: &[(String, String)]) -> Vec<DatabaseWarning> {
+fn undersized(settings: &[(String, String)]) -> Vec<DatabaseWarning> {
     let bytes = |name: &str| {
         settings
             .iter()
@@ -83,11 +84,11 @@ fn small(settings: &[(String, String)]) -> Vec<DatabaseWarning> {
     };
     let pool = ("innodb_buffer_pool_size", bytes("innodb_buffer_pool_size"));
     let found = [log, pool].into_iter().filter_map(|(setting, bytes)| {
-        let bytes = bytes.filter(|bytes| *bytes < ROOMY)?;
+        let bytes = bytes.filter(|bytes| *bytes < RECOMMENDED_BYTES)?;
         Some(DatabaseWarning::Small {
             setting,
             bytes,
-            should_be: ROOMY,
+            should_be: RECOMMENDED_BYTES,
         })
     });
     found.collect()
@@ -101,8 +102,8 @@ mod tests {
         let settings = settings
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let found = small(&settings.collect::<Vec<_>>());
-        let name = |strain| match strain {
+        let found = undersized(&settings.collect::<Vec<_>>());
+        let name = |warning| match warning {
             DatabaseWarning::Small { setting, .. } => setting,
             DatabaseWarning::OldTransaction { .. } => unreachable!("it is no setting"),
         };
@@ -110,13 +111,13 @@ mod tests {
     }
 
     #[test]
-    fn the_redo_log_is_judged_by_the_name_that_counts() {
+    fn the_newer_redo_log_setting_takes_precedence() {
         let pool = ("innodb_buffer_pool_size", "1073741824");
         let old = ("innodb_log_file_size", "100663296");
         assert_eq!(names(&[pool, old]), ["innodb_log_file_size"]);
         let new = ("innodb_redo_log_capacity", "2147483648");
         assert!(names(&[pool, old, new]).is_empty());
-        let small = ("innodb_buffer_pool_size", "134217728");
-        assert_eq!(names(&[small, new]), ["innodb_buffer_pool_size"]);
+        let undersized = ("innodb_buffer_pool_size", "134217728");
+        assert_eq!(names(&[undersized, new]), ["innodb_buffer_pool_size"]);
     }
 }

@@ -1,4 +1,4 @@
-//! How much is pending, for metrics and for the start.
+//! Queue depth and database health checks, for metrics and startup.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,45 +10,45 @@ use crate::model::error::DbError;
 use crate::model::error::{Result, StepContext as _};
 use crate::model::limits::NEVER_MS;
 
-/// How much of a source, or of what goes to a destination, is pending.
+/// The queue depth of one source or destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "LineDepth"))]
 pub struct QueueDepth {
-    /// Events that a worker still has to look at, or messages that are not sent yet.
+    /// The number of pending events or unsent messages.
     pub pending: i64,
-    /// Since when the oldest of them is there, in milliseconds UTC.
+    /// When the oldest of them was queued, in milliseconds UTC.
     pub oldest_received_at: Option<i64>,
-    /// Those in the dead letter.
+    /// The number of dead letters.
     pub dead_letters: i64,
-    /// When the last of those came there, in milliseconds UTC.
+    /// When the latest dead letter was recorded, in milliseconds UTC.
     pub last_dead_at: Option<i64>,
 }
 
-/// How much is pending, by source and by destination; one without anything is left out.
+/// Queue depths. Sources and destinations with nothing pending and no dead letters are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Depth {
-    /// The sources that have something, by their stable ids.
+    /// Queue depth by source id.
     pub sources: BTreeMap<String, QueueDepth>,
-    /// The destinations that have something, by their stable ids.
+    /// Queue depth by destination id.
     pub destinations: BTreeMap<String, QueueDepth>,
 }
 
 impl Depth {
-    /// Returns how many events a worker still has to look at.
+    /// Returns the total number of pending events.
     pub fn pending(&self) -> i64 {
         self.sources.values().map(|depth| depth.pending).sum()
     }
 }
 
-/// Reads how much is pending; nothing of it is looked for in what is done.
+/// Reads the queue depths without scanning finished rows.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadDepth;
 
 const QUEUED: &str = "select source, cast(sum(events) as {int}), min(received_at) from webhook_parcels group by source";
 
-/// What an operator had tried again waits since then.
+/// The age of a redriven or replayed event counts from when it was requeued.
 const SCHEDULED: &str = "select source, count(*), \
     min(case when status_reason in ('redriven', 'replayed') then next_attempt_at else received_at end) from webhook_inbox \
     where next_attempt_at < ? and seq > 0 and processing_status in ('received', 'failed', 'processing') group by source";
@@ -63,7 +63,7 @@ const SCHEDULED_MESSAGES: &str = "select destination, count(*), \
     min(case when status_reason in ('redriven', 'replayed') then next_attempt_at else created_at end) from webhook_outbox \
     where next_attempt_at < ? and processing_status in ('received', 'failed', 'processing') group by destination";
 
-/// One that could never be sent was not worked on.
+/// A message whose transform failed has no `processed_at`.
 const DEAD_MESSAGES: &str = "select destination, count(*), max(coalesce(processed_at, created_at)) from webhook_outbox \
     where next_attempt_at = ? and processing_status = 'dead_letter' group by destination";
 
@@ -77,35 +77,37 @@ impl Transaction for ReadDepth {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Depth> {
         Ok(Depth {
-            sources: lines(conn, [QUEUED, SCHEDULED, DEAD]).await?,
-            destinations: lines(conn, [QUEUED_MESSAGES, SCHEDULED_MESSAGES, DEAD_MESSAGES]).await?,
+            sources: depths(conn, QUEUED, SCHEDULED, DEAD).await?,
+            destinations: depths(conn, QUEUED_MESSAGES, SCHEDULED_MESSAGES, DEAD_MESSAGES).await?,
         })
     }
 }
 
-/// Counts what is in parcels, what is parked and what was given up.
-async fn lines(
+/// Counts the rows in chunks, the scheduled rows and the dead letters, by source or destination.
+async fn depths(
     conn: &mut Conn<'_>,
-    [queued, scheduled, dead]: [&'static str; 3],
+    queued: &'static str,
+    scheduled: &'static str,
+    dead: &'static str,
 ) -> Result<BTreeMap<String, QueueDepth>> {
     const STEP: &str = ReadDepth::STEP;
-    let (never, mut lines) = ([NEVER_MS.into()], BTreeMap::<String, QueueDepth>::new());
+    let (never, mut depths) = ([NEVER_MS.into()], BTreeMap::<String, QueueDepth>::new());
     let queued = queued.replace("{int}", conn.integer());
     let queued = conn.fetch(&queued, &[], counted).await;
     let scheduled = conn.fetch(scheduled, &never, counted).await;
     let pending = queued.step(STEP)?.into_iter();
-    for (line, len, oldest) in pending.chain(scheduled.step(STEP)?) {
-        let depth = lines.entry(line).or_default();
+    for (id, len, oldest) in pending.chain(scheduled.step(STEP)?) {
+        let depth = depths.entry(id).or_default();
         depth.pending += len;
         let known = depth.oldest_received_at.into_iter();
         depth.oldest_received_at = known.chain(oldest).min();
     }
     let dead = conn.fetch(dead, &never, counted).await;
-    for (line, len, last) in dead.step(STEP)? {
-        let depth = lines.entry(line).or_default();
+    for (id, len, last) in dead.step(STEP)? {
+        let depth = depths.entry(id).or_default();
         (depth.dead_letters, depth.last_dead_at) = (len, last);
     }
-    Ok(lines)
+    Ok(depths)
 }
 
 fn counted(row: &Row<'_>) -> Result<(String, i64, Option<i64>), DbError> {
@@ -143,11 +145,11 @@ impl Transaction for ReadClock {
     }
 }
 
-/// Asks the database for nothing, to see that it answers and takes writes.
+/// Checks that the database is reachable and accepts writes, without changing anything.
 #[derive(Clone, Copy, Debug)]
 pub struct Ping;
 
-const LOOK: &str = "select 1 from webhook_inbox limit 1";
+const READ: &str = "select 1 from webhook_inbox limit 1";
 
 const WRITE: &str = "insert into webhook_rejections (minute, source, outcome, count) \
     select minute, source, outcome, count from webhook_rejections where 1 = 0";
@@ -162,9 +164,9 @@ impl Transaction for Ping {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let done = if conn.is_local() {
-            conn.fetch_one(LOOK, &[], |_| Ok(())).await.map(drop)
+            conn.fetch_one(READ, &[], |_| Ok(())).await.map(drop)
         } else {
-            // A server that only reads refuses it, although it writes nothing.
+            // A read-only server rejects this insert even though it inserts no rows.
             conn.execute(WRITE, &[]).await.map(drop)
         };
         done.step(Self::STEP)

@@ -1,4 +1,4 @@
-//! What can be asked about the past: lists, the whole story of an event, an entity and its gaps.
+//! History queries: event lists, the full history of an event, and entities with their version gaps.
 
 use serde::Serialize;
 
@@ -6,77 +6,77 @@ use crate::db::Row;
 use crate::model::error::DbError;
 use crate::model::limits::NEVER_MS;
 
-mod ahead;
+mod candidates;
 mod counts;
 mod entity;
-mod few;
+mod entity_list;
 mod filter;
 mod gaps;
 mod ids;
-mod kinds;
 mod latest;
 mod list;
+mod scan;
 mod story;
 mod times;
 mod variants;
 
-pub(in crate::store) use ahead::MAX_BYTES;
-pub use ahead::{FindSpan, NextEvents, ReadEvents, StoredEvent};
 pub use counts::{CountStatuses, StatusCounts};
 pub use entity::{EntityHistory, GapRow, ShowEntity};
+pub use entity_list::{EntityRow, EntityTypes, FindEntity, ListEntities};
 pub use filter::EventFilter;
 pub use gaps::{ListGaps, WaitingEntity};
-pub use kinds::{EntityRow, EntityTypes, FindEntity, ListEntities};
 pub use latest::{Latest, ReadLatest};
 pub use list::{EventPage, ListEvents};
+pub(in crate::store) use scan::MAX_BYTES;
+pub use scan::{FindSpan, NextEvents, ReadEvents, StoredEvent};
 pub use story::{AttemptRow, DeliveryRow, ShowEvent, Story, VariantRow};
 pub use variants::{ListVariants, OpenVariant};
 
-/// An event as it stands in the inbox.
+/// An event in the inbox.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EventRow {
-    /// Its number in the inbox.
+    /// The event's sequence number in the inbox.
     pub seq: i64,
     /// The source's stable id.
     pub source: String,
     /// The tenant.
     pub scope: String,
-    /// The sender's id.
+    /// The id that the sender gave the event.
     pub event_id: String,
-    /// Its type.
+    /// The event type.
     pub event_type: String,
-    /// The kind of entity.
+    /// The entity type.
     pub entity_type: String,
     /// The entity's id.
     pub entity_id: String,
-    /// The version it claims.
+    /// The entity version stated in the event.
     pub source_version: Option<i64>,
     /// When it happened, in nanoseconds UTC.
     pub occurred_at: Option<i64>,
-    /// Where its content comes from.
+    /// The URL that its content comes from.
     pub source_url: Option<String>,
     /// The sender's hash of the content.
     pub content_hash: Option<String>,
-    /// Who produced it.
+    /// The producer named in the event.
     pub producer: Option<String>,
     /// SHA-256 of its body, in hex.
     pub payload_hash: String,
-    /// Whether its signature was checked; `None` on an unsigned source.
+    /// Whether its signature was verified. Not set for an unsigned source.
     pub signature_valid: Option<bool>,
     /// When it was received, in milliseconds UTC.
     pub received_at: i64,
     /// When it was finished, in milliseconds UTC.
     pub processed_at: Option<i64>,
-    /// Where it stands.
+    /// The processing status.
     pub status: String,
-    /// Why.
+    /// The reason code for the status.
     pub reason: Option<String>,
     /// The last error.
     pub error_message: Option<String>,
     /// How many attempts were made.
     pub attempts: i64,
-    /// When it is looked at again, in milliseconds UTC.
+    /// When the next attempt is due, in milliseconds UTC.
     pub next_attempt_at: Option<i64>,
 }
 

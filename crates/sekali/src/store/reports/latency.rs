@@ -1,4 +1,4 @@
-//! How long senders waited lately, whichever process answered them.
+//! Recent response times, across all nodes.
 
 use std::collections::BTreeMap;
 
@@ -7,24 +7,24 @@ use serde::Serialize;
 use crate::db::{Conn, Transaction};
 use crate::model::error::{Result, StepContext as _};
 
-/// How the newest deliveries of a source were answered.
+/// Response times of a source's newest deliveries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Answered"))]
 pub struct AnswerLatency {
-    /// How many those are.
+    /// The number of deliveries in the sample.
     pub deliveries: usize,
-    /// How many of them brought events that were known.
+    /// The number of duplicates among them.
     pub duplicates: usize,
-    /// Within how many microseconds half of them were answered.
+    /// The median response time, in microseconds.
     pub half_within_us: i64,
-    /// Within how many 95 % were.
+    /// The 95th percentile, in microseconds.
     pub p95_within_us: i64,
-    /// Within how many 99 % were.
+    /// The 99th percentile, in microseconds.
     pub p99_within_us: i64,
 }
 
-/// Reads how the newest 5000 deliveries were answered, by source.
+/// Reads the response times of the newest 5,000 deliveries, by source.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadLatency;
 
@@ -33,30 +33,30 @@ const NEWEST: &str =
 
 impl Transaction for ReadLatency {
     type Output = BTreeMap<String, AnswerLatency>;
-    const STEP: &'static str = "read how deliveries were answered";
+    const STEP: &'static str = "read response times";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<BTreeMap<String, AnswerLatency>> {
         let newest = conn.fetch(NEWEST, &[], |row| {
             Ok((row.text(0)?, row.text(1)? == "duplicate", row.int(2)?))
         });
         let mut sources = BTreeMap::<String, (usize, Vec<i64>)>::new();
-        for (source, is_known, took) in newest.await.step(Self::STEP)? {
+        for (source, is_duplicate, took) in newest.await.step(Self::STEP)? {
             let (duplicates, all) = sources.entry(source).or_default();
-            *duplicates += usize::from(is_known);
+            *duplicates += usize::from(is_duplicate);
             all.push(took);
         }
-        let answered = |(source, (duplicates, mut all)): (String, (usize, Vec<i64>))| {
+        let latency = |(source, (duplicates, mut all)): (String, (usize, Vec<i64>))| {
             all.sort_unstable();
-            let within = |share: usize| all[(all.len() * share).div_ceil(100).max(1) - 1];
-            let answered = AnswerLatency {
+            let percentile = |percent: usize| all[(all.len() * percent).div_ceil(100).max(1) - 1];
+            let latency = AnswerLatency {
                 deliveries: all.len(),
                 duplicates,
-                half_within_us: within(50),
-                p95_within_us: within(95),
-                p99_within_us: within(99),
+                half_within_us: percentile(50),
+                p95_within_us: percentile(95),
+                p99_within_us: percentile(99),
             };
-            (source, answered)
+            (source, latency)
         };
-        Ok(sources.into_iter().map(answered).collect())
+        Ok(sources.into_iter().map(latency).collect())
     }
 }

@@ -1,4 +1,4 @@
-//! Messages, as operators see them and what they do to them.
+//! Listing, redriving and discarding messages.
 
 use serde::Serialize;
 
@@ -8,39 +8,39 @@ use crate::model::limits::NEVER_MS;
 use crate::model::reason::{Reason, Status};
 use crate::store::outbox::wake;
 
-/// A message.
+/// A message that delivers an event to a destination.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageRow {
-    /// Its number in the outbox.
+    /// The message's sequence number in the outbox.
     pub seq: i64,
-    /// What its destination knows it by.
+    /// The message id that the destination sees.
     pub id: String,
-    /// Where it goes.
+    /// The destination's stable id.
     pub destination: String,
-    /// The number of the event that it hands on.
+    /// The event's sequence number.
     pub event_seq: i64,
-    /// The sender's id of that.
+    /// The id that the sender gave the event.
     pub event_id: Option<String>,
     /// The effect that wrote it.
     pub effect: String,
-    /// What brokers sort it by.
+    /// The topic that a broker routes it by.
     pub topic: Option<String>,
-    /// Where it stands.
+    /// The message's status.
     pub status: String,
-    /// Why.
+    /// The reason code for the status.
     pub reason: Option<String>,
-    /// The status code of the last answer.
+    /// The HTTP status of the destination's last answer.
     pub http_status: Option<i64>,
-    /// What went wrong last.
+    /// The last error.
     pub message: Option<String>,
-    /// How often it was tried.
+    /// The number of attempts made.
     pub attempts: i64,
     /// When it was written, in milliseconds UTC.
     pub created_at: i64,
-    /// When it was done with, in milliseconds UTC.
+    /// When it was finished, in milliseconds UTC.
     pub processed_at: Option<i64>,
-    /// When it is tried again, in milliseconds UTC.
+    /// When the next attempt is due, in milliseconds UTC.
     pub next_attempt_at: Option<i64>,
 }
 
@@ -73,7 +73,7 @@ fn message_row(row: &Row<'_>) -> Result<MessageRow, DbError> {
     })
 }
 
-/// Reads what an event was handed on as.
+/// Reads an event's messages.
 pub(in crate::store) async fn of_event(
     conn: &mut Conn<'_>,
     seq: i64,
@@ -86,34 +86,34 @@ pub(in crate::store) async fn of_event(
     conn.fetch(OF_EVENT, &[seq.into()], message_row).await
 }
 
-/// A try at sending a message.
+/// An attempt to send a message.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SendRow {
-    /// The number of the message.
+    /// The message's sequence number.
     pub message_seq: i64,
-    /// Its number among the tries at this message.
+    /// The attempt number, starting at 1.
     pub attempt: i64,
     /// When it began, in milliseconds UTC.
     pub started_at: i64,
     /// How long it took, in microseconds.
     pub duration_us: i64,
-    /// Where it left the message.
+    /// The message's status afterwards.
     pub status: String,
-    /// Why.
+    /// The reason code for the status.
     pub reason: Option<String>,
-    /// The status code of the answer.
+    /// The HTTP status of the destination's answer.
     pub http_status: Option<i64>,
-    /// What went wrong.
+    /// The error, if any.
     pub message: Option<String>,
 }
 
-/// Reads how what an event was handed on as was sent.
+/// Reads the attempts to send an event's messages.
 pub(in crate::store) async fn sends_of_event(
     conn: &mut Conn<'_>,
     seq: i64,
 ) -> Result<Vec<SendRow>, DbError> {
-    // Whoever fetched a message and never answered left the row of his try as it was.
+    // If a worker pulled a message and never reported back, its attempt is still `processing`. Show it as expired.
     const SENDS: &str = "select a.message_seq, a.attempt, a.started_at, a.duration_us, a.status, a.reason, a.http_status, \
         a.message, case when a.status = 'processing' and (o.processing_status <> 'processing' or exists \
         (select 1 from webhook_outbox_attempts b where b.message_seq = a.message_seq and b.id > a.id)) then 1 else 0 end \
@@ -139,16 +139,16 @@ pub(in crate::store) async fn sends_of_event(
     conn.fetch(SENDS, &[seq.into()], read).await
 }
 
-/// Lists the messages of one destination that are not sent: those that wait by themselves, or those that were given up.
+/// Lists a destination's scheduled messages or its dead letters.
 #[derive(Clone, Debug)]
 pub struct ListMessages {
     /// The destination.
     pub destination: String,
-    /// Whether those in the dead letter are wanted, and not those that wait or failed for now.
+    /// Whether to list dead letters instead of messages that are waiting or will be retried.
     pub dead: bool,
-    /// Only those above this number: the next page of what was given up.
+    /// Only messages above this sequence number, for paging through dead letters.
     pub after: i64,
-    /// How many at most.
+    /// Maximum number of results.
     pub limit: i64,
 }
 
@@ -180,21 +180,21 @@ impl Transaction for ListMessages {
     }
 }
 
-/// What an operator does to messages that were given up or failed.
+/// An operator action on failed messages or dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageAct {
-    /// Has them sent anew, with all their attempts.
+    /// Sends them again and resets their attempt count.
     Redrive,
-    /// Has them never sent, so that those behind them may go.
+    /// Drops them unsent, which unblocks later messages.
     Discard,
 }
 
-/// Does something to messages; those that are on their way or done are passed over.
+/// Redrives or discards messages. Skips those that are queued, in flight or finished.
 #[derive(Clone, Debug)]
 pub struct ChangeMessages {
-    /// Their numbers in the outbox.
+    /// The messages' sequence numbers.
     pub seqs: Vec<i64>,
-    /// What is done.
+    /// The action to take.
     pub act: MessageAct,
 }
 
@@ -210,8 +210,8 @@ impl Transaction for ChangeMessages {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
         conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
-        // What could not be made has no body of its own, and the payload must not stand in for it.
-        let stays = match self.act {
+        // A message whose transform failed has no body. A redrive would send the untransformed payload instead.
+        let excluded_reason = match self.act {
             MessageAct::Redrive => Reason::TransformFailed.code(),
             MessageAct::Discard => "-",
         };
@@ -231,23 +231,23 @@ impl Transaction for ChangeMessages {
                 done_at.into(),
                 i64::from(is_late).into(),
                 (*seq).into(),
-                Value::Text(stays),
+                Value::Text(excluded_reason),
             ];
             if conn.execute(CHANGE, &values).await.step(Self::STEP)? == 1 {
                 changed.push((key, *seq));
             }
         }
         if let ([seq], true) = (&self.seqs[..], changed.is_empty()) {
-            const KNOWN: &str = "select seq from webhook_outbox where seq = ?";
+            const EXISTS: &str = "select seq from webhook_outbox where seq = ?";
             let number = [(*seq).into()];
-            let known = conn.fetch_one(KNOWN, &number, |row| row.int(0)).await;
+            let known = conn.fetch_one(EXISTS, &number, |row| row.int(0)).await;
             if known.step(Self::STEP)?.is_none() {
                 let (what, name) = ("message", seq.to_string());
                 return Err(Error::NotFound { what, name });
             }
         }
         if changed.is_empty() && !self.seqs.is_empty() {
-            let problem = "only messages that failed or were given up can be changed, and none is sent again that could not be made";
+            let problem = "only failed messages and dead letters can be redriven or discarded; a message whose transform failed can only be discarded";
             return Err(Error::Conflict {
                 problem: problem.into(),
             });
@@ -271,7 +271,7 @@ impl ChangeMessages {
     }
 }
 
-/// Tells whether a later message about the same thing was sent already.
+/// Returns whether a later message with the same order key has been sent.
 async fn is_overtaken(conn: &mut Conn<'_>, key: Option<i64>, seq: i64) -> Result<bool> {
     const LATER: &str = "select 1 from webhook_outbox where order_key = ? and seq > ? and processing_status = 'processed' limit 1";
     let Some(key) = key else { return Ok(false) };

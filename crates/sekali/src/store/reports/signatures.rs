@@ -9,16 +9,16 @@ use sha2::{Digest as _, Sha256};
 
 use crate::db::{Conn, Transaction};
 use crate::model::error::{Result, StepContext as _};
-use crate::store::claim::WORK_WITHIN;
+use crate::store::claim::WORKER_TIMEOUT;
 
-/// How many of a source's latest deliveries are judged, and how old they may be.
+/// The size and maximum age of the sample of deliveries per source.
 const SAMPLE: usize = 20;
 const MAX_AGE_MS: i64 = 24 * 3_600_000;
 
 const NEWEST: &str = "select source, received_at, signature_valid, reason, payload_hash from webhook_deliveries \
     order by id desc limit 5000";
 
-/// A source whose last delivery had a wrong signature, like at least half of its latest ones.
+/// A source whose last delivery, and at least half of its recent deliveries, had a wrong signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -27,12 +27,12 @@ pub struct WrongSignatures {
     pub source: String,
     /// How many of its latest deliveries had a wrong signature or none.
     pub wrong: usize,
-    /// How many deliveries were judged.
+    /// The number of deliveries in the sample.
     pub deliveries: usize,
 }
 
 impl WrongSignatures {
-    /// What to do about it.
+    /// Advice to show to the operator.
     pub const ADVICE: &str = "compare the secret with the provider's; with keep_rejected = 5 in the source, \
         `sekali verify --source ID --rejected` explains the last such request";
 }
@@ -56,7 +56,7 @@ impl Transaction for ReadWrongSignatures {
     const STEP: &'static str = "read the latest deliveries";
 
     fn within(&self) -> Duration {
-        WORK_WITHIN
+        WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<WrongSignatures>> {

@@ -1,9 +1,9 @@
-//! The statements about what is parked, written once for events and messages.
+//! SQL for scheduled rows, shared by the inbox and the outbox.
 
 use crate::db::Kind;
 use crate::db::rows::{Select, Update};
 
-/// The statements about the parked rows of one table.
+/// The statements for the scheduled rows of one table.
 pub(in crate::store) struct ScheduledTable {
     pub(super) due: Select,
     pub(super) first: Select,
@@ -14,29 +14,29 @@ pub(in crate::store) struct ScheduledTable {
     pub(super) expire: &'static str,
 }
 
-/// Writes the statements for a table, the column that names its lines, the index in which these stand by their time, and
-/// how long the body of a row is.
+/// Builds the statements for `$table`. `$column` holds the source or destination, `$index` orders its rows by due time,
+/// and `$bytes` is the SQL expression for a row's body size.
 macro_rules! table {
-    ($table:literal, $line:literal, $index:literal, $bytes:literal) => {
+    ($table:literal, $column:literal, $index:literal, $bytes:literal) => {
         ScheduledTable {
-            // Line, now, how many at most, and from when on.
+            // Parameters: source or destination, now, limit, earliest due time.
             due: Select::new(
                 concat!("seq, processing_status, ", $bytes, ", next_attempt_at"),
                 $table,
                 concat!(
-                    $line,
+                    $column,
                     " = {0} and next_attempt_at between {3} and {1} \
                      and processing_status in ('received', 'failed', 'processing')"
                 ),
                 &[Kind::Key, Kind::Int, Kind::Int, Kind::Int],
             )
             .taking("next_attempt_at, seq", 2, $index),
-            // Line, now, from when on, and 1.
+            // Parameters: source or destination, now, earliest due time, limit (1).
             first: Select::new(
                 "next_attempt_at",
                 $table,
                 concat!(
-                    $line,
+                    $column,
                     " = {0} and next_attempt_at between {2} and {1} \
                      and processing_status in ('received', 'failed', 'processing')"
                 ),

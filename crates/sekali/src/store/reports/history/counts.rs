@@ -1,4 +1,4 @@
-//! Where events stand, by status, at the price of a bounded number of rows.
+//! Event counts by status. Only the newest events are counted, to limit the cost.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub struct CountStatuses;
 /// How many of the newest events have each status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StatusCounts {
-    /// The statuses that occur, by their codes.
+    /// Counts by status code. Statuses without events are omitted.
     pub counts: BTreeMap<String, i64>,
     /// Whether there are older events that were not counted.
     pub is_cut: bool,

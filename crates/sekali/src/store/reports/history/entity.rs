@@ -16,23 +16,23 @@ pub struct EntityHistory {
     pub source: String,
     /// The tenant.
     pub scope: String,
-    /// The kind of entity.
+    /// The entity type.
     pub entity_type: String,
-    /// Its id.
+    /// The entity's id.
     pub entity_id: String,
-    /// The version it stands at.
+    /// Its current version.
     pub version: Option<i64>,
-    /// The time it stands at, in nanoseconds UTC.
+    /// The event time of its current position, in nanoseconds UTC.
     pub occurred_at: Option<i64>,
-    /// The event that put it there.
+    /// The event that set its current position.
     pub last_event_id: Option<String>,
     /// Whether its last effect was a delete.
     pub deleted: bool,
-    /// The state that a state machine took it to.
+    /// Its current state, if it has a state machine.
     pub state: Option<String>,
     /// Its events by position, highest first; at most 50.
     pub events: Vec<EventRow>,
-    /// Versions between known ones that never arrived; at most 50.
+    /// Up to 50 ranges of versions that are missing between received ones.
     pub gaps: Vec<GapRow>,
 }
 
@@ -74,16 +74,18 @@ impl Transaction for ShowEntity {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<EntityHistory> {
         let key = &self.entity;
         let values = columns(key);
-        let entity = conn.fetch_one(ENTITY, &values, |row| {
-            Ok((
-                row.opt_int(0)?,
-                row.opt_int(1)?,
-                row.opt_text(2)?,
-                row.int(3)? != 0,
-                row.opt_text(4)?,
-            ))
-        });
-        let entity = entity.await.step(Self::STEP)?;
+        let entity = conn
+            .fetch_one(ENTITY, &values, |row| {
+                Ok((
+                    row.opt_int(0)?,
+                    row.opt_int(1)?,
+                    row.opt_text(2)?,
+                    row.int(3)? != 0,
+                    row.opt_text(4)?,
+                ))
+            })
+            .await
+            .step(Self::STEP)?;
         let events = conn
             .fetch(EVENTS, &values, event_row)
             .await
@@ -94,13 +96,15 @@ impl Transaction for ShowEntity {
                 name: key.entity_id.clone(),
             });
         }
-        let gaps = conn.fetch(GAPS, &values, |row| {
-            Ok(GapRow {
-                from: row.int(0)?,
-                to: row.int(1)?,
+        let gaps = conn
+            .fetch(GAPS, &values, |row| {
+                Ok(GapRow {
+                    from: row.int(0)?,
+                    to: row.int(1)?,
+                })
             })
-        });
-        let gaps = gaps.await.step(Self::STEP)?;
+            .await
+            .step(Self::STEP)?;
         let (version, occurred_at, last_event_id, deleted, state) = entity.unwrap_or_default();
         Ok(EntityHistory {
             source: key.source.to_string(),

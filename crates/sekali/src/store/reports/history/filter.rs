@@ -1,53 +1,53 @@
-//! What a list of events is asked for, as a condition on the rows of the inbox.
+//! Event filters and their translation to SQL.
 
 use serde::{Deserialize, Serialize};
 
 use crate::db::Value;
 use crate::model::reason::{Reason, Status};
 
-/// Which events are meant.
+/// Selects events. An event must match every field that is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct EventFilter {
-    /// Only those of a source.
+    /// Only events from this source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
-    /// Only those that stand there.
+    /// Only events with this status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<Status>,
-    /// Only those that stand there for it.
+    /// Only events with this reason code.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
-    /// Only those whose id starts so.
+    /// Only events whose id starts with this prefix.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id_prefix: Option<String>,
-    /// Only those of an entity.
+    /// Only events for this entity.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub entity_id: Option<String>,
-    /// Only those of a type.
+    /// Only events of this type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub event_type: Option<String>,
-    /// Only those that were received then or later, in milliseconds UTC.
+    /// Only events received at or after this time, in milliseconds UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<i64>,
-    /// Only those that were received before, in milliseconds UTC.
+    /// Only events received before this time, in milliseconds UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<i64>,
 }
 
-/// The condition of a filter, with its values.
+/// A filter's SQL condition and parameters.
 pub(super) struct WhereClause<'f> {
-    /// Starts with ` and`, where there is any.
+    /// Starts with ` and`, unless it is empty.
     pub(super) sql: String,
     pub(super) values: Vec<Value<'f>>,
 }
 
 impl EventFilter {
-    /// Returns everything that is asked of a row but its number; the highest id with the prefix comes from outside.
+    /// Returns the filter's SQL condition. `last_id` is the upper bound for `id_prefix`.
     ///
-    /// The rows are found by their numbers. A database that has not counted them yet would rather take an index that begins
-    /// with a column of these, and read most of it: inside of a function, a column is in no index.
+    /// Callers select rows by `seq`. A planner without statistics would prefer an index on a filtered column and read
+    /// most of it. Wrapping the column in `coalesce` prevents that.
     pub(super) fn condition<'f>(&'f self, last_id: Option<&'f str>) -> WhereClause<'f> {
         let text = |value: &'f Option<String>| value.as_deref().map(Value::Text);
         let parts = [

@@ -1,4 +1,4 @@
-//! Things whose events wait for earlier versions.
+//! Entities whose events wait for earlier versions.
 
 use serde::Serialize;
 
@@ -14,27 +14,28 @@ pub struct WaitingEntity {
     pub source: String,
     /// The tenant.
     pub scope: String,
-    /// The kind of entity.
+    /// The entity type.
     pub entity_type: String,
-    /// Its id.
+    /// The entity's id.
     pub entity_id: String,
-    /// The version it stands at; none before its first event.
+    /// Its current version. Not set before its first event.
     pub stands_at: Option<i64>,
-    /// The lowest version that waits.
+    /// The lowest version among the waiting events.
     pub lowest_waiting: i64,
-    /// How many events wait.
+    /// The number of waiting events.
     pub waiting: i64,
     /// When the first of them was received, in milliseconds UTC.
     pub since: i64,
 }
 
-/// Lists entities with events that wait for earlier versions, those that wait longest first; a bounded number of the events that are due
-/// first is looked at.
+/// Lists entities whose events wait for earlier versions, longest wait first.
+///
+/// Only the 20,000 scheduled events that are due first are scanned.
 #[derive(Clone, Debug)]
 pub struct ListGaps {
-    /// Only of this source.
+    /// Only entities from this source.
     pub source: Option<String>,
-    /// How many at most.
+    /// Maximum number of results.
     pub limit: i64,
 }
 

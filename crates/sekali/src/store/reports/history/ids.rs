@@ -1,34 +1,34 @@
-//! Finding events by their ids where nobody says whose they are.
+//! Finds events by id when the source or tenant is unknown.
 //!
-//! Ids stand in an index behind their source and scope, and a further index would cost every admission. So the sources and
-//! scopes that exist are found first, by a jump from each to the next, and the id is looked for in each of them.
+//! The only index on ids is `(source, scope, event_id)`, and a second one would slow down every admission. So a skip
+//! scan first lists the sources and tenants, and the id is then looked up in each.
 
 use crate::db::rows::{Rows, Select};
 use crate::db::{Conn, Kind, Value};
 use crate::model::error::{Result, StepContext as _};
 
 const STEP: &str = "look for an event's id";
-/// How many scopes are looked into: each thousand takes up to a fiftieth of a second.
+/// Maximum number of tenants to search. A thousand take up to 20 ms.
 const MAX_SCOPES: i64 = 20_000;
-/// How many scopes one statement looks into at most.
-const SCOPES_AT_ONCE: usize = 512;
+/// Maximum number of tenants per statement.
+const SCOPES_PER_QUERY: usize = 512;
 
-/// Ids from the first to the last, in one source or in all of them.
+/// An inclusive range of event ids, in one source or in all.
 pub(super) struct IdRange<'i> {
     pub(super) source: Option<&'i str>,
     pub(super) first: &'i str,
     pub(super) last: &'i str,
 }
 
-/// Stands above every text.
+/// The highest code point, used as an upper bound for text.
 const HIGHEST: &str = "\u{10ffff}";
 
-/// Returns the highest id that starts with a text.
-pub(super) fn last_with(prefix: &str) -> String {
+/// Returns the upper bound of the ids that start with `prefix`.
+pub(super) fn prefix_upper_bound(prefix: &str) -> String {
     format!("{prefix}{HIGHEST}")
 }
 
-/// Jumps: the next scope of the same source, or else the first of the next one.
+/// Emulates a skip scan. Each step finds the source's next tenant, or else the next source's first tenant.
 const SCOPES: &str = "with recursive known (seq, number) as (\
     select (select seq from webhook_inbox where source >= ? and source <= ? order by source, scope limit 1), 1 union all \
     select coalesce((select n.seq from webhook_inbox n where n.source = i.source and n.scope > i.scope order by n.scope limit 1), \
@@ -36,11 +36,11 @@ const SCOPES: &str = "with recursive known (seq, number) as (\
     number + 1 from known join webhook_inbox i on i.seq = known.seq where number <= ?) \
     select i.source, i.scope from known join webhook_inbox i on i.seq = known.seq";
 
-/// The same where the database jumps by itself.
+/// Replaces [`SCOPES`] on databases with a native skip scan.
 const DISTINCT_SCOPES: &str =
     "select distinct source, scope from webhook_inbox where source >= ? and source <= ? limit ?";
 
-/// A row: source, scope, first id, last id, how many at most.
+/// Parameters: source, tenant, first id, last id, limit.
 static WITH_IDS: Select = Select::new(
     "seq",
     "webhook_inbox",
@@ -49,22 +49,22 @@ static WITH_IDS: Select = Select::new(
 )
 .reading("event_id", 4, "webhook_inbox_key");
 
-/// Finds the numbers of all events with such ids; `None` where there are more than `most`, or too many scopes.
+/// Returns the `seq` of every event in the range, or `None` if there are more than `max_len` or too many tenants.
 pub(super) async fn find(
     conn: &mut Conn<'_>,
     ids: &IdRange<'_>,
-    most: usize,
+    max_len: usize,
 ) -> Result<Option<Vec<i64>>> {
     let scopes = scopes(conn, ids.source).await?;
     if scopes.len() as i64 > MAX_SCOPES {
         return Ok(None);
     }
-    let limit = i64::try_from(most).unwrap_or(i64::MAX).saturating_add(1);
-    let (mut found, mut rest, mut at_once) = (Vec::new(), &*scopes, 1);
+    let limit = i64::try_from(max_len).unwrap_or(i64::MAX).saturating_add(1);
+    let (mut found, mut rest, mut batch_len) = (Vec::new(), &*scopes, 1);
     while !rest.is_empty() {
-        // A short prefix has too many events in the first scopes already, and the others need not be asked.
-        let (scopes, others) = rest.split_at(rest.len().min(at_once));
-        (rest, at_once) = (others, SCOPES_AT_ONCE.min(at_once * 2));
+        // Start with small batches. A short prefix exceeds the limit in the first few tenants, which ends the search.
+        let (scopes, others) = rest.split_at(rest.len().min(batch_len));
+        (rest, batch_len) = (others, SCOPES_PER_QUERY.min(batch_len * 2));
         let mut rows = Rows::with_capacity(5, scopes.len());
         for (source, scope) in scopes {
             let [source, scope, first, last] =
@@ -73,14 +73,14 @@ pub(super) async fn find(
         }
         let more = conn.select_all(&WITH_IDS, &rows, |_, row| row.int(0));
         found.extend(more.await.step(STEP)?);
-        if found.len() > most {
+        if found.len() > max_len {
             return Ok(None);
         }
     }
     Ok(Some(found))
 }
 
-/// Lists sources with their scopes, at most one more than are looked into.
+/// Lists up to [`MAX_SCOPES`] + 1 pairs of source and tenant.
 async fn scopes(conn: &mut Conn<'_>, source: Option<&str>) -> Result<Vec<(String, String)>> {
     let [first, last] = [source.unwrap_or(""), source.unwrap_or(HIGHEST)].map(Value::Text);
     let scopes = if conn.skips_by_itself() {

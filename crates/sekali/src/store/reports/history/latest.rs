@@ -1,27 +1,27 @@
-//! What was said last about each thing of a source.
+//! The newest event of each entity in a source.
 
 use std::collections::BTreeMap;
 
 use crate::db::{Conn, Transaction, Value};
 use crate::model::error::{Result, StepContext as _};
 
-/// The newest event of an entity, whatever became of it.
+/// An entity's newest event, regardless of status.
 #[derive(Clone, Debug, Default)]
 pub struct Latest {
-    /// Its version, or the one at which the entity stands where that event is not kept any more.
+    /// The event's version, or the entity's current version if the event was pruned.
     pub version: Option<i64>,
-    /// Its body, where it is still there.
+    /// The event's body, if it is still stored.
     pub body: Option<Vec<u8>>,
 }
 
-/// Reads the newest event of each entity of a source, by the entity's type and id; it is meant for a source with few.
+/// Reads the newest event of each entity, by entity type and id. Only suitable for sources with few entities.
 #[derive(Clone, Debug)]
 pub struct ReadLatest {
     /// The source's stable id.
     pub source: String,
 }
 
-const STANDS: &str =
+const VERSIONS: &str =
     "select entity_type, entity_id, version from webhook_entities where source = ? and scope = ''";
 
 const NEWEST: &str = "select i.entity_type, i.entity_id, i.source_version, p.body \
@@ -35,7 +35,7 @@ impl Transaction for ReadLatest {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let source = [Value::Text(&self.source)];
         let mut latest: Self::Output = conn
-            .fetch(STANDS, &source, |row| {
+            .fetch(VERSIONS, &source, |row| {
                 let (version, body) = (row.opt_int(2)?, None);
                 Ok(((row.text(0)?, row.text(1)?), Latest { version, body }))
             })

@@ -1,22 +1,22 @@
-//! Lists of events, newest first, for each page of which a bounded number of rows is read.
+//! Paginated event lists, newest first. Each page reads a limited number of rows.
 //!
-//! Most pages are full after a look at the newest rows. Where one is not, an index may name the few events that can still
-//! match ([`super::few`]). Where none does, the inbox is read on backwards for a while, and the page says how far: a type that
-//! never occurs costs no more than any other, and whoever wants to know can go on.
+//! The newest rows fill most pages. Otherwise an index may yield a small set of candidates ([`super::candidates`]). If
+//! none does, the scan continues backwards up to a limit, and the page reports where it stopped so that the caller can
+//! continue. Even a filter that matches nothing therefore has a limited cost.
 
-use super::few::{self, Few};
+use super::candidates::{self, Candidates};
 use super::filter::{EventFilter, WhereClause};
 use super::{EventRow, event_columns, event_row, ids, times};
 use crate::db::{Conn, Transaction, Value};
 use crate::model::error::{Result, StepContext as _};
 
-/// How many rows are read at first, and how many in each further step.
+/// The number of rows scanned in the first step and in each later step.
 const FIRST_ROWS: i64 = 1_000;
 const MORE_ROWS: i64 = 5_000;
-/// How many further steps there are for one page.
+/// Maximum number of later steps per page.
 const MAX_STEPS: usize = 4;
-/// How many events are read by their numbers at once.
-const NUMBERS_AT_ONCE: usize = 200;
+/// The number of candidates fetched per statement.
+const CANDIDATES_PER_QUERY: usize = 200;
 
 const EVENTS: &str = concat!("select ", event_columns!(), " from webhook_inbox");
 
@@ -26,20 +26,20 @@ const LOWEST: &str =
 /// Lists events, newest first.
 #[derive(Clone, Debug)]
 pub struct ListEvents {
-    /// Which.
+    /// Selects the events.
     pub filter: EventFilter,
-    /// Only those below this number: the next page.
+    /// Only events below this sequence number. Pass the previous page's [`EventPage::next`].
     pub before_seq: Option<i64>,
-    /// How many at most.
+    /// Maximum number of results.
     pub limit: i64,
 }
 
-/// A part of a list of events.
+/// A page of events.
 #[derive(Clone, Debug, Default)]
 pub struct EventPage {
     /// The events, newest first.
     pub events: Vec<EventRow>,
-    /// Below which number the list goes on; `None` where no other event can match.
+    /// The `before_seq` for the next page, or `None` if no more events can match.
     pub next: Option<i64>,
 }
 
@@ -49,16 +49,16 @@ impl Transaction for ListEvents {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<EventPage> {
         let filter = &self.filter;
-        let last_id = filter.id_prefix.as_deref().map(ids::last_with);
+        let last_id = filter.id_prefix.as_deref().map(ids::prefix_upper_bound);
         let mut search = Search {
             condition: filter.condition(last_id.as_deref()),
             limit: usize::try_from(self.limit).unwrap_or(0),
-            floor: 0,
+            min_seq: 0,
             below: self.before_seq.unwrap_or(i64::MAX),
             events: Vec::new(),
         };
         if let Some(since_ms) = filter.since_ms {
-            search.floor = times::first_since(conn, since_ms).await?;
+            search.min_seq = times::first_since(conn, since_ms).await?;
         }
         if let Some(until_ms) = filter.until_ms {
             search.below = search.below.min(times::first_after(conn, until_ms).await?);
@@ -67,8 +67,8 @@ impl Transaction for ListEvents {
         if search.is_done() {
             return Ok(search.page());
         }
-        if let Some(few) = few::find(conn, filter, search.below).await? {
-            search.read(conn, &few).await?;
+        if let Some(candidates) = candidates::find(conn, filter, search.below).await? {
+            search.read(conn, &candidates).await?;
             return Ok(search.page());
         }
         for _ in 0..MAX_STEPS {
@@ -81,31 +81,31 @@ impl Transaction for ListEvents {
     }
 }
 
-/// A page on its way.
+/// The state of the search for one page.
 struct Search<'f> {
     condition: WhereClause<'f>,
     limit: usize,
-    /// The lowest number that can match.
-    floor: i64,
-    /// Everything from this number on was looked at.
+    /// The lowest `seq` that can match.
+    min_seq: i64,
+    /// All rows at or above this `seq` have been scanned.
     below: i64,
     events: Vec<EventRow>,
 }
 
 impl Search<'_> {
     fn is_done(&self) -> bool {
-        self.events.len() >= self.limit || self.below <= self.floor
+        self.events.len() >= self.limit || self.below <= self.min_seq
     }
 
     fn page(self) -> EventPage {
-        let next = (self.below > self.floor).then_some(self.below);
+        let next = (self.below > self.min_seq).then_some(self.below);
         EventPage {
             events: self.events,
             next,
         }
     }
 
-    /// Looks at so many rows more.
+    /// Scans the next `rows` rows backwards.
     async fn read_back(&mut self, conn: &mut Conn<'_>, rows: i64) -> Result<()> {
         let values = [self.below.into(), (rows - 1).into()];
         let lowest = conn
@@ -113,32 +113,32 @@ impl Search<'_> {
             .await
             .step(ListEvents::STEP)?
             .unwrap_or(0)
-            .max(self.floor);
+            .max(self.min_seq);
         let between = [lowest.into(), self.below.into()];
         self.fetch(conn, "seq >= ? and seq < ?", &between).await?;
-        self.go_on_below(lowest);
+        self.advance_to(lowest);
         Ok(())
     }
 
-    /// Looks at events that no others but those below the last can match.
-    async fn read(&mut self, conn: &mut Conn<'_>, few: &Few) -> Result<()> {
-        for seqs in few.seqs.chunks(NUMBERS_AT_ONCE) {
+    /// Reads only the candidates, since no row between them can match.
+    async fn read(&mut self, conn: &mut Conn<'_>, candidates: &Candidates) -> Result<()> {
+        for seqs in candidates.seqs.chunks(CANDIDATES_PER_QUERY) {
             let values: Vec<Value<'_>> = seqs.iter().copied().map(Value::Int).collect();
-            let marks = vec!["?"; seqs.len()].join(", ");
-            self.fetch(conn, &format!("seq in ({marks})"), &values)
+            let placeholders = vec!["?"; seqs.len()].join(", ");
+            self.fetch(conn, &format!("seq in ({placeholders})"), &values)
                 .await?;
-            self.go_on_below(seqs.last().copied().unwrap_or(0));
+            self.advance_to(seqs.last().copied().unwrap_or(0));
             if self.is_done() {
                 return Ok(());
             }
         }
-        if !few.is_cut {
-            self.below = self.floor;
+        if !candidates.is_cut {
+            self.below = self.min_seq;
         }
         Ok(())
     }
 
-    /// Adds the events among some rows that match.
+    /// Adds the events that match both the SQL condition `rows` and the filter.
     async fn fetch(&mut self, conn: &mut Conn<'_>, rows: &str, values: &[Value<'_>]) -> Result<()> {
         let condition = &self.condition;
         let sql = format!(
@@ -152,8 +152,8 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Notes how far the rows were looked at: all of them, unless the page was full before.
-    fn go_on_below(&mut self, lowest: i64) {
+    /// Moves the cursor to `lowest`, or to the page's last event if the page is full.
+    fn advance_to(&mut self, lowest: i64) {
         self.below = match self.events.last() {
             Some(last) if self.events.len() >= self.limit => last.seq,
             _ => lowest,

@@ -1,4 +1,4 @@
-//! The whole story of an event: deliveries, variants, attempts, and the entity around it.
+//! The full history of an event: its deliveries, variants, attempts, messages and entity.
 
 use serde::Serialize;
 
@@ -10,45 +10,45 @@ use crate::model::error::{Error, Result, StepContext as _};
 use crate::model::event::EntityKey;
 use crate::store::reports::messages::{MessageRow, SendRow, of_event, sends_of_event};
 
-/// A delivery row.
+/// A request that delivered an event.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DeliveryRow {
     /// When it arrived, in milliseconds UTC.
     pub received_at: i64,
-    /// What became of it.
+    /// The outcome code.
     pub outcome: String,
-    /// Why.
+    /// The reason code for the outcome.
     pub reason: Option<String>,
-    /// The answer's status code.
+    /// The HTTP status of the answer.
     pub http_status: i64,
     /// SHA-256 of its body, in hex.
     pub payload_hash: String,
-    /// Whether its signature was right.
+    /// Whether its signature was valid.
     pub signature_valid: Option<bool>,
-    /// Where it came from.
+    /// The sender's address.
     pub remote_address: Option<String>,
     /// How long it took, in microseconds.
     pub duration_us: i64,
 }
 
-/// A variant row.
+/// A variant: different content under a known event id, or known content under a new id.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VariantRow {
-    /// Its number.
+    /// The variant's id.
     pub id: i64,
-    /// The event id it came under.
+    /// The event id that it arrived with.
     pub event_id: String,
     /// SHA-256 of its body, in hex.
     pub payload_hash: String,
-    /// How often it came.
+    /// The number of times it was received.
     pub seen: i64,
-    /// When it first came, in milliseconds UTC.
+    /// When it was first received, in milliseconds UTC.
     pub first_at: i64,
-    /// When it last came, in milliseconds UTC.
+    /// When it was last received, in milliseconds UTC.
     pub last_at: i64,
-    /// What an operator decided.
+    /// The operator's decision, if any: `accepted` or `dismissed`.
     pub decision: Option<String>,
     /// Its stored headers, as a JSON object.
     pub headers: String,
@@ -57,27 +57,27 @@ pub struct VariantRow {
     pub body: Option<Vec<u8>>,
 }
 
-/// An attempt row.
+/// An attempt to apply an event, or an operator action.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AttemptRow {
-    /// Which attempt, from 1; 0 for what an operator did.
+    /// The attempt number, starting at 1. Operator actions have 0.
     pub attempt: i64,
     /// When it started, in milliseconds UTC.
     pub started_at: i64,
     /// How long it took, in microseconds.
     pub duration_us: i64,
-    /// Where the event stood afterwards.
+    /// The event's status afterwards.
     pub status: String,
-    /// Why.
+    /// The reason code for the status.
     pub reason: Option<String>,
-    /// What happened.
+    /// A human-readable explanation.
     pub message: Option<String>,
     /// The decision of each effect.
     pub decisions: serde_json::Value,
 }
 
-/// The whole story of an event.
+/// The full history of an event.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Story {
@@ -85,34 +85,34 @@ pub struct Story {
     pub event: EventRow,
     /// Its stored headers, as a JSON object.
     pub headers: Option<String>,
-    /// Its body, where it is still there.
+    /// Its body, if it is still stored.
     #[serde(skip)]
     pub body: Option<Vec<u8>>,
     /// Its deliveries, oldest first.
     pub deliveries: Vec<DeliveryRow>,
-    /// Other content under its id.
+    /// Its variants, oldest first.
     pub variants: Vec<VariantRow>,
     /// Its attempts, oldest first.
     pub attempts: Vec<AttemptRow>,
-    /// What it was handed on as, oldest first.
+    /// Its messages to destinations, oldest first.
     pub messages: Vec<MessageRow>,
-    /// The tries at sending those, oldest first.
+    /// The attempts to send those messages, oldest first.
     pub sends: Vec<SendRow>,
-    /// Its entity with the events around it.
+    /// Its entity, with that entity's latest events.
     pub entity: Option<EntityHistory>,
 }
 
-/// Reads the whole story of an event.
+/// Reads the full history of an event.
 #[derive(Clone, Debug)]
 pub struct ShowEvent {
-    /// The sender's id, or `#` and the number in the inbox.
+    /// The event id, or `#` followed by the sequence number.
     pub id: String,
-    /// The source, where the id alone is not enough.
+    /// The source, needed if the id is ambiguous.
     pub source: Option<String>,
 }
 
-/// How many events of one id, in as many sources and scopes, are read one by one.
-const MAX_NAMESAKES: usize = 50;
+/// Maximum number of events with the same id, across sources and tenants, to read individually.
+const MAX_ID_MATCHES: usize = 50;
 
 const BY_SEQ: &str = concat!(
     "select ",
@@ -134,7 +134,7 @@ const ATTEMPTS: &str = "select attempt, started_at, duration_us, status, reason,
 
 impl Transaction for ShowEvent {
     type Output = Story;
-    const STEP: &'static str = "read an event's story";
+    const STEP: &'static str = "read an event's history";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Story> {
         let event = self.find(conn).await?;
@@ -167,7 +167,7 @@ impl Transaction for ShowEvent {
         .await
         {
             Ok(entity) => Some(entity),
-            // It has none, or no worker has looked at it yet.
+            // The event has no entity, or no worker has processed it yet.
             Err(Error::NotFound { .. }) => None,
             Err(error) => return Err(error),
         };
@@ -192,19 +192,19 @@ impl ShowEvent {
             .strip_prefix('#')
             .and_then(|number| number.parse::<i64>().ok());
         let mut found = match seq {
-            Some(seq) => self.by_numbers(conn, &[seq]).await?,
+            Some(seq) => self.by_seqs(conn, &[seq]).await?,
             None => self.by_id(conn).await?,
         };
         if found.len() > 1 {
-            let places: Vec<_> = found
+            let matches: Vec<_> = found
                 .iter()
                 .map(|event| format!("#{} at {}", event.seq, event.source))
                 .collect();
             let problem = format!(
-                "{} is known {} times: {}",
+                "{} matches {} events: {}; select one by its #number",
                 self.id,
                 found.len(),
-                places.join(", ")
+                matches.join(", ")
             );
             return Err(Error::Conflict { problem });
         }
@@ -214,7 +214,7 @@ impl ShowEvent {
         })
     }
 
-    async fn by_numbers(&self, conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<EventRow>> {
+    async fn by_seqs(&self, conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<EventRow>> {
         let mut found = Vec::new();
         for seq in seqs {
             let event = conn.fetch_one(BY_SEQ, &[(*seq).into()], event_row).await;
@@ -231,8 +231,8 @@ impl ShowEvent {
             first,
             last,
         };
-        if let Some(seqs) = ids::find(conn, &ids, MAX_NAMESAKES).await? {
-            return self.by_numbers(conn, &seqs).await;
+        if let Some(seqs) = ids::find(conn, &ids, MAX_ID_MATCHES).await? {
+            return self.by_seqs(conn, &seqs).await;
         }
         let values = [Value::Text(&self.id), source.into(), source.into()];
         conn.fetch(BY_ID, &values, event_row).await.step(Self::STEP)

@@ -1,27 +1,27 @@
-//! Finding events by when they were received, without an index on that time.
+//! Finds events by arrival time without an index on that column.
 //!
-//! Numbers are given when events are stored, so that they rise with the time, but for events that were under way together
-//! and for nodes whose clocks differ. A search between the lowest and the highest number finds where a time begins.
+//! Sequence numbers increase with time, so a binary search can map a time to a `seq`. A margin allows for concurrent
+//! deliveries and for clock skew between nodes.
 
 use crate::db::Conn;
 use crate::model::error::{Result, StepContext as _};
 
-const STEP: &str = "look for a time in the inbox";
-/// How far numbers and times may stand apart: a delivery takes some seconds at most, and signed times need good clocks.
+const STEP: &str = "find events by arrival time";
+/// Maximum disorder of arrival times. A delivery takes seconds at most, and signed timestamps require accurate clocks.
 const MARGIN_MS: i64 = 30_000;
 
-// One of them alone is a look at an end of the key, both in one query are not on every database.
+// Two subqueries, because not every database uses index lookups for `min` and `max` in the same select.
 const ENDS: &str =
     "select (select min(seq) from webhook_inbox), (select max(seq) from webhook_inbox)";
 
 const FROM: &str = "select seq, received_at from webhook_inbox where seq >= ? order by seq limit 1";
 
-/// Returns a number below which every event was received before a time.
+/// Returns a `seq` below which every event was received before `at_ms`.
 pub(super) async fn first_since(conn: &mut Conn<'_>, at_ms: i64) -> Result<i64> {
     first_at(conn, at_ms.saturating_sub(MARGIN_MS)).await
 }
 
-/// Returns a number from which on every event was received at a time or later.
+/// Returns a `seq` at and above which every event was received at `at_ms` or later.
 pub(super) async fn first_after(conn: &mut Conn<'_>, at_ms: i64) -> Result<i64> {
     first_at(conn, at_ms.saturating_add(MARGIN_MS)).await
 }

@@ -1,34 +1,34 @@
-//! Other content that came under known ids, and that nobody decided about yet.
+//! Variants that await an operator's decision.
 
 use serde::Serialize;
 
 use crate::db::{Conn, Transaction};
 use crate::model::error::{Result, StepContext as _};
 
-/// Other content under an event's id.
+/// A variant that has been neither accepted nor dismissed.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OpenVariant {
-    /// Its number.
+    /// The variant's id.
     pub id: i64,
-    /// The source.
+    /// The source's stable id.
     pub source: String,
-    /// The number of the event that came first.
+    /// The sequence number of the original event.
     pub event_seq: i64,
-    /// The id that it came under.
+    /// The event id that it arrived with.
     pub event_id: String,
-    /// How often it came.
+    /// The number of times it was received.
     pub seen: i64,
-    /// When it last came, in milliseconds UTC.
+    /// When it was last received, in milliseconds UTC.
     pub last_at: i64,
 }
 
-/// Lists what nobody decided about, newest first.
+/// Lists the variants that await a decision, newest first.
 #[derive(Clone, Copy, Debug)]
 pub struct ListVariants {
-    /// Only those below this number: the next page.
+    /// Only variants below this id, for pagination.
     pub before: Option<i64>,
-    /// How many at most.
+    /// Maximum number of results.
     pub limit: i64,
 }
 
@@ -39,7 +39,7 @@ const OPEN: &str = "select v.id, i.source, v.inbox_seq, v.event_id, v.seen, v.la
 
 impl Transaction for ListVariants {
     type Output = Vec<OpenVariant>;
-    const STEP: &'static str = "list other content";
+    const STEP: &'static str = "list variants";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<OpenVariant>> {
         let values = [self.before.unwrap_or(i64::MAX).into(), self.limit.into()];

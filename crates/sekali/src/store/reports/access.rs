@@ -1,7 +1,7 @@
-//! Who may look at the receiver and change it: tokens, the sessions that they open, and a record of every change.
+//! Access tokens, console sessions and the audit log.
 //!
-//! A token or a session is known by the hash of its secret alone. A change and the line that tells of it are one transaction
-//! ([`Recorded`]): there is neither without the other.
+//! Only hashes of token and session secrets are stored. A change and its audit entry commit in one transaction
+//! ([`Recorded`]).
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ use crate::model::reason::Role;
 /// The SHA-256 of a secret.
 pub type SecretHash = [u8; 32];
 
-/// Somebody who has proven who he is.
+/// An authenticated user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Person {
-    /// The id of his token.
+    /// The id of the user's token.
     pub token_id: String,
-    /// What the token was called.
+    /// The token's name.
     pub name: String,
-    /// What he may do.
+    /// The token's role.
     pub role: Role,
 }
 
@@ -30,30 +30,30 @@ pub struct Person {
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TokenRow {
-    /// Its id.
+    /// The token's id.
     pub id: String,
-    /// Whose it is.
+    /// The name of its owner.
     pub name: String,
-    /// What he may do.
+    /// The role that it grants.
     pub role: String,
-    /// Since when it is there, in milliseconds UTC.
+    /// When it was created, in milliseconds UTC.
     pub created_at: i64,
-    /// Until when it is good, in milliseconds UTC; without an end until it is revoked.
+    /// When it expires, in milliseconds UTC. If not set, it is valid until revoked.
     pub ends_at: Option<i64>,
 }
 
-/// Makes a token known.
+/// Stores a new token.
 #[derive(Clone, Debug)]
 pub struct AddToken {
-    /// Its id.
+    /// The token's id.
     pub id: String,
-    /// Whose it is.
+    /// The name of its owner.
     pub name: String,
-    /// What he may do.
+    /// The role that it grants.
     pub role: Role,
     /// The hash of its secret.
     pub secret_hash: SecretHash,
-    /// For how long it is good.
+    /// Its lifetime, or `None` if it never expires.
     pub good_for: Option<Duration>,
 }
 
@@ -103,10 +103,10 @@ impl Transaction for ListTokens {
     }
 }
 
-/// Takes a token back, with the sessions that it opened.
+/// Revokes a token and ends its sessions.
 #[derive(Clone, Debug)]
 pub struct RevokeToken {
-    /// Its id.
+    /// The token's id.
     pub id: String,
 }
 
@@ -129,19 +129,19 @@ impl Transaction for RevokeToken {
     }
 }
 
-/// How somebody proves who he is.
+/// A hashed credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proves {
-    /// By a token.
+    /// An access token.
     Token(SecretHash),
-    /// By a session that a token opened.
+    /// A session that was opened with a token.
     Session(SecretHash),
 }
 
-/// Finds out who somebody is.
+/// Finds the user that a valid credential belongs to.
 #[derive(Clone, Copy, Debug)]
 pub struct FindPerson(
-    /// How he proves it.
+    /// The credential.
     pub Proves,
 );
 
@@ -152,7 +152,7 @@ const BY_SESSION: &str = "select t.id, t.name, t.role from webhook_sessions s jo
 
 impl Transaction for FindPerson {
     type Output = Option<Person>;
-    const STEP: &'static str = "find out who somebody is";
+    const STEP: &'static str = "look up a token or session";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<Person>> {
         let now = Value::Int(conn.now_ms().await.step(Self::STEP)?);
@@ -170,7 +170,7 @@ impl Transaction for FindPerson {
     }
 }
 
-/// Reads somebody; a role that this version does not know gives no right.
+/// Decodes a user. A role that this version does not know grants no access.
 fn person(row: &Row<'_>) -> Result<Option<Person>, DbError> {
     let (token_id, name) = (row.text(0)?, row.text(1)?);
     let role = Role::from_code(&row.text(2)?);
@@ -181,14 +181,14 @@ fn person(row: &Row<'_>) -> Result<Option<Person>, DbError> {
     }))
 }
 
-/// Opens a session for a token, and forgets those that are over.
+/// Opens a session for a token and deletes expired sessions.
 #[derive(Clone, Debug)]
 pub struct OpenSession {
-    /// Whose.
+    /// The token's id.
     pub token_id: String,
-    /// The hash of its secret.
+    /// The hash of the session's secret.
     pub secret_hash: SecretHash,
-    /// For how long.
+    /// The session's lifetime.
     pub good_for: Duration,
 }
 
@@ -197,11 +197,13 @@ impl Transaction for OpenSession {
     const STEP: &'static str = "open a session";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        const OVER: &str = "delete from webhook_sessions where ends_at <= ?";
+        const DELETE_EXPIRED: &str = "delete from webhook_sessions where ends_at <= ?";
         const OPEN: &str =
             "insert into webhook_sessions (secret_hash, token_id, ends_at) values (?, ?, ?)";
         let now = conn.now_ms().await.step(Self::STEP)?;
-        conn.execute(OVER, &[now.into()]).await.step(Self::STEP)?;
+        conn.execute(DELETE_EXPIRED, &[now.into()])
+            .await
+            .step(Self::STEP)?;
         let values = [
             Value::Bytes(&self.secret_hash),
             Value::Text(&self.token_id),
@@ -235,16 +237,16 @@ fn after(now_ms: i64, span: Duration) -> i64 {
     now_ms.saturating_add(i64::try_from(span.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// What somebody does.
+/// Writes an entry to the audit log.
 #[derive(Clone, Debug)]
 pub struct AuditEntry {
-    /// Who.
+    /// The user who acts.
     pub person: Person,
-    /// What, as a stable word.
+    /// The action's stable code.
     pub action: &'static str,
-    /// To what.
+    /// The target of the action.
     pub subject: String,
-    /// Why, as he said.
+    /// The reason that the user gave.
     pub why: Option<String>,
 }
 
@@ -253,7 +255,7 @@ const RECORD: &str =
 
 impl Transaction for AuditEntry {
     type Output = ();
-    const STEP: &'static str = "record what somebody does";
+    const STEP: &'static str = "write to the audit log";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let now = conn.now_ms().await.step(Self::STEP)?;
@@ -273,10 +275,10 @@ impl Transaction for AuditEntry {
     }
 }
 
-/// A change together with the line that tells of it.
+/// Runs a change and writes its audit entry in one transaction.
 #[derive(Clone, Debug)]
 pub struct Recorded<T> {
-    /// What somebody does.
+    /// The audit entry.
     pub act: AuditEntry,
     /// The change itself.
     pub change: T,
@@ -297,44 +299,44 @@ impl<T: Transaction> Transaction for Recorded<T> {
     }
 }
 
-/// What somebody did.
+/// An entry in the audit log.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ActRow {
-    /// Its number.
+    /// The entry's id.
     pub id: i64,
-    /// When, in milliseconds UTC.
+    /// The time of the action, in milliseconds UTC.
     pub at: i64,
-    /// Who.
+    /// The user's name.
     pub who: String,
-    /// What he might do then.
+    /// The user's role at that time.
     pub role: String,
-    /// What he did.
+    /// The action's stable code.
     pub action: String,
-    /// To what.
+    /// The target of the action.
     pub subject: String,
-    /// Why.
+    /// The reason that the user gave.
     pub why: Option<String>,
 }
 
-/// Lists what people did, newest first.
+/// Lists audit log entries, newest first.
 #[derive(Clone, Copy, Debug)]
 pub struct ListActs {
-    /// Only what is older than this one.
+    /// Only entries below this id, for pagination.
     pub before: Option<i64>,
-    /// How many at most.
+    /// Maximum number of results.
     pub limit: i64,
 }
 
-const ACTS: &str = "select id, at_ms, who, role, action, subject, why from webhook_audit where id < ? order by id desc limit ?";
+const AUDIT_LOG: &str = "select id, at_ms, who, role, action, subject, why from webhook_audit where id < ? order by id desc limit ?";
 
 impl Transaction for ListActs {
     type Output = Vec<ActRow>;
-    const STEP: &'static str = "list what people did";
+    const STEP: &'static str = "read the audit log";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<ActRow>> {
         let values = [self.before.unwrap_or(i64::MAX).into(), self.limit.into()];
-        let acts = conn.fetch(ACTS, &values, |row| {
+        let entries = conn.fetch(AUDIT_LOG, &values, |row| {
             Ok(ActRow {
                 id: row.int(0)?,
                 at: row.int(1)?,
@@ -345,6 +347,6 @@ impl Transaction for ListActs {
                 why: row.opt_text(6)?,
             })
         });
-        acts.await.step(Self::STEP)
+        entries.await.step(Self::STEP)
     }
 }

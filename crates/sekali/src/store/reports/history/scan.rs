@@ -1,6 +1,6 @@
-//! All events that match, from the oldest to the newest, for whoever does something about each of them.
+//! Scans all matching events, oldest first, for bulk operations such as replay and export.
 //!
-//! A list shows the newest and stops ([`super::list`]); this goes through the whole inbox, a bounded number of rows at a time.
+//! Unlike [`super::list`], this covers the whole inbox. Each step reads a limited number of rows.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,15 +10,15 @@ use crate::db::rows::{Kind, Rows, Select};
 use crate::db::{Conn, Transaction};
 use crate::model::error::{Result, StepContext as _};
 
-/// How many rows are looked at in one step.
+/// The number of rows scanned per step.
 const ROWS: i64 = 5_000;
-/// How many bytes of bodies are read at once, but for a single one that is longer.
+/// A batch ends once its bodies reach this size. The last body may exceed the limit.
 pub(in crate::store) const MAX_BYTES: usize = 16 << 20;
 
-/// Finds between which numbers the events are that can match: from the first and below the second.
+/// Finds the half-open range of sequence numbers in which events can match a filter.
 #[derive(Clone, Debug)]
 pub struct FindSpan {
-    /// Which events.
+    /// Selects the events.
     pub filter: EventFilter,
 }
 
@@ -26,7 +26,7 @@ const END: &str = "select max(seq) from webhook_inbox";
 
 impl Transaction for FindSpan {
     type Output = (i64, i64);
-    const STEP: &'static str = "find where events begin and end";
+    const STEP: &'static str = "find the range of matching events";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<(i64, i64)> {
         let mut end = conn
@@ -47,23 +47,23 @@ impl Transaction for FindSpan {
     }
 }
 
-/// Reads the numbers of the next events that match, in their order.
+/// Reads the sequence numbers of the next matching events, in ascending order.
 #[derive(Clone, Debug)]
 pub struct NextEvents {
-    /// Which events.
+    /// Selects the events.
     pub filter: EventFilter,
-    /// From this number on.
+    /// The first sequence number to scan.
     pub from: i64,
-    /// Below this number.
+    /// The end of the range (exclusive).
     pub below: i64,
-    /// How many at most.
+    /// Maximum number of results.
     pub limit: usize,
 }
 
 const HIGHEST: &str = "select seq from webhook_inbox where seq >= ? order by seq limit 1 offset ?";
 
 impl Transaction for NextEvents {
-    /// The numbers, and from which one it goes on: `below` at the end.
+    /// The sequence numbers, and the next value for `from`. That value equals `below` when the scan is complete.
     type Output = (Vec<i64>, i64);
     const STEP: &'static str = "find the next events";
 
@@ -75,7 +75,11 @@ impl Transaction for NextEvents {
             .step(Self::STEP)?
             .unwrap_or(i64::MAX)
             .min(self.below);
-        let last_id = self.filter.id_prefix.as_deref().map(ids::last_with);
+        let last_id = self
+            .filter
+            .id_prefix
+            .as_deref()
+            .map(ids::prefix_upper_bound);
         let condition = self.filter.condition(last_id.as_deref());
         let sql = format!(
             "select seq from webhook_inbox where seq >= ? and seq < ?{} order by seq limit ?",
@@ -96,21 +100,21 @@ impl Transaction for NextEvents {
     }
 }
 
-/// An event with what was received.
+/// An event with its headers and body.
 #[derive(Clone, Debug)]
 pub struct StoredEvent {
-    /// How it stands.
+    /// The event's metadata and status.
     pub row: EventRow,
-    /// The headers that were kept, as a JSON object.
+    /// The stored headers, as a JSON object.
     pub headers: String,
-    /// The body as it was received; `None` where it is not kept any more.
+    /// The raw body, or `None` if it was pruned or erased.
     pub body: Option<Vec<u8>>,
 }
 
-/// Reads events with their bodies, as many of the first as fit into the memory that is meant for that.
+/// Reads events in the given order until their bodies reach 16 MiB.
 #[derive(Clone, Debug)]
 pub struct ReadEvents {
-    /// The events' numbers.
+    /// The events' sequence numbers.
     pub seqs: Vec<i64>,
 }
 
@@ -121,7 +125,7 @@ static PAYLOADS: Select = Select::new("headers, body", "webhook_payloads", "seq 
 static LENGTHS: Select = Select::new("length(body)", "webhook_payloads", "seq = {0}", NUMBER);
 
 impl Transaction for ReadEvents {
-    /// The events, and how many of the numbers were looked at.
+    /// The events, and how many entries of `seqs` were consumed.
     type Output = (Vec<StoredEvent>, usize);
     const STEP: &'static str = "read events";
 
@@ -129,8 +133,8 @@ impl Transaction for ReadEvents {
         if self.seqs.is_empty() {
             return Ok((Vec::new(), 0));
         }
-        let looked_at = self.fitting(conn).await?;
-        let rows: Rows<'_> = self.seqs[..looked_at].iter().copied().collect();
+        let consumed = self.fitting(conn).await?;
+        let rows: Rows<'_> = self.seqs[..consumed].iter().copied().collect();
         let events: BTreeMap<usize, EventRow> = conn
             .select_all(&EVENTS, &rows, |index, row| Ok((index, event_row(row)?)))
             .await
@@ -153,12 +157,12 @@ impl Transaction for ReadEvents {
                 row,
             }
         };
-        Ok((events.into_iter().map(event).collect(), looked_at))
+        Ok((events.into_iter().map(event).collect(), consumed))
     }
 }
 
 impl ReadEvents {
-    /// Says how many of the first events fit.
+    /// Returns how many leading events fit in one batch.
     async fn fitting(&self, conn: &mut Conn<'_>) -> Result<usize> {
         let rows: Rows<'_> = self.seqs.iter().copied().collect();
         let lengths: HashMap<usize, Option<i64>> = conn

@@ -1,4 +1,4 @@
-//! The entities of a source by type and id, and the types that an id may mean.
+//! Lists a source's entities, and finds the entity types under which an id exists.
 
 use crate::db::{Conn, Transaction, Value};
 use crate::model::error::{Result, StepContext as _};
@@ -7,7 +7,7 @@ use crate::store::entities::columns;
 
 use serde::Serialize;
 
-/// How many types of a source are looked at.
+/// Maximum number of entity types to search.
 const MAX_TYPES: usize = 100;
 
 const NEXT_TYPE: &str = "select entity_type from webhook_entities where source = ? and scope = ? and entity_type > ? \
@@ -16,7 +16,7 @@ const NEXT_TYPE: &str = "select entity_type from webhook_entities where source =
 const FIRST_TYPE: &str = "select entity_type from webhook_entities where source = ? and scope = ? \
     order by entity_type limit 1";
 
-const IS_THERE: &str = "select 1 from webhook_entities where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+const EXISTS: &str = "select 1 from webhook_entities where source = ? and scope = ? and entity_type = ? and entity_id = ?";
 
 const OF_TYPE: &str = "select entity_id, version, occurred_at, last_event_id, state, deleted from webhook_entities \
     where source = ? and scope = ? and entity_type = ? and entity_id > ? order by entity_id limit ?";
@@ -32,12 +32,12 @@ pub struct FindEntity {
     pub entity_id: String,
 }
 
-/// The types that a source has entities of.
+/// The entity types of a source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EntityTypes {
-    /// Those with an entity of this id.
+    /// The types that have an entity with the requested id.
     pub with_id: Vec<String>,
-    /// All of them, as far as they were looked at.
+    /// All types that were searched, at most 100.
     pub all: Vec<String>,
 }
 
@@ -48,8 +48,8 @@ impl Transaction for FindEntity {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<EntityTypes> {
         let mut types = EntityTypes::default();
         while types.all.len() < MAX_TYPES {
-            let before = types.all.last().map(String::as_str);
-            let Some(next) = next_type(conn, &self.source, &self.scope, before).await? else {
+            let previous = types.all.last().map(String::as_str);
+            let Some(next) = next_type(conn, &self.source, &self.scope, previous).await? else {
                 break;
             };
             let key = EntityKey {
@@ -59,7 +59,7 @@ impl Transaction for FindEntity {
                 entity_id: self.entity_id.clone(),
             };
             let key = columns(&key);
-            let found = conn.fetch_one(IS_THERE, &key, |row| row.int(0));
+            let found = conn.fetch_one(EXISTS, &key, |row| row.int(0));
             if found.await.step(Self::STEP)?.is_some() {
                 types.with_id.push(next.clone());
             }
@@ -78,27 +78,27 @@ pub struct ListEntities {
     pub scope: String,
     /// Only this type.
     pub entity_type: Option<String>,
-    /// Only those behind this one.
+    /// The type and id of the last entity on the previous page.
     pub after: Option<(String, String)>,
-    /// At most so many.
+    /// Maximum number of results.
     pub limit: usize,
 }
 
-/// Where an entity stands.
+/// An entity and its current position.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EntityRow {
-    /// The kind of entity.
+    /// The entity type.
     pub entity_type: String,
-    /// Its id.
+    /// The entity's id.
     pub entity_id: String,
-    /// The version it stands at.
+    /// Its current version.
     pub version: Option<i64>,
-    /// The time it stands at, in nanoseconds UTC.
+    /// The event time of its current position, in nanoseconds UTC.
     pub occurred_at: Option<i64>,
-    /// The event that put it there.
+    /// The event that set its current position.
     pub last_event_id: Option<String>,
-    /// The state that a state machine took it to.
+    /// Its current state, if it has a state machine.
     pub state: Option<String>,
     /// Whether its last effect was a delete.
     pub deleted: bool,
@@ -110,7 +110,7 @@ impl Transaction for ListEntities {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<EntityRow>> {
         let (mut listed, after) = (Vec::new(), self.after.clone());
-        let (mut kind, mut behind) = match (&self.entity_type, after) {
+        let (mut kind, mut after_id) = match (&self.entity_type, after) {
             (_, Some((kind, id))) => (Some(kind), id),
             (Some(kind), None) => (Some(kind.clone()), String::new()),
             (None, None) => (
@@ -124,7 +124,7 @@ impl Transaction for ListEntities {
                 Value::Text(&self.source),
                 Value::Text(&self.scope),
                 Value::Text(&entity_type),
-                Value::Text(&behind),
+                Value::Text(&after_id),
                 Value::Int(i64::try_from(left).unwrap_or(i64::MAX)),
             ];
             let rows = conn.fetch(OF_TYPE, &values, |row| {
@@ -141,27 +141,27 @@ impl Transaction for ListEntities {
             listed.extend(rows.await.step(Self::STEP)?);
             if listed.len() < self.limit && self.entity_type.is_none() {
                 kind = next_type(conn, &self.source, &self.scope, Some(&entity_type)).await?;
-                behind.clear();
+                after_id.clear();
             }
         }
         Ok(listed)
     }
 }
 
-/// Finds the next type in the order of keys: one look into the index, however many entities there are.
+/// Finds the next entity type in key order. This takes one index lookup, however many entities there are.
 async fn next_type(
     conn: &mut Conn<'_>,
     source: &str,
     scope: &str,
-    before: Option<&str>,
+    previous: Option<&str>,
 ) -> Result<Option<String>> {
     let mut values = vec![Value::Text(source), Value::Text(scope)];
-    values.extend(before.map(Value::Text));
-    let statement = match before {
+    values.extend(previous.map(Value::Text));
+    let statement = match previous {
         Some(_) => NEXT_TYPE,
         None => FIRST_TYPE,
     };
     conn.fetch_one(statement, &values, |row| row.text(0))
         .await
-        .step("find a type of entities")
+        .step("find an entity type")
 }

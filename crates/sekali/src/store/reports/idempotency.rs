@@ -1,5 +1,7 @@
-//! Requests of people and scripts that may be repeated: what one came to is kept in the transaction that changed something, and
-//! whoever repeats it gets that and changes nothing more.
+//! Idempotency keys for admin requests.
+//!
+//! A request's result is stored in the same transaction as its change. A repeated request gets the stored result and
+//! changes nothing.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -9,29 +11,29 @@ use serde::de::DeserializeOwned;
 
 use crate::db::{Conn, Transaction, Value};
 use crate::model::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
-use crate::store::reports::people::SecretHash;
+use crate::store::reports::access::SecretHash;
 
-/// How long a request is remembered.
-const KEPT: Duration = Duration::from_secs(24 * 3600);
+/// How long a request's result is stored.
+const RETENTION: Duration = Duration::from_secs(24 * 3600);
 
-/// A request that may be repeated.
+/// Identifies an idempotent request.
 #[derive(Clone, Debug)]
 pub struct RequestKey {
-    /// The token that it came with.
+    /// The id of the token that authenticated it.
     pub token_id: String,
-    /// What it is known by.
+    /// The value of its `Idempotency-Key` header.
     pub key: String,
-    /// A hash of what it asks for.
+    /// A hash of the request, to detect a reused key.
     pub request_hash: SecretHash,
 }
 
 impl RequestKey {
-    /// Returns what the request came to, where it was done before.
+    /// Returns the stored result, if the request has already completed.
     async fn find<T: DeserializeOwned>(&self, conn: &mut Conn<'_>) -> Result<Option<T>> {
         const STEP: &str = "find a request";
         const FIND: &str = "select request_hash, outcome from webhook_requests \
             where token_id = ? and request_key = ? and at_ms >= ?";
-        let since = kept_since(conn).await.step(STEP)?;
+        let since = retention_cutoff(conn).await.step(STEP)?;
         let values = [
             Value::Text(&self.token_id),
             Value::Text(&self.key),
@@ -44,27 +46,30 @@ impl RequestKey {
             return Ok(None);
         };
         if hash != self.request_hash {
-            let problem = "this Idempotency-Key came with another request";
+            let problem = "this Idempotency-Key was used for a different request; use a new key";
             return Err(Error::Conflict {
                 problem: problem.into(),
             });
         }
         let outcome = serde_json::from_str(&outcome);
         outcome.map(Some).map_err(|error| Error::Conflict {
-            problem: format!("another version did this request: {error}"),
+            problem: format!("another version of Sekali already completed this request, and its result cannot be read: {error}"),
         })
     }
 
-    async fn keep(&self, conn: &mut Conn<'_>, outcome: &impl Serialize) -> Result<()> {
-        const STEP: &str = "keep a request";
-        const OLD: &str = "delete from webhook_requests where at_ms < ?";
-        const KEEP: &str = "insert into webhook_requests (token_id, request_key, request_hash, outcome, at_ms) \
+    async fn store(&self, conn: &mut Conn<'_>, outcome: &impl Serialize) -> Result<()> {
+        const STEP: &str = "store a request's result";
+        const DELETE_EXPIRED: &str = "delete from webhook_requests where at_ms < ?";
+        const INSERT: &str = "insert into webhook_requests (token_id, request_key, request_hash, outcome, at_ms) \
             values (?, ?, ?, ?, ?)";
-        let (now, since) = (conn.now_ms().await.step(STEP)?, kept_since(conn).await);
-        conn.execute(OLD, &[since.step(STEP)?.into()])
+        let (now, since) = (
+            conn.now_ms().await.step(STEP)?,
+            retention_cutoff(conn).await,
+        );
+        conn.execute(DELETE_EXPIRED, &[since.step(STEP)?.into()])
             .await
             .step(STEP)?;
-        // What changes come to has a JSON form.
+        // The results of changes always serialize to JSON.
         let outcome = serde_json::to_string(outcome).unwrap_or_default();
         let values = [
             Value::Text(&self.token_id),
@@ -73,25 +78,25 @@ impl RequestKey {
             Value::Text(&outcome),
             now.into(),
         ];
-        match conn.execute(KEEP, &values).await {
+        match conn.execute(INSERT, &values).await {
             Err(error) if error.kind() == DbErrorKind::Constraint => Err(Error::Conflict {
-                problem: "the same request is being done: ask again".into(),
+                problem: "a request with this Idempotency-Key is in progress; try again".into(),
             }),
-            kept => kept.step(STEP).map(drop),
+            stored => stored.step(STEP).map(drop),
         }
     }
 }
 
-/// Returns since when requests are remembered.
-async fn kept_since(conn: &mut Conn<'_>) -> Result<i64, DbError> {
-    let kept_ms = i64::try_from(KEPT.as_millis()).unwrap_or(i64::MAX);
-    Ok(conn.now_ms().await? - kept_ms)
+/// Returns the time before which stored results have expired.
+async fn retention_cutoff(conn: &mut Conn<'_>) -> Result<i64, DbError> {
+    let retention_ms = i64::try_from(RETENTION.as_millis()).unwrap_or(i64::MAX);
+    Ok(conn.now_ms().await? - retention_ms)
 }
 
-/// A change that a request asks for: done once, however often that comes.
+/// Runs a change at most once per idempotency key.
 #[derive(Clone, Debug)]
 pub struct IdempotentChange<T> {
-    /// The request; without one the change is done each time.
+    /// The request's key. Without one, the change runs every time.
     pub request: Option<RequestKey>,
     /// The change.
     pub change: T,
@@ -117,17 +122,17 @@ where
             return Ok(known);
         }
         let outcome = self.change.run(conn).await?;
-        request.keep(conn, &outcome).await?;
+        request.store(conn, &outcome).await?;
         Ok(outcome)
     }
 }
 
-/// Finds what a request came to that took several steps, where it was done before.
+/// Finds the stored result of a request that takes several transactions, if it has completed.
 #[derive(Clone, Debug)]
 pub struct FindRequest<T> {
     /// The request.
     pub request: RequestKey,
-    /// What such a request comes to.
+    /// The type of the result.
     pub of: PhantomData<T>,
 }
 
@@ -140,10 +145,10 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Transaction for FindRequest<T>
     }
 }
 
-/// What was done in several steps; nothing of it is left.
+/// Returns the result of work that is already done, so that [`IdempotentChange`] can store it.
 #[derive(Clone, Copy, Debug)]
 pub struct Finished<T>(
-    /// What it came to.
+    /// The result.
     pub T,
 );
 

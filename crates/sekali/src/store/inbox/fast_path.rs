@@ -1,17 +1,16 @@
-//! Admission in one statement, where the database can: PostgreSQL stores a whole batch, its parcels and its deliveries in
-//! one round trip, with the commit.
+//! The fast path of admission. PostgreSQL stores and commits a batch, its chunks and its deliveries in one statement.
 //!
-//! It takes what is new, and what repeats a known event to the byte. Whatever else there is (other content, a replay, a
-//! late retry, an event that is held or cannot be used, a key that another node stored in the same moment) is left as if
-//! it had not come yet, and goes the long way of [`super::Admit`] behind it. Only requests with a single event come here, so that
-//! the events of one request still commit together.
+//! It handles new events and byte-identical duplicates. Everything else is left untouched for the slow path,
+//! [`super::Admit`]: variants, replays, late retries, delayed or unusable events, and keys that another node inserted
+//! concurrently. Only single-event requests use the fast path, so the events of a request still commit together.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    Admitted, WITHIN, WorkerLease, event_columns, identity, key, request_lease, request_token,
+    ADMIT_TIMEOUT, Admitted, WorkerLease, event_columns, identity, key, request_lease,
+    request_token,
 };
 use crate::db::rows::{Native, Rows};
 use crate::db::{Conn, Kind, Transaction, Value};
@@ -19,14 +18,14 @@ use crate::model::error::{Result, StepContext as _};
 use crate::model::event::{Delivery, Entry, Receipt};
 use crate::model::reason::Outcome;
 
-/// Admits what it can of deliveries that each came in a request of their own.
+/// Admits those single-event requests that the fast path can handle.
 pub(crate) struct AdmitAtOnce {
-    /// The deliveries, in the order of their arrival.
+    /// The deliveries, in arrival order.
     pub(crate) deliveries: Arc<[Delivery]>,
     pub(crate) lease: Option<WorkerLease>,
 }
 
-/// `is_first` marks the first delivery of each event in the batch, `place` is that of its arrival.
+/// `is_first` marks each event's first delivery in the batch. `place` is the delivery's index in arrival order.
 static ADMIT: Native = Native::new(
     event_columns! {
         ("traceparent", Kind::Key),
@@ -87,83 +86,83 @@ static ADMIT: Native = Native::new(
 );
 
 impl Transaction for AdmitAtOnce {
-    /// What became of each delivery; `None` where nothing was done about it.
+    /// A receipt per delivery, or `None` if the delivery needs the slow path.
     type Output = Admitted<Option<Receipt>>;
     const STEP: &'static str = "admit deliveries";
 
     fn within(&self) -> Duration {
-        WITHIN
+        ADMIT_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let all = &self.deliveries[..];
-        let (plain, now) = (self.plain(), conn.set_time());
-        let fingerprints: Vec<_> = plain
+        let (eligible, now) = (self.eligible(), conn.set_time());
+        let fingerprints: Vec<_> = eligible
             .iter()
             .map(|(index, _)| all[*index].event.fingerprint.to_bytes())
             .collect();
-        let mut rows = Rows::with_capacity(32, plain.len());
-        for ((index, is_first), fingerprint) in plain.iter().zip(&fingerprints) {
+        let mut rows = Rows::with_capacity(32, eligible.len());
+        for ((index, is_first), fingerprint) in eligible.iter().zip(&fingerprints) {
             let delivery = &all[*index];
             rows.push_both(
                 identity(delivery, fingerprint),
-                rest(delivery, *index, *is_first, self.lease.as_ref(), now),
+                extra_values(delivery, *index, *is_first, self.lease.as_ref(), now),
             );
         }
         let mut leased = None;
         let done = conn.run_native(&ADMIT, &rows, |row| {
             leased = row.opt_int(3)?;
-            let place = usize::try_from(row.int(0)?).unwrap_or(usize::MAX);
+            let index = usize::try_from(row.int(0)?).unwrap_or(usize::MAX);
             let outcome = match row.int(2)? {
                 1 => Outcome::Accepted,
                 _ => Outcome::Duplicate,
             };
-            let is_held = matches!(all.get(place), Some(delivery) if is_held(delivery));
+            let is_held = matches!(all.get(index), Some(delivery) if is_held(delivery));
             let receipt = Receipt {
                 lease: is_held.then(|| request_lease(true)),
                 ..Receipt::new(outcome, None, Some(row.int(1)?))
             };
-            Ok((place, receipt))
+            Ok((index, receipt))
         });
         let mut receipts = vec![None; all.len()];
-        for (place, receipt) in done.await.step(Self::STEP)? {
-            receipts[place] = Some(receipt);
+        for (index, receipt) in done.await.step(Self::STEP)? {
+            receipts[index] = Some(receipt);
         }
         Ok(Admitted { receipts, leased })
     }
 }
 
 impl AdmitAtOnce {
-    /// Returns whether this statement may be enough for a delivery.
+    /// Returns whether a delivery is eligible for the fast path.
     pub(crate) fn takes(delivery: &Delivery) -> bool {
         (delivery.event.entry == Entry::Due || is_held(delivery))
             && delivery.only_if_known.is_none()
             && delivery.former_id().is_none()
     }
 
-    /// Finds the deliveries that go this way, in the order of their keys, and which is the first of its event.
-    fn plain(&self) -> Vec<(usize, bool)> {
+    /// Returns the indexes of the eligible deliveries in key order, each with whether it is the first for its event.
+    fn eligible(&self) -> Vec<(usize, bool)> {
         let all = &self.deliveries[..];
         let mut firsts: HashMap<_, &Delivery> = HashMap::with_capacity(all.len());
-        let mut plain = Vec::with_capacity(all.len());
+        let mut eligible = Vec::with_capacity(all.len());
         for (index, delivery) in all.iter().enumerate() {
             if !Self::takes(delivery) {
                 continue;
             }
             match firsts.get(&key(delivery)) {
-                // Whoever waits for his event learns on the long way who has it.
+                // Synchronous duplicates take the slow path, which finds the lease holder.
                 Some(_) if is_held(delivery) => {}
                 None => {
                     firsts.insert(key(delivery), delivery);
-                    plain.push((index, true));
+                    eligible.push((index, true));
                 }
-                // A twin with other content is a variant.
+                // The same id with different content may be a variant. The slow path decides.
                 Some(first) if first.event.payload_hash != delivery.event.payload_hash => {}
-                Some(_) => plain.push((index, false)),
+                Some(_) => eligible.push((index, false)),
             }
         }
-        plain.sort_by_key(|(index, _)| key(&all[*index]));
-        plain
+        eligible.sort_by_key(|(index, _)| key(&all[*index]));
+        eligible
     }
 }
 
@@ -171,9 +170,9 @@ fn is_held(delivery: &Delivery) -> bool {
     matches!(delivery.event.entry, Entry::Held(_))
 }
 
-fn rest<'r>(
+fn extra_values<'r>(
     delivery: &'r Delivery,
-    place: usize,
+    index: usize,
     is_first: bool,
     worker: Option<&'r WorkerLease>,
     now_ms: Option<i64>,
@@ -193,7 +192,7 @@ fn rest<'r>(
         i64::from(answers.status(Outcome::Accepted)).into(),
         i64::from(answers.status(Outcome::Duplicate)).into(),
         i64::from(is_first).into(),
-        i64::try_from(place).unwrap_or(i64::MAX).into(),
+        i64::try_from(index).unwrap_or(i64::MAX).into(),
         lease_ms.into(),
         now_ms.into(),
         lease_ms.map(|_| request_token()).into(),

@@ -1,12 +1,12 @@
-//! Messages that workers fetched. Each has a lease of its own, so that whoever has it may speak to any process.
+//! Leases for the pull API. Each fetched message has its own lease, so the worker can report to any node.
 //!
-//! The row of its attempt is written with the lease. That row's number only ever rises: a later holder has a higher one, and
-//! so has whoever fetches the next message about the same thing once this one is done.
+//! The attempt row is written with the lease, and its id is the fencing token. Tokens only increase. A later lease on
+//! the message has a higher token, and so has a lease on the next message for the same entity.
 
 use std::time::Duration;
 
 use super::chunks::{ChunkRemainder, Lease};
-use super::claim::WORK_WITHIN;
+use super::claim::WORKER_TIMEOUT;
 use super::outbox::ATTEMPTS;
 use super::queue::MESSAGES;
 use crate::db::rows::{BulkWrite, Rows, Select};
@@ -14,34 +14,34 @@ use crate::db::{Conn, Kind, Transaction, Value};
 use crate::model::error::{Error, Result, StepContext as _};
 use crate::model::reason::Status;
 
-/// A message that a claim holds, and a worker is to have.
+/// A claimed message to lease to a worker.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lend {
     pub(crate) seq: i64,
     pub(crate) attempt: i64,
-    /// Whether the claim leased it by itself, and not with its parcel.
+    /// Whether the claim leased it individually rather than through its chunk.
     pub(crate) is_scheduled: bool,
 }
 
-/// Leases messages one by one under the token of the claim that took them.
+/// Leases messages individually, under the token of their claim.
 pub(crate) struct LendMessages {
     pub(crate) lend: Vec<Lend>,
     pub(crate) token: String,
-    /// What is left of their parcels.
+    /// The remainders of their chunks.
     pub(crate) left: Vec<ChunkRemainder>,
     pub(crate) lease_ms: i64,
 }
 
-/// What workers got.
+/// The leases that were granted.
 #[derive(Debug)]
 pub(crate) struct LentMessages {
     pub(crate) now: i64,
     pub(crate) until: i64,
-    /// The number of each attempt's row.
+    /// The fencing token of each message.
     pub(crate) fences: Vec<i64>,
 }
 
-static FENCE: Select = Select::new(
+static FENCING_TOKEN: Select = Select::new(
     "max(id)",
     "webhook_outbox_attempts",
     "message_seq = {0}",
@@ -54,7 +54,7 @@ impl Transaction for LendMessages {
     const STEP: &'static str = "lease messages to a worker";
 
     fn within(&self) -> Duration {
-        WORK_WITHIN
+        WORKER_TIMEOUT
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<LentMessages> {
@@ -65,15 +65,15 @@ impl Transaction for LendMessages {
         let seqs = |is_scheduled| {
             self.lend
                 .iter()
-                .filter(|one| one.is_scheduled == is_scheduled)
-                .map(|one| one.seq)
+                .filter(|message| message.is_scheduled == is_scheduled)
+                .map(|message| message.seq)
                 .collect::<Vec<_>>()
         };
         let mut attempts = Rows::with_capacity(8, self.lend.len());
-        for one in &self.lend {
+        for message in &self.lend {
             attempts.push([
-                one.seq.into(),
-                one.attempt.into(),
+                message.seq.into(),
+                message.attempt.into(),
                 now.into(),
                 0.into(),
                 Value::Text(Status::Processing.code()),
@@ -93,12 +93,12 @@ impl Transaction for LendMessages {
         let changed = conn.change_all(&changes).await.step(Self::STEP)?;
         let held = (self.lend.len() + self.left.len()) as u64;
         if changed[..4].iter().sum::<u64>() != held {
-            let problem = "the messages were taken over by somebody else".into();
+            let problem = "another worker took over the messages; request a new lease".into();
             return Err(Error::Conflict { problem });
         }
-        let numbers: Rows<'_> = self.lend.iter().map(|one| one.seq).collect();
+        let seqs: Rows<'_> = self.lend.iter().map(|message| message.seq).collect();
         let mut fences = conn
-            .select_all(&FENCE, &numbers, |index, row| Ok((index, row.int(0)?)))
+            .select_all(&FENCING_TOKEN, &seqs, |index, row| Ok((index, row.int(0)?)))
             .await
             .step(Self::STEP)?;
         fences.sort_unstable();
@@ -110,7 +110,7 @@ impl Transaction for LendMessages {
     }
 }
 
-/// Has the lease on a message go on for some time from now.
+/// Extends a message's lease to `lease_ms` from now.
 pub(crate) struct ExtendLease {
     pub(crate) seq: i64,
     pub(crate) token: String,
@@ -118,7 +118,7 @@ pub(crate) struct ExtendLease {
 }
 
 impl Transaction for ExtendLease {
-    /// Until when; `None` where it is held no more.
+    /// The new expiry time, or `None` if the lease was lost.
     type Output = Option<i64>;
     const STEP: &'static str = "extend a lease";
 
@@ -134,7 +134,7 @@ impl Transaction for ExtendLease {
     }
 }
 
-/// Reads where a message went at the end of an attempt, while that is not under way any more.
+/// Reads the status in which an attempt left its message. Returns `None` if the attempt is unknown or in flight.
 pub(crate) struct ReadEnd {
     pub(crate) seq: i64,
     pub(crate) fence: i64,

@@ -1,4 +1,4 @@
-//! Events of which an index says that there are few and that no others can match a filter.
+//! Uses indexes to narrow an event filter down to a small set of candidates.
 
 use super::filter::EventFilter;
 use super::ids::{self, IdRange};
@@ -9,36 +9,36 @@ use crate::model::reason::{Reason, Status};
 use crate::store::chunks;
 
 const STEP: &str = "look for events by an index";
-/// How many are few: each is read by its number, wherever it stands on the disk.
-const FEW: usize = 2_000;
+/// Maximum number of candidates. Each costs a random read by `seq`.
+const MAX_CANDIDATES: usize = 2_000;
 
-/// The numbers of all events that can match, the highest first.
-pub(super) struct Few {
+/// The sequence numbers of the events that can match, in descending order.
+pub(super) struct Candidates {
     pub(super) seqs: Vec<i64>,
-    /// Whether there are others below the last.
+    /// Whether there are more candidates below the last one.
     pub(super) is_cut: bool,
 }
 
-// Dead letters wait for ever, and are found by that in the order of their numbers. Every number is above 0: PostgreSQL has an
-// index for those who say so, which whoever claims events of one source must not take.
+// Dead letters all have the same due time (never), so the index lists them by `seq`. `seq > 0` is always true. It
+// enables a partial index on PostgreSQL that per-source claims must not use.
 const DEAD: &str =
     "select seq from webhook_inbox where next_attempt_at = ? and seq < ? and seq > 0";
 const SCHEDULED: &str = "select seq from webhook_inbox where next_attempt_at < ? and seq > 0";
 const OF_ENTITY: &str = "select seq from webhook_positions where entity_id = ?";
-// In the order of an index, only the first of its entries are read.
+// Sorted in index order, so that only the first index entries are read.
 const OF_SOURCE: &str = "select seq from webhook_inbox where source = ? order by scope, event_id";
 
-/// Finds the events below a number that can match, by whichever part of the filter names few.
+/// Finds the candidates whose `seq` is less than `below`. Returns `None` if no filter field is selective enough.
 pub(super) async fn find(
     conn: &mut Conn<'_>,
     filter: &EventFilter,
     below: i64,
-) -> Result<Option<Few>> {
+) -> Result<Option<Candidates>> {
     let source = filter.source.as_deref();
-    // Whoever tells all that can match at the least cost is asked first.
+    // Try the cheapest complete lookup first.
     let mut found = None;
     if let Some(entity_id) = &filter.entity_id {
-        found = few(conn, OF_ENTITY, &[Value::Text(entity_id)]).await?;
+        found = fetch_if_few(conn, OF_ENTITY, &[Value::Text(entity_id)]).await?;
     }
     if let (None, Some(status)) = (&found, filter.status) {
         found = pending(conn, status, source).await?;
@@ -53,14 +53,14 @@ pub(super) async fn find(
         return unfinished(conn, source, below).await;
     }
     if let (None, Some(source)) = (&found, source) {
-        found = few(conn, OF_SOURCE, &[Value::Text(source)]).await?;
+        found = fetch_if_few(conn, OF_SOURCE, &[Value::Text(source)]).await?;
     }
-    Ok(found.map(|seqs| Few::among(seqs, 0, below)))
+    Ok(found.map(|seqs| Candidates::in_range(seqs, 0, below)))
 }
 
-impl Few {
-    /// Keeps the numbers from the lowest on and below another one; with a lowest, there are others below it.
-    fn among(mut seqs: Vec<i64>, lowest: i64, below: i64) -> Self {
+impl Candidates {
+    /// Keeps the candidates in `lowest..below`. A positive `lowest` means that there are more below it.
+    fn in_range(mut seqs: Vec<i64>, lowest: i64, below: i64) -> Self {
         seqs.retain(|seq| (lowest..below).contains(seq));
         seqs.sort_unstable_by_key(|seq| std::cmp::Reverse(*seq));
         seqs.dedup();
@@ -76,31 +76,35 @@ async fn by_id(conn: &mut Conn<'_>, filter: &EventFilter) -> Result<Option<Vec<i
     let ids = IdRange {
         source: filter.source.as_deref(),
         first: prefix,
-        last: &ids::last_with(prefix),
+        last: &ids::prefix_upper_bound(prefix),
     };
-    ids::find(conn, &ids, FEW).await
+    ids::find(conn, &ids, MAX_CANDIDATES).await
 }
 
-async fn dead(conn: &mut Conn<'_>, source: Option<&str>, below: i64) -> Result<Few> {
+async fn dead(conn: &mut Conn<'_>, source: Option<&str>, below: i64) -> Result<Candidates> {
     let mut values = vec![NEVER_MS.into(), below.into()];
     let sql = of_source(DEAD, source, &mut values) + " order by seq desc";
-    let seqs = first(conn, &sql, &values).await?;
-    let is_cut = seqs.len() > FEW;
-    Ok(Few { seqs, is_cut })
+    let seqs = fetch_limited(conn, &sql, &values).await?;
+    let is_cut = seqs.len() > MAX_CANDIDATES;
+    Ok(Candidates { seqs, is_cut })
 }
 
-/// Finds what is parked, dead letters among it.
-async fn unfinished(conn: &mut Conn<'_>, source: Option<&str>, below: i64) -> Result<Option<Few>> {
+/// Finds scheduled events and dead letters.
+async fn unfinished(
+    conn: &mut Conn<'_>,
+    source: Option<&str>,
+    below: i64,
+) -> Result<Option<Candidates>> {
     let Some(mut seqs) = scheduled(conn, source).await? else {
         return Ok(None);
     };
     let dead = dead(conn, source, below).await?;
     let lowest = dead.seqs.last().copied().filter(|_| dead.is_cut);
     seqs.extend(dead.seqs);
-    Ok(Some(Few::among(seqs, lowest.unwrap_or(0), below)))
+    Ok(Some(Candidates::in_range(seqs, lowest.unwrap_or(0), below)))
 }
 
-/// Finds what waits for a worker, which is parked, or on its way in a parcel.
+/// Finds pending events, both scheduled and in chunks.
 async fn pending(
     conn: &mut Conn<'_>,
     status: Status,
@@ -113,16 +117,16 @@ async fn pending(
         return Ok(None);
     };
     if status == Status::Received {
-        seqs.extend(chunks::newest(conn, source, FEW + 1).await?);
+        seqs.extend(chunks::newest(conn, source, MAX_CANDIDATES + 1).await?);
     }
-    Ok((seqs.len() <= FEW).then_some(seqs))
+    Ok((seqs.len() <= MAX_CANDIDATES).then_some(seqs))
 }
 
-/// Finds what is parked and not given up.
+/// Finds scheduled events, excluding dead letters.
 async fn scheduled(conn: &mut Conn<'_>, source: Option<&str>) -> Result<Option<Vec<i64>>> {
     let mut values = vec![NEVER_MS.into()];
     let sql = of_source(SCHEDULED, source, &mut values);
-    few(conn, &sql, &values).await
+    fetch_if_few(conn, &sql, &values).await
 }
 
 fn of_source<'s>(sql: &str, source: Option<&'s str>, values: &mut Vec<Value<'s>>) -> String {
@@ -135,14 +139,18 @@ fn of_source<'s>(sql: &str, source: Option<&'s str>, values: &mut Vec<Value<'s>>
     }
 }
 
-/// Returns what a query finds, unless that is too much.
-async fn few(conn: &mut Conn<'_>, sql: &str, values: &[Value<'_>]) -> Result<Option<Vec<i64>>> {
-    let seqs = first(conn, sql, values).await?;
-    Ok((seqs.len() <= FEW).then_some(seqs))
+/// Returns a query's results, or `None` if there are more than [`MAX_CANDIDATES`].
+async fn fetch_if_few(
+    conn: &mut Conn<'_>,
+    sql: &str,
+    values: &[Value<'_>],
+) -> Result<Option<Vec<i64>>> {
+    let seqs = fetch_limited(conn, sql, values).await?;
+    Ok((seqs.len() <= MAX_CANDIDATES).then_some(seqs))
 }
 
-/// Returns the first numbers that a query finds, one more than are few.
-async fn first(conn: &mut Conn<'_>, sql: &str, values: &[Value<'_>]) -> Result<Vec<i64>> {
-    let sql = format!("{sql} limit {}", FEW + 1);
+/// Returns up to [`MAX_CANDIDATES`] + 1 results, so that the caller can detect overflow.
+async fn fetch_limited(conn: &mut Conn<'_>, sql: &str, values: &[Value<'_>]) -> Result<Vec<i64>> {
+    let sql = format!("{sql} limit {}", MAX_CANDIDATES + 1);
     conn.fetch(&sql, values, |row| row.int(0)).await.step(STEP)
 }
