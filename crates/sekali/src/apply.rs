@@ -1,9 +1,10 @@
-//! The worker: claims due events, applies them, and records what became of each attempt.
+//! The worker: claims due events, applies them, and records the result of each attempt.
 //!
-//! A claim takes of each source what can be done in a moment ([`crate::queue::claims`]), and a transaction applies several events
-//! together. If that fails, nothing of it is kept, and its events are applied again with more care ([`schedule`]), so that an event
-//! only ever fails itself and costs the others one more round. Events that were taken over from a worker that died run alone from the
-//! start. While a worker is at it, its leases are renewed, so that no worker that lives is ever taken over.
+//! A claim leases a fair share of each source ([`crate::queue::claims`]), and one transaction applies several events.
+//! If it fails, it rolls back and its events run again in isolation ([`schedule`]). So only the faulty event fails, and
+//! it costs the others one more round. Events taken over from a dead worker run alone from the start.
+//!
+//! Leases are renewed during the work, so a live worker keeps its events.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -41,15 +42,14 @@ mod rebuild;
 mod replay;
 mod rounds;
 mod schedule;
-mod steps;
 mod synchronous;
 mod tie;
 mod transaction;
+mod transitions;
 mod watchdog;
 mod writes;
 
 pub use changes::{ColumnChange, changes};
-use fail::Failed;
 use filtering::{Filtering, PreparedEvents, WorkerTurn};
 pub use null_columns::null_columns;
 use prepare::Prepared;
@@ -57,7 +57,7 @@ pub use rebuild::{Rebuild, Rebuilt};
 pub use synchronous::{Applier, Held};
 pub(crate) use watchdog::Watchdog;
 
-/// What all workers of a process share.
+/// The state that all workers of a process share.
 #[derive(Clone)]
 pub(crate) struct Worker {
     pub(crate) claims: QueueConsumer,
@@ -65,34 +65,34 @@ pub(crate) struct Worker {
     pub(crate) clock: Clock,
     /// Sends events to applications.
     pub(crate) forwarder: Option<Arc<dyn Forwarder>>,
-    /// The destinations that get messages about one entity one after the other.
+    /// The destinations that receive each entity's messages in order.
     pub(crate) in_order: Arc<HashSet<Arc<str>>>,
-    /// Wakes whoever hands messages on.
+    /// Notified when there are new messages to deliver.
     pub(crate) handing: Arc<[Wake]>,
 }
 
-/// Returns the lines of events: one for each source, also for those that are configured no more.
+/// Returns a queue for each source, including retired ones.
 pub(crate) fn lines(sources: &Sources, retired: &[String]) -> Vec<SourceQueue> {
-    let line = |id: Arc<str>, work: Work, cost: Option<Duration>| SourceQueue {
+    let queue = |id: Arc<str>, work: Work, cost: Option<Duration>| SourceQueue {
         id,
         concurrency: work.concurrency,
         weight: work.weight,
         least: 1,
         cost,
     };
-    // An application takes as long as it may until it is known better.
+    // Until a forward has been measured, assume that it takes its whole timeout.
     let configured = sources.iter().map(|source| {
-        let call = source.forward.as_ref().map(|forward| forward.timeout);
-        line(source.id.clone(), source.work, call)
+        let timeout = source.forward.as_ref().map(|forward| forward.timeout);
+        queue(source.id.clone(), source.work, timeout)
     });
     let retired = retired
         .iter()
         .filter(|id| sources.get(id).is_none())
-        .map(|id| line(id.as_str().into(), Work::default(), None));
+        .map(|id| queue(id.as_str().into(), Work::default(), None));
     configured.chain(retired).collect()
 }
 
-/// Returns the longest time for which an event may be held.
+/// Returns the longest lease that an event can have.
 pub(crate) fn longest_lease(sources: &Sources, limits: &Limits) -> Duration {
     sources
         .iter()
@@ -101,13 +101,13 @@ pub(crate) fn longest_lease(sources: &Sources, limits: &Limits) -> Duration {
 }
 
 impl Worker {
-    /// Has it listen to another one who tells it to stop.
-    pub(crate) fn until(mut self, ended: watch::Receiver<bool>) -> Self {
-        self.claims.stop = ended;
+    /// Replaces the stop signal.
+    pub(crate) fn until(mut self, stop_signal: watch::Receiver<bool>) -> Self {
+        self.claims.stop = stop_signal;
         self
     }
 
-    /// Works until it is told to stop; what it holds then is finished or given back.
+    /// Runs until the stop signal. Events that are leased by then are finished or released.
     pub(crate) async fn run(self) {
         let (worker, mut detached) = (Arc::new(self), JoinSet::new());
         worker.claims.scheduler.mark_all_pending();
@@ -127,36 +127,36 @@ impl Worker {
     }
 
     async fn work(self: Arc<Self>, job: Job, is_slow: Arc<Notify>) {
-        let taken = Mutex::new(job.taken);
+        let leases = Mutex::new(job.taken);
         let turn = Some(WorkerTurn {
             holding: job.holding,
             is_slow,
         });
         let apply = async {
             if let Some(events) = job.events {
-                self.apply_events(events.into(), &taken, turn).await;
+                self.apply_events(events.into(), &leases, turn).await;
             } else {
-                self.apply_taken(&taken, turn).await;
-                // If these came from another node, more may have come meanwhile, and hints are late or absent.
+                self.apply_leased(&leases, turn).await;
+                // Another node may have queued these and more since. Its notifications can be late or absent.
                 self.claims.scheduler.mark_all_pending();
             }
         };
         tokio::select! {
             () = apply => {}
-            () = self.claims.renew(&taken) => {}
+            () = self.claims.renew(&leases) => {}
         }
-        let left = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let left = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
         self.claims.release(left).await;
     }
 
-    /// Applies what is held, as far as it can be read.
-    async fn apply_taken(&self, taken: &Mutex<Leases>, turn: Option<WorkerTurn>) {
+    /// Reads the leased events and applies those that are visible.
+    async fn apply_leased(&self, leases: &Mutex<Leases>, turn: Option<WorkerTurn>) {
         match self
             .claims
-            .read(taken, |taken| ReadLeasedEvents { taken })
+            .read(leases, |taken| ReadLeasedEvents { taken })
             .await
         {
-            Ok(events) => self.apply_events(events, taken, turn).await,
+            Ok(events) => self.apply_events(events, leases, turn).await,
             Err(error) => {
                 self.claims.store_failed("read what was claimed", &error);
                 tokio::time::sleep(ERROR_BACKOFF).await;
@@ -167,7 +167,7 @@ impl Worker {
     async fn apply_events(
         &self,
         events: LeasedRows<ClaimedEvent>,
-        taken: &Mutex<Leases>,
+        leases: &Mutex<Leases>,
         mut turn: Option<WorkerTurn>,
     ) {
         for event in &events.held {
@@ -181,52 +181,46 @@ impl Worker {
                 self.claims.wake.notify_one();
             }
         }
-        let (plain, mut filtering) = Filtering::start(self, events.held);
-        self.apply_planned(
-            PreparedEvents::of(&self.sources, plain, Duration::MAX),
-            taken,
+        let (unfiltered, mut filtering) = Filtering::start(self, events.held);
+        self.apply_prepared(
+            PreparedEvents::of(&self.sources, unfiltered, Duration::MAX),
+            leases,
         )
         .await;
         while let Some(planned) = filtering.next(turn.as_mut()).await {
-            self.apply_planned(planned, taken).await;
+            self.apply_prepared(planned, leases).await;
         }
         if !events.unseen.is_empty() {
             tracing::warn!(
-                target: "sekali::worker", events = events.unseen.len(),
-                "queued events were not seen in the inbox; they are looked for again"
+                target: "sekali::worker",
+                event = "queue.events_unseen",
+                events = events.unseen.len(),
+                "queued events are not visible in the inbox; retrying"
             );
             tokio::time::sleep(ERROR_BACKOFF).await;
         }
     }
 
-    async fn apply_planned(&self, planned: PreparedEvents, taken: &Mutex<Leases>) {
+    async fn apply_prepared(&self, planned: PreparedEvents, leases: &Mutex<Leases>) {
         for (event, failure) in &planned.unusable {
-            self.fail(
-                event,
-                taken,
-                Failed {
-                    failure,
-                    took: planned.took,
-                },
-            )
-            .await;
+            self.fail(event, leases, failure, planned.took).await;
         }
-        let calls = |prepared: &Prepared| {
+        let is_forwarded = |prepared: &Prepared| {
             prepared.source.forward.is_some() || prepared.event.stored_answer.is_some()
         };
-        let (calling, others) = planned.usable.into_iter().partition(calls);
-        // They do not wait for somebody else's application.
-        self.apply_usable(others, taken).await;
-        let answered = self.forward_all(calling, taken).await;
-        self.apply_usable(answered, taken).await;
+        let (forwarded, others) = planned.usable.into_iter().partition(is_forwarded);
+        // Events without a forward go first, so that they do not wait for another source's application.
+        self.apply_usable(others, leases).await;
+        let answered = self.forward_all(forwarded, leases).await;
+        self.apply_usable(answered, leases).await;
     }
 
-    /// Applies events, first those that are quickly done.
-    async fn apply_usable(&self, mut usable: Vec<Prepared>, taken: &Mutex<Leases>) {
+    /// Applies events, those of the fastest sources first.
+    async fn apply_usable(&self, mut usable: Vec<Prepared>, leases: &Mutex<Leases>) {
         let began = Instant::now();
         self.claims.scheduler.sort(&mut usable, source_of);
         let usable: Arc<[Prepared]> = usable.into();
-        self.apply(&usable, taken).await;
+        self.apply(&usable, leases).await;
         let sources = usable.iter().map(source_of);
         self.claims.scheduler.was_at(sources, began.elapsed());
     }

@@ -1,18 +1,19 @@
-//! The events of one apply transaction, each held against its entity as the events before it left that.
+//! Applies the events of one transaction in order. Each event is compared with its entity's state after the previous
+//! one.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use super::columns::EntityUpdate;
-use super::decide::{Decision, attempt_rows, decide, given_up, settlement, waiting};
+use super::decide::{Decision, attempt_rows, dead_letter, decide, settlement, waiting};
 use super::gate::{Gate, Verdict, gate};
 use super::inherit::inherit;
 use super::messages::PendingMessage;
 use super::prepare::Prepared;
-use super::steps::{Readiness, judge};
-use super::tie::Placed;
+use super::tie::PositionedEvent;
 use super::transaction::{Apply, EventOutcome};
-use super::writes::Writes;
+use super::transitions::{Readiness, check_transitions};
+use super::writes::{EventEffect, Writes};
 use crate::db::Conn;
 use crate::model::error::Result;
 use crate::model::event::{ClaimedEvent, EntityKey, StoredAnswer};
@@ -31,62 +32,68 @@ mod rows;
 mod savepoints;
 mod successors;
 
-pub(super) use answers::kept;
-use rows::convert_rows;
+pub(super) use answers::encode_answers;
+use rows::{EffectRows, convert_rows};
 pub(super) use savepoints::RolledBack;
 
-/// What was decided about one event.
+/// An entity whose row this transaction has locked.
+pub(super) struct LockedEntity<'e, 's> {
+    pub(super) key: &'e EntityKey,
+    pub(super) state: &'s mut EntityState,
+}
+
+/// The decisions about one event and its effects.
 struct EventDecision<'e> {
     settlement: Settlement,
     verdict: Option<Verdict>,
     decisions: Vec<Decision<'e>>,
-    /// Whether a state machine took a step, so that others may follow.
-    took_step: bool,
+    /// Whether a state machine changed its state, which may unblock waiting events.
+    took_transition: bool,
 }
 
-/// An event that has no effect now.
+/// The decision for an event that runs no effect in this attempt.
 impl From<Settlement> for EventDecision<'_> {
     fn from(settlement: Settlement) -> Self {
         Self {
             settlement,
             verdict: None,
             decisions: Vec::new(),
-            took_step: false,
+            took_transition: false,
         }
     }
 }
 
-/// The events of one transaction, as far as it came.
+/// The events of one transaction and their results so far.
 pub(super) struct Batch<'e> {
     events: &'e [Prepared],
     now: i64,
-    /// Whether each event's writes go alone.
-    is_careful: bool,
-    /// Whether an event that fails is undone alone.
+    /// Whether writes are flushed after each event, instead of being grouped across events.
+    flushes_each_event: bool,
+    /// Whether each event runs in a savepoint.
     uses_savepoints: bool,
-    /// The events that are about an entity, in their order.
-    about: Vec<(&'e EntityKey, &'e ClaimedEvent)>,
-    /// The events whose versions others claim that came in earlier transactions.
+    /// The events that have an entity, in batch order.
+    entity_events: Vec<(&'e EntityKey, &'e ClaimedEvent)>,
+    /// The `seq` of each event whose version conflicts with an event of an earlier transaction.
     conflicts: HashSet<i64>,
-    /// What handlers answered.
-    given: Vec<(i64, StoredAnswer)>,
-    /// Whether the positions of the events are noted already.
-    is_noted: bool,
+    /// The answers that handlers returned, by `seq`.
+    handler_answers: Vec<(i64, StoredAnswer)>,
+    /// Whether all positions were saved at the start of the transaction.
+    positions_saved: bool,
     pub(super) writes: Writes<'e>,
     pub(super) done: Vec<EventOutcome>,
     pub(super) rolled_back: Vec<RolledBack>,
-    /// What has to be told about the last of those, once their writes were done.
+    /// The attempts of the last entries of `done`. They become rows at the next flush.
     pending_attempts: Vec<PendingAttempt<'e>>,
-    /// How many of those that are done are settled.
+    /// How many entries of `done` are already written to the inbox.
     settled: usize,
     /// How many waiting events became due.
     pub(super) woken: u64,
     pub(super) attempts: Vec<Attempt>,
-    /// What the events are handed on as.
-    pub(super) handed: Vec<PendingMessage<'e>>,
+    /// The messages for the outbox.
+    pub(super) messages: Vec<PendingMessage<'e>>,
 }
 
-/// An event whose writes may wait still, so that its outcome is not known whole.
+/// An attempt whose writes may still be buffered, so its outcome is not final.
 struct PendingAttempt<'e> {
     verdict: Option<Verdict>,
     decisions: Vec<Decision<'e>>,
@@ -97,10 +104,11 @@ impl<'e> Batch<'e> {
     pub(super) async fn begin(
         apply: &Apply,
         conn: &mut Conn<'_>,
-        (events, keys): (&'e [Prepared], &'e [Option<EntityKey>]),
+        events: &'e [Prepared],
+        keys: &'e [Option<EntityKey>],
         now: i64,
     ) -> Result<Self> {
-        let about: Vec<(&EntityKey, &ClaimedEvent)> = keys
+        let entity_events: Vec<(&EntityKey, &ClaimedEvent)> = keys
             .iter()
             .zip(events)
             .filter_map(|(key, prepared)| Some((key.as_ref()?, &prepared.event)))
@@ -109,66 +117,65 @@ impl<'e> Batch<'e> {
             .iter()
             .any(|prepared| prepared.source.mapping.counts_changes())
         {
-            conflicting(conn, &about).await?
+            conflicting(conn, &entity_events).await?
         } else {
             HashSet::new()
         };
-        // The others of its entity are found by that, in this transaction or another.
-        let looks_around = |prepared: &Prepared| prepared.source.looks_around();
-        let is_noted = events.iter().any(looks_around);
-        if is_noted {
-            note_positions(conn, about.iter().map(noted)).await?;
+        // Events of one entity find each other by these rows, in this transaction or another.
+        let positions_saved = events.iter().any(|prepared| prepared.source.looks_around());
+        if positions_saved {
+            note_positions(conn, entity_events.iter().map(position_row)).await?;
         }
         Ok(Self {
             events,
             now,
-            is_careful: conn.is_local() || apply.uses_savepoints,
+            flushes_each_event: conn.is_local() || apply.uses_savepoints,
             uses_savepoints: apply.uses_savepoints,
-            about,
+            entity_events,
             conflicts,
-            given: Vec::new(),
-            is_noted,
-            writes: Writes::new(apply.effect_timeout, apply.gives_way_after),
+            handler_answers: Vec::new(),
+            positions_saved,
+            writes: Writes::new(apply.effect_timeout, apply.preempt_after),
             done: Vec::with_capacity(events.len()),
             rolled_back: Vec::new(),
             pending_attempts: Vec::with_capacity(events.len()),
             settled: 0,
             woken: 0,
             attempts: Vec::with_capacity(events.len()),
-            handed: Vec::new(),
+            messages: Vec::new(),
         })
     }
 
-    /// Applies the next event.
-    pub(super) async fn take(
+    /// Applies the event at `index`, records its outcome, and wakes the events that waited for it.
+    pub(super) async fn process(
         &mut self,
         conn: &mut Conn<'_>,
-        (index, prepared): (usize, &'e Prepared),
-        entity: Option<(&'e EntityKey, &mut EntityState)>,
+        index: usize,
+        entity: Option<LockedEntity<'e, '_>>,
     ) -> Result<()> {
         let began = Instant::now();
-        let key = entity.as_ref().map(|(key, _)| *key);
+        let prepared = &self.events[index];
+        let key = entity.as_ref().map(|entity| entity.key);
         let is_contiguous = prepared.source.ordering.contiguous;
         if is_contiguous {
-            // Whether its turn has come is asked of the database, which has to know of the events before.
+            // The gate asks the database for gaps, so the earlier events must be written first.
             self.settle(conn).await?;
         }
-        let judged = if self.uses_savepoints {
-            self.apply_in_savepoint(conn, index, prepared, entity)
-                .await?
+        let decided = if self.uses_savepoints {
+            self.apply_in_savepoint(conn, index, entity).await?
         } else {
-            Some(self.apply(conn, index, prepared, entity).await?)
+            Some(self.apply(conn, index, entity).await?)
         };
-        let Some(judged) = judged else {
+        let Some(decided) = decided else {
             return Ok(());
         };
         let EventDecision {
             settlement,
             verdict,
             decisions,
-            took_step,
-        } = judged;
-        let is_passed = !settlement.status.is_pending();
+            took_transition,
+        } = decided;
+        let is_finished = !settlement.status.is_pending();
         self.done.push(EventOutcome {
             index,
             has_version_conflict: verdict.is_some_and(|verdict| verdict.has_version_conflict),
@@ -182,58 +189,71 @@ impl<'e> Batch<'e> {
             decisions,
             took: began.elapsed(),
         });
-        if let (Some(key), true) = (key, is_contiguous && is_passed) {
+        if let Some(key) = key
+            && is_contiguous
+            && is_finished
+        {
             self.settle(conn).await?;
             self.woken +=
                 wake_followers(conn, key, prepared.event.position.version, self.now).await?;
         }
-        if let (Some(key), true) = (key, took_step) {
+        if let Some(key) = key
+            && took_transition
+        {
             self.settle(conn).await?;
             self.woken += wake_steps(conn, key, self.now).await?;
         }
         Ok(())
     }
 
-    /// Has everything done that waits, and writes down what was tried and how it went.
+    /// Runs the buffered writes and creates the attempt rows of their events.
     pub(super) async fn flush(&mut self, conn: &mut Conn<'_>) -> Result<()> {
         self.writes.flush(conn).await?;
         let unchanged = self.writes.take_unchanged();
-        let share = self.writes.take_together()
+        let share = self.writes.take_unattributed()
             / u32::try_from(self.pending_attempts.len().max(1)).unwrap_or(u32::MAX);
         let first = self.done.len() - self.pending_attempts.len();
-        for (done, pending_attempts) in self.done[first..]
+        for (done, attempt) in self.done[first..]
             .iter_mut()
             .zip(self.pending_attempts.drain(..))
         {
             let prepared = &self.events[done.index];
-            let mut decisions = pending_attempts.decisions;
+            let mut decisions = attempt.decisions;
             let is_unchanged = |effect: &Effect| {
                 unchanged
                     .iter()
-                    .any(|(index, other)| *index == done.index && std::ptr::eq(*other, effect))
+                    .any(|other| other.index == done.index && std::ptr::eq(other.effect, effect))
             };
-            let left = decisions
+            let unchanged_count = decisions
                 .iter_mut()
                 .zip(&prepared.plans)
                 .filter(|(_, (effect, _))| is_unchanged(&prepared.source.effects[*effect]))
-                .map(|(decision, _)| decision.leave_unchanged())
+                .map(|(decision, _)| decision.mark_unchanged())
                 .count();
-            if let (Some(verdict), 1..) = (pending_attempts.verdict, left) {
+            if let Some(verdict) = attempt.verdict
+                && unchanged_count > 0
+            {
                 done.settlement = settlement(prepared, &decisions, verdict);
             }
-            let told = serde_json::to_string(&decisions).unwrap_or_default();
-            done.took = pending_attempts.took + share;
-            let rows = attempt_rows(prepared, &done.settlement, told, self.now, done.took);
+            let decisions_json = serde_json::to_string(&decisions).unwrap_or_default();
+            done.took = attempt.took + share;
+            let rows = attempt_rows(
+                prepared,
+                &done.settlement,
+                decisions_json,
+                self.now,
+                done.took,
+            );
             self.attempts.extend(rows);
         }
         Ok(())
     }
 
-    /// Has everything done that waits, and settles the events that are done.
+    /// Flushes, then writes the status of each finished event to the inbox.
     async fn settle(&mut self, conn: &mut Conn<'_>) -> Result<()> {
         self.flush(conn).await?;
-        let kept = kept(&self.answers());
-        settle(conn, self.unsettled(), &kept, self.now).await?;
+        let answers = encode_answers(&self.answers());
+        settle(conn, self.unsettled(), &answers, self.now).await?;
         self.settled = self.done.len();
         Ok(())
     }
@@ -244,46 +264,47 @@ impl<'e> Batch<'e> {
             .map(|done| &done.settlement)
     }
 
-    /// Returns the positions of the events that are done and not noted yet.
+    /// Returns the positions of finished events that still have to be saved.
     pub(super) fn unsaved_positions(&self) -> Vec<PositionRow<'e>> {
         let done: HashSet<i64> = self.done.iter().map(|done| done.settlement.seq).collect();
-        self.about
+        self.entity_events
             .iter()
-            .filter(|(_, event)| !self.is_noted && done.contains(&event.seq))
-            .map(noted)
+            .filter(|(_, event)| !self.positions_saved && done.contains(&event.seq))
+            .map(position_row)
             .collect()
     }
 
+    /// Runs all checks that can make the event wait or fail, then its effects, and finally updates its entity.
     async fn apply(
         &mut self,
         conn: &mut Conn<'_>,
         index: usize,
-        prepared: &'e Prepared,
-        mut entity: Option<(&'e EntityKey, &mut EntityState)>,
+        mut entity: Option<LockedEntity<'e, '_>>,
     ) -> Result<EventDecision<'e>> {
-        if let Some((key, state)) = &mut entity {
+        let prepared = &self.events[index];
+        if let Some(LockedEntity { key, state }) = &mut entity {
             inherit(conn, prepared, key, state).await?;
         }
-        let known = entity.as_ref().map(|(key, state)| (*key, &**state));
+        let locked = entity.as_ref();
         let has_conflict = self.has_conflict(prepared);
-        let verdict = match gate(conn, prepared, known, has_conflict, self.now).await? {
+        let verdict = match gate(conn, prepared, locked, has_conflict, self.now).await? {
             Gate::Open(verdict) => verdict,
             Gate::WaitsUntil(until) => {
                 return Ok(waiting(prepared, Reason::WaitingForVersion, until).into());
             }
         };
-        if let Some((key, _)) = known
+        if let Some(LockedEntity { key, .. }) = locked
             && let Some(failure) = self.overtaken(conn, prepared, key).await?
         {
-            return Ok(given_up(prepared, &failure).into());
+            return Ok(dead_letter(prepared, &failure).into());
         }
         let mut decisions = decide(prepared, &verdict);
         let mut update = None;
-        if let Some((key, state)) = known {
+        if let Some(LockedEntity { key, state }) = locked {
             let begun = EntityUpdate::begin(
                 conn,
                 prepared,
-                &Placed::of(prepared, key),
+                &PositionedEvent::of(prepared, key),
                 state,
                 verdict.standing,
             )
@@ -295,79 +316,111 @@ impl<'e> Batch<'e> {
             Err(failure) => {
                 return Ok(EventDecision {
                     verdict: Some(verdict),
-                    ..given_up(prepared, &failure).into()
+                    ..dead_letter(prepared, &failure).into()
                 });
             }
         };
-        let state = (known.map(|(_, state)| state), self.now);
-        let event = (index, prepared);
-        match judge(conn, &mut self.writes, event, &mut decisions, state).await? {
-            Readiness::Come => {}
+        let state = locked.map(|entity| &*entity.state);
+        let writes = &mut self.writes;
+        match check_transitions(
+            conn,
+            writes,
+            index,
+            prepared,
+            &mut decisions,
+            state,
+            self.now,
+        )
+        .await?
+        {
+            Readiness::Ready => {}
             Readiness::WaitsUntil(until, reason) => {
                 return Ok(waiting(prepared, reason, until).into());
             }
-            Readiness::Missing(failure) => return Ok(given_up(prepared, &failure).into()),
+            Readiness::Missing(failure) => return Ok(dead_letter(prepared, &failure).into()),
         }
-        let is_guarded = !known.is_some_and(|(_, state)| state.was_reset);
-        self.writes.begin(conn, known.map(|(key, _)| key)).await?;
-        for ((decision, (effect, plan)), row) in decisions.iter().zip(&prepared.plans).zip(rows) {
-            let effect = &prepared.source.effects[*effect];
-            if let Some(row) = row {
-                self.writes
-                    .add(conn, index, effect, row, is_guarded)
-                    .await?;
-            } else if let (true, Ok(plan)) = (decision.runs(), plan) {
-                self.run(conn, index, effect, plan, decision).await?;
-            }
-        }
-        if self.is_careful {
-            self.writes.flush_alone(conn).await?;
-        }
+        self.run_effects(conn, index, locked, &decisions, rows)
+            .await?;
         let mut settlement = settlement(prepared, &decisions, verdict);
-        if let (Some((_, state)), Some(update), Status::Processed) =
-            (&mut entity, update, settlement.status)
+        if settlement.status == Status::Processed
+            && let (Some(entity), Some(update)) = (&mut entity, update)
         {
-            update.finish(&decisions, state);
+            update.finish(&decisions, entity.state);
         }
-        if let (Some((key, state)), Some(TieRule::Sequence)) = (entity, verdict.tie) {
+        if verdict.tie == Some(TieRule::Sequence)
+            && let Some(LockedEntity { key, state }) = entity
+        {
             let note = self.write_successors(conn, index, key, state).await?;
             settlement.message = settlement.message.or(note);
         }
         Ok(EventDecision {
             settlement,
             verdict: Some(verdict),
-            took_step: decisions
+            took_transition: decisions
                 .iter()
-                .any(|decision| decision.reaches().is_some()),
+                .any(|decision| decision.new_state().is_some()),
             decisions,
         })
     }
 
-    /// Runs an effect other than the write of a row, now or together with others.
-    async fn run(
+    /// Runs or buffers the effects of one event, in their configured order.
+    async fn run_effects(
         &mut self,
         conn: &mut Conn<'_>,
         index: usize,
-        effect: &'e Effect,
+        entity: Option<&LockedEntity<'e, '_>>,
+        decisions: &[Decision<'_>],
+        rows: EffectRows<'e>,
+    ) -> Result<()> {
+        let prepared = &self.events[index];
+        let is_guarded = !entity.is_some_and(|entity| entity.state.was_reset);
+        self.writes
+            .begin(conn, entity.map(|entity| entity.key))
+            .await?;
+        for ((decision, (effect, plan)), row) in decisions.iter().zip(&prepared.plans).zip(rows) {
+            let owner = EventEffect {
+                index,
+                effect: &prepared.source.effects[*effect],
+            };
+            if let Some(row) = row {
+                self.writes.add_row(conn, owner, row, is_guarded).await?;
+            } else if decision.runs()
+                && let Ok(plan) = plan
+            {
+                self.run_plan(conn, owner, plan, decision).await?;
+            }
+        }
+        if self.flushes_each_event {
+            self.writes.flush_event(conn).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs or buffers an effect that is not a row write.
+    async fn run_plan(
+        &mut self,
+        conn: &mut Conn<'_>,
+        owner: EventEffect<'e>,
         plan: &'e Plan,
         decision: &Decision<'_>,
     ) -> Result<()> {
-        let of = (index, effect);
+        let EventEffect { index, effect } = owner;
         match (effect.act(), plan) {
             (EffectAction::Statements(statements), Plan::Statements(cells)) => {
-                let call = (&statements.statement_batch, cells.as_slice());
-                return self.writes.call(conn, of, call).await;
+                self.writes
+                    .add_statements(conn, owner, &statements.statement_batch, cells)
+                    .await?;
             }
             (EffectAction::Step(transition), Plan::Step(step)) => {
-                let began = self.writes.alone(conn, effect).await?;
-                let ran = transition.run(conn, step).await;
-                self.writes.ran(conn, of, began, ran)?;
+                let began = self.writes.begin_unbuffered(conn, effect).await?;
+                let result = transition.run(conn, step).await;
+                self.writes.end_unbuffered(conn, owner, began, result)?;
             }
-            (EffectAction::Message(handing), Plan::Message(planned)) => {
-                self.handed.push(PendingMessage {
+            (EffectAction::Message(message), Plan::Message(planned)) => {
+                self.messages.push(PendingMessage {
                     prepared: &self.events[index],
                     effect: effect.name(),
-                    to: &handing.to,
+                    to: &message.to,
                     planned,
                     is_stale: decision.is_stale(),
                 })
@@ -377,15 +430,18 @@ impl<'e> Batch<'e> {
                 let payload = prepared.payload.clone().unwrap_or_default();
                 let event = Event::of(&prepared.event, decision.is_stale(), payload);
                 let seq = prepared.event.seq;
-                let answer = self.writes.handle(conn, of, &**handler, event).await?;
-                self.given.push((seq, answer));
+                let answer = self
+                    .writes
+                    .run_handler(conn, owner, &**handler, event)
+                    .await?;
+                self.handler_answers.push((seq, answer));
             }
             _ => {}
         }
         Ok(())
     }
 
-    /// Tells whether another event, noted before or earlier in the batch, claims the same version with other content.
+    /// Returns whether an earlier event, stored or in this batch, has the same version and different content.
     fn has_conflict(&self, prepared: &Prepared) -> bool {
         let event = &prepared.event;
         if !prepared.source.mapping.counts_changes() {
@@ -394,23 +450,25 @@ impl<'e> Batch<'e> {
         if self.conflicts.contains(&event.seq) {
             return true;
         }
-        let place = self
-            .about
+        let index = self
+            .entity_events
             .iter()
             .position(|(_, other)| other.seq == event.seq);
-        let (Some(place), Some(version)) = (place, event.position.version) else {
+        let (Some(index), Some(version)) = (index, event.position.version) else {
             return false;
         };
-        let (key, mut earlier) = (self.about[place].0, self.about[..place].iter());
-        earlier.any(|(other_key, other)| {
-            other.position.version == Some(version)
-                && *other_key == key
-                && !is_same_content(event, other)
-        })
+        let (key, _) = self.entity_events[index];
+        self.entity_events[..index]
+            .iter()
+            .any(|(other_key, other)| {
+                other.position.version == Some(version)
+                    && *other_key == key
+                    && !is_same_content(event, other)
+            })
     }
 }
 
-fn noted<'e>((key, event): &(&'e EntityKey, &'e ClaimedEvent)) -> PositionRow<'e> {
+fn position_row<'e>((key, event): &(&'e EntityKey, &'e ClaimedEvent)) -> PositionRow<'e> {
     (key, event.position.version, event.seq)
 }
 

@@ -1,4 +1,4 @@
-//! Puts the events of one moment in order, by the previous values that each of them names.
+//! Orders events with the same timestamp by the previous values that each of them reports.
 
 use bytes::Bytes;
 use sekali_verify::{Json, Sequence};
@@ -12,7 +12,8 @@ use crate::model::order::{Position, Tie};
 use crate::sources::source::Source;
 use crate::store::{EventSummary, find_event, recent_until};
 
-/// Returns an entity's events with the version, time and rank of `at`, the oldest first. Empty if they say nothing of their order.
+/// Returns an entity's events with the version, time and rank of `at`, oldest first. The list is empty if their
+/// payloads do not show an order.
 pub(super) async fn chain(
     conn: &mut Conn<'_>,
     source: &Source,

@@ -1,7 +1,7 @@
-//! What each applied event changed in the rows that effects keep, told from the events themselves.
+//! Reconstructs the column changes of applied events from their payloads.
 //!
-//! No table is read, and nothing is stored for it: the values are taken out of the payloads, as the effects read them today, and each is
-//! held against what the event before it wrote. Which events wrote at all is told by their attempts.
+//! This reads no user table and needs no extra storage. Values are extracted with the current effects and compared with
+//! those of the previous event. The attempt rows show which effects ran.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -18,7 +18,7 @@ use crate::sources::effect::{EffectAction, Plan, RowEffect};
 use crate::sources::source::Source;
 use crate::store::{AppliedEffects, ReadHad, ReadPast};
 
-/// What an event changed in a column.
+/// A change that an event made to a column.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ColumnChange {
@@ -28,62 +28,73 @@ pub struct ColumnChange {
     pub table: String,
     /// The column.
     pub column: String,
-    /// The value before; nothing where none of the events that were looked at wrote one.
+    /// The previous value. Null if none of the inspected events wrote one.
     pub before: Option<String>,
-    /// The value afterwards; nothing where the row was deleted.
+    /// The new value. Null if the row was deleted.
     pub after: Option<String>,
 }
 
-/// A value, and how it is shown.
+/// A value and its redacted text for display.
 #[derive(Clone)]
 struct ShownValue {
     value: Option<String>,
     text: Option<String>,
 }
 
-/// The rows as the events so far left them, by table and key.
+/// A row that an event wrote or deleted.
+struct WrittenRow<'s, 'h> {
+    row: &'s RowEffect,
+    /// Set if a late event wrote only these columns.
+    only: Option<&'h [String]>,
+    cells: Vec<Cell>,
+    /// The same cells, read from the redacted body.
+    shown: Vec<Cell>,
+}
+
+/// The rows after the events so far, by table and key.
 type RowsByKey<'e> = HashMap<(&'e str, Vec<Option<String>>), BTreeMap<&'e str, ShownValue>>;
 
-/// Tells what events of one entity changed, which are given in the order in which they were applied; `without_private` leaves
-/// out of a body what nobody sees. Of events whose bodies are gone nothing is told.
+/// Returns the column changes of one entity's events. `seqs` lists them in the order in which they were applied.
+///
+/// `without_private` redacts a body. Events whose bodies are gone are skipped.
 pub async fn changes(
     store: &Store,
     source: &Source,
     mut seqs: Vec<i64>,
     without_private: impl Fn(&[u8]) -> Vec<u8>,
 ) -> Result<Vec<ColumnChange>> {
-    let had = store.read(ReadHad { seqs: seqs.clone() }).await?;
+    let applied = store.read(ReadHad { seqs: seqs.clone() }).await?;
     let (mut rows, mut changes) = (RowsByKey::new(), Vec::new());
     while !seqs.is_empty() {
-        // Bodies that are long take more than one turn.
-        let part = ReadPast { seqs: seqs.clone() };
-        let (events, looked_at) = store.read(part).await?;
-        seqs.drain(..looked_at);
+        // A read is limited in bytes, so large bodies need several.
+        let read = ReadPast { seqs: seqs.clone() };
+        let (events, read_count) = store.read(read).await?;
+        seqs.drain(..read_count);
         for mut event in events.into_iter().map(|past| past.event) {
-            let (Some(body), Some(had)) = (event.body.take().map(Bytes::from), had.get(&event.seq))
+            let (Some(body), Some(applied)) =
+                (event.body.take().map(Bytes::from), applied.get(&event.seq))
             else {
                 continue;
             };
-            let open = without_private(&body).into();
-            for (row, only, [cells, shown]) in written(source, &event, [&body, &open], had) {
-                let told = (event.seq, row);
-                changes.extend(write(&mut rows, told, only, cells, shown));
+            let redacted = without_private(&body).into();
+            for written in written_rows(source, &event, [&body, &redacted], applied) {
+                changes.extend(apply_write(&mut rows, event.seq, written));
             }
         }
     }
     Ok(changes)
 }
 
-/// Lists the rows that an event wrote or deleted, with their values, and with those that are shown of them.
-fn written<'s, 'h>(
+/// Lists the rows that an event wrote or deleted. `bodies` holds the original body and the redacted one.
+fn written_rows<'s, 'h>(
     source: &'s Source,
     event: &ClaimedEvent,
     bodies: [&Bytes; 2],
-    had: &'h AppliedEffects,
-) -> impl Iterator<Item = (&'s RowEffect, Option<&'h [String]>, [Vec<Cell>; 2])> {
-    let kept = headers::read(&event.headers);
+    applied: &'h AppliedEffects,
+) -> impl Iterator<Item = WrittenRow<'s, 'h>> {
+    let headers = headers::read(&event.headers);
     let [all, shown] = bodies.map(|body| {
-        plans(source, &mut event.clone(), &kept, body, |effect| {
+        plans(source, &mut event.clone(), &headers, body, |effect| {
             effect.row().is_some()
         })
         .0
@@ -91,28 +102,37 @@ fn written<'s, 'h>(
     all.into_iter().filter_map(move |(index, plan)| {
         let effect = &source.effects[index];
         let (EffectAction::Row(row), Ok(Plan::Row(cells)), Some(only)) =
-            (effect.act(), plan, had.get(effect.name()))
+            (effect.act(), plan, applied.get(effect.name()))
         else {
             return None;
         };
         let same = shown.iter().find(|(other, _)| *other == index);
         let shown = match same {
             Some((_, Ok(Plan::Row(shown)))) => shown.clone(),
-            // What is left of its body says nothing.
+            // The redacted body lacks a value that the effect needs.
             _ => vec![Cell::Text(HIDDEN.to_owned()); cells.len()],
         };
-        Some((&**row, only.as_deref(), [cells, shown]))
+        Some(WrittenRow {
+            row,
+            only: only.as_deref(),
+            cells,
+            shown,
+        })
     })
 }
 
-/// Writes a row, or `only` some columns of it, and tells which of its columns that changed.
-fn write<'e>(
+/// Applies a write to `rows` and returns the columns that changed.
+fn apply_write<'e>(
     rows: &mut RowsByKey<'e>,
-    (event_seq, row): (i64, &'e RowEffect),
-    only: Option<&[String]>,
-    cells: Vec<Cell>,
-    shown: Vec<Cell>,
+    event_seq: i64,
+    written: WrittenRow<'e, '_>,
 ) -> Vec<ColumnChange> {
+    let WrittenRow {
+        row,
+        only,
+        cells,
+        shown,
+    } = written;
     let key = (
         row.write.table(),
         row.key(&cells)
@@ -135,7 +155,7 @@ fn write<'e>(
     if is_deleted {
         return before
             .extract_if(.., |name, _| is_written(name))
-            .map(|(column, was)| change(column, Some(was), None))
+            .map(|(column, previous)| change(column, Some(previous), None))
             .collect();
     }
     let mut changes = Vec::new();
@@ -147,10 +167,12 @@ fn write<'e>(
             value: value.into_text(),
             text: text.into_text(),
         };
-        let was = before.insert(name, after.clone());
-        let is_same = was.as_ref().is_some_and(|was| was.value == after.value);
-        if !is_same && (was.is_some() || after.value.is_some()) {
-            changes.push(change(name, was, Some(after)));
+        let previous = before.insert(name, after.clone());
+        let is_same = previous
+            .as_ref()
+            .is_some_and(|previous| previous.value == after.value);
+        if !is_same && (previous.is_some() || after.value.is_some()) {
+            changes.push(change(name, previous, Some(after)));
         }
     }
     changes

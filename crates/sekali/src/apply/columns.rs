@@ -2,21 +2,21 @@
 
 use super::decide::Decision;
 use super::prepare::Prepared;
-use super::tie::Placed;
+use super::tie::PositionedEvent;
 use crate::db::Conn;
 use crate::model::error::Result;
-use crate::model::order::origins::{Newcomer, Origins, Reach};
+use crate::model::order::origins::{IncomingEvent, Origins, WriteExtent};
 use crate::model::order::{EffectOrder, Standing};
 use crate::sources::effect::{EffectAction, EffectKind, Plan};
 use crate::store::EntityState;
 
-/// What one event does to its entity. The entity is not changed before [`Self::finish`].
+/// One event's pending change to its entity. The entity is not changed before [`Self::finish`].
 pub(super) struct EntityUpdate<'e> {
     prepared: &'e Prepared,
     standing: Standing,
     origins: Origins,
-    event: Newcomer,
-    /// Whether it deletes a row, if it is the newest event to touch one.
+    event: IncomingEvent,
+    /// Whether the event deletes a row. `None` unless it is the newest event to touch one.
     deletes: Option<bool>,
 }
 
@@ -25,7 +25,7 @@ impl<'e> EntityUpdate<'e> {
     pub(super) async fn begin(
         conn: &mut Conn<'_>,
         prepared: &'e Prepared,
-        placed: &Placed<'_>,
+        placed: &PositionedEvent<'_>,
         state: &EntityState,
         standing: Standing,
     ) -> Result<Self> {
@@ -34,7 +34,7 @@ impl<'e> EntityUpdate<'e> {
         for (index, other) in origins.events().iter().enumerate() {
             is_newer.push(
                 standing == Standing::Newer
-                    || (index > 0 && placed.stand(conn, Some(other)).await?.0 == Standing::Newer),
+                    || (index > 0 && placed.compare(conn, Some(other)).await?.0 == Standing::Newer),
             );
         }
         let event = origins.add(placed.position_after(state.position.as_ref()), is_newer);
@@ -60,14 +60,14 @@ impl<'e> EntityUpdate<'e> {
             let reach = match source.kept_table(row.write.table()) {
                 Some(table) => {
                     self.origins
-                        .give(&self.event, &table.name, &table.columns, |column| {
+                        .assign(&self.event, &table.name, &table.columns, |column| {
                             row.replaces(cells, column)
                         })
                 }
-                None if self.standing == Standing::Newer => Reach::Row,
+                None if self.standing == Standing::Newer => WriteExtent::Row,
                 None => continue,
             };
-            if reach == Reach::Row {
+            if reach == WriteExtent::Row {
                 self.deletes = self.deletes.max(Some(effect.kind() == EffectKind::Delete));
             }
             if effect.order() == EffectOrder::LatestWins {
@@ -81,16 +81,16 @@ impl<'e> EntityUpdate<'e> {
         self.origins.of_table(table).next()??.version
     }
 
-    /// Moves the entity, once the event's effects have run.
+    /// Updates the entity after the event's effects have run.
     pub(super) fn finish(mut self, decisions: &[Decision<'_>], state: &mut EntityState) {
         let source = &self.prepared.source;
         for (decision, (index, _)) in decisions.iter().zip(&self.prepared.plans) {
             if decision.runs() {
-                self.note_other_write(*index);
+                self.record_other_write(*index);
             }
-            // A state that a column of the user holds is not the entity's own.
+            // A state that is stored in a user's column is not copied to the entity.
             if let Some(reached) = decision
-                .reaches()
+                .new_state()
                 .filter(|_| source.effects[*index].keeps_state())
             {
                 state.stands_in = Some(reached.to_owned());
@@ -109,10 +109,10 @@ impl<'e> EntityUpdate<'e> {
     }
 
     /// Records what an effect other than an upsert or delete wrote, so that an older event does not undo it.
-    fn note_other_write(&mut self, index: usize) {
+    fn record_other_write(&mut self, index: usize) {
         let (source, plans) = (&self.prepared.source, &self.prepared.plans);
         for table in source.kept_tables() {
-            // If the event has an upsert or delete too, that tells which columns it is about.
+            // If the event also has an upsert or delete, that effect determines the columns.
             let has_row = || {
                 plans.iter().any(|(other, _)| {
                     source.effects[*other]
@@ -123,8 +123,8 @@ impl<'e> EntityUpdate<'e> {
             if table.opaque.contains(&index) && !has_row() {
                 if self
                     .origins
-                    .give(&self.event, &table.name, &table.columns, |_| true)
-                    == Reach::Row
+                    .assign(&self.event, &table.name, &table.columns, |_| true)
+                    == WriteExtent::Row
                 {
                     self.deletes.get_or_insert(false);
                 }
@@ -135,7 +135,7 @@ impl<'e> EntityUpdate<'e> {
                     .filter(|state| state.table == table.name)
             {
                 self.origins
-                    .give(&self.event, &table.name, &table.columns, |column| {
+                    .assign(&self.event, &table.name, &table.columns, |column| {
                         column == state.column
                     });
             }

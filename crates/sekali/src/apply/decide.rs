@@ -1,4 +1,4 @@
-//! What an attempt decides: which effects run, where the event goes, and the rows that tell of it.
+//! Decides which effects of an event run and which status it gets, and builds its attempt rows. No I/O.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::gate::Verdict;
 use super::prepare::Prepared;
 use crate::model::error::{Failure, storable};
-use crate::model::order::origins::Reach;
+use crate::model::order::origins::WriteExtent;
 use crate::model::order::{EffectOrder, Standing, TieRule};
 use crate::model::reason::{Outcome, Reason, Status};
 use crate::sources::effect::Plan;
@@ -22,11 +22,11 @@ enum EffectDecision {
     Unchanged,
     /// Newer events replaced all that it would write.
     Skipped,
-    /// Its state machine does not take the step.
+    /// Its state machine does not take the transition.
     Ignored,
 }
 
-/// What was decided about one effect.
+/// The decision about one effect, as stored in the attempt row.
 #[derive(Serialize)]
 pub(super) struct Decision<'a> {
     effect: &'a str,
@@ -35,10 +35,10 @@ pub(super) struct Decision<'a> {
     reason: Option<Reason>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     stale: bool,
-    /// What decided whether it is, where version, time and rank were equal.
+    /// The tie-breaker that decided `stale`, if version, time and rank were equal.
     #[serde(skip_serializing_if = "Option::is_none")]
     tie: Option<TieRule>,
-    /// The state that was left and the one that was reached.
+    /// The transition as `[from, to]`.
     #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<[String; 2]>,
     /// The columns that a late event writes or resets.
@@ -48,15 +48,14 @@ pub(super) struct Decision<'a> {
 
 impl<'a> Decision<'a> {
     /// Decides an upsert or delete by the events that wrote its row, instead of by the entity's last event.
-    pub(super) fn limit(&mut self, reach: Reach<'a>) {
+    pub(super) fn limit(&mut self, reach: WriteExtent<'a>) {
         (self.decision, self.columns) = match reach {
-            Reach::Row => (EffectDecision::Applied, None),
-            Reach::Columns(columns) if columns.is_empty() => (EffectDecision::Skipped, None),
-            Reach::Columns(columns) => (EffectDecision::Applied, Some(columns)),
+            WriteExtent::Row => (EffectDecision::Applied, None),
+            WriteExtent::Columns(columns) if columns.is_empty() => (EffectDecision::Skipped, None),
+            WriteExtent::Columns(columns) => (EffectDecision::Applied, Some(columns)),
         };
     }
 
-    /// Tells whether the effect is had.
     pub(super) fn runs(&self) -> bool {
         matches!(
             self.decision,
@@ -64,34 +63,31 @@ impl<'a> Decision<'a> {
         )
     }
 
-    /// Tells whether the event's entity stands above it.
+    /// Returns whether a newer event of the entity was already applied.
     pub(super) fn is_stale(&self) -> bool {
         self.stale
     }
 
-    /// Notes that the first statement changed nothing and the others were not run.
-    pub(super) fn leave_unchanged(&mut self) {
+    /// Records that the first statement changed nothing, so the others did not run.
+    pub(super) fn mark_unchanged(&mut self) {
         self.decision = EffectDecision::Unchanged;
     }
 
-    /// Notes that a step is not taken.
     pub(super) fn ignore(&mut self, reason: Reason) {
         (self.decision, self.reason) = (EffectDecision::Ignored, Some(reason));
     }
 
-    /// Notes that a step is not taken, and which one.
-    pub(super) fn leave(&mut self, from: &str, to: &str, reason: Reason) {
-        self.take(from, to);
+    pub(super) fn ignore_transition(&mut self, from: &str, to: &str, reason: Reason) {
+        self.take_transition(from, to);
         self.ignore(reason);
     }
 
-    /// Notes that a step is taken.
-    pub(super) fn take(&mut self, from: &str, to: &str) {
+    pub(super) fn take_transition(&mut self, from: &str, to: &str) {
         self.step = Some([from.to_owned(), to.to_owned()]);
     }
 
-    /// Returns the state that is reached, where a step is taken.
-    pub(super) fn reaches(&self) -> Option<&str> {
+    /// Returns the new state, if a transition is taken.
+    pub(super) fn new_state(&self) -> Option<&str> {
         self.step
             .as_ref()
             .filter(|_| self.runs())
@@ -99,7 +95,7 @@ impl<'a> Decision<'a> {
     }
 }
 
-/// Decides for each effect that matches whether it runs, as far as the order says.
+/// Decides which of the matching effects run, based only on the event's order.
 pub(super) fn decide<'p>(prepared: &'p Prepared, verdict: &Verdict) -> Vec<Decision<'p>> {
     let decide = |(index, _): &(usize, Result<Plan, Failure>)| {
         let effect = &prepared.source.effects[*index];
@@ -108,7 +104,7 @@ pub(super) fn decide<'p>(prepared: &'p Prepared, verdict: &Verdict) -> Vec<Decis
             Standing::Newer => (None, false),
         };
         let is_skipped = stale && effect.order() == EffectOrder::LatestWins;
-        // Nothing newer came since.
+        // An event that is applied again is still the newest.
         let stale = stale && reason != Some(Reason::AlreadyApplied);
         Decision {
             effect: effect.name(),
@@ -127,48 +123,43 @@ pub(super) fn decide<'p>(prepared: &'p Prepared, verdict: &Verdict) -> Vec<Decis
     prepared.plans.iter().map(decide).collect()
 }
 
-/// Decides where an event goes whose effects were decided like this.
+/// Derives an event's status from the decisions about its effects. The cases are in order of precedence.
 pub(super) fn settlement(
     prepared: &Prepared,
     decisions: &[Decision<'_>],
     verdict: Verdict,
 ) -> Settlement {
-    let find = |choice: EffectDecision| decisions.iter().find(|one| one.decision == choice);
-    let (status, reason, message) = if let Some(code) = refusal(prepared) {
-        (
-            Status::Processed,
-            Some(Reason::MessageRefused),
-            Some(format!("the application answered {code}")),
-        )
-    } else if find(EffectDecision::Applied).is_some() || prepared.answer.is_some() {
-        (Status::Processed, verdict.reason(), None)
-    } else if find(EffectDecision::Unchanged).is_some() {
-        (
-            Status::Processed,
-            verdict.reason().or(Some(Reason::Unchanged)),
-            None,
-        )
-    } else if decisions.is_empty() {
-        (Status::IgnoredUnmatched, Some(Reason::NoEffect), None)
-    } else if let Some(ignored) = find(EffectDecision::Ignored) {
-        match &ignored.step {
-            Some([from, to]) => (
-                Status::IgnoredTransition,
-                ignored.reason,
-                Some(format!("from {from} to {to}")),
-            ),
-            None => (Status::IgnoredUnmatched, ignored.reason, None),
-        }
-    } else if verdict.standing == Standing::Stale(Reason::AlreadyApplied) {
-        (Status::Processed, Some(Reason::AlreadyApplied), None)
-    } else {
-        (Status::IgnoredOutOfOrder, verdict.reason(), None)
-    };
-    Settlement {
+    let find = |wanted| decisions.iter().find(|effect| effect.decision == wanted);
+    let settle = |status, reason| Settlement {
         status,
         reason,
-        message,
-        ..settle_as(prepared)
+        ..processed(prepared)
+    };
+    if let Some(code) = refusal(prepared) {
+        Settlement {
+            message: Some(format!("the application answered {code}")),
+            ..settle(Status::Processed, Some(Reason::MessageRefused))
+        }
+    } else if find(EffectDecision::Applied).is_some() || prepared.answer.is_some() {
+        settle(Status::Processed, verdict.reason())
+    } else if find(EffectDecision::Unchanged).is_some() {
+        let reason = verdict.reason().unwrap_or(Reason::Unchanged);
+        settle(Status::Processed, Some(reason))
+    } else if decisions.is_empty() {
+        settle(Status::IgnoredUnmatched, Some(Reason::NoEffect))
+    } else if let Some(ignored) = find(EffectDecision::Ignored) {
+        match &ignored.step {
+            Some([from, to]) => Settlement {
+                message: Some(format!("from {from} to {to}")),
+                ..settle(Status::IgnoredTransition, ignored.reason)
+            },
+            // The payload names no state of the machine.
+            None => settle(Status::IgnoredUnmatched, ignored.reason),
+        }
+    } else if verdict.standing == Standing::Stale(Reason::AlreadyApplied) {
+        settle(Status::Processed, Some(Reason::AlreadyApplied))
+    } else {
+        settle(Status::IgnoredOutOfOrder, verdict.reason())
     }
 }
 
@@ -190,22 +181,22 @@ pub(super) fn waiting(prepared: &Prepared, reason: Reason, until: i64) -> Settle
         reason: Some(reason),
         next_attempt_at: Some(until),
         attempts: prepared.event.attempt - 1,
-        ..settle_as(prepared)
+        ..processed(prepared)
     }
 }
 
-pub(super) fn given_up(prepared: &Prepared, failure: &Failure) -> Settlement {
+pub(super) fn dead_letter(prepared: &Prepared, failure: &Failure) -> Settlement {
     Settlement {
         status: Status::DeadLetter,
         reason: Some(failure.reason),
         message: Some(storable(
             &prepared.event.private.left_out_of(&failure.message),
         )),
-        ..settle_as(prepared)
+        ..processed(prepared)
     }
 }
 
-fn settle_as(prepared: &Prepared) -> Settlement {
+fn processed(prepared: &Prepared) -> Settlement {
     Settlement {
         seq: prepared.event.seq,
         token: prepared.event.token.clone(),
@@ -217,7 +208,7 @@ fn settle_as(prepared: &Prepared) -> Settlement {
     }
 }
 
-/// Says what a delivery is answered that waits for its event.
+/// Returns the result to record for a delivery that waits for its event.
 pub(super) fn delivery_answer(
     source: &Source,
     settlement: &Settlement,
@@ -237,12 +228,13 @@ pub(super) fn delivery_answer(
     }
 }
 
-fn whole(number: u128) -> i64 {
+fn saturating_i64(number: u128) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// Makes the rows of an attempt, and of the one before it where its worker never came back. Waiting is no attempt, and
-/// has one row the first time.
+/// Builds the row of this attempt, and one for the previous attempt if its lease expired.
+///
+/// Waiting does not count as an attempt. It gets a row only the first time.
 pub(super) fn attempt_rows(
     prepared: &Prepared,
     settlement: &Settlement,
@@ -254,8 +246,8 @@ pub(super) fn attempt_rows(
     let row = Attempt {
         seq: event.seq,
         attempt: event.attempt,
-        started_at: now.saturating_sub(whole(prepared.took.as_millis())),
-        duration_us: whole((prepared.took + took).as_micros()),
+        started_at: now.saturating_sub(saturating_i64(prepared.took.as_millis())),
+        duration_us: saturating_i64((prepared.took + took).as_micros()),
         status: settlement.status,
         reason: settlement.reason,
         message: settlement.message.clone(),
@@ -263,14 +255,11 @@ pub(super) fn attempt_rows(
     };
     let mut rows = Vec::with_capacity(1);
     if event.was_taken_over {
-        let message = Some(Reason::LeaseExpired.sentence().to_owned());
-        let (attempt, decisions) = (event.attempt - 1, "[]".to_owned());
-        let reason = Some(Reason::LeaseExpired);
         rows.push(Attempt {
-            attempt,
-            decisions,
-            message,
-            reason,
+            attempt: event.attempt - 1,
+            decisions: "[]".to_owned(),
+            message: Some(Reason::LeaseExpired.sentence().to_owned()),
+            reason: Some(Reason::LeaseExpired),
             status: Status::Failed,
             ..row.clone()
         });

@@ -1,4 +1,4 @@
-//! What a failed attempt leads to: another try later, or the dead letter.
+//! Records a failed attempt, and either schedules a retry or makes the event a dead letter.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -13,33 +13,28 @@ use crate::model::retry::Retry;
 use crate::queue::claims::held;
 use crate::store::{Attempt, Leases, ReadWaitingSince, RecordFailure, Settlement};
 
-/// For how long after its receipt an event may give way to deliveries without using up attempts.
-const GIVES_WAY_FREELY: Duration = Duration::from_secs(60);
+/// Up to this age, an event can be preempted by incoming deliveries without using up attempts.
+const PREEMPTION_GRACE: Duration = Duration::from_secs(60);
 
-/// A failed attempt.
-pub(super) struct Failed<'a> {
-    pub(super) failure: &'a Failure,
-    pub(super) took: Duration,
-}
-
-/// Where the event goes.
-struct Consequence {
+/// The event's next state after a failure.
+struct NextState {
     status: Status,
     reason: Reason,
     next_attempt_in: Option<Duration>,
-    gives_attempt_back: bool,
+    refunds_attempt: bool,
 }
 
 impl Worker {
-    /// Records a failed attempt: tried again later, or given up.
+    /// Records a failed attempt and reports it to the observer.
     pub(super) async fn fail(
         &self,
         event: &ClaimedEvent,
-        taken: &Mutex<Leases>,
-        failed: Failed<'_>,
+        leases: &Mutex<Leases>,
+        failure: &Failure,
+        took: Duration,
     ) {
-        let fail = match self.consequence(event, failed.failure).await {
-            Ok(consequence) => self.failing(event, taken, &failed, consequence),
+        let fail = match self.next_state(event, failure).await {
+            Ok(next_state) => self.failure_record(event, leases, failure, took, next_state),
             Err(error) => return self.claims.store_failed("record a failed attempt", &error),
         };
         let (status, reason) = (fail.settlement.status, fail.settlement.reason);
@@ -48,33 +43,32 @@ impl Worker {
             Ok(()) => {
                 // It may be due again at once, and so may the events that waited for it.
                 self.claims.wake.announce();
-                held(taken).finish(|seq| seq == event.seq);
-                let answer = None;
-                held(taken).note(event.seq, || Answered {
+                held(leases).finish(|seq| seq == event.seq);
+                held(leases).note(event.seq, || Answered {
                     status,
                     reason,
-                    answer,
+                    answer: None,
                 });
                 self.claims.observer.settled(Settled {
                     status,
                     reason,
                     message: message.as_deref(),
-                    seconds: failed.took.as_secs_f64(),
+                    seconds: took.as_secs_f64(),
                     ..settled(event)
                 });
             }
-            Err(Error::LostLease { .. }) => self.let_go(event, taken).await,
+            Err(Error::LostLease { .. }) => self.drop_lost_lease(event, leases).await,
             Err(error) => self.claims.store_failed("record a failed attempt", &error),
         }
     }
 
-    /// Decides where the event goes.
-    async fn consequence(&self, event: &ClaimedEvent, failure: &Failure) -> Result<Consequence> {
+    /// Decides whether the event waits, is retried or becomes a dead letter.
+    async fn next_state(&self, event: &ClaimedEvent, failure: &Failure) -> Result<NextState> {
         let (source, now_ms) = (self.sources.get(&event.source), self.clock.now_ms());
         if let Some(source) = source
             && failure.reason == Reason::WaitingForRow
         {
-            // Time in a backlog or in the dead letter does not count as waiting.
+            // Time in a backlog or as a dead letter does not count as waiting.
             let since = if event.waited_for == Some(Reason::WaitingForRow) {
                 self.claims
                     .store
@@ -91,28 +85,27 @@ impl Worker {
         Ok(retry_or_give_up(event, failure, retry, now_ms))
     }
 
-    /// Says what an attempt that failed leaves behind.
-    fn failing(
+    /// Builds the transaction that records a failed attempt.
+    fn failure_record(
         &self,
         event: &ClaimedEvent,
-        taken: &Mutex<Leases>,
-        failed: &Failed<'_>,
-        consequence: Consequence,
+        leases: &Mutex<Leases>,
+        failure: &Failure,
+        took: Duration,
+        next_state: NextState,
     ) -> RecordFailure {
-        let (failure, now_ms) = (failed.failure, self.clock.now_ms());
+        let now_ms = self.clock.now_ms();
         let source = self.sources.get(&event.source);
-        let Consequence {
+        let NextState {
             status,
             reason,
             next_attempt_in,
-            gives_attempt_back,
-        } = consequence;
+            refunds_attempt,
+        } = next_state;
         let waits_again = reason == Reason::WaitingForRow && event.waited_for == Some(reason);
         let message = storable(&event.private.left_out_of(&failure.message));
-        let (reason, ms) = (Some(reason), |span: Duration| {
-            i64::try_from(span.as_millis()).unwrap_or(i64::MAX)
-        });
-        let duration = failed.took;
+        let reason = Some(reason);
+        let ms = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
         let settlement = Settlement {
             seq: event.seq,
             token: event.token.clone(),
@@ -120,9 +113,9 @@ impl Worker {
             reason,
             message: Some(message.clone()),
             next_attempt_at: None,
-            attempts: event.attempt - i64::from(gives_attempt_back),
+            attempts: event.attempt - i64::from(refunds_attempt),
         };
-        let waits = source.zip(held(taken).waited_for(event.seq));
+        let waits = source.zip(held(leases).waited_for(event.seq));
         RecordFailure {
             answer: waits.map(|(source, at)| delivery_answer(source, &settlement, at)),
             settlement,
@@ -130,8 +123,8 @@ impl Worker {
             attempt: (!waits_again).then(|| Attempt {
                 seq: event.seq,
                 attempt: event.attempt,
-                started_at: now_ms.saturating_sub(ms(duration)),
-                duration_us: i64::try_from(duration.as_micros()).unwrap_or(i64::MAX),
+                started_at: now_ms.saturating_sub(ms(took)),
+                duration_us: i64::try_from(took.as_micros()).unwrap_or(i64::MAX),
                 status,
                 reason,
                 message: Some(message.clone()),
@@ -140,18 +133,18 @@ impl Worker {
             entity: event.entity(),
             version: event.position.version,
             has_followers: source.is_some_and(|source| source.ordering.contiguous),
-            left: held(taken).left_after(|seq| seq == event.seq),
+            left: held(leases).left_after(|seq| seq == event.seq),
             lease_ms: self.claims.lease_ms(),
         }
     }
 }
 
-/// Lets an event wait that needs a row which does not exist. Each pause is about as long as all before it: 1 s, 2 s, 4 s.
-fn wait_for_row(waited: Duration, limit: Duration) -> Consequence {
+/// Reschedules an event that needs a missing row, until `limit`. The pauses roughly double: 1 s, 2 s, 4 s.
+fn wait_for_row(waited: Duration, limit: Duration) -> NextState {
     const FIRST_PAUSE: Duration = Duration::from_secs(1);
     const LONGEST_PAUSE: Duration = Duration::from_secs(60);
     if waited < limit {
-        Consequence {
+        NextState {
             status: Status::Received,
             reason: Reason::WaitingForRow,
             next_attempt_in: Some(
@@ -159,14 +152,14 @@ fn wait_for_row(waited: Duration, limit: Duration) -> Consequence {
                     .min(LONGEST_PAUSE)
                     .min(limit - waited),
             ),
-            gives_attempt_back: true,
+            refunds_attempt: true,
         }
     } else {
-        Consequence {
+        NextState {
             status: Status::DeadLetter,
             reason: Reason::Constraint,
             next_attempt_in: None,
-            gives_attempt_back: false,
+            refunds_attempt: false,
         }
     }
 }
@@ -176,32 +169,33 @@ fn retry_or_give_up(
     failure: &Failure,
     retry: Retry,
     now_ms: i64,
-) -> Consequence {
+) -> NextState {
     let age_ms = u64::try_from(now_ms.saturating_sub(event.received_at)).unwrap_or(0);
-    // It did nothing wrong: deliveries were waiting. Only one that never finds a quiet moment uses up its attempts.
-    if failure.reason == Reason::Preempted && Duration::from_millis(age_ms) < GIVES_WAY_FREELY {
-        return Consequence {
+    // Preemption is not the event's fault. It only costs attempts if it keeps happening.
+    if failure.reason == Reason::Preempted && Duration::from_millis(age_ms) < PREEMPTION_GRACE {
+        return NextState {
             status: Status::Received,
             reason: failure.reason,
             next_attempt_in: Some(retry.delay(1, fastrand::f64())),
-            gives_attempt_back: true,
+            refunds_attempt: true,
         };
     }
     let attempt = u32::try_from(event.attempt).unwrap_or(u32::MAX);
     let next_attempt_in = if failure.is_permanent {
         None
     } else {
-        let after = retry.after(attempt, fastrand::f64());
-        after.map(|after| failure.retry_after.unwrap_or(after))
+        retry
+            .after(attempt, fastrand::f64())
+            .map(|after| failure.retry_after.unwrap_or(after))
     };
     let status = match next_attempt_in {
         Some(_) => Status::Failed,
         None => Status::DeadLetter,
     };
-    Consequence {
+    NextState {
         status,
         reason: failure.reason,
         next_attempt_in,
-        gives_attempt_back: false,
+        refunds_attempt: false,
     }
 }

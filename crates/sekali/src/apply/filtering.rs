@@ -1,7 +1,7 @@
-//! Prepares the events of sources with jq filters on threads of their own, so that a slow filter holds up no other source.
+//! Prepares events that have jq filters on separate threads, so that a slow filter delays no other source.
 //!
-//! If filters are slow, the worker leaves its claim to a task and takes the next one. The slow source gets one event at a time
-//! until a run is quick again, which bounds the number of such tasks.
+//! If filters are slow, the worker moves its claim to a background task and takes the next one. The slow source gets
+//! one event at a time until a run is fast again, which bounds the number of such tasks.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -21,14 +21,14 @@ use crate::sources::source::Sources;
 /// How long a worker waits for filters.
 const SLOW_AFTER: Duration = Duration::from_millis(250);
 
-/// A worker's turn at the events of one claim.
+/// Ties a claim to the worker that runs it.
 pub(super) struct WorkerTurn {
     pub(super) holding: SlotGuard,
-    /// Notified if the worker should not wait for the end.
+    /// Notified to make the worker move the claim to a background task.
     pub(super) is_slow: Arc<Notify>,
 }
 
-/// Events after their preparation.
+/// The result of preparing some events.
 #[derive(Default)]
 pub(super) struct PreparedEvents {
     pub(super) usable: Vec<Prepared>,
@@ -37,7 +37,7 @@ pub(super) struct PreparedEvents {
 }
 
 impl PreparedEvents {
-    /// Prepares events until `budget` is used up. The others stay claimed, and are given back in the end.
+    /// Prepares events until `budget` is used up. The rest stay leased and are released when the claim ends.
     pub(super) fn of(sources: &Sources, events: Vec<ClaimedEvent>, budget: Duration) -> Self {
         let (mut planned, began) = (Self::default(), Instant::now());
         for event in events {
@@ -56,7 +56,7 @@ impl PreparedEvents {
 
 /// The preparations that are running.
 pub(super) struct Filtering<'w> {
-    shares: &'w FairScheduler,
+    scheduler: &'w FairScheduler,
     sources: HashSet<String>,
     running: JoinSet<(String, PreparedEvents)>,
 }
@@ -67,10 +67,8 @@ impl<'w> Filtering<'w> {
         worker: &'w Worker,
         events: Vec<ClaimedEvent>,
     ) -> (Vec<ClaimedEvent>, Self) {
-        let (mut plain, mut filtered) = (
-            Vec::with_capacity(events.len()),
-            HashMap::<String, Vec<ClaimedEvent>>::new(),
-        );
+        let mut unfiltered = Vec::with_capacity(events.len());
+        let mut filtered = HashMap::<String, Vec<ClaimedEvent>>::new();
         for event in events {
             if worker
                 .sources
@@ -82,21 +80,21 @@ impl<'w> Filtering<'w> {
                     .or_default()
                     .push(event);
             } else {
-                plain.push(event);
+                unfiltered.push(event);
             }
         }
         let mut filtering = Self {
-            shares: &worker.claims.scheduler,
+            scheduler: &worker.claims.scheduler,
             sources: filtered.keys().cloned().collect(),
             running: JoinSet::new(),
         };
         for (source, events) in filtered {
-            let (sources, budget) = (worker.sources.clone(), filtering.shares.longest());
+            let (sources, budget) = (worker.sources.clone(), filtering.scheduler.longest());
             filtering
                 .running
                 .spawn_blocking(move || (source, PreparedEvents::of(&sources, events, budget)));
         }
-        (plain, filtering)
+        (unfiltered, filtering)
     }
 
     /// Waits for the next source whose events are prepared.
@@ -106,7 +104,7 @@ impl<'w> Filtering<'w> {
             Err(_) => {
                 if let Some(turn) = turn {
                     for source in &self.sources {
-                        self.shares.rest(source, Duration::ZERO);
+                        self.scheduler.rest(source, Duration::ZERO);
                     }
                     turn.holding.keep(|source| self.sources.contains(source));
                     turn.is_slow.notify_one();
@@ -116,11 +114,11 @@ impl<'w> Filtering<'w> {
         };
         let (source, planned) = match joined? {
             Ok(done) => done,
-            // The lease then runs out, and the attempt counts. Given back, the event would be tried for ever.
+            // After the panic the lease expires and the attempt counts. A released event would be retried forever.
             Err(error) => std::panic::resume_unwind(error.try_into_panic().ok()?),
         };
         if planned.took < SLOW_AFTER {
-            self.shares.recover(&source);
+            self.scheduler.recover(&source);
         }
         self.sources.remove(&source);
         Some(planned)

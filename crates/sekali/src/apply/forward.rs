@@ -1,4 +1,4 @@
-//! The part of an event's work that another application does, before any transaction is opened.
+//! Forwards events to their source's application, before the apply transaction begins.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use futures_util::{StreamExt as _, stream};
 
 use super::Worker;
-use super::fail::Failed;
 use super::prepare::Prepared;
 use crate::db::Transaction as _;
 use crate::model::error::Failure;
@@ -16,43 +15,50 @@ use crate::model::event::ClaimedEvent;
 use crate::sources::forward::judge;
 use crate::store::{KeepAnswers, Leases};
 
-/// How many applications are waited for at once.
-pub(super) const CALLS_AT_ONCE: u32 = 8;
+/// The maximum number of concurrent forwards per claim.
+pub(super) const MAX_CONCURRENT_FORWARDS: u32 = 8;
 
 impl Worker {
-    /// Has applications do their part, and returns the events that were answered. Where they take much longer than they lately
-    /// did, no further call is begun, and what is left of the events waits for its turn.
+    /// Forwards events and returns those that got a final answer.
+    ///
+    /// If the calls take much longer than recent ones, no more are started. The remaining events wait for a later
+    /// claim.
     pub(super) async fn forward_all(
         &self,
         events: Vec<Prepared>,
-        taken: &Mutex<Leases>,
+        leases: &Mutex<Leases>,
     ) -> Vec<Prepared> {
-        let (began, shares) = (Instant::now(), &self.claims.scheduler);
-        let sources: Vec<Arc<str>> = events.iter().map(|of| of.source.id.clone()).collect();
-        let is_time = |_: &Prepared| ready(began.elapsed() < shares.longest());
+        let (began, scheduler) = (Instant::now(), &self.claims.scheduler);
+        let sources: Vec<Arc<str>> = events
+            .iter()
+            .map(|prepared| prepared.source.id.clone())
+            .collect();
+        let has_time = |_: &Prepared| ready(began.elapsed() < scheduler.longest());
         let calls = stream::iter(events)
-            .take_while(is_time)
+            .take_while(has_time)
             .map(|prepared| self.forward(prepared));
-        let called: Vec<_> = calls.buffered(CALLS_AT_ONCE as usize).collect().await;
-        let sources = sources[..called.len()].iter().map(|id| &**id);
-        shares.took(sources.clone(), began.elapsed());
-        shares.was_at(sources, began.elapsed());
-        let mut answered = Vec::with_capacity(called.len());
-        for called in called {
-            match called {
+        let results: Vec<_> = calls
+            .buffered(MAX_CONCURRENT_FORWARDS as usize)
+            .collect()
+            .await;
+        let sources = sources[..results.len()].iter().map(|id| &**id);
+        scheduler.took(sources.clone(), began.elapsed());
+        scheduler.was_at(sources, began.elapsed());
+        let mut answered = Vec::with_capacity(results.len());
+        for result in results {
+            match result {
                 Ok(prepared) => answered.push(prepared),
                 Err((event, failure)) => {
-                    let (failure, took) = (&failure, began.elapsed());
-                    self.fail(&event, taken, Failed { failure, took }).await;
+                    self.fail(&event, leases, &failure, began.elapsed()).await;
                 }
             }
         }
-        self.keep_successes(&answered).await;
+        self.store_successes(&answered).await;
         answered
     }
 
-    /// Stores each new 2xx of an event that has effects. Whatever becomes of those, the application is not asked again.
-    async fn keep_successes(&self, events: &[Prepared]) {
+    /// Stores each new 2xx of an event that has effects, so that the application is not called again if they fail.
+    async fn store_successes(&self, events: &[Prepared]) {
         let answers: BTreeMap<_, _> = events
             .iter()
             .filter(|prepared| !prepared.plans.is_empty() && prepared.event.stored_answer.is_none())
@@ -91,7 +97,7 @@ impl Worker {
             &self.forwarder,
         ) {
             (Ok(call), Some(forwarder)) => forwarder.call(call).await,
-            (Ok(_), None) => Err("this process forwards nothing".to_owned()),
+            (Ok(_), None) => Err("forwarding is not enabled in this process".to_owned()),
             (Err(problem), _) => Err(problem),
         };
         match judge(answer, &forward.final_answers, self.clock.now_ms()) {
@@ -101,10 +107,10 @@ impl Worker {
                 Ok(prepared)
             }
             Err(failure) => {
-                // Not all of them at the same moment.
-                let spread = |wait: Duration| wait.mul_f64(1.0 + fastrand::f64() / 10.0);
+                // Jitter keeps the retries from arriving together.
+                let add_jitter = |wait: Duration| wait.mul_f64(1.0 + fastrand::f64() / 10.0);
                 let failure = Failure {
-                    retry_after: failure.retry_after.map(spread),
+                    retry_after: failure.retry_after.map(add_jitter),
                     ..failure
                 };
                 Err((prepared.event, failure))

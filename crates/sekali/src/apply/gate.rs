@@ -1,4 +1,4 @@
-//! The gate: whether an event may be applied now, under the lock of its entity's row.
+//! The gate decides whether an event may be applied now. It runs while the entity's row is locked.
 
 use crate::db::Conn;
 use crate::model::error::Result;
@@ -10,45 +10,46 @@ use crate::store::{
     EntityState, find_event, is_any_waiting, missing_versions, number_of, waiting_since,
 };
 
+use super::batch::LockedEntity;
 use super::prepare::Prepared;
-use super::tie::Placed;
+use super::tie::PositionedEvent;
 
-/// What the gate says about an event.
+/// The gate's decision about an event.
 pub(super) enum Gate {
-    /// It may be applied, standing so to its entity.
+    /// The event may be applied.
     Open(Verdict),
-    /// It waits until then for the versions before it.
+    /// The event waits for earlier versions until this time.
     WaitsUntil(i64),
 }
 
-/// How an event stands, and what is remarkable about it.
+/// The result of comparing an event with its entity, and any anomalies found.
 #[derive(Clone, Copy)]
 pub(super) struct Verdict {
     pub(super) standing: Standing,
     pub(super) has_version_conflict: bool,
     pub(super) is_version_regressed: bool,
     pub(super) gap_timed_out: bool,
-    /// What decided the standing, where the entity's last event has the same place.
+    /// The tie-breaker that was used, if the entity's last event has the same version, time and rank.
     pub(super) tie: Option<TieRule>,
 }
 
-/// Compares an event with its entity; whether another one claims its version was looked up before.
+/// Compares an event with its entity. The caller looks up `has_version_conflict`.
 pub(super) async fn gate(
     conn: &mut Conn<'_>,
     prepared: &Prepared,
-    entity: Option<(&EntityKey, &EntityState)>,
+    entity: Option<&LockedEntity<'_, '_>>,
     has_version_conflict: bool,
     now_ms: i64,
 ) -> Result<Gate> {
     let mut verdict = Verdict::NEWER;
-    let Some((key, state)) = entity else {
+    let Some(LockedEntity { key, state }) = entity else {
         return Ok(Gate::Open(verdict));
     };
     let event = &prepared.event;
-    (verdict.standing, verdict.tie) = Placed::of(prepared, key)
-        .stand(conn, state.position.as_ref())
+    (verdict.standing, verdict.tie) = PositionedEvent::of(prepared, key)
+        .compare(conn, state.position.as_ref())
         .await?;
-    if let Some(standing) = against_untimed(conn, prepared, key, state).await? {
+    if let Some(standing) = compare_with_untimed(conn, prepared, key, state).await? {
         verdict.standing = standing;
     }
     verdict.is_version_regressed = state
@@ -66,10 +67,11 @@ pub(super) async fn gate(
     Ok(Gate::Open(verdict))
 }
 
-/// Decides the standing if the entity's last event has no time, and so its position is only a guess.
+/// Overrides the comparison if the entity's last event has no time, because its position is then only a guess.
 ///
-/// An update that happened before such a deletion arrived was overtaken by it, and must not bring the row back. A restore does.
-async fn against_untimed(
+/// An update that happened before an untimed deletion arrived is stale and must not bring the row back. A restore does
+/// bring it back.
+async fn compare_with_untimed(
     conn: &mut Conn<'_>,
     prepared: &Prepared,
     key: &EntityKey,
@@ -77,20 +79,20 @@ async fn against_untimed(
 ) -> Result<Option<Standing>> {
     let Prepared {
         event,
-        reading,
+        remapped,
         source,
         ..
     } = prepared;
-    if (state.is_deleted || reading.restores)
+    if (state.is_deleted || remapped.restores)
         && source.mapping.rules.have_untimed()
-        && !reading.is_untimed
+        && !remapped.is_untimed
         && let (Some(position), Some(at)) = (&state.position, event.position.occurred_at)
         && let Some(seq) = number_of(conn, key, &position.event_id).await?
         && let Some(last) = find_event(conn, seq).await?
         && !last.position.is_placed()
         && at / 1_000_000 <= last.received_at
     {
-        let is_restored = reading.restores && event.seq > seq;
+        let is_restored = remapped.restores && event.seq > seq;
         return Ok(Some(if is_restored {
             Standing::Newer
         } else {
@@ -100,18 +102,18 @@ async fn against_untimed(
     Ok(None)
 }
 
-/// What an event's turn depends on, where the source's versions follow each other.
+/// Whether earlier versions are missing, for a source with contiguous versions.
 enum Gap {
-    /// Every version before it was passed.
+    /// No earlier version is missing.
     Closed,
-    /// It waits until then for the versions before it.
+    /// The event waits for earlier versions until this time.
     WaitsUntil(i64),
-    /// The versions before it never arrived in time.
+    /// The earlier versions did not arrive in time.
     TimedOut,
 }
 
-/// After how long an event whose wait is over asks again whether those before it are done.
-const GIVES_WAY_MS: i64 = 1000;
+/// How often an event whose gap timed out checks whether lower waiting versions are done.
+const RECHECK_MS: i64 = 1000;
 
 async fn gap(
     conn: &mut Conn<'_>,
@@ -124,21 +126,21 @@ async fn gap(
     let (Some(wait_ms), Some(version)) = (gap_wait_ms(ordering), event.position.version) else {
         return Ok(Gap::Closed);
     };
-    let stands_at = state
+    let current_version = state
         .position
         .as_ref()
         .and_then(|position| position.version);
-    let expected = match (stands_at, ordering.first_version) {
+    let expected = match (current_version, ordering.first_version) {
         (Some(version), _) => Some(version.saturating_add(1)),
         (None, first) => first,
     };
-    // Without a base nobody knows what the entity starts with: the lowest that came before the wait was over is it.
+    // If the first version is unknown, the entity starts with the lowest one that arrives before the timeout.
     if let Some(expected) = expected
         && (version <= expected || missing_versions(conn, key, expected, version).await? == 0)
     {
         return Ok(Gap::Closed);
     }
-    // The gap is known since the first version behind it came, so that the wait ends for all of them together.
+    // The timeout starts when the first version after the gap arrives, so that it ends for all of them together.
     let until = waiting_since(conn, key, version)
         .await?
         .unwrap_or(event.received_at)
@@ -146,9 +148,9 @@ async fn gap(
     if now_ms < until {
         return Ok(Gap::WaitsUntil(until));
     }
-    // Those behind a gap go in their order, too: the lower one wakes this one.
+    // Events after a gap are still applied in order. The lower version wakes this one.
     if is_any_waiting(conn, key, expected.unwrap_or(0), version).await? {
-        return Ok(Gap::WaitsUntil(now_ms.saturating_add(GIVES_WAY_MS)));
+        return Ok(Gap::WaitsUntil(now_ms.saturating_add(RECHECK_MS)));
     }
     Ok(Gap::TimedOut)
 }
@@ -162,14 +164,18 @@ impl Verdict {
         tie: None,
     };
 
-    /// Returns the code that stands beside the event's status: what is remarkable, or why it is stale.
+    /// Returns the reason to store with the event's status: an anomaly, or else why the event is stale.
     pub(super) fn reason(&self) -> Option<Reason> {
-        match self.standing {
-            _ if self.has_version_conflict => Some(Reason::VersionConflict),
-            _ if self.is_version_regressed => Some(Reason::VersionRegressed),
-            _ if self.gap_timed_out => Some(Reason::GapTimedOut),
-            Standing::Stale(reason) => Some(reason),
-            Standing::Newer => None,
+        if self.has_version_conflict {
+            Some(Reason::VersionConflict)
+        } else if self.is_version_regressed {
+            Some(Reason::VersionRegressed)
+        } else if self.gap_timed_out {
+            Some(Reason::GapTimedOut)
+        } else if let Standing::Stale(reason) = self.standing {
+            Some(reason)
+        } else {
+            None
         }
     }
 }

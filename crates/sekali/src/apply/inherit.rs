@@ -1,7 +1,7 @@
-//! Lets an entity that a preset split off or renamed start where its events left the former one.
+//! Carries the state of an entity over when a preset revision renames it or splits it off from another.
 //!
-//! It cannot simply take the former entity's position. An issue goes on after its comments became entities, and each of its
-//! updates would then make an overtaken comment stale.
+//! Copying the former entity's position is not enough. For example, an issue still gets updates after its comments have
+//! become entities. Each update would make a late comment stale.
 
 use super::prepare::{Prepared, prepare_stored};
 use crate::db::Conn;
@@ -11,7 +11,7 @@ use crate::model::order::{EqualVersion, Position, Standing, stand};
 use crate::model::reason::Status;
 use crate::store::{EntityState, history, number_of, read_entity};
 
-/// Brings what is stored about an entity up to the source's revision, before an event is compared with it.
+/// Upgrades an entity's stored state to the source's revision, before an event is compared with it.
 pub(super) async fn inherit(
     conn: &mut Conn<'_>,
     prepared: &Prepared,
@@ -19,7 +19,7 @@ pub(super) async fn inherit(
     state: &mut EntityState,
 ) -> Result<()> {
     if state.position.is_none() && !state.was_reset {
-        for former in &prepared.reading.former_entities {
+        for former in &prepared.remapped.former_entities {
             if let Some(found) = last_under(conn, prepared, key, former).await?
                 && found
                     .position
@@ -36,14 +36,14 @@ pub(super) async fn inherit(
     if let Some(position) = state
         .position
         .as_mut()
-        .filter(|_| prepared.reading.drops_version)
+        .filter(|_| prepared.remapped.drops_version)
     {
         position.version = None;
     }
     Ok(())
 }
 
-/// Finds the newest event about `key` that was applied under `former`, as far as it matters to this event.
+/// Finds the newest event about `key` that was applied under `former`. Older events than `prepared` may be skipped.
 async fn last_under(
     conn: &mut Conn<'_>,
     prepared: &Prepared,
@@ -56,7 +56,8 @@ async fn last_under(
     };
     let seq = number_of(conn, former, &last.event_id).await?;
     let last_is_about = is_about(conn, prepared, key, seq).await?;
-    // An event that is gone may have been about it. Its position is harmless, but a state could close the entity for good.
+    // A pruned event may or may not have been about `key`. Its position is harmless, but its state could close the
+    // entity permanently.
     if last_is_about.is_none() && former.entity_id != key.entity_id {
         state.stands_in = None;
     }
@@ -81,7 +82,7 @@ async fn last_under(
     }))
 }
 
-/// Returns whether a stored event would belong to `key` today, if its body is still there.
+/// Returns whether a stored event would belong to `key` today, or `None` if its body is gone.
 async fn is_about(
     conn: &mut Conn<'_>,
     prepared: &Prepared,
@@ -90,12 +91,12 @@ async fn is_about(
 ) -> Result<Option<bool>> {
     let Some(seq) = seq else { return Ok(None) };
     let stored = prepare_stored(conn, &prepared.source, seq, |_| false).await?;
-    Ok(stored.map(|stored| stored.reading.new_entity.as_ref() == Some(key)))
+    Ok(stored.map(|stored| stored.remapped.new_entity.as_ref() == Some(key)))
 }
 
 /// Returns whether a stored event was followed by a newer one under the entity that it would have today.
 pub(super) async fn is_superseded(conn: &mut Conn<'_>, stored: &Prepared) -> Result<bool> {
-    let Some(entity) = &stored.reading.new_entity else {
+    let Some(entity) = &stored.remapped.new_entity else {
         return Ok(false);
     };
     let last = read_entity(conn, entity).await?.position;

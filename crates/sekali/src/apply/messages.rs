@@ -1,4 +1,4 @@
-//! What the events of a transaction are handed on as.
+//! Turns the message effects of events into outbox rows.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -10,25 +10,25 @@ use crate::model::event::EntityKey;
 use crate::sources::effect::PlannedMessage;
 use crate::store::NewMessage;
 
-/// A message that an event becomes.
+/// A message that is not yet in the outbox.
 pub(super) struct PendingMessage<'e> {
     pub(super) prepared: &'e Prepared,
     pub(super) effect: &'e str,
     pub(super) to: &'e Arc<str>,
     pub(super) planned: &'e PlannedMessage,
-    /// Whether the event's entity stands above it.
+    /// Whether a newer event of the entity was already applied.
     pub(super) is_stale: bool,
 }
 
 impl<'e> PendingMessage<'e> {
-    /// Says why it can never be sent, and which one.
+    /// Returns a description for the log if the message could not be built.
     pub(super) fn problem(&self) -> Option<String> {
         let problem = self.planned.problem.as_ref()?;
         let event_id = &self.prepared.event.position.event_id;
         Some(format!("{} of event {event_id}: {problem}", self.effect))
     }
 
-    /// Makes the message as it is written; some destinations get those about one entity in their order.
+    /// Builds the outbox row. Messages for the destinations in `in_order` get a key that orders them per entity.
     pub(super) fn message(&self, in_order: &HashSet<Arc<str>>) -> NewMessage<'e> {
         let (event, planned) = (&self.prepared.event, self.planned);
         let entity = event.entity().filter(|_| in_order.contains(self.to));
@@ -47,7 +47,7 @@ impl<'e> PendingMessage<'e> {
     }
 }
 
-/// Makes a number of a destination and an entity. Two that share one wait for each other, which does no harm.
+/// Hashes a destination and an entity. A collision is harmless: the messages of two entities wait for each other.
 fn order_key(to: &str, entity: &EntityKey) -> i64 {
     let mut hasher = Sha256::new();
     let parts = [

@@ -1,4 +1,4 @@
-//! Finds mapped columns that no event fills. An optional column with a mistyped place fails in no other way.
+//! Finds mapped columns that no event fills. Nothing else reveals a mistyped path in an optional column.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use crate::sources::effect::{EffectAction, EffectKind, Plan};
 use crate::sources::source::{Source, Sources};
 use crate::store::read_event;
 
-/// How many events an effect needs before its columns are judged.
+/// How many events an effect needs before its columns are checked.
 const MIN_EVENTS: usize = 100;
-/// How many of a source's newest events are looked at.
+/// How many of a source's newest events are checked.
 const MAX_EVENTS: i64 = 1000;
 /// How many events one transaction reads.
 const CHUNK: usize = 20;
@@ -47,7 +47,7 @@ pub async fn null_columns(store: &Store, sources: &Sources) -> Result<Vec<Warnin
     Ok(warnings)
 }
 
-/// What one effect wrote.
+/// Tracks which columns one effect filled.
 #[derive(Default)]
 struct NullCount {
     events: usize,

@@ -1,4 +1,4 @@
-//! What can be done for an event away from the database: its payload is checked and its effects are planned.
+//! Checks an event's payload and plans its effects, before the apply transaction begins.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,10 +23,10 @@ use crate::store::find_event;
 /// The index of each effect in the source, and its plan or why there is none.
 type Plans = Vec<(usize, Result<Plan, Failure>)>;
 
-/// Chooses the effects that are planned, so that no filter runs in vain.
+/// Selects the effects to plan, so that no filter runs needlessly.
 type WantedEffects = fn(&Effect) -> bool;
 
-/// How often a filter may run out of time. The machine may be busy, but each attempt takes all of that time again.
+/// How often a filter may time out. A busy machine deserves a retry, but each one can take the full timeout.
 const FILTER_ATTEMPTS: i64 = 3;
 
 /// An event with its source and the plans of the effects that match it.
@@ -34,18 +34,18 @@ pub(super) struct Prepared {
     pub(super) event: ClaimedEvent,
     pub(super) source: Arc<Source>,
     pub(super) plans: Plans,
-    pub(super) reading: RemappedEvent,
-    /// What an application gets that does a part of the work.
+    pub(super) remapped: RemappedEvent,
+    /// The headers and body, if a forward or a handler needs them.
     pub(super) payload: Option<(HeaderMap, Bytes)>,
-    /// How long its body is.
+    /// The body's length in bytes.
     pub(super) len: usize,
-    /// What it answered.
+    /// The answer of the application or route.
     pub(super) answer: Option<StoredAnswer>,
-    /// How long that took.
+    /// How long the forward took.
     pub(super) took: Duration,
 }
 
-/// Prepares a claimed event; the error carries the event back with the reason why it is given up.
+/// Prepares a claimed event. The error returns the event along with its failure.
 pub(super) fn prepare(
     sources: &Sources,
     event: ClaimedEvent,
@@ -79,7 +79,7 @@ pub(super) async fn prepare_stored(
             (event.entity_type, event.entity_id) = (entity.entity_type, entity.entity_id);
         }
         let mut prepared = prepare_for(Some(source), event, true, is_wanted).ok()?;
-        prepared.reading.new_entity = new_entity;
+        prepared.remapped.new_entity = new_entity;
         Some(prepared)
     }))
 }
@@ -90,64 +90,64 @@ fn prepare_for(
     is_answered: bool,
     is_wanted: WantedEffects,
 ) -> Result<Prepared, Box<(ClaimedEvent, Failure)>> {
-    let give_up = |event, reason: Reason| {
+    let fail = |event, reason: Reason| {
         let message = reason.sentence().to_owned();
         Err(Box::new((
             event,
             Failure {
                 reason,
                 message,
-                // Nothing can be concluded from what was not seen; what is never seen uses up its attempts.
+                // An unseen payload may become visible later. If it never does, the event runs out of attempts.
                 is_permanent: reason != Reason::PayloadUnseen,
                 retry_after: None,
             },
         )))
     };
     let Some(source) = source else {
-        return give_up(event, Reason::SourceRetired);
+        return fail(event, Reason::SourceRetired);
     };
     if source.entrance == Entrance::Route && !is_answered {
-        // The client's next try takes it up again.
-        return give_up(event, Reason::RouteFailed);
+        // Only the route can process it, when the client retries.
+        return fail(event, Reason::RouteFailed);
     }
     let Some(body) = event.body.take() else {
-        return give_up(event, Reason::PayloadUnseen);
+        return fail(event, Reason::PayloadUnseen);
     };
     if Sha256::digest(&body)[..] != event.payload_hash[..] {
-        return give_up(event, Reason::PayloadDamaged);
+        return fail(event, Reason::PayloadDamaged);
     }
     if event.was_taken_over && event.attempt > i64::from(source.retry.max_attempts) {
-        return give_up(event, Reason::AttemptsExhausted);
+        return fail(event, Reason::AttemptsExhausted);
     }
-    let (kept, body) = (headers::read(&event.headers), Bytes::from(body));
+    let (headers, body) = (headers::read(&event.headers), Bytes::from(body));
     let len = body.len();
     event.private = Private::of(&body, &source.private);
-    let (mut plans, reading) = plans(source, &mut event, &kept, &body, is_wanted);
-    if let Some((_, Err(mut failure))) = plans.pop_if(|(_, plan)| is_unfinished(plan)) {
+    let (mut plans, remapped) = plans(source, &mut event, &headers, &body, is_wanted);
+    if let Some((_, Err(mut failure))) = plans.pop_if(|(_, plan)| is_temporary_failure(plan)) {
         failure.is_permanent = event.attempt >= FILTER_ATTEMPTS;
         return Err(Box::new((event, failure)));
     }
     for (_, plan) in &mut plans {
-        hide(plan, &event.private);
+        redact(plan, &event.private);
     }
     Ok(Prepared {
-        payload: source.passes_payload().then_some((kept, body)),
+        payload: source.passes_payload().then_some((headers, body)),
         len,
         answer: None,
         took: Duration::ZERO,
         source: source.clone(),
         plans,
-        reading,
+        remapped,
         event,
     })
 }
 
-fn is_unfinished(plan: &Result<Plan, Failure>) -> bool {
+fn is_temporary_failure(plan: &Result<Plan, Failure>) -> bool {
     plan.as_ref().is_err_and(|failure| !failure.is_permanent)
 }
 
-/// Leaves private values out of what is wrong with a plan: it may quote the payload.
-fn hide(plan: &mut Result<Plan, Failure>, private: &Private) {
+/// Redacts a plan's error message, which may quote the payload.
+fn redact(plan: &mut Result<Plan, Failure>, private: &Private) {
     let problem = match plan {
         Err(failure) => Some(&mut failure.message),
         Ok(Plan::Message(planned)) => planned.problem.as_mut(),
@@ -158,20 +158,20 @@ fn hide(plan: &mut Result<Plan, Failure>, private: &Private) {
     }
 }
 
-/// Plans what the effects that an event has would do, by their places in the source.
+/// Plans the effects that match an event. Stops after the first temporary failure.
 pub(super) fn plans(
     source: &Source,
     event: &mut ClaimedEvent,
-    kept: &HeaderMap,
+    headers: &HeaderMap,
     body: &Bytes,
     is_wanted: WantedEffects,
 ) -> (Plans, RemappedEvent) {
-    source.mapping.look(kept, body, |lookup| {
-        let mut reading = source.mapping.read_stored(event, &lookup);
-        reading.is_untimed &= source
+    source.mapping.look(headers, body, |lookup| {
+        let mut remapped = source.mapping.read_stored(event, &lookup);
+        remapped.is_untimed &= source
             .effects_for(&event.event_type)
             .any(|effect| effect.order() == EffectOrder::LatestWins);
-        if reading.is_untimed {
+        if remapped.is_untimed {
             // For `event:occurred_at`, and for an entity that has no event yet.
             event.position.occurred_at = Some(event.received_at.saturating_mul(1_000_000));
         }
@@ -188,12 +188,12 @@ pub(super) fn plans(
         };
         let mut plans = Plans::new();
         for (index, plan) in matching.filter_map(plan) {
-            let is_last = is_unfinished(&plan);
+            let is_last = is_temporary_failure(&plan);
             plans.push((index, plan));
             if is_last {
                 break;
             }
         }
-        (plans, reading)
+        (plans, remapped)
     })
 }

@@ -1,7 +1,7 @@
-//! Rebuilding: a table that effects keep is built anew from the stored events, while the old one goes on being kept.
+//! Rebuilds a table from stored events, while workers continue to update the original.
 //!
-//! Each entity is locked, its events are merged from the newest backwards ([`merge`]), and its row is written once. An entity that
-//! changes meanwhile is met by the next pass, which only looks at what moved since.
+//! Each entity is locked, its events are merged from the newest backwards ([`merge`]), and its row is written once. The
+//! next pass picks up only the entities that changed in the meantime.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,28 +20,28 @@ mod sort;
 
 use build::Build;
 
-/// How many entities are written in one transaction, so that nobody waits long for their locks.
-const ENTITIES: i64 = 50;
-/// How long the transactions of workers may take that began before a pass and end after it looked.
+/// The number of entities per transaction. It is small so that workers do not wait long for their locks.
+const ENTITIES_PER_TRANSACTION: i64 = 50;
+/// The overlap between passes. It covers apply transactions that began before a pass and committed after its read.
 const MARGIN_MS: i64 = 120_000;
 
-/// Builds a table anew.
+/// Rebuilds a table from stored events.
 #[derive(Clone)]
 pub struct Rebuild {
     store: Store,
     writers: Vec<Arc<SourceWriter>>,
-    /// Set if another table is filled, and takes from the old one what no event says.
+    /// Set when rebuilding into another table. Copies the values that no event provides from the old one.
     copy: Option<Arc<TableCopy>>,
     copied_rows: Arc<AtomicU64>,
     is_in_place: bool,
 }
 
-/// How one source's events are written.
+/// The writes that rebuild the table for one source.
 struct SourceWriter {
     source: Arc<Source>,
     /// The table as the effects name it.
     table: String,
-    /// By the index of their effect.
+    /// Keyed by the index of the effect.
     writes: BTreeMap<usize, EffectWrites>,
 }
 
@@ -51,14 +51,15 @@ struct EffectWrites {
     merged: Write,
 }
 
-/// What a pass came to.
+/// The result of a pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rebuilt {
-    /// How many entities were looked at.
+    /// How many entities were processed.
     pub entities: u64,
-    /// How many of them have events that lost their bodies, lack a value or match no effect any more, so that their rows may lack something.
+    /// How many of them may have incomplete rows, because an event has lost its body, lacks a value or no longer
+    /// matches an effect.
     pub incomplete: u64,
-    /// When it began, in milliseconds UTC: the next pass need not look further back.
+    /// When the pass began, in milliseconds UTC. Use it as `since_ms` of the next pass.
     pub began_ms: i64,
 }
 
@@ -74,11 +75,18 @@ impl Rebuild {
         if let Some(effect) = effects().find(is_unordered) {
             return Err(Error::config(
                 "table",
-                format!("{} depends on when events arrived", effect.name()),
+                format!(
+                    "{} depends on when events arrived, so its table cannot be rebuilt",
+                    effect.name()
+                ),
             ));
         }
         let is_in_place = into == table;
-        if !is_in_place && effects().filter_map(state_of).any(|other| other == table) {
+        if !is_in_place
+            && effects()
+                .filter_map(state_table)
+                .any(|other| other == table)
+        {
             let problem =
                 format!("{into} would lack the states that a state machine keeps in {table}");
             return Err(Error::config("into", problem));
@@ -98,7 +106,12 @@ impl Rebuild {
             store.write(Check::new("into".to_owned(), check)).await?;
         }
         let copy = match writes.into_iter().next() {
-            None => return Err(Error::config("table", format!("no effect keeps {table}"))),
+            None => {
+                return Err(Error::config(
+                    "table",
+                    format!("no upsert or delete effect writes to {table}"),
+                ));
+            }
             Some(_) if is_in_place => None,
             Some(write) => store
                 .read(CompareTables {
@@ -128,30 +141,36 @@ impl Rebuild {
         self.copied_rows.load(Ordering::Relaxed)
     }
 
-    /// Writes the rows of all entities that moved since then; `told` hears how many there were so far.
-    pub async fn pass(&self, since_ms: Option<i64>, mut told: impl FnMut(u64)) -> Result<Rebuilt> {
+    /// Writes the rows of the entities that changed after `since_ms`, or of all entities if it is `None`.
+    ///
+    /// `progress` is called with the number of entities so far.
+    pub async fn pass(
+        &self,
+        since_ms: Option<i64>,
+        mut progress: impl FnMut(u64),
+    ) -> Result<Rebuilt> {
         let (Some(copy), None) = (&self.copy, since_ms) else {
-            return self.write_entities(since_ms, true, &mut told).await;
+            return self.write_entities(since_ms, true, &mut progress).await;
         };
         self.store.write(CopyRows::Again(copy.clone())).await?;
-        // Events come before whole rows, because old values that they replace need not fit the new table.
+        // Write events before copying whole rows: the old values that they replace may not fit the new table.
         let first = self
-            .write_entities(None, !copy.has_counter(), &mut told)
+            .write_entities(None, !copy.has_counter(), &mut progress)
             .await?;
         let copied = self.store.write(CopyRows::Absent(copy.clone())).await?;
         self.copied_rows.store(copied, Ordering::Relaxed);
         if copied == 0 && !copy.has_counter() {
             return Ok(first);
         }
-        // Events may delete rows that were just copied, and new rows can have their numbers now.
-        self.write_entities(None, true, &mut told).await
+        // Events may delete rows that were just copied, and new rows can now get their generated ids.
+        self.write_entities(None, true, &mut progress).await
     }
 
     async fn write_entities(
         &self,
         since_ms: Option<i64>,
         adds_rows: bool,
-        told: &mut impl FnMut(u64),
+        progress: &mut impl FnMut(u64),
     ) -> Result<Rebuilt> {
         let mut all = Rebuilt {
             began_ms: self.store.read(Now).await?,
@@ -164,7 +183,7 @@ impl Rebuild {
                     source: writer.source.id.to_string(),
                     after,
                     since_ms: since_ms.map_or(0, |since| since.saturating_sub(MARGIN_MS)),
-                    limit: ENTITIES,
+                    limit: ENTITIES_PER_TRANSACTION,
                 };
                 let keys = self.store.read(next).await?;
                 if keys.is_empty() {
@@ -181,7 +200,7 @@ impl Rebuild {
                     .await?;
                 all.entities += built.entities;
                 all.incomplete += built.incomplete;
-                told(all.entities);
+                progress(all.entities);
                 after = built.last;
             }
         }
@@ -210,14 +229,14 @@ impl SourceWriter {
 }
 
 /// Returns the table in which a state machine keeps its states.
-fn state_of(effect: &Effect) -> Option<&str> {
+fn state_table(effect: &Effect) -> Option<&str> {
     match effect.act() {
         EffectAction::Step(transition) => transition.column.as_ref().map(|column| &*column.table),
         _ => None,
     }
 }
 
-/// Asks for the database's time.
+/// Reads the database's clock.
 struct Now;
 
 impl Transaction for Now {

@@ -1,8 +1,8 @@
-//! Replays: stored events that are applied again or handed on anew, on purpose and no faster than an operator wants.
+//! Runs replays: applies or delivers stored events again, at the rate that an operator chose.
 //!
-//! Every process that applies events looks for replays; the row of each has only one of them do a step. What is applied again
-//! waits in the inbox like everything else, so that order and guards count. What is handed on is planned here as if its event
-//! had just come, and does nothing to the user's tables.
+//! Every process that applies events looks for replays. A conditional update of the replay's row lets only one of them
+//! commit each batch. Events to apply are queued in the inbox, so ordering and guards still hold. Messages to deliver
+//! are planned here as if the event had just arrived, and do not touch the user's tables.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -21,44 +21,47 @@ use crate::store::{
     deliver_again, move_replay,
 };
 
-/// How long it rests where another process did the step.
+/// The pause after another process committed the batch first.
 const CONFLICT_BACKOFF: Duration = Duration::from_millis(100);
-/// How many events a step takes at most.
-const STEP_LEN: i64 = 200;
-/// After how long a step looks at no further event.
-const STEP_WITHIN: Duration = Duration::from_secs(1);
-/// How many replays go on beside each other; the others wait.
-const AT_ONCE: i64 = 16;
+/// The maximum number of events in a batch.
+const MAX_BATCH_LEN: i64 = 200;
+/// After this time a batch takes no more events.
+const BATCH_BUDGET: Duration = Duration::from_secs(1);
+/// The maximum number of replays that run at once. The others wait.
+const MAX_CONCURRENT_REPLAYS: i64 = 16;
 
 impl Worker {
-    /// Goes on with replays until it is told to stop.
+    /// Runs replays until the stop signal.
     pub(crate) async fn replay(self, due: Wake) {
         let mut stop = self.claims.stop.clone();
         while !*stop.borrow() {
-            let Some(rest) = self.go_on_with_replays().await else {
+            let Some(pause) = self.advance_replays().await else {
                 return;
             };
             tokio::select! {
-                            () = tokio::time::sleep(rest) => {}
+                            () = tokio::time::sleep(pause) => {}
             () = due.wait() => {}
                             _ = stop.changed() => {}
                         }
         }
     }
 
-    /// Does a step of each replay; returns after how long there is something to do again, `None` where it may not.
-    async fn go_on_with_replays(&self) -> Option<Duration> {
+    /// Runs one batch of each replay. Returns the time until the next is due, or `None` if the database role lacks
+    /// access.
+    async fn advance_replays(&self) -> Option<Duration> {
         let running = ListReplays {
             status: Some(ReplayStatus::Running),
-            limit: AT_ONCE,
+            limit: MAX_CONCURRENT_REPLAYS,
         };
         let replays = match self.claims.store.read(running).await {
             Ok(replays) => replays,
             Err(Error::Store { source, .. }) if source.kind() == DbErrorKind::Forbidden => {
                 let error = source.to_string();
                 tracing::warn!(
-                    target: "sekali::worker::replay", error,
-                    "this role may not replay events; grant it the right and start anew"
+                    target: "sekali::worker::replay",
+                    event = "replay.forbidden",
+                    error,
+                    "the database role may not replay events; grant it access to webhook_replays and restart"
                 );
                 return None;
             }
@@ -67,55 +70,61 @@ impl Worker {
                 return Some(self.claims.limits.poll);
             }
         };
-        let mut rest = Duration::MAX;
+        let mut pause = Duration::MAX;
         for replay in replays {
-            match self.replay_on(&replay).await {
-                Ok(wait) => rest = rest.min(wait),
+            match self.advance_replay(&replay).await {
+                Ok(wait) => pause = pause.min(wait),
                 Err(error) => {
                     let (id, error) = (&replay.id, chain(&error));
-                    tracing::warn!(target: "sekali::worker::replay", replay = id, error, "a replay could not go on");
+                    tracing::warn!(
+                        target: "sekali::worker::replay",
+                        event = "replay.failed",
+                        replay = id,
+                        error,
+                        "could not continue a replay"
+                    );
                 }
             }
         }
-        Some(rest)
+        Some(pause)
     }
 
-    /// Does the next events of a replay; returns how long it rests.
-    async fn replay_on(&self, replay: &ReplayRow) -> Result<Duration> {
+    /// Runs the next batch of a replay. Returns how long to pause.
+    async fn advance_replay(&self, replay: &ReplayRow) -> Result<Duration> {
         let wait = replay.due_at.saturating_sub(self.clock.now_ms());
         if let Some(wait) = u64::try_from(wait).ok().filter(|wait| *wait > 0) {
             return Ok(Duration::from_millis(wait));
         }
         if let Some(to) = &replay.destination
-            && !self.knows(to)
+            && !self.delivers_to(to)
         {
-            // A node with an older configuration would find nothing to hand on, and pass over all of it.
+            // A node with an older configuration would find nothing to deliver and skip every event.
             return Ok(self.claims.limits.poll);
         }
         let next = NextEvents {
             filter: replay.filter.clone(),
             from: replay.next_seq,
             below: replay.end_seq,
-            limit: usize::try_from(replay.per_second.clamp(1, STEP_LEN)).unwrap_or(1),
+            limit: usize::try_from(replay.per_second.clamp(1, MAX_BATCH_LEN)).unwrap_or(1),
         };
         let (seqs, mut to) = self.claims.store.read(next).await?;
-        let mut passed_over = 0;
-        let again = if replay.destination.is_none() && replay.payload_filter.is_none() {
+        let mut skipped = 0;
+        let action = if replay.destination.is_none() && replay.payload_filter.is_none() {
             ReplayAction::Apply(seqs)
         } else {
             let read = ReadPast { seqs: seqs.clone() };
-            let (events, looked_at) = self.claims.store.read(read).await?;
-            // The others had no room.
-            to = seqs.get(looked_at).copied().unwrap_or(to);
+            let (events, read_count) = self.claims.store.read(read).await?;
+            // The remaining events did not fit into this read.
+            to = seqs.get(read_count).copied().unwrap_or(to);
             // Filters may be slow, and other replays wait.
             let (mut events, began) = (events.into_iter(), Instant::now());
             let in_time =
-                std::iter::from_fn(|| (began.elapsed() < STEP_WITHIN).then(|| events.next())?);
-            let again = self.choose(replay, in_time, &mut passed_over)?;
+                std::iter::from_fn(|| (began.elapsed() < BATCH_BUDGET).then(|| events.next())?);
+            let action = self.select_events(replay, in_time, &mut skipped)?;
             to = events.next().map_or(to, |next| next.event.seq);
-            again
+            action
         };
-        let chosen = i64::try_from(again.len()).unwrap_or(i64::MAX);
+        let chosen = i64::try_from(action.len()).unwrap_or(i64::MAX);
         let rest_ms = chosen.saturating_mul(1000) / replay.per_second.max(1);
         let moved = Moved {
             id: replay.id.clone(),
@@ -124,39 +133,44 @@ impl Worker {
             is_end: to >= replay.end_seq,
             rest_ms,
         };
-        let step = ReplayBatch {
+        let batch = ReplayBatch {
             moved: moved.clone(),
-            again,
-            passed_over,
+            action,
+            skipped,
             force: replay.force,
             note: replay.note(),
             in_order: self.in_order.clone(),
         };
-        if !self.claims.store.write(step).await? {
+        if !self.claims.store.write(batch).await? {
             return Ok(CONFLICT_BACKOFF);
         }
         self.claims.wake.announce();
         self.handing.iter().for_each(Wake::announce);
         if moved.is_end {
-            tracing::info!(target: "sekali::worker::replay", replay = moved.id, "a replay is done");
+            tracing::info!(
+                target: "sekali::worker::replay",
+                event = "replay.finished",
+                replay = moved.id,
+                "replay finished"
+            );
         }
         Ok(Duration::from_millis(rest_ms.try_into().unwrap_or(0)))
     }
 
-    /// Tells whether any source hands events on to a destination.
-    fn knows(&self, to: &str) -> bool {
+    /// Returns whether any source delivers to this destination.
+    fn delivers_to(&self, to: &str) -> bool {
         self.sources
             .iter()
             .flat_map(|source| &source.effects)
             .any(|effect| effect.destination() == Some(to))
     }
 
-    /// Chooses the events whose bodies are meant, and plans what they are handed on as.
-    fn choose(
+    /// Selects the events that match the payload filter, and plans their messages if the replay has a destination.
+    fn select_events(
         &self,
         replay: &ReplayRow,
         events: impl Iterator<Item = PastEvent>,
-        passed_over: &mut usize,
+        skipped: &mut usize,
     ) -> Result<ReplayAction> {
         let filter = replay
             .payload_filter
@@ -171,12 +185,12 @@ impl Worker {
             is_passed,
         } in events
         {
-            let is_meant = filter
+            let is_match = filter
                 .as_ref()
                 .map_or(Ok(true), |filter| filter.try_choose(event.body.as_deref()));
-            // What is on its way is handed on by itself, and what is not applied never is.
+            // A pending event is delivered when it is applied. A dead letter is never delivered.
             let is_done = !status.is_pending() && status != Status::DeadLetter;
-            match (is_meant, &replay.destination) {
+            match (is_match, &replay.destination) {
                 (Ok(false), _) => {}
                 (Ok(true), None) => seqs.push(event.seq),
                 (Ok(true), Some(to)) => {
@@ -188,23 +202,25 @@ impl Worker {
                                 is_passed,
                             })
                         }
-                        _ => *passed_over += 1,
+                        _ => *skipped += 1,
                     }
                 }
                 (Err(error), _) => {
                     tracing::warn!(
-                        target: "sekali::worker::replay", replay = replay.id,
+                        target: "sekali::worker::replay",
+                        event = "replay.event_skipped",
+                        replay = replay.id,
                         event_id = event.position.event_id,
                         error,
-                        "a replay passed over an event"
+                        "replay skipped an event because its payload filter failed"
                     );
-                    *passed_over += 1;
+                    *skipped += 1;
                 }
             }
         }
         Ok(match &replay.destination {
             None => ReplayAction::Apply(seqs),
-            Some(to) => ReplayAction::HandOn {
+            Some(to) => ReplayAction::Deliver {
                 to: to.as_str().into(),
                 events: planned,
             },
@@ -212,18 +228,18 @@ impl Worker {
     }
 }
 
-/// What a step does again.
+/// The work of one batch.
 enum ReplayAction {
-    /// It has the inbox apply events.
+    /// Queues the events to be applied again.
     Apply(Vec<i64>),
-    /// It hands events on to one destination.
-    HandOn {
+    /// Delivers the events to one destination.
+    Deliver {
         to: Arc<str>,
         events: Vec<ReplayedMessages>,
     },
 }
 
-/// An event that is handed on anew.
+/// An event whose messages are delivered again.
 struct ReplayedMessages {
     prepared: Prepared,
     status: Status,
@@ -234,13 +250,13 @@ impl ReplayAction {
     fn len(&self) -> usize {
         match self {
             Self::Apply(seqs) => seqs.len(),
-            Self::HandOn { events, .. } => events.len(),
+            Self::Deliver { events, .. } => events.len(),
         }
     }
 }
 
-/// Lists the messages that an event becomes for a destination.
-fn handed<'e>(
+/// Lists an event's messages for a destination.
+fn messages_for<'e>(
     event: &'e ReplayedMessages,
     to: &'e Arc<str>,
 ) -> impl Iterator<Item = PendingMessage<'e>> {
@@ -248,7 +264,7 @@ fn handed<'e>(
     prepared.plans.iter().filter_map(move |(index, plan)| {
         let effect = &prepared.source.effects[*index];
         match (effect.act(), plan) {
-            (EffectAction::Message(handing), Ok(Plan::Message(planned))) if handing.to == *to => {
+            (EffectAction::Message(message), Ok(Plan::Message(planned))) if message.to == *to => {
                 Some(PendingMessage {
                     prepared,
                     effect: effect.name(),
@@ -269,60 +285,60 @@ fn has_messages(prepared: &Prepared, to: &str) -> bool {
         .any(|(index, _)| prepared.source.effects[*index].destination() == Some(to))
 }
 
-/// Moves a replay on, and does the events that are between its old and its new place.
+/// Advances a replay's cursor and replays the events that it passes.
 struct ReplayBatch {
     moved: Moved,
-    again: ReplayAction,
-    /// How many events were left out while they were chosen.
-    passed_over: usize,
+    action: ReplayAction,
+    /// How many events were skipped during selection.
+    skipped: usize,
     force: bool,
     note: String,
     in_order: Arc<HashSet<Arc<str>>>,
 }
 
 impl Transaction for ReplayBatch {
-    /// Whether it was this step that moved it.
+    /// `false` if the replay changed in the meantime, and nothing was done.
     type Output = bool;
-    const STEP: &'static str = "go on with a replay";
+    const STEP: &'static str = "continue a replay";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
         let now = conn.now_ms().await.step(Self::STEP)?;
         if !move_replay(conn, &self.moved, now).await? {
             return Ok(false);
         }
-        let (replayed, refused) = match &self.again {
+        let (replayed, refused) = match &self.action {
             ReplayAction::Apply(seqs) => self.apply(conn, seqs).await?,
-            ReplayAction::HandOn { to, events } => {
+            ReplayAction::Deliver { to, events } => {
                 let messages: Vec<_> = events
                     .iter()
-                    .flat_map(|event| handed(event, to))
+                    .flat_map(|event| messages_for(event, to))
                     .map(|one| one.message(&self.in_order))
                     .collect();
-                let stand: Vec<_> = events
+                let statuses: Vec<_> = events
                     .iter()
                     .map(|event| (event.prepared.event.seq, event.status))
                     .collect();
-                deliver_again(conn, &messages, &stand, &self.note, now).await?;
+                deliver_again(conn, &messages, &statuses, &self.note, now).await?;
                 (events.len(), 0)
             }
         };
-        count_replayed(conn, &self.moved.id, replayed, refused + self.passed_over).await?;
+        count_replayed(conn, &self.moved.id, replayed, refused + self.skipped).await?;
         Ok(true)
     }
 }
 
 impl ReplayBatch {
-    /// Has the inbox apply events again; counts them, and those that it refuses.
+    /// Queues events to be applied again. Returns how many were queued and how many were refused.
     async fn apply(&self, conn: &mut Conn<'_>, seqs: &[i64]) -> Result<(usize, usize)> {
         let redrive = Redrive {
             seqs: seqs.to_vec(),
             force: self.force,
             note: Some(self.note.clone()),
         };
-        let armed = match redrive.run(conn).await {
+        let queued = match redrive.run(conn).await {
             Err(Error::Conflict { .. }) => 0,
-            armed => armed?,
+            queued => queued?,
         };
-        Ok((armed, seqs.len() - armed))
+        Ok((queued, seqs.len() - queued))
     }
 }

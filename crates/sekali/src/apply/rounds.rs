@@ -1,10 +1,11 @@
-//! Rounds of transactions over the events that are held, until each is applied, failed or somebody else's.
+//! Runs apply transactions until each leased event is applied, has failed or was taken over by another worker.
+//!
+//! [`Schedule`] chooses the events of each round. This module runs the round and handles its outcome.
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::fail::Failed;
-use super::forward::CALLS_AT_ONCE;
+use super::forward::MAX_CONCURRENT_FORWARDS;
 use super::prepare::Prepared;
 use super::schedule::{Round, Schedule};
 use super::transaction::{Applied, Apply, EventOutcome};
@@ -20,16 +21,16 @@ use crate::sources::effect::Effect;
 use crate::store::{Leases, ReadLeasedEvents};
 
 /// How a transaction ended.
-enum Ending {
+enum RoundOutcome {
     Applied(Applied),
-    /// Several events were rolled back, and some of them may be innocent.
+    /// Several events were rolled back, and not all of them need be faulty.
     FailedTogether(Error),
     FailedAlone(Failure),
     LeaseLost,
     StoreDown(Error),
 }
 
-impl Ending {
+impl RoundOutcome {
     fn of(result: Result<Applied, Error>, events: usize) -> Self {
         match result.map_err(blame_deferred_constraint) {
             Ok(applied) => Self::Applied(applied),
@@ -46,87 +47,89 @@ impl Ending {
 }
 
 impl Worker {
-    /// Applies events, as many in a transaction as can be done in a moment. Where effects take much longer than they lately did,
-    /// what is left waits for its next turn.
-    pub(super) async fn apply(&self, events: &Arc<[Prepared]>, taken: &Mutex<Leases>) {
+    /// Applies events in short transactions. If effects take much longer than they did recently, the remaining events
+    /// wait for a later claim.
+    pub(super) async fn apply(&self, events: &Arc<[Prepared]>, leases: &Mutex<Leases>) {
         let mut schedule = Schedule::new(events);
-        while let Some(round) = schedule.next(&self.claims, taken) {
-            let (batch, began) = (&events[round.range.clone()], Instant::now());
-            let transaction = self.transaction(events, &round, held(taken).clone());
+        while let Some(round) = schedule.next(&self.claims, leases) {
+            let batch = &events[round.range.clone()];
+            let began = Instant::now();
+            let transaction = self.transaction(events, &round, held(leases).clone());
             let result = self.claims.store.write(transaction).await;
             let took = began.elapsed();
-            match Ending::of(result, batch.len()) {
-                Ending::Applied(applied) => {
+            match RoundOutcome::of(result, batch.len()) {
+                RoundOutcome::Applied(applied) => {
                     let finished = applied.done.len() + applied.rolled_back.len();
-                    self.took(&batch[..finished], applied.took);
-                    self.finish(batch, &applied, taken).await;
+                    let attempted = &batch[..finished];
+                    self.record_cost(attempted, applied.took + forward_time(attempted));
+                    self.finish(batch, &applied, leases).await;
                     schedule.advance(finished, applied.took);
                 }
-                Ending::FailedTogether(error) => {
+                RoundOutcome::FailedTogether(error) => {
                     self.claims.observer.rolled_back(batch.len());
-                    self.claims
-                        .scheduler
-                        .took(batch.iter().map(source_of), took);
+                    self.record_cost(batch, took);
                     schedule.isolate(round, &error);
                 }
-                Ending::FailedAlone(failure) => {
-                    self.claims
-                        .scheduler
-                        .took(batch.iter().map(source_of), took);
-                    self.effects_failed(&batch[0], taken, (&failure, took))
-                        .await;
+                RoundOutcome::FailedAlone(failure) => {
+                    self.record_cost(batch, took);
+                    self.effects_failed(&batch[0], leases, &failure, took).await;
                     schedule.advance(1, took);
                 }
-                Ending::LeaseLost => {
-                    self.let_go(&batch[0].event, taken).await;
+                RoundOutcome::LeaseLost => {
+                    self.drop_lost_lease(&batch[0].event, leases).await;
                     schedule.advance(1, Duration::ZERO);
                 }
-                Ending::StoreDown(error) => return self.rest_after(batch, taken, &error).await,
+                RoundOutcome::StoreDown(error) => {
+                    return self.back_off(batch, leases, &error).await;
+                }
             }
         }
     }
 
-    /// Notes how long the effects of events took, with the calls of applications before them.
-    fn took(&self, done: &[Prepared], took: Duration) {
-        let called: Duration = done.iter().map(|prepared| prepared.took).sum();
-        let took = took + called / CALLS_AT_ONCE;
-        self.claims.scheduler.took(done.iter().map(source_of), took);
+    /// Reports to the scheduler how long these events took.
+    fn record_cost(&self, events: &[Prepared], took: Duration) {
+        self.claims
+            .scheduler
+            .took(events.iter().map(source_of), took);
     }
 
-    /// Records an event whose effects failed, and keeps its source away from others for a while.
+    /// Records an event whose effects failed. For a while, its source shares no transaction with other sources.
     async fn effects_failed(
         &self,
         prepared: &Prepared,
-        taken: &Mutex<Leases>,
-        (failure, took): (&Failure, Duration),
+        leases: &Mutex<Leases>,
+        failure: &Failure,
+        took: Duration,
     ) {
         self.claims.scheduler.failed(source_of(prepared));
-        self.fail(&prepared.event, taken, Failed { failure, took })
-            .await;
+        self.fail(&prepared.event, leases, failure, took).await;
     }
 
-    /// Lets go of an event that was taken over, and of whatever else was: a parcel is taken over with all that is in it.
-    pub(super) async fn let_go(&self, event: &ClaimedEvent, taken: &Mutex<Leases>) {
+    /// Drops an event that another worker took over. A chunk is taken over as a whole, so this checks all other leases
+    /// too.
+    pub(super) async fn drop_lost_lease(&self, event: &ClaimedEvent, leases: &Mutex<Leases>) {
         tracing::warn!(
-            target: "sekali::worker::rounds", source = event.source,
+            target: "sekali::worker::rounds",
+            event = "event.lease_lost",
+            source = event.source,
             event_id = event.position.event_id,
             entity_id = event.entity_id,
             event_type = event.event_type,
-            "the event was taken over by another worker; nothing of this attempt is kept"
+            "the event was taken over by another worker; this attempt was rolled back"
         );
         if let Err(error) = self
             .claims
-            .read(taken, |taken| ReadLeasedEvents { taken })
+            .read(leases, |taken| ReadLeasedEvents { taken })
             .await
         {
             self.claims
                 .store_failed("read what is still claimed", &error);
         }
-        // Where it seems to be held all the same, its lease runs out by itself.
-        held(taken).forget(event.seq);
+        // If the event still appears to be leased to this worker, that lease is left to expire.
+        held(leases).forget(event.seq);
     }
 
-    fn transaction(&self, events: &Arc<[Prepared]>, round: &Round, taken: Leases) -> Apply {
+    fn transaction(&self, events: &Arc<[Prepared]>, round: &Round, leases: Leases) -> Apply {
         let range = round.range.clone();
         let longest = events[range.clone()]
             .iter()
@@ -144,18 +147,19 @@ impl Worker {
         Apply {
             events: events.clone(),
             range,
-            taken,
+            leases,
             uses_savepoints: round.has_savepoints,
             budget,
-            effects_within: self.claims.scheduler.longest(),
+            effects_budget: self.claims.scheduler.longest(),
             lease_ms: self.claims.lease_ms(),
             effect_timeout: self.claims.limits.effect_timeout,
             longest_effect: longest
                 .unwrap_or_default()
                 .max(self.claims.limits.effect_timeout),
             in_order: self.in_order.clone(),
-            gives_way_after: if is_last_try {
-                // Deliveries wait longer for it, once, or it could never be applied under steady load.
+            preempt_after: if is_last_try {
+                // On the last attempt, deliveries wait longer. Otherwise a slow event could never be applied under
+                // steady load.
                 self.claims.limits.effect_timeout / 4
             } else {
                 self.claims.limits.apply_budget
@@ -163,27 +167,34 @@ impl Worker {
         }
     }
 
-    /// Lets go of what was applied, reports it, and has messages looked for where something is handed on. What was undone is
-    /// recorded as failed.
-    async fn finish(&self, events: &[Prepared], applied: &Applied, taken: &Mutex<Leases>) {
+    /// Follows up on a commit: drops the leases, wakes consumers, reports the events and records those that failed.
+    async fn finish(&self, events: &[Prepared], applied: &Applied, leases: &Mutex<Leases>) {
         self.claims.observer.applied_batch(applied.done.len());
-        let done = applied.done.iter();
-        let done: HashSet<i64> = done.map(|done| events[done.index].event.seq).collect();
-        held(taken).finish(|seq| done.contains(&seq));
+        let done: HashSet<i64> = applied
+            .done
+            .iter()
+            .map(|done| events[done.index].event.seq)
+            .collect();
+        held(leases).finish(|seq| done.contains(&seq));
         for done in &applied.done {
             let settlement = &done.settlement;
             let answer = applied
                 .answers
                 .iter()
                 .find(|(seq, _)| *seq == settlement.seq);
-            held(taken).note(settlement.seq, || Answered {
+            held(leases).note(settlement.seq, || Answered {
                 status: settlement.status,
                 reason: settlement.reason,
                 answer: answer.map(|(_, answer)| answer.clone()),
             });
         }
-        for problem in &applied.unmade {
-            tracing::error!(target: "sekali::worker::rounds", problem, "a message was given up before it was sent");
+        for problem in &applied.message_errors {
+            tracing::error!(
+                target: "sekali::worker::rounds",
+                event = "message.build_failed",
+                problem,
+                "could not build a message; it is now a dead letter"
+            );
         }
         if applied.has_woken {
             self.claims.wake.announce();
@@ -199,27 +210,25 @@ impl Worker {
         }
         self.report(events, &applied.done);
         for rolled_back in &applied.rolled_back {
-            let failed = (&rolled_back.failure, rolled_back.took);
-            self.effects_failed(&events[rolled_back.index], taken, failed)
+            let prepared = &events[rolled_back.index];
+            self.effects_failed(prepared, leases, &rolled_back.failure, rolled_back.took)
                 .await;
         }
     }
 
-    async fn rest_after(&self, step: &[Prepared], taken: &Mutex<Leases>, error: &Error) {
+    async fn back_off(&self, batch: &[Prepared], leases: &Mutex<Leases>, error: &Error) {
         self.claims.store_failed("apply events", error);
-        if let ([prepared], Error::Closed) = (step, error) {
-            // The store lives and this transaction had no answer: the event made it panic.
+        if let ([prepared], Error::Closed) = (batch, error) {
+            // The store is running but the transaction returned nothing, so this event caused a panic.
             let failure = Failure {
                 reason: Reason::EffectFailed,
                 message: "the apply transaction panicked".into(),
                 is_permanent: false,
                 retry_after: None,
             };
-            let failed = Failed {
-                failure: &failure,
-                took: Duration::ZERO,
-            };
-            return self.fail(&prepared.event, taken, failed).await;
+            return self
+                .fail(&prepared.event, leases, &failure, Duration::ZERO)
+                .await;
         }
         tokio::time::sleep(ERROR_BACKOFF).await;
     }
@@ -244,4 +253,10 @@ impl Worker {
             });
         }
     }
+}
+
+/// Estimates the elapsed time of the events' forwards, which ran concurrently.
+fn forward_time(events: &[Prepared]) -> Duration {
+    let total: Duration = events.iter().map(|prepared| prepared.took).sum();
+    total / MAX_CONCURRENT_FORWARDS
 }

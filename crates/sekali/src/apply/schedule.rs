@@ -11,15 +11,15 @@ use crate::model::error::Error;
 use crate::queue::claims::{QueueConsumer, held};
 use crate::store::Leases;
 
-/// The events that a worker holds, and how far it has come.
+/// A worker's leased events and its progress through them.
 ///
-/// Events that failed together run again with a savepoint each, so that only the faulty one is rolled back. If that one ends the
-/// whole transaction, as one that hangs does, the suspects run alone.
+/// Events that failed together run again with a savepoint each, so that only the faulty one is rolled back. If that
+/// event aborts the whole transaction, for example by timing out, the suspects run alone.
 pub(super) struct Schedule<'e> {
     events: &'e [Prepared],
     /// The index of the first event that is not finished.
     next: usize,
-    /// The time of effects. That of a rolled-back batch does not count, or the next claim would fail in the same way.
+    /// Time spent on effects. Rolled-back batches do not count, or the next claim would fail in the same way.
     spent: Duration,
     /// The events before this index get savepoints.
     savepoints_end: usize,
@@ -43,19 +43,23 @@ impl<'e> Schedule<'e> {
         }
     }
 
-    /// Returns `None` if all events are finished, or if the rest has to wait for its next turn.
-    pub(super) fn next(&mut self, claims: &QueueConsumer, taken: &Mutex<Leases>) -> Option<Round> {
+    /// Returns the next round, or `None` if all events are finished or the rest must wait for a later claim.
+    pub(super) fn next(
+        &mut self,
+        consumer: &QueueConsumer,
+        leases: &Mutex<Leases>,
+    ) -> Option<Round> {
         loop {
-            let open = &self.events[self.next..];
-            // An application that has answered is not to be asked again.
+            let remaining = &self.events[self.next..];
+            // An event that its application has answered is always finished, to avoid a second call.
             let is_out_of_time =
-                open.first()?.answer.is_none() && self.spent > claims.scheduler.longest();
-            if is_out_of_time || *claims.stop.borrow() {
+                remaining.first()?.answer.is_none() && self.spent > consumer.scheduler.longest();
+            if is_out_of_time || *consumer.stop.borrow() {
                 return None;
             }
-            let leased = held(taken).holding(open.iter().map(|prepared| prepared.event.seq));
+            let leased = held(leases).holding(remaining.iter().map(|prepared| prepared.event.seq));
             if leased > 0 {
-                let len = self.batch_len(&open[..leased], claims);
+                let len = self.batch_len(&remaining[..leased], consumer);
                 return Some(Round {
                     range: self.next..self.next + len,
                     has_savepoints: len > 1 && self.next < self.savepoints_end,
@@ -65,16 +69,16 @@ impl<'e> Schedule<'e> {
         }
     }
 
-    fn batch_len(&self, open: &[Prepared], claims: &QueueConsumer) -> usize {
-        if open[0].event.was_taken_over {
+    fn batch_len(&self, remaining: &[Prepared], consumer: &QueueConsumer) -> usize {
+        if remaining[0].event.was_taken_over {
             return 1;
         }
         // A retry is likely to fail again, so it is kept apart from first attempts.
         let is_new = |prepared: &Prepared| prepared.event.attempt == 1;
-        let alike = open
+        let alike = remaining
             .iter()
-            .take_while(|prepared| is_new(prepared) == is_new(&open[0]));
-        let len = claims.scheduler.step(alike.map(source_of));
+            .take_while(|prepared| is_new(prepared) == is_new(&remaining[0]));
+        let len = consumer.scheduler.step(alike.map(source_of));
         self.suspects
             .range(self.next..self.next + len)
             .next()
@@ -89,7 +93,7 @@ impl<'e> Schedule<'e> {
 
     /// Records that the events of a round failed together.
     pub(super) fn isolate(&mut self, round: Round, error: &Error) {
-        if !round.has_savepoints && may_have_parts(&self.events[round.range.clone()], error) {
+        if !round.has_savepoints && can_use_savepoints(&self.events[round.range.clone()], error) {
             self.savepoints_end = round.range.end;
         } else {
             self.suspects
@@ -98,9 +102,11 @@ impl<'e> Schedule<'e> {
     }
 }
 
-/// Tells whether the failing event can be undone alone. What others of its entity may do depends on more than its effects
-/// where versions follow each other or steps are taken, and one that hangs would hang again.
-fn may_have_parts(events: &[Prepared], error: &Error) -> bool {
+/// Returns whether savepoints can isolate the faulty event.
+///
+/// They cannot with contiguous versions, chained previous values or state machines, because other events of the entity
+/// then depend on more than its effects. An event that was interrupted would only be interrupted again.
+fn can_use_savepoints(events: &[Prepared], error: &Error) -> bool {
     let failure = match error {
         Error::Effect { failure, .. } => failure,
         Error::Together { failure, places } if !places.is_empty() => failure,
@@ -110,19 +116,19 @@ fn may_have_parts(events: &[Prepared], error: &Error) -> bool {
     !failure.reason.is_interruption() && !sources.any(|source| source.looks_around())
 }
 
-/// Lists the events that may have failed a transaction: those whose writes went together, or, from the one that failed on, what
-/// its source sent.
-fn suspects(events: &[Prepared], step: Range<usize>, error: &Error) -> Vec<usize> {
+/// Lists the events that may fail the next transaction: the members of a failed group write, or else the failed event
+/// and all later ones of its source.
+fn suspects(events: &[Prepared], range: Range<usize>, error: &Error) -> Vec<usize> {
     match error {
         Error::Effect { index, .. } => {
-            let first = step.start + index;
+            let first = range.start + index;
             let source = &events[first].event.source;
-            let is_of = |place: &usize| events[*place].event.source == *source;
-            (first..step.end).filter(is_of).collect()
+            let is_same_source = |index: &usize| events[*index].event.source == *source;
+            (first..range.end).filter(is_same_source).collect()
         }
         Error::Together { places, .. } if !places.is_empty() => {
-            places.iter().map(|place| step.start + place).collect()
+            places.iter().map(|index| range.start + index).collect()
         }
-        _ => step.collect(),
+        _ => range.collect(),
     }
 }

@@ -1,9 +1,10 @@
-//! Applying an event for the request that brought it, whose sender waits for the answer.
+//! Applies the events of synchronous sources while their senders wait for the answer.
 //!
-//! It is a worker's work under the lease that the request got at admission: the same gate, the same transaction, the same
-//! retries. What fails here is tried again by whoever comes first, the next delivery or a worker. Events of several
-//! requests go together, as admission does it: full transactions cost an event less than small ones, and with little to do
-//! nobody waits.
+//! A worker does this under the lease that the request got at admission, with the usual gate, transaction and retries.
+//! A failed event is retried by the next delivery or by a worker, whichever comes first.
+//!
+//! As in admission, requests share a transaction. That lowers the cost per event under load and adds no delay when
+//! idle.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +26,7 @@ use crate::store::{LeasedRows, Leases, ReadAnswers, WaitingDelivery};
 #[cfg(feature = "axum")]
 mod routes;
 
-/// An event that a request holds.
+/// An event that is leased to a request.
 #[derive(Clone, Debug)]
 pub struct Held {
     /// The event's number in the inbox.
@@ -34,30 +35,30 @@ pub struct Held {
     pub lease: RequestLease,
     /// The event as it was stored.
     pub event: NewEvent,
-    /// When the delivery arrived, whose row is completed.
+    /// When the delivery arrived. Identifies the delivery row that gets the result.
     pub received_at: i64,
 }
 
-/// How many transactions run at once for the requests of one source, where the store has more than one writer.
-const AT_ONCE: usize = 4;
-/// How long a request waits for others to go with.
-const GATHER_WITHIN: Duration = Duration::from_millis(20);
-/// How many applications are waited for at once.
-const CALLS_AT_ONCE: usize = 256;
-/// How many bytes of bodies may wait: those of senders who were answered otherwise in the meantime are among them.
+/// The maximum number of concurrent transactions per source, if the store has more than one writer.
+const MAX_CONCURRENT_TRANSACTIONS: usize = 4;
+/// The longest that a request waits for its batch to fill.
+const MAX_BATCH_WAIT: Duration = Duration::from_millis(20);
+/// The maximum number of concurrent forwards per source.
+const MAX_CONCURRENT_FORWARDS: usize = 256;
+/// The maximum body bytes queued per source, including those of requests that no longer wait.
 const WAITING_BYTES: usize = 64 << 20;
 
-/// Applies events for requests; clones share it.
+/// Applies events for synchronous requests. Clones share the same queues.
 #[derive(Clone)]
 pub struct Applier {
-    lines: Arc<HashMap<Arc<str>, RequestQueue>>,
+    queues: Arc<HashMap<Arc<str>, RequestQueue>>,
 }
 
 /// The requests of one source.
 struct RequestQueue {
     worker: Arc<Worker>,
     queue: mpsc::Sender<WaitingRequest>,
-    room: Arc<Semaphore>,
+    byte_budget: Arc<Semaphore>,
 }
 
 /// A request that waits for its event.
@@ -67,11 +68,11 @@ struct WaitingRequest {
     since: Instant,
     is_waited: Arc<AtomicBool>,
     answer: oneshot::Sender<Result<Answered>>,
-    /// Its share of the bytes that may wait.
-    room: Option<OwnedSemaphorePermit>,
+    /// Its share of [`WAITING_BYTES`].
+    byte_budget: Option<OwnedSemaphorePermit>,
 }
 
-/// Whether somebody still waits: until this is dropped.
+/// Clears `is_waited` when the caller stops waiting.
 #[derive(Default)]
 struct CallerGuard(Arc<AtomicBool>);
 
@@ -82,17 +83,17 @@ impl Drop for CallerGuard {
 }
 
 impl Applier {
-    /// Makes a worker for each source whose senders wait, with the lease that its requests have. The tasks end once every
-    /// clone is dropped and nothing is under way.
+    /// Starts a worker for each synchronous source, with that source's lease duration. The tasks end when all clones
+    /// are dropped and nothing is in flight.
     pub(crate) fn start(worker: &Worker) -> (Self, Vec<JoinHandle<()>>) {
-        let (mut lines, mut tasks) = (HashMap::new(), Vec::new());
+        let (mut queues, mut tasks) = (HashMap::new(), Vec::new());
         for source in worker.sources.iter() {
             let Some(lease) = source.held_for else {
                 continue;
             };
             let mut worker = worker.clone();
             worker.claims.limits.lease = lease;
-            // What was begun is done to its end: somebody waits for it.
+            // A running batch ignores the stop signal, because its senders are waiting.
             let stop = std::mem::replace(&mut worker.claims.stop, watch::channel(false).1);
             let (queue, waiting) = mpsc::channel(worker.claims.limits.admission_queue_len);
             let worker = Arc::new(worker);
@@ -109,33 +110,37 @@ impl Applier {
                     worker.serve(source, &mut *waiting.lock().await, stop).await;
                 },
             ));
-            let line = RequestQueue {
+            let requests = RequestQueue {
                 worker,
                 queue,
-                room: Arc::new(Semaphore::new(WAITING_BYTES)),
+                byte_budget: Arc::new(Semaphore::new(WAITING_BYTES)),
             };
-            lines.insert(source.id.clone(), line);
+            queues.insert(source.id.clone(), requests);
         }
-        let lines = Arc::new(lines);
-        (Self { lines }, tasks)
+        let queues = Arc::new(queues);
+        (Self { queues }, tasks)
     }
 
-    /// Applies an event that a request holds. It goes on to its end even where nobody waits for that any more.
+    /// Applies an event that is leased to a request. The work continues even if the caller stops waiting.
     pub async fn apply(&self, source: &str, held: Held) -> Result<Answered> {
-        let line = self.lines.get(source).ok_or(Error::Closed)?;
+        let requests = self.queues.get(source).ok_or(Error::Closed)?;
         let (answer, answered) = oneshot::channel();
-        let patience = CallerGuard(Arc::new(AtomicBool::new(true)));
+        let caller = CallerGuard(Arc::new(AtomicBool::new(true)));
         let len = held.event.body.len().min(WAITING_BYTES) as u32;
         let waiting = WaitingRequest {
             source: source.into(),
             held,
             since: Instant::now(),
-            is_waited: patience.0.clone(),
+            is_waited: caller.0.clone(),
             answer,
-            room: line.room.clone().try_acquire_many_owned(len).ok(),
+            byte_budget: requests
+                .byte_budget
+                .clone()
+                .try_acquire_many_owned(len)
+                .ok(),
         };
-        let refused = match &waiting.room {
-            Some(_) => line
+        let refused = match &waiting.byte_budget {
+            Some(_) => requests
                 .queue
                 .try_send(waiting)
                 .err()
@@ -143,8 +148,8 @@ impl Applier {
             None => Some(waiting),
         };
         if let Some(waiting) = refused {
-            // Others may have it at once.
-            line.worker.claims.release(taken([&waiting])).await;
+            // Release the lease so that a worker or the next delivery can take the event at once.
+            requests.worker.claims.release(leases_of([&waiting])).await;
             return Err(Error::Busy { queue: "apply" });
         }
         answered.await.map_err(|_| Error::Closed)?
@@ -152,90 +157,94 @@ impl Applier {
 }
 
 impl Worker {
-    /// Applies what the requests of a source hold, until there can be no more.
+    /// Applies the events of a source's requests until the channel closes.
     async fn serve(
         self: Arc<Self>,
         source: Arc<Source>,
         waiting: &mut mpsc::Receiver<WaitingRequest>,
         stop: watch::Receiver<bool>,
     ) {
-        let calls = source.forward.is_some();
-        let places: u32 = match (calls, self.claims.store.is_alone()) {
-            (true, _) => CALLS_AT_ONCE as u32,
-            (false, true) => 1,
-            (false, false) => AT_ONCE as u32,
+        let has_forward = source.forward.is_some();
+        let concurrency: u32 = if has_forward {
+            MAX_CONCURRENT_FORWARDS as u32
+        } else if self.claims.store.is_alone() {
+            1
+        } else {
+            MAX_CONCURRENT_TRANSACTIONS as u32
         };
-        let room = Arc::new(Semaphore::new(places as usize));
+        let slots = Arc::new(Semaphore::new(concurrency as usize));
         let in_flight = InFlight::default();
         while let Some(first) = waiting.recv().await {
             // The semaphore is never closed.
-            let place = room.clone().acquire_owned().await;
-            let most = if calls {
-                // One application's answer is not waited for with another's.
+            let slot = slots.clone().acquire_owned().await;
+            let max_len = if has_forward {
+                // One slow forward must not delay the answer to another request.
                 1
             } else {
                 self.claims.scheduler.step(std::iter::repeat(&*source.id))
             };
-            let batch = gather(first, waiting, most, &in_flight).await;
-            let going = in_flight.enter(batch.len());
+            let batch = gather(first, waiting, max_len, &in_flight).await;
+            let guard = in_flight.enter(batch.len());
             let (worker, is_stopped) = (self.clone(), *stop.borrow());
             tokio::spawn(async move {
-                worker.apply_held(batch, is_stopped).await;
-                drop((going, place));
+                worker.apply_requests(batch, is_stopped).await;
+                drop((guard, slot));
             });
         }
-        let _all = room.acquire_many(places).await;
+        let _all = slots.acquire_many(concurrency).await;
     }
 
-    /// Applies what requests hold; once the process stops, it is given back instead.
-    async fn apply_held(&self, batch: Vec<WaitingRequest>, is_stopped: bool) {
-        let taken = Mutex::new(taken(&batch));
+    /// Applies a batch and answers its requests. During shutdown, it releases the leases instead.
+    async fn apply_requests(&self, batch: Vec<WaitingRequest>, is_stopped: bool) {
+        let leases = Mutex::new(leases_of(&batch));
         let applied = async {
-            match known(&batch, self.claims.limits.lease) {
-                _ if is_stopped => {}
-                Some(events) => self.apply_events(events, &taken, None).await,
-                None => self.apply_taken(&taken, None).await,
+            if is_stopped {
+                return;
+            }
+            match from_memory(&batch, self.claims.limits.lease) {
+                Some(events) => self.apply_events(events, &leases, None).await,
+                None => self.apply_leased(&leases, None).await,
             }
         };
         tokio::select! {
             () = applied => {}
-            () = self.claims.renew(&taken) => {}
+            () = self.claims.renew(&leases) => {}
         }
-        let mut answers = held(&taken).take_answered();
-        let left = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let mut answers = held(&leases).take_answered();
+        let left = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
         self.claims.release(left).await;
         if answers.len() < batch.len() {
-            // Somebody else finished them, or will.
+            // Another worker has finished the remaining events, or will.
             let seqs = batch.iter().map(|waiting| waiting.held.seq).collect();
             let read = self.claims.store.read(ReadAnswers { seqs }).await;
             answers.extend(read.unwrap_or_default());
         }
         for waiting in batch {
             let answered = answers.remove(&waiting.held.seq).ok_or(Error::Closed);
-            // Whoever went away gets it when he comes again.
+            // A sender that disconnected gets the answer when it retries.
             let _ = waiting.answer.send(answered);
         }
     }
 }
 
-/// Gathers requests until there are as many as can be done in a moment, or as in the batches that are under way.
+/// Collects requests until the batch has `max_len` of them, or as many as are in flight.
 async fn gather(
     first: WaitingRequest,
     waiting: &mut mpsc::Receiver<WaitingRequest>,
-    most: usize,
+    max_len: usize,
     in_flight: &InFlight,
 ) -> Vec<WaitingRequest> {
     let (mut batch, mut others) = (vec![first], in_flight.subscribe());
-    let end = tokio::time::Instant::now() + GATHER_WITHIN;
-    while batch.len() < most {
+    let end = tokio::time::Instant::now() + MAX_BATCH_WAIT;
+    while batch.len() < max_len {
         let next = match waiting.try_recv() {
             Ok(next) => Some(next),
             Err(_) if batch.len() >= *others.borrow_and_update() => None,
             Err(_) => tokio::select! {
                 next = waiting.recv() => next,
-                // The sender is this process's own.
+                // This cannot fail, because `in_flight` keeps the channel open.
                 _ = others.changed() => continue,
-                // What is under way may be slow, and this is not.
+                // Do not wait for a slow batch that is in flight.
                 () = tokio::time::sleep_until(end) => None,
             },
         };
@@ -245,12 +254,12 @@ async fn gather(
     batch
 }
 
-/// Returns the events where all of them came for the first time, a moment ago: nobody has to read what was just written.
-fn known(batch: &[WaitingRequest], lease: Duration) -> Option<LeasedRows<ClaimedEvent>> {
-    let is_sure =
+/// Builds the events from memory if all are new and their leases are fresh. This saves reading what was just written.
+fn from_memory(batch: &[WaitingRequest], lease: Duration) -> Option<LeasedRows<ClaimedEvent>> {
+    let is_fresh =
         |waiting: &WaitingRequest| waiting.held.lease.is_new && waiting.since.elapsed() < lease / 2;
     let events = || batch.iter().map(claimed).collect::<Vec<_>>().into();
-    batch.iter().all(is_sure).then(events)
+    batch.iter().all(is_fresh).then(events)
 }
 
 fn claimed(waiting: &WaitingRequest) -> ClaimedEvent {
@@ -264,18 +273,18 @@ fn claimed(waiting: &WaitingRequest) -> ClaimedEvent {
     )
 }
 
-fn taken<'w>(batch: impl IntoIterator<Item = &'w WaitingRequest>) -> Leases {
-    let mut taken = Leases::default();
+fn leases_of<'w>(batch: impl IntoIterator<Item = &'w WaitingRequest>) -> Leases {
+    let mut leases = Leases::default();
     for waiting in batch {
         let held = &waiting.held;
-        taken.token.clone_from(&held.lease.token);
-        taken.scheduled.push(held.seq);
-        let waits = WaitingDelivery {
+        leases.token.clone_from(&held.lease.token);
+        leases.scheduled.push(held.seq);
+        let delivery = WaitingDelivery {
             received_at: held.received_at,
             is_waited: waiting.is_waited.clone(),
             was_taken_over: held.lease.was_taken_over,
         };
-        taken.answers.insert(held.seq, waits);
+        leases.answers.insert(held.seq, delivery);
     }
-    taken
+    leases
 }

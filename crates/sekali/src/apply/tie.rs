@@ -1,8 +1,8 @@
-//! Two events of one entity that neither version nor time nor rank puts in order.
+//! Orders two events of one entity that have the same version, time and rank.
 //!
-//! Most senders' clocks tick in seconds, and several events of one thing share one. First the sender is asked: a value that
-//! rises from event to event, or what an event says it changed. Where he says nothing, the source's [`Tie`] decides. Whatever it
-//! was stands beside the decision.
+//! Most senders' timestamps are in seconds, so ties are common. The sender's own information comes first: an increasing
+//! value, or the previous values that an event reports. Without it, the source's [`Tie`] decides. The attempt row
+//! records which rule was used.
 
 use std::cmp::Ordering;
 
@@ -15,25 +15,25 @@ use crate::db::Conn;
 use crate::model::error::Result;
 use crate::model::event::EntityKey;
 use crate::model::headers;
-use crate::model::order::tick::Rising;
+use crate::model::order::tick::SequenceValue;
 use crate::model::order::{EqualVersion, Position, Standing, Tie, TieRule, is_tied, stand};
 use crate::model::reason::Reason;
 use crate::sources::source::Source;
 use crate::store::{find_event, number_of};
 
-/// An event that is held against where its entity stands.
-pub(super) struct Placed<'p> {
+/// An event that is to be compared with its entity's position.
+pub(super) struct PositionedEvent<'p> {
     pub(super) source: &'p Source,
     pub(super) key: &'p EntityKey,
     pub(super) seq: i64,
     pub(super) position: &'p Position,
     /// Whether it is a variant that an operator accepted. Such an event is never ignored for its equal version.
     pub(super) is_accepted_variant: bool,
-    /// Whether it has no place of its own, and so is tied with every event.
+    /// Whether it has neither a version nor a time, and so is tied with every event.
     pub(super) is_untimed: bool,
 }
 
-impl<'p> Placed<'p> {
+impl<'p> PositionedEvent<'p> {
     pub(super) fn of(prepared: &'p Prepared, key: &'p EntityKey) -> Self {
         let event = &prepared.event;
         Self {
@@ -42,11 +42,11 @@ impl<'p> Placed<'p> {
             seq: event.seq,
             position: &event.position,
             is_accepted_variant: event.bypasses_equal_version,
-            is_untimed: prepared.reading.is_untimed,
+            is_untimed: prepared.remapped.is_untimed,
         }
     }
 
-    /// Returns the position that it gives an entity whose last event is `last`.
+    /// Returns the entity's position after this event, given its position `last` before.
     pub(super) fn position_after(&self, last: Option<&Position>) -> Position {
         match last {
             Some(last) if self.is_untimed && last.is_placed() => self.position.behind(last),
@@ -54,8 +54,8 @@ impl<'p> Placed<'p> {
         }
     }
 
-    /// Compares an event with the last one of its entity; where they are at the same place, it also says what decided.
-    pub(super) async fn stand(
+    /// Compares the event with `last`. Also returns the tie-breaker, if one was needed.
+    pub(super) async fn compare(
         &self,
         conn: &mut Conn<'_>,
         last: Option<&Position>,
@@ -72,17 +72,20 @@ impl<'p> Placed<'p> {
             }
             None => Ok((stand(rules, self.position, last, equal), None)),
             Some(last) => {
-                let (standing, rule) = self.decide(conn, &last.event_id).await?;
+                let (standing, rule) = self.break_tie(conn, &last.event_id).await?;
                 Ok((standing, Some(rule)))
             }
         }
     }
 
-    async fn decide(&self, conn: &mut Conn<'_>, last: &str) -> Result<(Standing, TieRule)> {
-        let said = match &self.source.mapping.sequence {
+    async fn break_tie(&self, conn: &mut Conn<'_>, last: &str) -> Result<(Standing, TieRule)> {
+        let by_sequence = match &self.source.mapping.sequence {
             None => None,
             Some(Sequence::Rises(places)) if self.is_id(&places.0) => {
-                let (event, last) = (Rising::read(&self.position.event_id), Rising::read(last));
+                let (event, last) = (
+                    SequenceValue::read(&self.position.event_id),
+                    SequenceValue::read(last),
+                );
                 event
                     .zip(last)
                     .and_then(|(event, last)| event.compare(last))
@@ -90,8 +93,8 @@ impl<'p> Placed<'p> {
             Some(Sequence::Rises(_)) => {
                 let last = number_of(conn, self.key, last).await?;
                 let (event, last) = (
-                    self.rising(conn, Some(self.seq)).await?,
-                    self.rising(conn, last).await?,
+                    self.sequence_value(conn, Some(self.seq)).await?,
+                    self.sequence_value(conn, last).await?,
                 );
                 event
                     .zip(last)
@@ -104,14 +107,14 @@ impl<'p> Placed<'p> {
                 event.zip(last).map(|(event, last)| event.cmp(&last))
             }
         };
-        let (ordering, reason, rule) = match (said, self.source.tie) {
-            (Some(said), _) => (said, Reason::EarlierInSequence, TieRule::Sequence),
+        let (ordering, reason, rule) = match (by_sequence, self.source.tie) {
+            (Some(by_sequence), _) => (by_sequence, Reason::EarlierInSequence, TieRule::Sequence),
             (None, Tie::Id) if !self.is_untimed => {
                 let ordering = self.position.event_id.as_bytes().cmp(last.as_bytes());
                 (ordering, Reason::LowerEventId, TieRule::Id)
             }
             (None, _) => {
-                // One that is not kept any more came long ago.
+                // A pruned event arrived long ago.
                 let last = number_of(conn, self.key, last).await?.unwrap_or(0);
                 (
                     self.seq.cmp(&last),
@@ -126,7 +129,7 @@ impl<'p> Placed<'p> {
         })
     }
 
-    /// Tells whether the value that rises is the event's id, which is known without its payload.
+    /// Returns whether the increasing value is the event id, which needs no read of the payload.
     fn is_id(&self, places: &[sekali_verify::ValueSource]) -> bool {
         let ids = self.source.mapping.id_places();
         places
@@ -134,15 +137,19 @@ impl<'p> Placed<'p> {
             .is_some_and(|place| ids.first() == Some(place))
     }
 
-    /// Reads the value that rises from a stored event.
-    async fn rising(&self, conn: &mut Conn<'_>, seq: Option<i64>) -> Result<Option<Rising>> {
+    /// Reads the increasing value from a stored event.
+    async fn sequence_value(
+        &self,
+        conn: &mut Conn<'_>,
+        seq: Option<i64>,
+    ) -> Result<Option<SequenceValue>> {
         let Some(seq) = seq else { return Ok(None) };
         let mapping = &self.source.mapping;
         Ok(find_event(conn, seq).await?.and_then(|event| {
             mapping.look(
                 &headers::read(&event.headers),
                 &Bytes::from(event.body?),
-                |lookup| Rising::read(lookup.scalar(mapping.rising()).ok()??.as_text()),
+                |lookup| SequenceValue::read(lookup.scalar(mapping.rising()).ok()??.as_text()),
             )
         }))
     }

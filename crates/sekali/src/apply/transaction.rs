@@ -1,16 +1,16 @@
 //! The apply transaction: effects, entity positions, attempt rows and inbox marks of a batch commit together.
 //!
-//! The entities' rows are locked first, in the order of their keys. Each event is then held against its entity as the
-//! events before it in the batch left it. Where a statement is a round trip, the writes of events that have nothing to do
-//! with each other go to the database together. An effect that fails takes the whole transaction with it; the worker has it
-//! run again in parts, one for each event, of which only the failing one is undone.
+//! Entity rows are locked first, in key order. Each event is then compared with its entity's state after the previous
+//! one. On a networked database, the writes of independent events share a round trip.
+//!
+//! A failing effect rolls the whole transaction back. The worker then runs it again with a savepoint per event.
 
 use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::batch::{Batch, RolledBack, kept};
+use super::batch::{Batch, LockedEntity, RolledBack, encode_answers};
 use super::messages::PendingMessage;
 use super::prepare::Prepared;
 use crate::db::{Conn, StatementBatch, Transaction};
@@ -21,60 +21,60 @@ use crate::model::reason::Reason;
 use crate::sources::effect::Effect;
 use crate::store::{AttemptResults, Leases, Settlement, lock_entities, write_messages};
 
-/// How long all that is not an effect may take in one transaction, waiting for locks included.
-const OWN_STATEMENTS_WITHIN: Duration = Duration::from_secs(10);
+/// The time allowed for Sekali's own statements in one transaction, including lock waits.
+const OWN_STATEMENTS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Applies a range of prepared events.
 pub(super) struct Apply {
     pub(super) events: Arc<[Prepared]>,
     pub(super) range: Range<usize>,
-    /// What the worker holds, these events among it.
-    pub(super) taken: Leases,
-    /// Whether an event that fails is undone alone.
+    /// All leases of the worker, including those on these events.
+    pub(super) leases: Leases,
+    /// Whether each event runs in a savepoint.
     pub(super) uses_savepoints: bool,
-    /// After how long the transaction takes no further event.
+    /// After this time the transaction starts no more events.
     pub(super) budget: Duration,
-    /// The same for the time that effects take of it.
-    pub(super) effects_within: Duration,
-    /// How long the leases of its parcels go on.
+    /// Like `budget`, but counts only the time spent on effects.
+    pub(super) effects_budget: Duration,
+    /// The duration for which unfinished chunks stay leased.
     pub(super) lease_ms: i64,
-    /// After how long the statements of one event are interrupted.
+    /// The default timeout for the statements of one event.
     pub(super) effect_timeout: Duration,
-    /// The longest that any of them may take, where effects have limits of their own.
+    /// The longest timeout of any effect, since effects can override the default.
     pub(super) longest_effect: Duration,
-    /// The destinations that get messages about one entity one after the other.
+    /// The destinations that receive each entity's messages in order.
     pub(super) in_order: Arc<HashSet<Arc<str>>>,
-    /// After how long they are interrupted while deliveries wait.
-    pub(super) gives_way_after: Duration,
+    /// After this time an effect is interrupted if deliveries are waiting.
+    pub(super) preempt_after: Duration,
 }
 
-/// What became of one event.
+/// The result for one event.
 pub(super) struct EventOutcome {
-    /// Its place in the transaction.
+    /// Its index in the batch.
     pub(super) index: usize,
     pub(super) settlement: Settlement,
     pub(super) has_version_conflict: bool,
     pub(super) is_version_regressed: bool,
     pub(super) tie: Option<TieRule>,
-    /// How long the event took, with its share of what was done for several.
+    /// How long the event took, including its share of grouped writes.
     pub(super) took: Duration,
 }
 
-/// What became of the events of one transaction.
+/// The result of a committed transaction.
 pub(super) struct Applied {
-    /// In order; with those that were undone, fewer than asked for where the budget was used up.
+    /// The finished events, in order. Events beyond the budget are neither here nor in `rolled_back`.
     pub(super) done: Vec<EventOutcome>,
-    /// Those that failed, and are still held.
+    /// The events that failed. They are still leased.
     pub(super) rolled_back: Vec<RolledBack>,
-    /// What their senders are answered, where they wait for that.
+    /// The answers for synchronous senders, by `seq`.
     pub(super) answers: Vec<(i64, StoredAnswer)>,
     /// Whether there are messages for the relay.
     pub(super) has_messages: bool,
     /// Whether waiting events became due.
     pub(super) has_woken: bool,
-    /// What could not be made of events for destinations, as it is logged.
-    pub(super) unmade: Vec<String>,
-    /// How long their effects took.
+    /// A description of each message that could not be built, for the log.
+    pub(super) message_errors: Vec<String>,
+    /// How long the effects took.
     pub(super) took: Duration,
 }
 
@@ -83,13 +83,13 @@ impl Transaction for Apply {
     const STEP: &'static str = "apply events";
 
     fn within(&self) -> Duration {
-        // It takes no further event after its budget.
-        self.budget + self.longest_effect + OWN_STATEMENTS_WITHIN
+        // The last event can start just before the budget ends.
+        self.budget + self.longest_effect + OWN_STATEMENTS_TIMEOUT
     }
 
     fn statement_timeout(&self) -> Duration {
         // The margin lets Sekali's own statements wait for a lock, however short the effects' limit is.
-        self.longest_effect + OWN_STATEMENTS_WITHIN / 2
+        self.longest_effect + OWN_STATEMENTS_TIMEOUT / 2
     }
 
     fn routines(&self) -> impl Iterator<Item = &StatementBatch> + Send {
@@ -113,17 +113,20 @@ impl Transaction for Apply {
             .map(|prepared| prepared.event.entity())
             .collect();
         let mut states = lock_entities(conn, keys.iter().flatten().cloned(), now).await?;
-        let mut batch = Batch::begin(self, conn, (events, &keys), now).await?;
-        for (index, prepared) in events.iter().enumerate() {
+        let mut batch = Batch::begin(self, conn, events, &keys, now).await?;
+        for (index, key) in keys.iter().enumerate() {
             let is_full =
-                started.elapsed() >= self.budget || batch.writes.took() >= self.effects_within;
+                started.elapsed() >= self.budget || batch.writes.took() >= self.effects_budget;
             if index > 0 && is_full {
                 break;
             }
-            let entity = keys[index]
-                .as_ref()
-                .and_then(|key| Some((key, states.get_mut(key)?)));
-            batch.take(conn, (index, prepared), entity).await?;
+            let entity = key.as_ref().and_then(|key| {
+                Some(LockedEntity {
+                    key,
+                    state: states.get_mut(key)?,
+                })
+            });
+            batch.process(conn, index, entity).await?;
         }
         batch.flush(conn).await?;
         let done: HashSet<i64> = batch
@@ -132,34 +135,34 @@ impl Transaction for Apply {
             .map(|done| events[done.index].event.seq)
             .collect();
         let answers = batch.answers();
-        let kept = kept(&answers);
-        let waited_for = batch.waited_for(events, &self.taken, &answers);
+        let encoded = encode_answers(&answers);
+        let delivery_answers = batch.delivery_answers(&self.leases, &answers);
         let messages: Vec<_> = batch
-            .handed
+            .messages
             .iter()
-            .map(|handed| handed.message(&self.in_order))
+            .map(|pending| pending.message(&self.in_order))
             .collect();
         let messages = write_messages(conn, &messages, now)
             .await
-            .map_err(narrowed)?;
-        let ended = AttemptResults {
-            kept: &kept,
-            answers: &waited_for,
+            .map_err(blame_refused_message)?;
+        let results = AttemptResults {
+            kept: &encoded,
+            answers: &delivery_answers,
             messages: &messages,
             settlements: batch.unsettled().collect(),
             attempts: &batch.attempts,
             entities: Some(&states),
             positions: batch.unsaved_positions(),
-            left: &self.taken.left_after(|seq| done.contains(&seq)),
+            left: &self.leases.left_after(|seq| done.contains(&seq)),
             until: now.saturating_add(self.lease_ms),
         };
-        ended.write(conn, now).await?;
+        results.write(conn, now).await?;
         Ok(Applied {
             answers,
             has_messages: !messages.is_empty(),
             has_woken: batch.woken > 0,
-            unmade: batch
-                .handed
+            message_errors: batch
+                .messages
                 .iter()
                 .filter_map(PendingMessage::problem)
                 .collect(),
@@ -170,8 +173,9 @@ impl Transaction for Apply {
     }
 }
 
-/// Has a message that the database refuses fail its event, and not the events beside it for ever.
-fn narrowed(error: Error) -> Error {
+/// Turns a refused outbox row into a failure of the batch, so that its event is isolated and does not block the others
+/// forever.
+fn blame_refused_message(error: Error) -> Error {
     match error {
         Error::Store { source, .. }
             if source.kind().refuses_row() || source.kind() == DbErrorKind::Other =>

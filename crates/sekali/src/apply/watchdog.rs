@@ -11,7 +11,7 @@ use crate::queue::claims::QueueConsumer;
 use crate::queue::wake::Wake;
 use crate::store::{ReadDue, RecordStall, is_idle};
 
-/// The watchdog looks after every five polls of the workers, within these bounds.
+/// The watchdog checks once per five polls of the workers, within these bounds.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
 /// How long one event has to stay its source's oldest before the workers' error is recorded on it.
@@ -20,7 +20,7 @@ const STUCK_AFTER_MS: i64 = 15_000;
 /// Watches the queue of events.
 #[derive(Clone)]
 pub(crate) struct Watchdog {
-    claims: QueueConsumer,
+    consumer: QueueConsumer,
     clock: Clock,
     /// Woken if an event is due or leased.
     pending: Wake,
@@ -31,9 +31,9 @@ pub(crate) struct Watchdog {
 }
 
 impl Watchdog {
-    pub(crate) fn new(claims: QueueConsumer, clock: Clock, pending: Wake) -> Self {
+    pub(crate) fn new(consumer: QueueConsumer, clock: Clock, pending: Wake) -> Self {
         Self {
-            claims,
+            consumer,
             clock,
             pending,
             oldest_since: HashMap::new(),
@@ -41,21 +41,26 @@ impl Watchdog {
         }
     }
 
-    /// Runs until the workers are told to stop.
+    /// Runs until the stop signal.
     pub(crate) async fn run(mut self) {
         let interval = self
-            .claims
+            .consumer
             .limits
             .poll
             .saturating_mul(5)
             .clamp(MIN_INTERVAL, MAX_INTERVAL);
-        let mut stop = self.claims.stop.clone();
+        let mut stop = self.consumer.stop.clone();
         let watch = async {
             loop {
                 tokio::time::sleep(interval).await;
-                if let Err(error) = self.look().await {
-                    // The workers and `/readyz` already report a database that is away.
-                    tracing::debug!(target: "sekali::worker::watchdog", error = chain(&error), "could not look for stalled sources");
+                if let Err(error) = self.check().await {
+                    // The workers and `/readyz` already report an unreachable database.
+                    tracing::debug!(
+                        target: "sekali::worker::watchdog",
+                        event = "watchdog.check_failed",
+                        error = chain(&error),
+                        "could not check for stalled sources"
+                    );
                 }
             }
         };
@@ -65,9 +70,9 @@ impl Watchdog {
         }
     }
 
-    async fn look(&mut self) -> Result<()> {
-        let store = &self.claims.store;
-        let error = self.claims.take_store_error();
+    async fn check(&mut self) -> Result<()> {
+        let store = &self.consumer.store;
+        let error = self.consumer.take_store_error();
         if !self.pending.take() && error.is_none() && self.stalled.is_empty() {
             return Ok(());
         }
@@ -96,13 +101,23 @@ impl Watchdog {
             }
             if let Some(stall) = due.stall(is_idle) {
                 if !self.stalled.contains(&stall.source) {
-                    tracing::error!(target: "sekali::worker::watchdog", source = stall.source, "{stall}");
+                    tracing::error!(
+                        target: "sekali::worker::watchdog",
+                        event = "source.stalled",
+                        source = stall.source,
+                        "{stall}"
+                    );
                 }
                 stalled.insert(stall.source);
             }
         }
         for source in self.stalled.difference(&stalled) {
-            tracing::info!(target: "sekali::worker::watchdog", source, "events are being applied again");
+            tracing::info!(
+                target: "sekali::worker::watchdog",
+                event = "source.recovered",
+                source,
+                "events are being applied again"
+            );
         }
         self.oldest_since = oldest_since;
         self.stalled = stalled;

@@ -1,9 +1,9 @@
-//! What a batch does to the user's tables, gathered as long as its order is of no matter.
+//! Buffers a batch's writes to the user's tables, and groups them as long as their order does not matter.
 //!
-//! Two writes may go together where they are of different entities and of different rows: nobody promised an order
-//! between them. Whatever would follow on a write of its own entity, or of its own row, has the gathered ones go first.
-//! Which rows the user's own statements touch is not known: they go together in the order of the events, and nothing passes
-//! them.
+//! Writes for different entities and different rows have no guaranteed order, so they can be grouped. A second write
+//! for the same entity or row flushes the buffer first.
+//!
+//! The user's own statements may touch any row. They are grouped in event order, and no write overtakes them.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -15,9 +15,7 @@ use crate::db::{
     Cell, Conn, ConvertedRow, Interruption, StatementBatch, Transaction as _, Value, Write,
     WriteOutcome,
 };
-use crate::model::error::Failure;
-use crate::model::error::{DbError, DbErrorKind};
-use crate::model::error::{Error, Result};
+use crate::model::error::{DbError, DbErrorKind, Error, Failure, Result};
 use crate::model::event::{EntityKey, StoredAnswer};
 use crate::model::reason::Reason;
 use crate::sources::effect::{Effect, values};
@@ -25,33 +23,47 @@ use crate::sources::handler::{Event, HandlerOutcome, Run, run};
 
 const STEP: &str = Apply::STEP;
 
-/// Writes and statements that wait to go to the database.
+/// One effect of one event. Identifies the owner of a write, so that a failure can be attributed.
+#[derive(Clone, Copy)]
+pub(super) struct EventEffect<'e> {
+    /// The event's index in the batch.
+    pub(super) index: usize,
+    pub(super) effect: &'e Effect,
+}
+
+/// A write and the converted values of one row.
+pub(super) struct RowWrite<'e> {
+    pub(super) write: &'e Write,
+    pub(super) row: ConvertedRow<'e>,
+}
+
+/// Buffered writes and statements.
 pub(super) struct Writes<'e> {
     timeout: Duration,
-    gives_way_after: Duration,
+    preempt_after: Duration,
     groups: Vec<Group<'e>>,
-    /// The entity whose event is at work, and those with something here.
+    /// The current event's entity. It stays in `entities`, those with buffered writes, across a flush.
     entity: Option<&'e EntityKey>,
     entities: HashSet<&'e EntityKey>,
     rows: HashSet<(&'e str, Vec<String>)>,
-    /// The events that have writes here, by their places in the batch.
+    /// The batch indexes of the events with buffered writes.
     events: Vec<usize>,
-    /// The events, and which effect of theirs, whose first statement changed nothing, so that the others were left out.
-    unchanged: Vec<(usize, &'e Effect)>,
+    /// The effects whose first statement changed nothing, so that their other statements were skipped.
+    unchanged: Vec<EventEffect<'e>>,
     took: Duration,
-    /// The part of it that nobody was told yet whose events these were.
-    together: Duration,
+    /// Time not yet attributed to events.
+    unattributed: Duration,
 }
 
-/// What one effect does for some events.
+/// The buffered work of one effect for several events.
 struct Group<'e> {
     effect: &'e Effect,
     work: PendingWrite<'e>,
-    /// The place of each event in the batch.
-    places: Vec<usize>,
+    /// The batch index of each event.
+    indexes: Vec<usize>,
 }
 
-/// What is run, with a row of values for each event.
+/// A write or a statement batch, with a row of values for each event.
 enum PendingWrite<'e> {
     Write {
         write: &'e Write,
@@ -79,10 +91,8 @@ impl Group<'_> {
                 && !row.is_late
                 && row.lacks_column_named_in(&failure.message[self.effect.name().len()..])
             {
-                let (effect, lacking) = (
-                    self.effect.name(),
-                    row.lacking().collect::<Vec<_>>().join(", "),
-                );
+                let effect = self.effect.name();
+                let lacking = row.lacking().collect::<Vec<_>>().join(", ");
                 failure.message = format!(
                     "{effect}: the row does not exist, and a new one needs a value for {lacking}"
                 );
@@ -94,10 +104,10 @@ impl Group<'_> {
 }
 
 impl<'e> Writes<'e> {
-    pub(super) fn new(timeout: Duration, gives_way_after: Duration) -> Self {
+    pub(super) fn new(timeout: Duration, preempt_after: Duration) -> Self {
         Self {
             timeout,
-            gives_way_after,
+            preempt_after,
             groups: Vec::new(),
             entity: None,
             entities: HashSet::new(),
@@ -105,31 +115,31 @@ impl<'e> Writes<'e> {
             events: Vec::new(),
             unchanged: Vec::new(),
             took: Duration::ZERO,
-            together: Duration::ZERO,
+            unattributed: Duration::ZERO,
         }
     }
 
-    /// Creates an empty one with the same limits.
-    pub(super) fn another<'o>(&self) -> Writes<'o> {
-        Writes::new(self.timeout, self.gives_way_after)
+    /// Creates an empty buffer with the same limits.
+    pub(super) fn empty_copy<'o>(&self) -> Writes<'o> {
+        Writes::new(self.timeout, self.preempt_after)
     }
 
-    /// Tells how long the writes took so far.
+    /// Returns the time spent on effects so far.
     pub(super) fn took(&self) -> Duration {
         self.took
     }
 
-    /// Returns how long the gathered work took since this was asked last.
-    pub(super) fn take_together(&mut self) -> Duration {
-        std::mem::take(&mut self.together)
+    /// Returns the time spent on flushes since the last call.
+    pub(super) fn take_unattributed(&mut self) -> Duration {
+        std::mem::take(&mut self.unattributed)
     }
 
-    /// Returns the events, each with its effect, whose first statement changed nothing since this was asked last.
-    pub(super) fn take_unchanged(&mut self) -> Vec<(usize, &'e Effect)> {
+    /// Returns the effects whose first statement changed nothing, since the last call.
+    pub(super) fn take_unchanged(&mut self) -> Vec<EventEffect<'e>> {
         std::mem::take(&mut self.unchanged)
     }
 
-    /// Makes room for what an event about an entity does.
+    /// Starts the next event. Flushes first if its entity may already have buffered writes.
     pub(super) async fn begin(
         &mut self,
         conn: &mut Conn<'_>,
@@ -142,20 +152,20 @@ impl<'e> Writes<'e> {
         Ok(())
     }
 
-    /// Adds a write of the event at a place in the batch.
-    pub(super) async fn add(
+    /// Buffers a row write.
+    pub(super) async fn add_row(
         &mut self,
         conn: &mut Conn<'_>,
-        index: usize,
-        effect: &'e Effect,
-        (write, row): (&'e Write, ConvertedRow<'e>),
+        owner: EventEffect<'e>,
+        row_write: RowWrite<'e>,
         is_guarded: bool,
     ) -> Result<()> {
-        let key = row
+        let RowWrite { write, row } = row_write;
+        let key_values = row
             .values()
             .take(write.key_len())
             .map(|value| format!("{value:?}"));
-        let key = (write.table(), key.collect::<Vec<_>>());
+        let key = (write.table(), key_values.collect::<Vec<_>>());
         let is_same = |group: &Group<'_>| match group.work {
             PendingWrite::Write {
                 write: other,
@@ -164,7 +174,7 @@ impl<'e> Writes<'e> {
             } => std::ptr::eq(other, write) && same == is_guarded,
             PendingWrite::Statements(..) => false,
         };
-        let is_near = |group: &Group<'_>| match group.work {
+        let may_conflict = |group: &Group<'_>| match group.work {
             // Another key may find the same row, and a delete may free a unique value that an upsert needs.
             PendingWrite::Write { write: other, .. } => {
                 other.table() == write.table()
@@ -173,42 +183,46 @@ impl<'e> Writes<'e> {
             }
             PendingWrite::Statements(..) => true,
         };
-        if self.rows.contains(&key) || self.groups.iter().any(is_near) {
+        if self.rows.contains(&key) || self.groups.iter().any(may_conflict) {
             self.flush(conn).await?;
         }
         self.rows.insert(key);
-        let place = self.groups.iter().position(is_same);
+        let group = self.groups.iter().position(is_same);
         let work = PendingWrite::Write {
             write,
             is_guarded,
             rows: Vec::new(),
         };
-        if let PendingWrite::Write { rows, .. } = self.join(place, index, effect, work) {
+        if let PendingWrite::Write { rows, .. } = self.join(group, owner, work) {
             rows.push(row);
         }
         Ok(())
     }
 
-    /// Adds the statements of the event at a place in the batch.
-    pub(super) async fn call(
+    /// Buffers an effect's statements, or runs them at once if the connection cannot batch them.
+    pub(super) async fn add_statements(
         &mut self,
         conn: &mut Conn<'_>,
-        (index, effect): (usize, &'e Effect),
-        (statement_batch, cells): (&'e StatementBatch, &'e [Cell]),
+        owner: EventEffect<'e>,
+        statement_batch: &'e StatementBatch,
+        cells: &'e [Cell],
     ) -> Result<()> {
-        let is_kept = statement_batch.is_kept(conn);
-        if !is_kept {
-            // Nothing is won by waiting, and an error of what comes now is known to be this event's.
+        let can_batch = statement_batch.is_kept(conn);
+        if !can_batch {
+            // Buffering gains nothing here, and after a flush any error must be this event's.
             self.flush(conn).await?;
         }
-        // Whatever they touch, they touch it in this order.
-        let last = self.groups.len().checked_sub(1);
-        let last = last.filter(|last| self.groups[*last].is_of(effect));
+        // Only the last group can be joined, because the statements must stay in order.
+        let last = self
+            .groups
+            .len()
+            .checked_sub(1)
+            .filter(|last| self.groups[*last].is_of(owner.effect));
         let work = PendingWrite::Statements(statement_batch, Vec::new());
-        if let PendingWrite::Statements(_, rows) = self.join(last, index, effect, work) {
+        if let PendingWrite::Statements(_, rows) = self.join(last, owner, work) {
             rows.push(values(cells));
         }
-        if is_kept {
+        if can_batch {
             Ok(())
         } else {
             self.flush(conn).await
@@ -219,10 +233,10 @@ impl<'e> Writes<'e> {
     fn join(
         &mut self,
         group: Option<usize>,
-        index: usize,
-        effect: &'e Effect,
+        owner: EventEffect<'e>,
         work: PendingWrite<'e>,
     ) -> &mut PendingWrite<'e> {
+        let EventEffect { index, effect } = owner;
         if self.events.last() != Some(&index) {
             self.events.push(index);
         }
@@ -230,64 +244,69 @@ impl<'e> Writes<'e> {
             self.groups.push(Group {
                 effect,
                 work,
-                places: Vec::new(),
+                indexes: Vec::new(),
             });
             self.groups.len() - 1
         });
         let group = &mut self.groups[group];
-        group.places.push(index);
+        group.indexes.push(index);
         &mut group.work
     }
 
-    /// Has everything done that was gathered, and begins with what an effect does by itself.
-    pub(super) async fn alone(&mut self, conn: &mut Conn<'_>, effect: &Effect) -> Result<Instant> {
+    /// Flushes and starts the timeout for an effect that runs directly. Call [`Self::end_unbuffered`] afterwards.
+    pub(super) async fn begin_unbuffered(
+        &mut self,
+        conn: &mut Conn<'_>,
+        effect: &Effect,
+    ) -> Result<Instant> {
         self.flush(conn).await?;
         let timeout = effect.timeout().unwrap_or(self.timeout);
-        conn.guard(timeout, self.gives_way_after);
+        conn.guard(timeout, self.preempt_after);
         Ok(Instant::now())
     }
 
-    /// Ends what began alone, and says what its error means for its event.
-    pub(super) fn ran<T>(
+    /// Ends the timeout of an effect that ran directly, and turns its error into a failure of its event.
+    pub(super) fn end_unbuffered<T>(
         &mut self,
         conn: &mut Conn<'_>,
-        (index, effect): (usize, &Effect),
+        owner: EventEffect<'_>,
         began: Instant,
-        ran: Result<T, DbError>,
+        result: Result<T, DbError>,
     ) -> Result<T> {
         self.took += began.elapsed();
-        match ran {
+        match result {
             Ok(value) => {
                 conn.unguard();
                 Ok(value)
             }
             Err(error) => Err(Error::Effect {
-                index,
-                failure: failure(conn, effect, error)?,
+                index: owner.index,
+                failure: failure(conn, owner.effect, error)?,
             }),
         }
     }
 
-    /// Runs a handler within the time of an effect, whatever it does with the connection.
-    pub(super) async fn handle(
+    /// Runs a handler under the effect's timeout, however it uses the connection.
+    pub(super) async fn run_handler(
         &mut self,
         conn: &mut Conn<'_>,
-        (index, effect): (usize, &Effect),
+        owner: EventEffect<'_>,
         handler: &dyn Run,
         event: Event<()>,
     ) -> Result<StoredAnswer> {
-        let began = self.alone(conn, effect).await?;
-        let within = effect.timeout().unwrap_or(self.timeout);
+        let EventEffect { index, effect } = owner;
+        let began = self.begin_unbuffered(conn, effect).await?;
+        let timeout = effect.timeout().unwrap_or(self.timeout);
         let handled = if conn.is_local() {
-            // The one writer waits for nothing else.
+            // SQLite's single writer must not wait for anything else.
             match run(handler, event, conn).now_or_never() {
                 Some(handled) => handled,
-                None => Err(HandlerOutcome::Failed(waited(effect))),
+                None => Err(HandlerOutcome::Failed(handler_blocked(effect))),
             }
         } else {
-            match tokio::time::timeout(within, run(handler, event, conn)).await {
+            match tokio::time::timeout(timeout, run(handler, event, conn)).await {
                 Ok(handled) => handled,
-                Err(_) => Err(HandlerOutcome::Database(DbError::TooSlow(within))),
+                Err(_) => Err(HandlerOutcome::Database(DbError::TooSlow(timeout))),
             }
         };
         let handled = match handled {
@@ -299,17 +318,17 @@ impl<'e> Writes<'e> {
                 return Err(Error::Effect { index, failure });
             }
         };
-        self.ran(conn, (index, effect), began, handled)
+        self.end_unbuffered(conn, owner, began, handled)
     }
 
-    /// Has what one event gathered done, as a part of what that event takes.
-    pub(super) async fn flush_alone(&mut self, conn: &mut Conn<'_>) -> Result<()> {
+    /// Flushes the writes of a single event. The caller counts the time as that event's own.
+    pub(super) async fn flush_event(&mut self, conn: &mut Conn<'_>) -> Result<()> {
         self.flush(conn).await?;
-        self.take_together();
+        self.take_unattributed();
         Ok(())
     }
 
-    /// Has what was gathered done; where that fails, nothing of it is left here.
+    /// Runs all buffered writes. The buffer is empty afterwards, even on failure.
     pub(super) async fn flush(&mut self, conn: &mut Conn<'_>) -> Result<()> {
         self.entities.clear();
         self.entities.extend(self.entity);
@@ -325,33 +344,35 @@ impl<'e> Writes<'e> {
             .map(|group| group.effect.timeout())
             .map(|own| own.unwrap_or(self.timeout))
             .max();
-        conn.guard(timeout.unwrap_or(self.timeout), self.gives_way_after);
+        conn.guard(timeout.unwrap_or(self.timeout), self.preempt_after);
         for group in std::mem::take(&mut self.groups) {
-            let ran = match &group.work {
+            let result = match &group.work {
                 PendingWrite::Write {
                     write,
                     is_guarded,
                     rows,
                 } => write.run(conn, rows, *is_guarded).await,
                 PendingWrite::Statements(statement_batch, rows) => {
-                    let ran = statement_batch.run(conn, rows).await;
-                    ran.map(|ran| {
-                        let unchanged = group.places.iter().zip(ran).filter(|(_, ran)| !ran);
-                        self.unchanged
-                            .extend(unchanged.map(|(place, _)| (*place, group.effect)));
+                    statement_batch.run(conn, rows).await.map(|changed| {
+                        for (&index, has_changed) in group.indexes.iter().zip(changed) {
+                            if !has_changed {
+                                let effect = group.effect;
+                                self.unchanged.push(EventEffect { index, effect });
+                            }
+                        }
                         WriteOutcome::Done
                     })
                 }
             };
-            let failure = match ran {
+            let failure = match result {
                 Ok(WriteOutcome::Done) => continue,
-                Ok(WriteOutcome::MetGuard) => met_guard(group.effect),
+                Ok(WriteOutcome::MetGuard) => guard_failure(group.effect),
                 Err(error) => group.failure(conn, error)?,
             };
             return Err(match events[..] {
                 [index] => Error::Effect { index, failure },
                 _ => Error::Together {
-                    places: group.places,
+                    places: group.indexes,
                     failure,
                 },
             });
@@ -359,14 +380,14 @@ impl<'e> Writes<'e> {
         conn.unguard();
         let took = began.elapsed();
         self.took += took;
-        self.together += took;
+        self.unattributed += took;
         Ok(())
     }
 }
 
-/// Returns what it means that a handler waited where it must not.
-fn waited(effect: &Effect) -> Failure {
-    let why = "on SQLite it may wait for nothing but its transaction";
+/// Returns the failure of a handler that awaited something other than its SQLite transaction.
+fn handler_blocked(effect: &Effect) -> Failure {
+    let why = "on SQLite, a handler may only await its transaction";
     Failure {
         reason: Reason::HandlerFailed,
         message: format!("{}: {why}", effect.name()),
@@ -375,8 +396,8 @@ fn waited(effect: &Effect) -> Failure {
     }
 }
 
-/// Returns what it means that a row stands higher than its event.
-fn met_guard(effect: &Effect) -> Failure {
+/// Returns the failure of a write whose row has a higher version than the event.
+fn guard_failure(effect: &Effect) -> Failure {
     Failure {
         reason: Reason::WriteGuard,
         message: format!("{}: {}", effect.name(), Reason::WriteGuard.sentence()),
@@ -385,7 +406,7 @@ fn met_guard(effect: &Effect) -> Failure {
     }
 }
 
-/// Tells what an error means for its event; what was only in the way of another transaction means nothing for it.
+/// Turns a database error into a failure of the event. Contention stays an `Err`, because it is not the event's fault.
 fn failure(conn: &mut Conn<'_>, effect: &Effect, error: DbError) -> Result<Failure> {
     classify(effect.name(), error, conn.unguard())
 }

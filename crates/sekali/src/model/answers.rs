@@ -1,5 +1,4 @@
-//! The answers of a source: which status code each outcome has, bodies that are not our own, and the answer to an event
-//! that was applied while its sender waited.
+//! A source's HTTP answers: status codes by outcome, custom bodies, and the stored answers of synchronous events.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -8,24 +7,24 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::reason::{Outcome, Reason, Status};
 
-/// The answers that can be chosen.
+/// A source's configurable answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answers {
-    /// The status code for a new event, and for one that is known.
+    /// The status code for a new event.
     pub accepted: u16,
     /// The status code for a known event.
     pub known: u16,
-    /// The status code for a known id with other content: that of a known event, or 409.
+    /// The status code for a known id with different content: the same as `known`, or 409.
     pub inconsistent: u16,
     /// The status code for a missing or wrong signature.
     pub refused: u16,
-    /// The status code for a delivery that cannot be stored.
+    /// The status code for a malformed delivery.
     pub malformed: u16,
-    /// The body of success, where it is not our own.
+    /// A custom body for successful answers.
     pub body: Option<String>,
     /// Its media type.
     pub content_type: Option<String>,
-    /// The body of a refused signature, where it is not our own.
+    /// A custom body for a refused signature.
     pub refused_body: Option<String>,
     /// The status code for a known event that is being processed.
     pub in_progress: u16,
@@ -49,7 +48,7 @@ impl Answers {
         }
     }
 
-    /// Tells whether every status code is one that makes sense.
+    /// Returns whether every status code is allowed for its outcome.
     pub(crate) fn are_allowed(&self) -> bool {
         matches!(self.accepted, 200..=202 | 204)
             && (self.inconsistent == self.known || matches!(self.inconsistent, 200 | 409))
@@ -58,7 +57,7 @@ impl Answers {
             && matches!(self.in_progress, 200 | 409 | 429)
     }
 
-    /// Returns the status code that an outcome is answered with.
+    /// Returns the status code for an outcome.
     pub fn status(&self, outcome: Outcome) -> u16 {
         match outcome {
             Outcome::Accepted => self.accepted,
@@ -76,7 +75,7 @@ impl Answers {
     }
 }
 
-/// Returns the status code of an outcome where the source does not say otherwise.
+/// Returns the status code for an outcome if the source does not override it.
 pub fn default_status(outcome: Outcome) -> u16 {
     match outcome {
         Outcome::Accepted => 202,
@@ -95,33 +94,33 @@ pub fn default_status(outcome: Outcome) -> u16 {
     }
 }
 
-/// What our own answers say.
+/// The JSON body of a default answer.
 #[derive(Serialize)]
 pub struct AnswerText<'a, O> {
-    /// What became of the delivery, or where its event stands.
+    /// The delivery's outcome, or its event's status.
     pub outcome: O,
-    /// Why.
+    /// The reason for the outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Reason>,
-    /// The event's id; only for verified deliveries, since nobody else learns what is known.
+    /// The event's id. Only verified senders get it, so that others cannot learn which events exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub event_id: Option<&'a str>,
-    /// The same for a person.
+    /// A human-readable explanation.
     pub message: &'static str,
 }
 
-/// An answer that is kept with its event, and given byte for byte to whoever sends it again.
+/// An answer that is stored with its event and repeated byte for byte for every duplicate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredAnswer {
     /// The status code.
     pub status: u16,
-    /// The headers that are kept.
+    /// The stored headers.
     pub headers: Vec<(String, String)>,
     /// The body.
     pub body: Vec<u8>,
 }
 
-/// How an answer is stored: text as it is, anything else as base64.
+/// The stored form of an answer. A UTF-8 body is stored as text, any other as base64.
 #[derive(Serialize, Deserialize)]
 struct StoredAnswerHead {
     status: u16,
@@ -139,7 +138,7 @@ impl StoredAnswer {
         (200..300).contains(&self.status)
     }
 
-    /// Says yes, and nothing more.
+    /// Creates a 200 answer with an empty body.
     pub fn ok() -> Self {
         Self {
             status: 200,
@@ -148,24 +147,24 @@ impl StoredAnswer {
         }
     }
 
-    /// Says yes with a JSON value.
+    /// Creates a 200 answer with a JSON body.
     pub fn json(value: &impl Serialize) -> Self {
         let kind = ("content-type".to_owned(), "application/json".to_owned());
         Self {
             headers: vec![kind],
-            // What has no JSON form is answered with nothing.
+            // A value that cannot be serialized results in an empty body.
             body: serde_json::to_vec(value).unwrap_or_default(),
             ..Self::ok()
         }
     }
 
-    /// Says it with another status code.
+    /// Replaces the status code.
     #[must_use]
     pub fn with_status(self, status: u16) -> Self {
         Self { status, ..self }
     }
 
-    /// Makes the answer to an event that went where it stays.
+    /// Creates the answer for an event that has reached its final status.
     pub fn of(
         answers: &Answers,
         (status, reason): (Status, Option<Reason>),
@@ -178,11 +177,11 @@ impl StoredAnswer {
             message: reason.map_or(status.sentence(), Reason::sentence),
         };
         let (body, content_type) = match &answers.body {
-            Some(own) => {
+            Some(custom) => {
                 let kind = answers.content_type.as_deref().unwrap_or("text/plain");
-                (own.clone().into_bytes(), kind)
+                (custom.clone().into_bytes(), kind)
             }
-            // A struct of texts has a JSON form.
+            // Serializing strings cannot fail.
             None => (
                 serde_json::to_vec(&text).unwrap_or_default(),
                 "application/json",
@@ -201,29 +200,29 @@ impl StoredAnswer {
         }
     }
 
-    /// Writes it for its column.
+    /// Encodes the answer for storage.
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let text = std::str::from_utf8(&self.body).ok();
-        let kept = StoredAnswerHead {
+        let stored = StoredAnswerHead {
             status: self.status,
             headers: self.headers.clone(),
             text: text.map(str::to_owned),
             base64: text.is_none().then(|| BASE64_STANDARD.encode(&self.body)),
         };
-        serde_json::to_vec(&kept).unwrap_or_default()
+        serde_json::to_vec(&stored).unwrap_or_default()
     }
 
-    /// Reads what stands in its column.
+    /// Decodes a stored answer.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let kept: StoredAnswerHead = serde_json::from_slice(bytes).ok()?;
-        let body = match (kept.text, kept.base64) {
+        let stored: StoredAnswerHead = serde_json::from_slice(bytes).ok()?;
+        let body = match (stored.text, stored.base64) {
             (Some(text), _) => text.into_bytes(),
             (None, Some(base64)) => BASE64_STANDARD.decode(base64).ok()?,
             (None, None) => Vec::new(),
         };
         Some(Self {
-            status: kept.status,
-            headers: kept.headers,
+            status: stored.status,
+            headers: stored.headers,
             body,
         })
     }
@@ -234,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_kept_byte_for_byte() {
+    fn an_answer_is_stored_byte_for_byte() {
         for body in [&b"{\"a\": 1}"[..], b"\xff\x00", b""] {
             let answer = StoredAnswer {
                 status: 201,

@@ -1,4 +1,4 @@
-//! Time, as a value that is handed in: the only file that asks the machine what time it is.
+//! An injectable clock. No other module reads the system time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -10,12 +10,12 @@ pub enum Clock {
     /// The machine's clock.
     #[default]
     System,
-    /// A clock that stands still until a test moves it.
+    /// A clock that only changes when a test advances it.
     Manual(Arc<AtomicI64>),
 }
 
 impl Clock {
-    /// Creates a clock that stands at `at_ms`.
+    /// Creates a manual clock set to `at_ms`.
     pub fn manual(at_ms: i64) -> Self {
         Self::Manual(Arc::new(AtomicI64::new(at_ms)))
     }
@@ -28,7 +28,7 @@ impl Clock {
         }
     }
 
-    /// Moves a manual clock by `by_ms`; the machine's clock cannot be moved.
+    /// Advances a manual clock by `by_ms`. Does nothing to the system clock.
     pub fn advance(&self, by_ms: i64) {
         if let Self::Manual(at_ms) = self {
             at_ms.fetch_add(by_ms, Ordering::SeqCst);
@@ -38,10 +38,10 @@ impl Clock {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "this is the clock that everything else is handed"
+    reason = "all other code gets the time through this clock"
 )]
 fn system_now_ms() -> i64 {
-    // A machine set before 1970 is treated as standing at 1970: every signature is then refused, none is let through.
+    // A time before 1970 counts as 1970. That fails closed: every signed timestamp is refused.
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |since| {

@@ -1,4 +1,4 @@
-//! What can go wrong in the engine, named by what the caller can do about it.
+//! The engine's errors, grouped by what the caller can do about them.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -13,10 +13,10 @@ pub use database::{DbError, DbErrorKind};
 /// The engine's result.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// What went wrong.
+/// An error of the engine.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A queue is full: the caller has the event and may come back.
+    /// A queue is full. The caller still has the event and can retry.
     #[error("the {queue} queue is full")]
     Busy {
         /// Which queue.
@@ -25,21 +25,21 @@ pub enum Error {
     /// The engine is shutting down.
     #[error("the engine is shutting down")]
     Closed,
-    /// Nothing is known under that name.
-    #[error("no {what} is known as {name}")]
+    /// The requested item does not exist.
+    #[error("{what} not found: {name}")]
     NotFound {
-        /// What was looked for.
+        /// The kind of item.
         what: &'static str,
         /// Its name.
         name: String,
     },
-    /// What was asked for does not fit the present state.
+    /// The request conflicts with the current state.
     #[error("{problem}")]
     Conflict {
-        /// What is in the way, as a sentence without its full stop.
+        /// The conflict, as a sentence without its full stop.
         problem: String,
     },
-    /// The database was not there, and waiting for it did not help.
+    /// The database stayed unreachable after retries.
     #[error("{problem}")]
     Unreachable {
         /// What was tried, as a sentence without its full stop.
@@ -59,19 +59,19 @@ pub enum Error {
         /// What is wrong with it, as a sentence without its full stop.
         problem: String,
     },
-    /// An effect of one event failed; `index` is its place in the batch.
+    /// An effect of one event failed.
     #[error("an effect of event {index} of the batch failed")]
     Effect {
-        /// The event's place in the batch.
+        /// The event's index in the batch.
         index: usize,
         /// What failed.
         #[source]
         failure: Failure,
     },
-    /// A write of several events failed; which of them it was shows when each is done alone.
-    #[error("the effects of several events failed together")]
+    /// A write for several events failed. Running them separately finds the faulty one.
+    #[error("a write for several events failed")]
     Together {
-        /// The events' places in the batch; all of them where there are none.
+        /// The events' indexes in the batch. An empty list means all events.
         places: Vec<usize>,
         /// What failed.
         #[source]
@@ -80,9 +80,9 @@ pub enum Error {
     /// The store failed.
     #[error("could not {step}")]
     Store {
-        /// What was being done.
+        /// The operation that failed.
         step: &'static str,
-        /// What the database said.
+        /// The database's error.
         #[source]
         source: DbError,
     },
@@ -104,17 +104,17 @@ impl Error {
 pub struct Failure {
     /// The stable code.
     pub reason: Reason,
-    /// What happened, for a person.
+    /// A human-readable description.
     pub message: String,
-    /// Whether trying again cannot help.
+    /// Whether a retry cannot help.
     pub is_permanent: bool,
-    /// After how long it is tried again, where that is known.
+    /// The delay before the retry, if the failure specifies one.
     pub retry_after: Option<Duration>,
 }
 
-/// Gives a database error the step it happened in.
+/// Adds the failed operation to a database error.
 pub(crate) trait StepContext<T> {
-    /// Names what was being done; it reads after "could not".
+    /// Names the operation. The text follows "could not" in the message.
     fn step(self, step: &'static str) -> Result<T>;
 }
 
@@ -135,14 +135,14 @@ pub fn chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// Makes a message one that every database stores: it may quote what a sender sent.
+/// Replaces NULs and truncates a message so that every database can store it. Messages may quote a sender's input.
 pub(crate) fn storable(message: &str) -> String {
     let mut message = message.replace('\0', "\u{fffd}");
     message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));
     message
 }
 
-/// Writes a span in seconds, for a person.
+/// Formats a duration in seconds.
 pub(crate) fn seconds(span: std::time::Duration) -> String {
     format!("{} s", span.as_secs_f64())
 }

@@ -1,4 +1,4 @@
-//! The data of the engine: what an event is, before and after it is stored. No I/O.
+//! Events and deliveries, before and after they are stored. No I/O.
 
 use std::sync::Arc;
 
@@ -15,20 +15,20 @@ pub use crate::model::answers::{AnswerText, Answers, StoredAnswer};
 pub(crate) use crate::model::fingerprint::Fingerprinter;
 pub use crate::model::fingerprint::{Fingerprint, Hash};
 
-/// The thing that events are about.
+/// Identifies an entity, the object that events are about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntityKey {
     /// The source's stable id.
     pub source: Arc<str>,
     /// The tenant inside the source, `""` by default.
     pub scope: String,
-    /// The kind of thing.
+    /// The kind of entity.
     pub entity_type: String,
     /// Its id.
     pub entity_id: String,
 }
 
-/// What an event says about where its content comes from; kept for the audit trail.
+/// The origin of an event's content, as reported by the sender. Stored for the audit trail.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Provenance {
     /// The address of the content.
@@ -41,16 +41,16 @@ pub struct Provenance {
     pub delivered_at: Option<String>,
 }
 
-/// Where an event goes when it is first stored.
+/// The initial state of a stored event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
     /// A worker may take it at once.
     Due,
     /// A worker may take it from this time on, in milliseconds UTC.
     HeldUntil(i64),
-    /// The request that brought it applies it, under a lease of this many milliseconds.
+    /// The request that delivered it applies it, under a lease of this many milliseconds.
     Held(i64),
-    /// It is stored, and nothing is done with it: it cannot be used.
+    /// The event is unusable. It is stored with this status and not applied.
     Settled(Status, Reason),
 }
 
@@ -63,11 +63,11 @@ pub struct NewEvent {
     pub event_id: String,
     /// What kind of event it is.
     pub event_type: String,
-    /// The kind of entity, `""` where the source maps none.
+    /// The kind of entity, or `""` if the source maps none.
     pub entity_type: String,
-    /// The entity's id, `""` where the source maps none.
+    /// The entity's id, or `""` if the source maps none.
     pub entity_id: String,
-    /// Where it stands in its entity's order.
+    /// Its position among the entity's events.
     pub position: Position,
     /// Where its content comes from.
     pub provenance: Provenance,
@@ -75,7 +75,7 @@ pub struct NewEvent {
     pub payload_hash: Hash,
     /// The fingerprint of its content.
     pub fingerprint: Fingerprint,
-    /// SHA-256 over the signed bytes, where the replay guard is on.
+    /// SHA-256 of the signed bytes, if the replay guard is on.
     pub replay_key: Option<Hash>,
     /// Whether a signature was checked; `None` on an unsigned source.
     pub signature_valid: Option<bool>,
@@ -85,18 +85,18 @@ pub struct NewEvent {
     pub body: Bytes,
     /// W3C trace context of the request.
     pub traceparent: Option<String>,
-    /// What happens to it first.
+    /// Its initial state.
     pub entry: Entry,
 }
 
-/// A source, as far as the inbox has to know it.
+/// The settings of a source that the inbox needs.
 #[derive(Debug)]
 pub struct Sender {
     /// The source's stable id.
     pub id: Arc<str>,
-    /// The answers it gets.
+    /// The source's HTTP answers.
     pub answers: Answers,
-    /// How the fingerprint of its events is made.
+    /// Computes the fingerprints of its events.
     pub(crate) fingerprinter: Fingerprinter,
     /// The rules of its preset that change ids or relax the replay guard.
     pub(crate) id_rules: Vec<MapRule>,
@@ -107,7 +107,8 @@ pub(crate) fn variant_id(id: &str, payload_hash: &Hash) -> String {
     format!("{id}#{}", hex::encode(&payload_hash[..8]))
 }
 
-/// Appends what tells apart the events that share an id. The id stays in front, since stored events are known by it.
+/// Appends a suffix that distinguishes events with the same id. The id stays in front, because stored events are looked
+/// up by it.
 pub(crate) fn with_suffix(id: String, suffix: &str) -> String {
     let room = MAX_KEY_BYTES.saturating_sub(id.len() + 1).min(64);
     if suffix.len() <= room
@@ -133,16 +134,16 @@ pub struct Delivery {
     pub event: NewEvent,
     /// When it arrived, in milliseconds UTC.
     pub received_at: i64,
-    /// When it arrived, for its duration.
+    /// When it arrived on the monotonic clock, to measure its duration.
     pub started: std::time::Instant,
-    /// Where it came from.
+    /// The sender's address.
     pub remote_address: Option<String>,
-    /// Set where the signed time is outside of the window: then only a known event with equal content is let through.
+    /// Set if the signed time is outside the window. Then only a known event with the same content is accepted.
     pub only_if_known: Option<Reason>,
 }
 
 impl Delivery {
-    /// Returns the id that an earlier release gave its event, if that may be another one.
+    /// Returns the id that an earlier release would have given the event, if it may differ.
     pub(crate) fn former_id(&self) -> Option<&str> {
         let has_suffixes = self
             .source
@@ -158,7 +159,7 @@ impl Delivery {
         )
     }
 
-    /// Returns the entity that its event is about, where it has one.
+    /// Returns the event's entity, if it has one.
     pub(crate) fn entity(&self) -> Option<EntityKey> {
         let event = &self.event;
         (!event.entity_id.is_empty()).then(|| EntityKey {
@@ -184,30 +185,30 @@ pub(crate) struct ClaimedEvent {
     pub(crate) fingerprint: Vec<u8>,
     pub(crate) payload_hash: Vec<u8>,
     pub(crate) received_at: i64,
-    /// For how long it was due before it was claimed, in milliseconds.
+    /// How long it was due before it was claimed, in milliseconds.
     pub(crate) waited_ms: i64,
     /// Which attempt this is, from 1.
     pub(crate) attempt: i64,
-    /// Set where the lease of another worker had run out.
+    /// Whether it was claimed after another worker's lease expired.
     pub(crate) was_taken_over: bool,
-    /// What it waited for before, if it did.
+    /// The reason for its previous wait, if any.
     pub(crate) waited_for: Option<Reason>,
     pub(crate) bypasses_equal_version: bool,
-    /// The token of its own lease; `None` where its parcel is leased.
+    /// The token of its own lease, or `None` if the lease is on its chunk.
     pub(crate) token: Option<String>,
     /// W3C trace context of its delivery.
     pub(crate) traceparent: Option<String>,
     pub(crate) headers: String,
-    /// `None` where the payload is gone or unreadable.
+    /// `None` if the payload is gone or unreadable.
     pub(crate) body: Option<Vec<u8>>,
-    /// Values that nobody sees, also where something goes wrong with them.
+    /// The values to redact from error messages.
     pub(crate) private: Private,
     /// The answer that an earlier attempt stored.
     pub(crate) stored_answer: Option<StoredAnswer>,
 }
 
 impl ClaimedEvent {
-    /// Makes a new event out of what was stored a moment ago.
+    /// Creates the first attempt at an event that was just stored, without reading it back.
     pub(crate) fn new(
         event: &NewEvent,
         source: &str,
@@ -241,7 +242,7 @@ impl ClaimedEvent {
         }
     }
 
-    /// Returns the event's entity, where it has one.
+    /// Returns the event's entity, if it has one.
     pub(crate) fn entity(&self) -> Option<EntityKey> {
         (!self.entity_id.is_empty()).then(|| EntityKey {
             source: self.source.as_str().into(),
@@ -252,34 +253,34 @@ impl ClaimedEvent {
     }
 }
 
-/// The lease of a request on the event that it brought.
+/// A synchronous request's lease on its event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestLease {
     /// Its token.
     pub token: String,
-    /// Whether the event came for the first time, so that it is as the request has it.
+    /// Whether this is the event's first delivery, so that the request's copy equals the stored one.
     pub is_new: bool,
-    /// Whether it was taken from a holder who never came back.
+    /// Whether the previous holder's lease had expired.
     pub was_taken_over: bool,
 }
 
-/// What the inbox did with one delivery.
+/// The result of admitting one delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// What became of the delivery.
+    /// The delivery's outcome.
     pub outcome: Outcome,
-    /// Why, where the outcome does not say it all.
+    /// The reason, if the outcome needs one.
     pub reason: Option<Reason>,
     /// The event's number in the inbox.
     pub seq: Option<i64>,
-    /// The lease under which the request that brought the event applies it.
+    /// The lease under which a synchronous request applies the event.
     pub lease: Option<RequestLease>,
-    /// What the event was answered with, where it was applied before.
+    /// The stored answer, if the event was applied before.
     pub stored: Option<StoredAnswer>,
 }
 
 impl Receipt {
-    /// Tells what became of a delivery that nobody has to do more about.
+    /// Creates a receipt without a lease or a stored answer.
     pub(crate) fn new(outcome: Outcome, reason: Option<Reason>, seq: Option<i64>) -> Self {
         Self {
             outcome,
@@ -291,14 +292,14 @@ impl Receipt {
     }
 }
 
-/// Where an event went that was applied for a request.
+/// The result of applying an event for a synchronous request.
 #[derive(Clone, Debug)]
 pub struct Answered {
-    /// Where it stands.
+    /// The event's status.
     pub status: Status,
-    /// Why.
+    /// The reason for the status.
     pub reason: Option<Reason>,
-    /// What is answered, and to every delivery that repeats it; none where the event is not done.
+    /// The answer for this delivery and its duplicates, or `None` if the event is not finished.
     pub answer: Option<StoredAnswer>,
 }
 
@@ -309,17 +310,17 @@ pub struct Rejected {
     pub source: Arc<str>,
     /// When it arrived, in milliseconds UTC.
     pub received_at: i64,
-    /// What it was refused as.
+    /// The kind of rejection.
     pub outcome: Outcome,
-    /// Why.
+    /// The reason for the rejection.
     pub reason: Reason,
     /// The answer's status code.
     pub http_status: u16,
-    /// SHA-256 of its body, where it was read to the end.
+    /// SHA-256 of its body, if that was read completely.
     pub payload_hash: Option<Hash>,
-    /// Whether its signature was right; `None` where that was not found out.
+    /// Whether its signature was valid, or `None` if it was not checked.
     pub signature_valid: Option<bool>,
-    /// Where it came from.
+    /// The sender's address.
     pub remote_address: Option<String>,
     /// How long it took, in microseconds.
     pub duration_us: i64,

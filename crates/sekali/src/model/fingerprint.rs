@@ -1,8 +1,10 @@
-//! The fingerprint: whether two deliveries of one event id carry the same content although their bytes differ.
+//! Fingerprints show whether two deliveries of one event id have the same content although their bytes differ.
 //!
-//! It is the SHA-256 of the canonical JSON: keys sorted bytewise, numbers as written (`1` and `1.0` differ: they never
-//! pass through a float), text decoded, without the paths that the source lists as volatile. It carries the revision of
-//! that list, so that a stored fingerprint of an older list is recognized and made again from the payload.
+//! A fingerprint is the SHA-256 of the canonical JSON without the source's volatile paths. Keys are sorted bytewise and
+//! strings are decoded. Numbers never pass through a float, so `1` and `1.0` differ.
+//!
+//! It includes a revision of the volatile paths. A stored fingerprint with another revision is recomputed from the
+//! payload.
 
 use sekali_verify::{Json, Pointer};
 use serde::Deserialize;
@@ -11,10 +13,10 @@ use sha2::{Digest as _, Sha256};
 /// A SHA-256 digest.
 pub type Hash = [u8; 32];
 
-/// Tells whether two deliveries of one event id carry the same content.
+/// A digest of an event's content, used to compare deliveries with the same event id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
-    /// Which list of volatile paths it was made with.
+    /// Identifies the list of volatile paths that was used.
     pub revision: [u8; 4],
     /// The digest of the canonical content.
     pub digest: Hash,
@@ -39,18 +41,18 @@ impl Fingerprint {
     }
 }
 
-/// What decides whether two deliveries of one id have the same content, once their bytes differ.
+/// How two deliveries with the same id and different bytes are compared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FingerprintRule {
     /// The canonical JSON values, numbers as written, without the volatile paths.
     #[default]
     Canonical,
-    /// Nothing: other bytes are other content.
+    /// Different bytes always count as different content.
     Raw,
 }
 
-/// Makes fingerprints by one source's rule.
+/// Computes fingerprints by one source's rule.
 #[derive(Clone, Debug)]
 pub(crate) struct Fingerprinter {
     rule: FingerprintRule,
@@ -70,17 +72,17 @@ impl Fingerprinter {
         }
     }
 
-    /// Makes the fingerprint of a parsed body; content that is no JSON is compared by its bytes.
+    /// Computes the fingerprint of a parsed body. A body that is not JSON is compared by its bytes.
     pub(crate) fn of(&self, json: Option<&Json<'_>>, payload_hash: Hash) -> Fingerprint {
         let digest = match (self.rule, json) {
             (FingerprintRule::Canonical, Some(json)) => {
                 let volatile: Vec<&[String]> = self.volatile.iter().map(Pointer::tokens).collect();
-                let mut canon = Canon {
+                let mut hasher = CanonicalHasher {
                     sha: Sha256::new(),
                     buffer: Vec::with_capacity(1024),
                 };
-                canon.write(json, &volatile);
-                canon.finish()
+                hasher.write(json, &volatile);
+                hasher.finish()
             }
             _ => payload_hash,
         };
@@ -90,7 +92,7 @@ impl Fingerprinter {
         }
     }
 
-    /// Tells whether a stored body carries the same content as a fingerprint made now.
+    /// Returns whether a stored body has this fingerprint under the current rule.
     pub(crate) fn matches_body(
         &self,
         fingerprint: Fingerprint,
@@ -113,13 +115,13 @@ fn volatile_revision(paths: &[Pointer]) -> [u8; 4] {
     [digest[0], digest[1], digest[2], digest[3]]
 }
 
-struct Canon {
+struct CanonicalHasher {
     sha: Sha256,
     buffer: Vec<u8>,
 }
 
-impl Canon {
-    /// Writes a value so that no two different values have the same bytes: every part is tagged, text has its length.
+impl CanonicalHasher {
+    /// Encodes a value unambiguously: every part has a tag and a length.
     fn write(&mut self, json: &Json<'_>, volatile: &[&[String]]) {
         match json {
             Json::Null => self.put(b'z', b""),
@@ -173,7 +175,8 @@ impl Canon {
     }
 }
 
-/// Returns what is left of the volatile paths below one key; an empty rest means the key itself is volatile.
+/// Returns the remainders of the volatile paths that start with `key`. An empty one means that the key itself is
+/// volatile.
 fn below<'a>(volatile: &[&'a [String]], key: impl FnOnce() -> String) -> Vec<&'a [String]> {
     if volatile.is_empty() {
         return Vec::new();
@@ -191,20 +194,20 @@ fn below<'a>(volatile: &[&'a [String]], key: impl FnOnce() -> String) -> Vec<&'a
 mod tests {
     use super::*;
 
-    fn print(body: &str, volatile: &[&str]) -> Hash {
+    fn digest_of(body: &str, volatile: &[&str]) -> Hash {
         let volatile = volatile.iter().map(|path| path.parse().unwrap()).collect();
-        let maker = Fingerprinter::new(FingerprintRule::Canonical, volatile);
-        maker
+        let fingerprinter = Fingerprinter::new(FingerprintRule::Canonical, volatile);
+        fingerprinter
             .of(Some(&Json::parse(body.as_bytes()).unwrap()), [0; 32])
             .digest
     }
 
     #[test]
-    fn order_blanks_and_escapes_do_not_matter() {
-        let first = print(r#"{"a":1,"b":["x",{"c":null}]}"#, &[]);
+    fn order_whitespace_and_escapes_do_not_matter() {
+        let first = digest_of(r#"{"a":1,"b":["x",{"c":null}]}"#, &[]);
         assert_eq!(
             first,
-            print("{ \"b\" : [\"\\u0078\", {\"c\":null}],\n \"a\":1}", &[])
+            digest_of("{ \"b\" : [\"\\u0078\", {\"c\":null}],\n \"a\":1}", &[])
         );
     }
 
@@ -227,7 +230,11 @@ mod tests {
         ];
         for (index, body) in bodies.iter().enumerate() {
             for other in &bodies[..index] {
-                assert_ne!(print(body, &[]), print(other, &[]), "{body} {other}");
+                assert_ne!(
+                    digest_of(body, &[]),
+                    digest_of(other, &[]),
+                    "{body} {other}"
+                );
             }
         }
     }
@@ -235,27 +242,27 @@ mod tests {
     #[test]
     fn volatile_paths_are_left_out() {
         let volatile = ["/attempt", "/meta/sent", "/list/0"];
-        let first = print(
+        let first = digest_of(
             r#"{"x":1,"attempt":1,"meta":{"sent":"a","by":"b"},"list":[1,2]}"#,
             &volatile,
         );
         assert_eq!(
             first,
-            print(
+            digest_of(
                 r#"{"x":1,"attempt":2,"meta":{"sent":"z","by":"b"},"list":[9,2]}"#,
                 &volatile
             )
         );
         assert_ne!(
             first,
-            print(
+            digest_of(
                 r#"{"x":1,"attempt":2,"meta":{"sent":"z","by":"c"},"list":[9,2]}"#,
                 &volatile
             )
         );
         assert_ne!(
             first,
-            print(
+            digest_of(
                 r#"{"x":1,"attempt":2,"meta":{"sent":"z","by":"b"},"list":[9,3]}"#,
                 &volatile
             )

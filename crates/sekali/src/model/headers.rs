@@ -1,23 +1,20 @@
-//! The headers of a delivery that are kept: an allow-list, written as a JSON object, credentials only as their digest.
+//! Stores the allow-listed headers of a delivery as a JSON object. Credentials are stored only as digests.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use sha2::{Digest as _, Sha256};
 
-/// The longest value that is kept whole, in bytes.
-///
-/// Every event of a batch keeps the headers of its delivery.
+/// Longer values are truncated, because every event of a batch stores a copy of the delivery's headers.
 const MAX_VALUE_BYTES: usize = 4096;
 
-/// Which headers are kept, and which of them are credentials.
+/// The headers to store, and which of them are credentials.
 #[derive(Clone, Debug, Default)]
 pub struct KeptHeaders {
     names: Vec<(HeaderName, bool)>,
-    /// A member of the JSON object that is Sekali's own and no header.
+    /// An extra member of the JSON object that Sekali adds. It is not a header.
     own_entry: Option<&'static str>,
 }
 
 impl KeptHeaders {
-    /// Collects the names; whether one is a credential is decided here, once.
     pub(crate) fn new(mut names: Vec<HeaderName>, own_entry: Option<&'static str>) -> Self {
         names.sort_by(|a, b| a.as_str().cmp(b.as_str()));
         names.dedup();
@@ -31,7 +28,7 @@ impl KeptHeaders {
         }
     }
 
-    /// Writes the kept headers of a delivery as a JSON object.
+    /// Encodes the allowed headers of a delivery as a JSON object.
     pub(crate) fn write(&self, headers: &HeaderMap) -> String {
         let mut text = String::with_capacity(128);
         text.push('{');
@@ -49,7 +46,7 @@ impl KeptHeaders {
             text.push_str(if text.len() == 1 { "\"" } else { ",\"" });
             text.push_str(name.as_str());
             text.push_str("\":");
-            // A text always has a JSON form.
+            // Serializing a string cannot fail.
             text.push_str(&serde_json::to_string(&value).unwrap_or_default());
         }
         text.push('}');
@@ -57,7 +54,7 @@ impl KeptHeaders {
     }
 }
 
-/// Reads kept headers back.
+/// Decodes stored headers.
 pub(crate) fn read(text: &str) -> HeaderMap {
     let Ok(serde_json::Value::Object(kept)) = serde_json::from_str(text) else {
         return HeaderMap::new();
@@ -69,7 +66,7 @@ pub(crate) fn read(text: &str) -> HeaderMap {
     kept.iter().filter_map(pair).collect()
 }
 
-/// Tells whether a header or a parameter of this name may carry a credential.
+/// Returns whether a header or parameter with this name may carry a credential.
 pub fn is_credential(name: &str) -> bool {
     const MARKS: [&str; 8] = [
         "authorization",
@@ -81,7 +78,7 @@ pub fn is_credential(name: &str) -> bool {
         "api-key",
         "hmac",
     ];
-    // What a signature covers is none, and its nonce may be the id of an event.
+    // `signature-input` only lists what is signed, and its nonce may be the event id.
     let is_mark = |mark: &&str| name.contains(*mark) && name != "signature-input";
     MARKS.iter().any(is_mark) || name.ends_with("-key") && !name.ends_with("idempotency-key")
 }

@@ -1,14 +1,14 @@
-//! How many events are in batches that are not done yet: the next batch is filled until it is as large itself.
+//! Counts the events in unfinished batches. The next batch is filled up to that size.
 
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// Counts events that are under way; clones share it.
+/// A counter of events in flight. Clones share the count.
 #[derive(Clone, Default)]
 pub(crate) struct InFlight(Arc<watch::Sender<usize>>);
 
-/// Events that are under way until this is dropped, however they end.
+/// Counts a batch as in flight until it is dropped.
 pub(crate) struct InFlightGuard {
     events: usize,
     in_flight: InFlight,
@@ -22,7 +22,7 @@ impl InFlight {
         InFlightGuard { events, in_flight }
     }
 
-    /// Tells how many there are, and when that changes.
+    /// Returns a receiver that watches the count.
     pub(crate) fn subscribe(&self) -> watch::Receiver<usize> {
         self.0.subscribe()
     }

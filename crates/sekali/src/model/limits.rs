@@ -14,21 +14,21 @@ pub const MAX_MESSAGE_BYTES: usize = 1000;
 pub const MAX_DETAIL_BYTES: usize = 2048;
 /// How many variants of an event are kept as evidence; more are only counted.
 pub const MAX_VARIANTS: i64 = 16;
-/// Stands in `next_attempt_at` for an event that nobody looks at any more by himself: the end of the year 9999.
+/// Sentinel for `next_attempt_at`: never retried automatically. It is the end of the year 9999.
 pub(crate) const NEVER_MS: i64 = 253_402_300_799_000;
-/// How long an event may be held until the time it says it happened at, in milliseconds (24 h).
+/// The longest that an event dated in the future may be delayed, in milliseconds (24 h).
 pub const MAX_HOLD_MS: i64 = 24 * 3600 * 1000;
 
 /// Bounds on queues, batches and times of the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Requests that may wait for admission, whatever number of events each carries; one more is answered 503.
+    /// Requests that may wait for admission, however many events each has. Further requests get a 503.
     pub admission_queue_len: usize,
-    /// Events of one admission transaction; a request that carries more has one of its own.
+    /// Events per admission transaction. A larger request gets its own transaction.
     pub admission_batch_len: usize,
-    /// Body bytes of one admission transaction; a request that carries more has one of its own.
+    /// Body bytes per admission transaction. A larger request gets its own transaction.
     pub admission_batch_bytes: usize,
-    /// Admission transactions that are open at once, where the store has more than one writer.
+    /// Concurrent admission transactions, if the store has more than one writer.
     pub admission_batches_at_once: usize,
     /// Rejected deliveries that may wait to be written; more are only counted.
     pub rejected_queue_len: usize,
@@ -36,17 +36,17 @@ pub struct Limits {
     pub rejected_rows_per_minute: u32,
     /// Events that a worker claims at once.
     pub claim_len: usize,
-    /// Events of one apply transaction.
+    /// Events per apply transaction.
     pub apply_len: usize,
     /// Body bytes that a worker claims at once.
     pub claim_bytes: usize,
-    /// How long a claim holds without being renewed.
+    /// How long a lease lasts without renewal.
     pub lease: Duration,
-    /// After how long an apply transaction gives way to waiting deliveries.
+    /// The time after which an apply transaction yields to waiting deliveries.
     pub apply_budget: Duration,
-    /// After how long the statements of one event are interrupted.
+    /// The timeout for the statements of one event.
     pub effect_timeout: Duration,
-    /// How often the database is asked for work that was not announced. An idle node on PostgreSQL asks less often.
+    /// How often to poll for work that came without a notification. An idle node on PostgreSQL polls less often.
     pub poll: Duration,
 }
 

@@ -1,51 +1,50 @@
-//! State machines: which steps a thing may take, from the state it is in. No I/O.
+//! State machines: the transitions that an entity may take from each state. No I/O.
 //!
-//! Events arrive in any order, so a step that is not allowed has three meanings: the state is reached already, its time has
-//! not come yet, or it never will. What must not happen is that a late event brings a state back that was left for good.
+//! Events arrive in any order, so there are three reasons not to allow a transition: the state is already reached, it
+//! is not reachable yet, or it is no longer reachable. A late event must never restore a state that the entity has left
+//! permanently.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The states of a thing and the steps between them.
+/// The states of an entity and the transitions between them.
 #[derive(Clone, Debug)]
 pub struct Machine {
     initial: String,
-    /// The states that each may be followed by; none behind one that is final.
+    /// The successors of each state. A final state has none.
     next: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// What a step to a state means.
+/// Whether a transition is possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// It is allowed now.
     Allowed,
-    /// The thing is in that state.
+    /// The entity is already in the target state.
     Reached,
-    /// Other steps have to come first.
+    /// Other transitions have to come first.
     Early,
-    /// No way leads there any more.
+    /// The target state is no longer reachable.
     Closed,
 }
 
-/// Two states that a thing may be sent to, where the order of arrival decides which it ends in.
+/// Two transitions whose order of arrival decides the entity's final state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Race {
-    /// Where the thing stands before.
+    /// The state before both.
     pub from: String,
-    /// The two states.
+    /// The two target states.
     pub to: [String; 2],
-    /// Where it ends, for each of them being the first.
+    /// The final states: `ends[i]` results if `to[i]` arrives first.
     pub ends: [String; 2],
 }
 
 impl Machine {
-    /// Checks the steps; the message reads after the setting's name.
+    /// Validates the transitions and creates the machine. The error is worded to follow the setting's name.
     pub fn new(initial: &str, steps: &BTreeMap<String, Vec<String>>) -> Result<Self, String> {
         let mut next: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (from, to) in steps {
             if to.contains(from) {
-                return Err(format!(
-                    "{from} leads to itself; a state that is reached again is no step"
-                ));
+                return Err(format!("{from} has a transition to itself; remove it"));
             }
             next.entry(from.clone())
                 .or_default()
@@ -55,26 +54,30 @@ impl Machine {
             }
         }
         if let Some(name) = next.keys().find(|name| name.is_empty() || name.len() > 64) {
-            return Err(format!("a state has 1 to 64 bytes, and {name:?} has not"));
+            return Err(format!(
+                "the state name {name:?} must be 1 to 64 bytes long"
+            ));
         }
         let machine = Self {
             initial: initial.to_owned(),
             next,
         };
         if !machine.next.contains_key(initial) {
-            return Err(format!("no step begins at the initial state {initial}"));
+            return Err(format!(
+                "no transition starts at the initial state {initial}"
+            ));
         }
-        let lost = machine.next.keys().find(|state| {
+        let unreachable = machine.next.keys().find(|state| {
             let state = state.as_str();
             state != initial && !machine.leads(initial, state)
         });
-        match lost {
-            Some(state) => Err(format!("no way leads from {initial} to {state}")),
+        match unreachable {
+            Some(state) => Err(format!("no transitions lead from {initial} to {state}")),
             None => Ok(machine),
         }
     }
 
-    /// Returns the state in which things begin.
+    /// Returns the initial state.
     pub fn initial(&self) -> &str {
         &self.initial
     }
@@ -84,22 +87,24 @@ impl Machine {
         self.next.keys().map(String::as_str)
     }
 
-    /// Tells whether a state is one of its own.
+    /// Returns whether the machine has this state.
     pub fn knows(&self, state: &str) -> bool {
         self.next.contains_key(state)
     }
 
-    /// Says what a step means.
+    /// Checks a transition.
     pub fn judge(&self, from: &str, to: &str) -> Step {
+        if from == to {
+            return Step::Reached;
+        }
         match self.next.get(from) {
-            _ if from == to => Step::Reached,
             Some(next) if next.contains(to) => Step::Allowed,
             Some(_) if self.leads(from, to) => Step::Early,
             _ => Step::Closed,
         }
     }
 
-    /// Lists the states from which a step leads to one.
+    /// Lists the states that have a direct transition to `to`.
     pub fn before(&self, to: &str) -> impl Iterator<Item = &str> {
         self.next
             .iter()
@@ -107,7 +112,7 @@ impl Machine {
             .map(|(from, _)| from.as_str())
     }
 
-    /// Tells whether some way leads from one state to another.
+    /// Returns whether `to` is reachable from `from`.
     fn leads(&self, from: &str, to: &str) -> bool {
         let (mut seen, mut open) = (BTreeSet::new(), vec![from]);
         while let Some(state) = open.pop() {
@@ -124,20 +129,24 @@ impl Machine {
         false
     }
 
-    /// Finds the pairs of events whose order of arrival decides how a thing ends, each where it is met first.
+    /// Finds the pairs of events whose order of arrival decides the final state. Each pair is listed once, for the
+    /// state closest to the initial one.
     pub fn races(&self) -> Vec<Race> {
-        let (mut races, mut met) = (Vec::new(), BTreeSet::new());
+        let (mut races, mut reported) = (Vec::new(), BTreeSet::new());
         let (mut seen, mut open) = (BTreeSet::new(), std::collections::VecDeque::new());
         open.push_back(self.initial.as_str());
         seen.insert(self.initial.as_str());
         while let Some(from) = open.pop_front() {
             let next: Vec<&str> = self.next[from].iter().map(String::as_str).collect();
-            // News of the state it is in means nothing now, and may mean a step back later.
-            let told: Vec<&str> = next.iter().copied().chain([from]).collect();
-            for (index, one) in told.iter().enumerate() {
-                for other in &told[index + 1..] {
-                    let ends = [self.end(from, [one, other]), self.end(from, [other, one])];
-                    if ends[0] != ends[1] && met.insert([*one, *other]) {
+            // An event for the current state does nothing now, but may be a transition back later.
+            let targets: Vec<&str> = next.iter().copied().chain([from]).collect();
+            for (index, one) in targets.iter().enumerate() {
+                for other in &targets[index + 1..] {
+                    let ends = [
+                        self.final_state(from, [one, other]),
+                        self.final_state(from, [other, one]),
+                    ];
+                    if ends[0] != ends[1] && reported.insert([*one, *other]) {
                         races.push(Race {
                             from: from.to_owned(),
                             to: [(*one).to_owned(), (*other).to_owned()],
@@ -151,14 +160,14 @@ impl Machine {
         races
     }
 
-    /// Returns where a thing ends that is sent to two states; what is early waits.
-    fn end<'m>(&self, from: &'m str, events: [&'m str; 2]) -> &'m str {
+    /// Returns the final state after two events. An early event waits for the other.
+    fn final_state<'m>(&self, from: &'m str, events: [&'m str; 2]) -> &'m str {
         let (mut state, mut waiting) = (from, Vec::from(events));
-        while let Some(place) = waiting
+        while let Some(index) = waiting
             .iter()
             .position(|to| self.judge(state, to) != Step::Early)
         {
-            let to = waiting.remove(place);
+            let to = waiting.remove(index);
             if self.judge(state, to) == Step::Allowed {
                 state = to;
             }
@@ -189,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_are_judged_by_the_state() {
+    fn transitions_depend_on_the_state() {
         for (from, to, step) in [
             ("pending", "paid", Step::Allowed),
             ("paid", "paid", Step::Reached),
@@ -217,7 +226,7 @@ mod tests {
                 )
             })
             .collect();
-        // A payment that failed may still come; one that expired may not.
+        // A failed payment can still succeed. An expired one cannot.
         assert_eq!(
             pairs,
             [
@@ -232,15 +241,15 @@ mod tests {
     }
 
     #[test]
-    fn every_order_of_arrival_ends_the_same_where_there_is_no_race() {
+    fn arrival_order_does_not_matter_without_a_race() {
         let machine = Machine::new(
             "new",
             &steps("new > open; open > held closed; held > closed"),
         )
         .unwrap();
         assert!(machine.races().is_empty());
-        assert_eq!(machine.end("new", ["closed", "open"]), "closed");
-        assert_eq!(machine.end("new", ["open", "closed"]), "closed");
+        assert_eq!(machine.final_state("new", ["closed", "open"]), "closed");
+        assert_eq!(machine.final_state("new", ["open", "closed"]), "closed");
     }
 
     #[test]
@@ -257,14 +266,14 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn races_are_those_that_trying_everything_finds(len in 3usize..7, ways in 0u64..u64::MAX) {
+        fn races_match_an_exhaustive_search(len in 3usize..7, edges in 0u64..u64::MAX) {
             let name = |state: usize| format!("s{state}");
-            let leads = |from: usize, to: usize| from != to && ways >> (from * 7 + to) & 1 == 1;
+            let leads = |from: usize, to: usize| from != to && edges >> (from * 7 + to) & 1 == 1;
             let steps = (0..len).map(|from| {
                 let to = (0..len).filter(|to| leads(from, *to));
                 (name(from), to.map(name).collect())
             });
-            // States that nothing leads to are no part of a machine.
+            // A machine must not have unreachable states.
             let mut steps: BTreeMap<String, Vec<String>> = steps.collect();
             let whole = Machine { initial: name(0), next: steps.iter().map(|(from, to)| (from.clone(), to.iter().cloned().collect())).collect() };
             steps.retain(|state, _| *state == name(0) || whole.leads("s0", state));
@@ -274,7 +283,7 @@ mod tests {
             for from in &states {
                 for one in &states {
                     for other in &states {
-                        if machine.end(from, [one, other]) != machine.end(from, [other, one]) {
+                        if machine.final_state(from, [one, other]) != machine.final_state(from, [other, one]) {
                             tried.insert([*one.min(other), *one.max(other)]);
                         }
                     }

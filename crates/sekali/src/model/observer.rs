@@ -1,4 +1,4 @@
-//! What the engine reports about itself, so that metrics and logs are added once, from outside.
+//! The engine's hooks for metrics, logs and traces.
 
 use std::sync::Arc;
 
@@ -11,27 +11,27 @@ use crate::model::reason::{Outcome, Reason, Status};
 pub struct Received<'a> {
     /// The source's stable id.
     pub source: &'a str,
-    /// The event's type, where it was identified.
+    /// The event's type, if it was identified.
     pub event_type: Option<&'a str>,
-    /// The event's id, where it was identified.
+    /// The event's id, if it was identified.
     pub event_id: Option<&'a str>,
-    /// The entity's id, where it was identified.
+    /// The entity's id, if it was identified.
     pub entity_id: Option<&'a str>,
-    /// What became of it.
+    /// The delivery's outcome.
     pub outcome: Outcome,
-    /// Why.
+    /// The reason for the outcome.
     pub reason: Option<Reason>,
     /// From its arrival to its answer, in seconds.
     pub seconds: f64,
     /// How far its signed time is behind the receiver's, in seconds.
     pub drift_seconds: Option<f64>,
-    /// The trace context that its events go on with, once for each request.
+    /// The trace context that is stored with its events. Set only once per request.
     pub traceparent: Option<&'a str>,
     /// The trace context that the request came with.
     pub caller: Option<&'a str>,
 }
 
-/// One attempt that ended.
+/// A finished attempt to apply an event.
 #[derive(Clone, Copy, Debug)]
 pub struct Settled<'a> {
     /// The source's stable id.
@@ -44,21 +44,21 @@ pub struct Settled<'a> {
     pub entity_id: &'a str,
     /// Which attempt it was.
     pub attempt: i64,
-    /// Where the event stands now.
+    /// The event's new status.
     pub status: Status,
-    /// Why.
+    /// The reason for the status.
     pub reason: Option<Reason>,
     /// What went wrong.
     pub message: Option<&'a str>,
     /// From when it happened to when it was processed, in seconds.
     pub since_occurred_seconds: Option<f64>,
-    /// Whether another event claims the same version with other content.
+    /// Whether another event has the same version and different content.
     pub has_version_conflict: bool,
-    /// Whether the version went down although time went on.
+    /// Whether the event has a lower version but a later time than its entity.
     pub is_version_regressed: bool,
-    /// What decided its place, where its entity's last event had the same version, time and rank.
+    /// The tie-breaker, if the entity's last event had the same version, time and rank.
     pub tie: Option<TieRule>,
-    /// For how long the event was due before a worker had it, in seconds.
+    /// How long the event was due before a worker claimed it, in seconds.
     pub waited_seconds: f64,
     /// How long the attempt took, in seconds.
     pub seconds: f64,
@@ -66,7 +66,7 @@ pub struct Settled<'a> {
     pub traceparent: Option<&'a str>,
 }
 
-/// One attempt at sending a message that ended.
+/// A finished attempt to deliver a message.
 #[derive(Clone, Copy, Debug)]
 pub struct DeliveryAttempt<'a> {
     /// The destination's stable id.
@@ -83,9 +83,9 @@ pub struct DeliveryAttempt<'a> {
     pub entity_id: &'a str,
     /// Which attempt it was.
     pub attempt: i64,
-    /// Where the message stands now.
+    /// The message's new status.
     pub status: Status,
-    /// Why.
+    /// The reason for the status.
     pub reason: Option<Reason>,
     /// What went wrong.
     pub message: Option<&'a str>,
@@ -97,33 +97,33 @@ pub struct DeliveryAttempt<'a> {
     pub traceparent: Option<&'a str>,
 }
 
-/// Something that wants to know; calls must be quick and must not block.
+/// Receives the engine's activity, for metrics and logs. Methods must be fast and must not block.
 pub trait Observer: Send + Sync {
-    /// Names the trace context that the events of a request go on with, where it is not the one that the request came with.
+    /// Returns the trace context for a request's events, or `None` to keep the caller's.
     fn trace(&self, _caller: Option<&str>) -> Option<String> {
         None
     }
     /// A delivery was answered.
     fn received(&self, _received: Received<'_>) {}
-    /// A request led nowhere: to no `source`, or it had no `method` that is taken.
+    /// A request had an unknown source or a method that is not allowed. The argument is `source` or `method`.
     fn unknown(&self, _what: &'static str) {}
-    /// A worker claimed an event of a source, which was due for so many seconds.
+    /// A worker claimed an event that had been due for this many seconds.
     fn claimed(&self, _source: &str, _waited_seconds: f64) {}
-    /// An attempt ended.
+    /// An attempt to apply an event ended.
     fn settled(&self, _settled: Settled<'_>) {}
-    /// An attempt at sending a message ended.
+    /// An attempt to deliver a message ended.
     fn handed_on(&self, _handed_on: DeliveryAttempt<'_>) {}
-    /// An admission transaction committed with so many deliveries.
+    /// An admission transaction committed this many deliveries.
     fn admitted_batch(&self, _len: usize) {}
-    /// A transaction committed that applied so many events.
+    /// An apply transaction committed this many events.
     fn applied_batch(&self, _len: usize) {}
-    /// A transaction that had applied so many events was rolled back, and they are applied again.
+    /// An apply transaction with this many events was rolled back. They will run again.
     fn rolled_back(&self, _len: usize) {}
-    /// The store failed while doing something.
+    /// A store operation failed.
     fn store_failed(&self, _step: &'static str) {}
 }
 
-/// Two observers, both of whom are told everything.
+/// Passes every call to both observers.
 impl<A: Observer, B: Observer> Observer for (Arc<A>, Arc<B>) {
     fn trace(&self, caller: Option<&str>) -> Option<String> {
         self.0.trace(caller).or_else(|| self.1.trace(caller))
@@ -175,7 +175,7 @@ impl<A: Observer, B: Observer> Observer for (Arc<A>, Arc<B>) {
     }
 }
 
-/// An observer that looks away.
+/// An observer that ignores everything.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Silent;
 

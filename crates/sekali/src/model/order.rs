@@ -1,13 +1,16 @@
 //! The order of an entity's events, and the one comparison that every gate uses. Pure.
 //!
-//! A [`Position`] is a total order, so that every arrival order of the same events ends in the same state:
+//! Each event has a [`Position`] in a total order, so every arrival order of the same events ends in the same state.
+//! The newer of two events is the one with:
 //!
-//! 1. an event with a version stands above any without one;
+//! 1. a version, if the other has none;
 //! 2. the higher version;
-//! 3. the later time, none being lowest;
-//! 4. the source's rank of event types;
-//! 5. what the sender says about the order inside one tick of his clock, and then the source's [`Tie`]: the
-//!    higher event id, bytewise, or the later arrival. Only the former is the same in every order of arrival.
+//! 3. the later time (a missing time is the earliest);
+//! 4. the event type that the source ranks higher;
+//! 5. the later place in the sender's own sequence, if it has one.
+//!
+//! After that, the source's [`Tie`] picks the bytewise higher event id or the later arrival. Only the id is independent
+//! of the arrival order.
 
 use std::cmp::Ordering;
 
@@ -18,7 +21,7 @@ use crate::model::reason::Reason;
 pub(crate) mod origins;
 pub(crate) mod tick;
 
-/// Where an event stands in its entity's order.
+/// An event's position in its entity's order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     /// The sender's version of the entity.
@@ -37,7 +40,7 @@ impl Position {
         self.version.or(self.occurred_at).is_some()
     }
 
-    /// Returns the position of this event if it goes right behind another one.
+    /// Returns the position of this event if it directly follows `last`.
     pub(crate) fn behind(&self, last: &Self) -> Self {
         Self {
             rank: self.rank.max(last.rank),
@@ -47,42 +50,42 @@ impl Position {
     }
 }
 
-/// What an event does whose version its entity already has.
+/// How to treat an event whose version its entity already has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EqualVersion {
-    /// The event that was applied first stays.
+    /// The event that was applied first wins.
     #[default]
     Ignore,
     /// Time, rank and id decide.
     TieBreak,
 }
 
-/// What decides between two events at the same place, where their sender says nothing.
+/// The tie-breaker for events with the same version, time and rank, if the sender provides no sequence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Tie {
-    /// The higher event id stands above: chance, but the same one in every order of arrival.
+    /// The higher event id wins. This is arbitrary, but independent of the arrival order.
     #[default]
     Id,
-    /// The one that was received later stands above: right more often than not.
+    /// The event received later wins. This is usually right.
     Arrival,
 }
 
-/// What decided between two events at the same place.
+/// The rule that broke a tie between two events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TieRule {
-    /// What their sender says.
+    /// The sender's own sequence.
     Sequence,
-    /// Which was received later.
+    /// The later arrival.
     Arrival,
-    /// Which has the higher id.
+    /// The higher event id.
     Id,
 }
 
 impl TieRule {
-    /// Gives its stable name.
+    /// Returns the stable code.
     pub const fn code(self) -> &'static str {
         match self {
             Self::Sequence => "sequence",
@@ -96,40 +99,40 @@ impl TieRule {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EffectOrder {
-    /// A stale event does not have the effect.
+    /// Stale events skip the effect.
     #[default]
     LatestWins,
-    /// Every event has the effect once.
+    /// The effect runs once for every event.
     None,
 }
 
-/// How an event stands to its entity.
+/// The result of comparing an event with its entity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Above everything that was applied.
+    /// The event is newer than all that were applied.
     Newer,
-    /// Not above it, and why.
+    /// The event is not newer, for this reason.
     Stale(Reason),
 }
 
-/// One rule of the order; the first that decides counts.
+/// One rule of the order. The first rule that finds a difference decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// An event with a version stands above any without one.
+    /// An event with a version is newer than any without one.
     Versioned,
-    /// The higher version stands above.
+    /// The higher version is newer.
     Version,
-    /// An equal version is ignored, where the source says so.
+    /// An equal version is stale, if the source is configured that way.
     EqualVersion,
-    /// The later time stands above; none is lowest.
+    /// The later time is newer. A missing time is the earliest.
     Time,
-    /// The higher rank of event types stands above.
+    /// The event type with the higher rank is newer.
     Rank,
-    /// The higher event id stands above.
+    /// The higher event id is newer.
     EventId,
 }
 
-/// All rules, in the order in which they are asked.
+/// All rules, in order of precedence.
 pub const RULES: &[Rule] = &[
     Rule::Versioned,
     Rule::Version,
@@ -171,7 +174,7 @@ impl Rule {
     }
 }
 
-/// Compares an event with the position of its entity; the only place where that is decided.
+/// Compares an event with the position of its entity. This is the only implementation of that comparison.
 pub fn stand(
     rules: &[Rule],
     event: &Position,
@@ -181,22 +184,22 @@ pub fn stand(
     let Some(entity) = entity else {
         return Standing::Newer;
     };
-    // Events that say nothing about their order have none but that of their arrival.
+    // Events without a version or time are ordered by arrival.
     if !event.is_placed() && !entity.is_placed() && event.event_id != entity.event_id {
         return Standing::Newer;
     }
-    let again = Standing::Stale(Reason::AlreadyApplied);
+    let already_applied = Standing::Stale(Reason::AlreadyApplied);
     if event == entity {
-        return again;
+        return already_applied;
     }
-    // Only the same event again is equal under every rule.
+    // Only a repeat of the same event is equal under every rule.
     rules
         .iter()
         .find_map(|rule| rule.decide(event, entity, equal))
-        .unwrap_or(again)
+        .unwrap_or(already_applied)
 }
 
-/// Tells whether two different events are at the same place, so that [`Rule::EventId`] would decide.
+/// Returns whether two different events are tied, so that [`Rule::EventId`] would decide.
 pub fn is_tied(rules: &[Rule], event: &Position, entity: &Position, equal: EqualVersion) -> bool {
     let mut others = rules.iter().filter(|rule| **rule != Rule::EventId);
     event.is_placed()
@@ -205,7 +208,7 @@ pub fn is_tied(rules: &[Rule], event: &Position, entity: &Position, equal: Equal
         && others.all(|rule| rule.decide(event, entity, equal).is_none())
 }
 
-/// Tells whether a restored producer may be at work: the version went down although time went on.
+/// Returns whether the event has a lower version but a later time. The sender may have been restored from a backup.
 pub fn is_regressed(event: &Position, entity: &Position) -> bool {
     event.version < entity.version
         && event.version.is_some()
@@ -233,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_decides_in_its_turn() {
+    fn rules_apply_in_order_of_precedence() {
         let base = position(Some(3), Some(100), 1, "b");
         let cases = [
             (position(None, Some(999), 9, "z"), Some(Reason::Unversioned)),
@@ -264,8 +267,8 @@ mod tests {
             stand(RULES, &base, None, EqualVersion::Ignore),
             Standing::Newer
         );
-        let (mute, other) = (position(None, None, 1, "b"), position(None, None, 0, "a"));
-        let found = stand(RULES, &other, Some(&mute), EqualVersion::Ignore);
+        let (unordered, other) = (position(None, None, 1, "b"), position(None, None, 0, "a"));
+        let found = stand(RULES, &other, Some(&unordered), EqualVersion::Ignore);
         assert_eq!(found, Standing::Newer);
     }
 
@@ -300,7 +303,7 @@ mod tests {
             order in any::<prop::sample::Index>(),
         ) {
             let events: Vec<_> = events.into_iter().map(|(v, t, r, id)| position(v, t, r, &id)).collect();
-            // Where no event says anything about its order, that of their arrival is the only one.
+            // If no event has a version or time, the result depends on the arrival order.
             prop_assume!(events.iter().any(|event| event.version.or(event.occurred_at).is_some()));
             let rank = |p: &Position| (p.version, p.occurred_at, p.rank, p.event_id.clone());
             let greatest = events.iter().max_by_key(|position| rank(position)).cloned();

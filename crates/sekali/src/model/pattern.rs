@@ -1,6 +1,6 @@
 //! Patterns of event types.
 
-/// Matches a pattern in which `*` stands for any text, also none.
+/// Returns whether `text` matches a pattern in which `*` matches zero or more characters.
 pub fn matches_pattern(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let first = parts.next().unwrap_or_default();

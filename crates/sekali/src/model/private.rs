@@ -1,4 +1,4 @@
-//! Values that nobody sees: where they stand in a body, and how they are left out of what people read.
+//! Finds the private values in a body and redacts them from messages.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -7,23 +7,23 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use sekali_verify::{Json, Pointer, Text};
 
-/// What stands for a value that nobody sees.
+/// The placeholder for a private value.
 pub const HIDDEN: &str = "•••";
 
-/// From this length on a value is no word of a sentence by chance, and is left out wherever it stands.
-const LONG: usize = 8;
+/// Values of at least this length are redacted even inside a word, because they are unlikely to match by chance.
+const DISTINCTIVE_BYTES: usize = 8;
 
-/// So many letters of a longer value are enough to know it by.
-const HEAD: usize = 24;
+/// A long value is recognized by a prefix of this many bytes.
+const PREFIX_BYTES: usize = 24;
 
-/// The longest sentence, in bytes, and the most values that are looked for in it.
-const LONGEST: usize = 16 << 10;
-const MOST: usize = 1_000;
+/// Limits on the cost of redaction: the length of a message, and the number of values to search for.
+const MAX_SEARCHED_BYTES: usize = 16 << 10;
+const MAX_VALUES: usize = 1_000;
 
-/// Changes the values at some places of a body; `*` in a place stands for every member and item.
-pub fn at_each<'j>(json: &mut Json<'j>, places: &[Pointer], mut change: impl FnMut(&mut Json<'j>)) {
-    for place in places {
-        at(json, place.tokens(), &mut change);
+/// Calls `change` on the values at these paths. A `*` in a path matches every member and item.
+pub fn at_each<'j>(json: &mut Json<'j>, paths: &[Pointer], mut change: impl FnMut(&mut Json<'j>)) {
+    for path in paths {
+        at(json, path.tokens(), &mut change);
     }
 }
 
@@ -33,8 +33,8 @@ fn at<'j>(json: &mut Json<'j>, tokens: &[String], change: &mut impl FnMut(&mut J
     };
     match json {
         Json::Object(members) => {
-            let is_meant = |name: &Text<'_>| first == "*" || name.as_str() == Some(first);
-            for (_, value) in members.iter_mut().filter(|(name, _)| is_meant(name)) {
+            let is_match = |name: &Text<'_>| first == "*" || name.as_str() == Some(first);
+            for (_, value) in members.iter_mut().filter(|(name, _)| is_match(name)) {
                 at(value, rest, change);
             }
         }
@@ -49,54 +49,54 @@ fn at<'j>(json: &mut Json<'j>, tokens: &[String], change: &mut impl FnMut(&mut J
     }
 }
 
-/// What nobody sees of a body: the values at private places, or all of it where those cannot be told from the others.
+/// The private values of a body. If they cannot be determined, the whole body counts as private.
 #[derive(Clone, Debug, Default)]
 pub struct Private {
-    is_all: bool,
-    /// As sentences may quote them.
+    hides_all: bool,
+    /// Each value in all the forms in which a message may quote it.
     values: BTreeSet<String>,
 }
 
 impl Private {
-    /// Finds what is private in a body.
-    pub fn of(body: &[u8], places: &[Pointer]) -> Self {
-        if places.is_empty() {
+    /// Collects the values at the private paths of a body.
+    pub fn of(body: &[u8], paths: &[Pointer]) -> Self {
+        if paths.is_empty() {
             return Self::default();
         }
         let mut values = BTreeSet::new();
         let json = Json::parse(body);
-        let is_read = json.map(|mut json| {
-            at_each(&mut json, places, |value| collect(&mut values, value));
+        let parsed = json.map(|mut json| {
+            at_each(&mut json, paths, |value| collect(&mut values, value));
         });
         values.remove("");
         Self {
-            // So many cannot be looked for while others wait.
-            is_all: is_read.is_err() || values.len() > MOST,
+            // Searching for too many values would delay other events.
+            hides_all: parsed.is_err() || values.len() > MAX_VALUES,
             values,
         }
     }
 
-    /// Returns a sentence about the body without them.
-    pub fn left_out_of(&self, sentence: &str) -> String {
-        if self.is_all {
+    /// Returns a message with the private values redacted.
+    pub fn left_out_of(&self, message: &str) -> String {
+        if self.hides_all {
             return HIDDEN.to_owned();
         }
-        let sentence = &sentence[..sentence.floor_char_boundary(LONGEST)];
+        let message = &message[..message.floor_char_boundary(MAX_SEARCHED_BYTES)];
         let mut quoted: Vec<_> = self
             .values
             .iter()
-            .flat_map(|value| quotes(sentence, value))
+            .flat_map(|value| quotes(message, value))
             .collect();
         quoted.sort_unstable_by_key(|quote| quote.start);
-        let (mut open, mut from) = (String::new(), 0);
+        let (mut redacted, mut from) = (String::new(), 0);
         for quote in quoted {
             if quote.start >= from {
-                open += &sentence[from..quote.start];
-                open += HIDDEN;
+                redacted += &message[from..quote.start];
+                redacted += HIDDEN;
             }
             from = from.max(quote.end);
         }
-        open + &sentence[from..]
+        redacted + &message[from..]
     }
 }
 
@@ -108,7 +108,7 @@ fn collect(found: &mut BTreeSet<String>, json: &Json<'_>) {
             let written = json.to_string();
             found.insert(written[1..written.len() - 1].to_owned());
             found.extend(text.as_str().map(str::to_owned));
-            // It may be a document, into which a source looks.
+            // The string may be an embedded document that the source decodes.
             let decoded = BASE64_STANDARD.decode(text.as_bytes()).ok();
             for inner in [Some(text.as_bytes()), decoded.as_deref()] {
                 if let Some(Ok(inner @ (Json::Object(_) | Json::Array(_)))) = inner.map(Json::parse)
@@ -122,23 +122,23 @@ fn collect(found: &mut BTreeSet<String>, json: &Json<'_>) {
     }
 }
 
-/// Finds where a sentence quotes a value: also its beginning alone, as whoever quotes a long one may cut it.
-fn quotes<'s>(sentence: &'s str, value: &'s str) -> impl Iterator<Item = Range<usize>> + 's {
-    let head = &value[..value.floor_char_boundary(HEAD)];
+/// Finds the occurrences of a value in a message. A prefix counts too, because long values are often truncated.
+fn quotes<'s>(message: &'s str, value: &'s str) -> impl Iterator<Item = Range<usize>> + 's {
+    let head = &value[..value.floor_char_boundary(PREFIX_BYTES)];
     let is_letter = |letter: Option<char>| letter.is_some_and(char::is_alphanumeric);
-    sentence
+    message
         .match_indices(head)
         .map(|(start, _)| {
-            let same = sentence[start..]
+            let same = message[start..]
                 .chars()
                 .zip(value.chars())
                 .take_while(|(one, other)| one == other);
             start..start + same.map(|(letter, _)| letter.len_utf8()).sum::<usize>()
         })
         .filter(move |quote| {
-            let before = sentence[..quote.start].chars().next_back();
-            let after = sentence[quote.end..].chars().next();
-            value.len() >= LONG || !(is_letter(before) || is_letter(after))
+            let before = message[..quote.start].chars().next_back();
+            let after = message[quote.end..].chars().next();
+            value.len() >= DISTINCTIVE_BYTES || !(is_letter(before) || is_letter(after))
         })
 }
 
@@ -147,15 +147,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sentences_quote_no_private_value() {
-        let places: Vec<Pointer> = ["/secret", "/all/*/card", "/whole"]
-            .map(|place| place.to_owned().try_into())
+    fn messages_quote_no_private_value() {
+        let paths: Vec<Pointer> = ["/secret", "/all/*/card", "/whole"]
+            .map(|path| path.to_owned().try_into())
             .into_iter()
             .collect::<Result<_, _>>()
             .unwrap();
         let body = br#"{"id":"4711","secret":"a \"word\"","all":[{"card":"4242"},{"card":7}],"whole":{"name":"Ann Example","text":"a private text of many words","raw":"{\"town\":\"Exampleville\"}"}}"#;
-        let private = Private::of(body, &places);
-        for (sentence, expected) in [
+        let private = Private::of(body, &paths);
+        for (message, expected) in [
             (
                 r#"cannot calculate "a \"word\"" + 1"#,
                 r#"cannot calculate "•••" + 1"#,
@@ -170,26 +170,26 @@ mod tests {
             ("no town is called Exampleville", "no town is called •••"),
             ("too long: 'a private text of many w…'", "too long: '•••…'"),
         ] {
-            assert_eq!(private.left_out_of(sentence), expected);
+            assert_eq!(private.left_out_of(message), expected);
         }
-        let says = "cannot mail a@example.test";
+        let message = "cannot mail a@example.test";
         assert_eq!(
-            Private::of(b"to=a@example.test", &[]).left_out_of(says),
-            says
+            Private::of(b"to=a@example.test", &[]).left_out_of(message),
+            message
         );
-        let many: Vec<_> = (0..=MOST).map(|number| number.to_string()).collect();
+        let many: Vec<_> = (0..=MAX_VALUES).map(|number| number.to_string()).collect();
         let many = format!("{{\"whole\":[{}]}}", many.join(","));
         assert_eq!(
-            Private::of(many.as_bytes(), &places).left_out_of(says),
+            Private::of(many.as_bytes(), &paths).left_out_of(message),
             HIDDEN
         );
-        let marks = Private::of(r#"{"whole":["•","a•","••"]}"#.as_bytes(), &places);
+        let marks = Private::of(r#"{"whole":["•","a•","••"]}"#.as_bytes(), &paths);
         assert_eq!(marks.left_out_of("• and ••"), "••• and •••");
-        let form = Private::of(b"to=a@example.test", &places);
+        let form = Private::of(b"to=a@example.test", &paths);
         assert_eq!(
-            form.left_out_of(says),
+            form.left_out_of(message),
             HIDDEN,
-            "nobody knows what is private in it"
+            "the private values of a non-JSON body are unknown"
         );
     }
 }

@@ -1,18 +1,18 @@
-//! When a failed attempt is tried again: exponential backoff with full jitter, bounded. Pure.
+//! Retry delays: capped exponential backoff with full jitter. Pure.
 
 use std::time::Duration;
 
-/// The smallest delay; jitter never turns a retry into a busy loop.
-const FLOOR: Duration = Duration::from_millis(100);
+/// The smallest delay, so that jitter never turns retries into a busy loop.
+const MIN_DELAY: Duration = Duration::from_millis(100);
 
-/// How often and how soon a failed attempt is tried again.
+/// A retry policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retry {
     /// The upper bound of the first delay; it doubles with each attempt.
     pub base: Duration,
     /// The largest delay.
     pub cap: Duration,
-    /// How many attempts are made before the dead letter.
+    /// The number of attempts before an event or message becomes a dead letter.
     pub max_attempts: u32,
 }
 
@@ -29,23 +29,27 @@ impl Default for Retry {
 impl Retry {
     /// Returns the delay after the `attempt`-th failure (from 1), or `None` when attempts are used up.
     ///
-    /// `dice` is a random number from 0 to 1; the delay is spread evenly from the floor (100 ms) to
-    /// min(cap, base × 2^(attempt − 1)).
-    pub fn after(&self, attempt: u32, dice: f64) -> Option<Duration> {
+    /// `jitter` is a random number from 0 to 1. The delay is spread evenly from 100 ms to min(cap, base × 2^(attempt −
+    /// 1)).
+    pub fn after(&self, attempt: u32, jitter: f64) -> Option<Duration> {
         if attempt >= self.max_attempts {
             return None;
         }
-        Some(self.delay(attempt, dice))
+        Some(self.delay(attempt, jitter))
     }
 
-    /// Returns the delay after the `attempt`-th failure, without regard to the bound on attempts.
-    pub fn delay(&self, attempt: u32, dice: f64) -> Duration {
+    /// Returns the delay after the `attempt`-th failure, ignoring `max_attempts`.
+    pub fn delay(&self, attempt: u32, jitter: f64) -> Duration {
         let factor = 1u32
             .checked_shl(attempt.saturating_sub(1))
             .filter(|factor| *factor != 0)
             .unwrap_or(u32::MAX);
-        let ceiling = self.base.saturating_mul(factor).min(self.cap).max(FLOOR);
-        FLOOR + (ceiling - FLOOR).mul_f64(dice.clamp(0.0, 1.0))
+        let ceiling = self
+            .base
+            .saturating_mul(factor)
+            .min(self.cap)
+            .max(MIN_DELAY);
+        MIN_DELAY + (ceiling - MIN_DELAY).mul_f64(jitter.clamp(0.0, 1.0))
     }
 }
 
@@ -60,11 +64,11 @@ mod tests {
             ..Retry::default()
         };
         for attempt in 0..=1000 {
-            for dice in [-1.0, 0.0, 0.3, 0.999, 1.0, 7.0, f64::NAN] {
-                let dice = if dice.is_nan() { 0.0 } else { dice };
-                let delay = retry.after(attempt, dice).unwrap();
+            for jitter in [-1.0, 0.0, 0.3, 0.999, 1.0, 7.0, f64::NAN] {
+                let jitter = if jitter.is_nan() { 0.0 } else { jitter };
+                let delay = retry.after(attempt, jitter).unwrap();
                 assert!(
-                    delay >= FLOOR && delay <= retry.cap,
+                    delay >= MIN_DELAY && delay <= retry.cap,
                     "attempt {attempt}: {delay:?}"
                 );
             }
@@ -87,10 +91,10 @@ mod tests {
     #[test]
     fn five_hundred_failures_are_spread_over_the_window() {
         let retry = Retry::default();
-        let mut dice = fastrand::Rng::with_seed(7);
+        let mut rng = fastrand::Rng::with_seed(7);
         let mut buckets = [0u32; 10];
         for _ in 0..500 {
-            let delay = retry.delay(5, dice.f64());
+            let delay = retry.delay(5, rng.f64());
             buckets[((delay.as_secs_f64() / 16.0) * 9.99) as usize] += 1;
         }
         assert!(buckets.iter().all(|count| *count > 20), "{buckets:?}");

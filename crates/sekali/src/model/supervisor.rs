@@ -13,7 +13,7 @@ use crate::model::in_flight::InFlight;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// After a run of this length, the pauses begin anew.
+/// A run of this length resets the backoff.
 const HEALTHY_AFTER: Duration = Duration::from_secs(30);
 
 /// Restarts tasks that panic. Clones share it.
@@ -25,7 +25,7 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// Returns a supervisor for tasks without which no delivery is taken.
+    /// Returns a supervisor for the tasks that are needed to accept deliveries.
     ///
     /// Only those count for readiness. Otherwise an event that crashes workers would take every node out of service.
     #[must_use]
@@ -74,9 +74,15 @@ impl Supervisor {
             };
             let _down = self.down.enter(usize::from(self.is_vital));
             // The log itself may be what panics.
-            let _ = std::panic::catch_unwind(
-                || tracing::error!(target: "sekali::supervisor", task, ?pause, "a task panicked and will be restarted"),
-            );
+            let _ = std::panic::catch_unwind(|| {
+                tracing::error!(
+                    target: "sekali::supervisor",
+                    event = "task.panicked",
+                    task,
+                    ?pause,
+                    "a task panicked and will be restarted"
+                )
+            });
             tokio::time::sleep(pause).await;
         }
     }

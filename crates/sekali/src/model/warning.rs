@@ -49,19 +49,19 @@ pub enum WarningCode {
     NoUniqueKey,
     /// An upsert does not fill a `not null` column without a default.
     UnfilledColumn,
-    /// A place can never fit the type of its column.
+    /// A mapped value can never fit the type of its column.
     TypeMismatch,
     /// A mapped column got NULL from every recent event.
     AlwaysNull,
     /// Row-level security may hide rows from Sekali's role.
     RowSecurity,
-    /// A key's collation takes different ids for the same one.
+    /// A key's collation treats different ids as equal.
     LooseKey,
     /// The database would refuse the largest body that a source accepts.
     PacketTooSmall,
     /// A source names no `event_id`, so every resend is applied again.
     MissingEventId,
-    /// A forward has no `final`, so most 4xx answers are kept for good.
+    /// A forward has no `final`, so most 4xx answers are stored and never retried.
     ImplicitFinal,
     /// Events of several sources or tenants can reach one application under the same `Idempotency-Key`.
     SharedIdempotencyKey,
@@ -73,7 +73,7 @@ pub enum WarningCode {
     OldRevision,
     /// An effect that must not run twice has a type whose deliveries can be replayed.
     RepeatingType,
-    /// A type in `when` has a blank at its edge, or an invisible or typographic character.
+    /// A type in `when` has leading or trailing whitespace, or an invisible or typographic character.
     OddEventType,
     /// Every user of the machine can change a file that holds a secret.
     WritableSecret,

@@ -1,4 +1,4 @@
-//! Keeps an event that waited for a row from overwriting the events that passed it.
+//! Keeps an event that waited for a row from overwriting later events that were applied in the meantime.
 
 use super::Batch;
 use crate::apply::prepare::Prepared;
@@ -46,7 +46,7 @@ impl Batch<'_> {
             .any(|(seq, status)| seq > prepared.event.seq && status == Some(Status::Processed));
         Ok(is_overtaken.then(|| Failure {
             reason: Reason::Constraint,
-            message: "a later event of its entity was applied while it waited for a row; a redrive would overwrite that"
+            message: "a later event of the same entity was applied while this one waited for a row; a redrive would overwrite its values"
                 .to_owned(),
             is_permanent: true,
             retry_after: None,

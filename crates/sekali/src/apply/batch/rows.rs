@@ -5,15 +5,16 @@ use std::borrow::Cow;
 use crate::apply::columns::EntityUpdate;
 use crate::apply::decide::Decision;
 use crate::apply::prepare::Prepared;
-use crate::db::{Cell, Conn, ConvertedRow, Write};
+use crate::apply::writes::RowWrite;
+use crate::db::{Cell, Conn, Write};
 use crate::model::error::{Failure, Result, StepContext as _};
 use crate::model::reason::Reason;
 use crate::sources::effect::{EffectAction, Plan, RowEffect};
 
 /// For each plan of an event, the row that it writes, if any.
-type EffectRows<'e> = Vec<Option<(&'e Write, ConvertedRow<'e>)>>;
+pub(super) type EffectRows<'e> = Vec<Option<RowWrite<'e>>>;
 
-/// The inner error is that of the first effect that should run and lacks a usable value.
+/// Converts the rows of the effects that run. The inner error is from the first effect that lacks a usable value.
 pub(super) async fn convert_rows<'e>(
     conn: &mut Conn<'_>,
     prepared: &'e Prepared,
@@ -50,7 +51,10 @@ pub(super) async fn convert_rows<'e>(
                 {
                     Ok(mut converted) => {
                         converted.is_late = decision.columns.is_some();
-                        Some((write, converted))
+                        Some(RowWrite {
+                            write,
+                            row: converted,
+                        })
                     }
                     Err(problem) => {
                         return Ok(Err(Failure {
@@ -68,7 +72,8 @@ pub(super) async fn convert_rows<'e>(
     Ok(Ok(rows))
 }
 
-/// Returns the values with which a late event changes only these columns. The guard gets the version that the row should have.
+/// Returns the cells with which a late event changes only `columns`. The version column gets `version`, which the row
+/// should already have.
 fn late_cells(
     write: &Write,
     row: &RowEffect,

@@ -1,45 +1,41 @@
-//! Events as parts of one transaction, once they failed it together: one that fails is undone alone, and the others stay.
+//! Applies each event in a savepoint after a batch has failed, so that only the faulty event is rolled back.
 
 use std::time::{Duration, Instant};
 
-use super::{Batch, EventDecision};
-use crate::apply::prepare::Prepared;
+use super::{Batch, EventDecision, LockedEntity};
 use crate::db::Conn;
 use crate::model::error::{Error, Failure, Result, StepContext as _};
-use crate::model::event::EntityKey;
-use crate::store::EntityState;
 
-/// An event that failed, of which the transaction keeps nothing.
+/// An event that failed and was rolled back to its savepoint.
 pub(in crate::apply) struct RolledBack {
-    /// Its place in the batch.
+    /// Its index in the batch.
     pub(in crate::apply) index: usize,
     pub(in crate::apply) failure: Failure,
     pub(in crate::apply) took: Duration,
 }
 
 impl<'e> Batch<'e> {
-    /// Applies an event as a part of its own; `None` where it failed and was undone.
+    /// Applies an event in a savepoint. Returns `None` if it failed and was rolled back.
     pub(super) async fn apply_in_savepoint(
         &mut self,
         conn: &mut Conn<'_>,
         index: usize,
-        prepared: &'e Prepared,
-        entity: Option<(&'e EntityKey, &mut EntityState)>,
+        entity: Option<LockedEntity<'e, '_>>,
     ) -> Result<Option<EventDecision<'e>>> {
         let began = Instant::now();
         let is_first = self.done.is_empty() && self.rolled_back.is_empty();
         conn.savepoint(is_first).await.step("apply events")?;
-        let (handed, given) = (self.handed.len(), self.given.len());
-        let failure = match self.apply(conn, index, prepared, entity).await {
+        let (messages_len, answers_len) = (self.messages.len(), self.handler_answers.len());
+        let failure = match self.apply(conn, index, entity).await {
             Err(Error::Effect { failure, .. }) if !failure.reason.is_interruption() => failure,
-            judged => return judged.map(Some),
+            result => return result.map(Some),
         };
         if conn.roll_back_to_savepoint().await.is_err() {
-            // It took the whole transaction with it.
+            // The failure aborted the whole transaction.
             return Err(Error::Effect { index, failure });
         }
-        self.handed.truncate(handed);
-        self.given.truncate(given);
+        self.messages.truncate(messages_len);
+        self.handler_answers.truncate(answers_len);
         self.rolled_back.push(RolledBack {
             index,
             failure,

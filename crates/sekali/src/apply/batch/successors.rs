@@ -1,4 +1,4 @@
-//! Corrects a row once an event links two others of the same second that were applied in the wrong order.
+//! Corrects a row when a new event shows that two others with the same timestamp were applied in the wrong order.
 
 use super::Batch;
 use super::rows::convert_rows;
@@ -7,7 +7,8 @@ use crate::apply::columns::EntityUpdate;
 use crate::apply::decide::decide;
 use crate::apply::gate::Verdict;
 use crate::apply::prepare::prepare_stored;
-use crate::apply::tie::Placed;
+use crate::apply::tie::PositionedEvent;
+use crate::apply::writes::EventEffect;
 use crate::db::Conn;
 use crate::model::error::Result;
 use crate::model::event::EntityKey;
@@ -57,7 +58,7 @@ impl Batch<'_> {
             let mut update = EntityUpdate::begin(
                 conn,
                 &later,
-                &Placed::of(&later, key),
+                &PositionedEvent::of(&later, key),
                 state,
                 Standing::Newer,
             )
@@ -67,18 +68,19 @@ impl Batch<'_> {
                 continue;
             };
             self.writes.flush(conn).await?;
-            let mut writes = self.writes.another();
+            let mut writes = self.writes.empty_copy();
             for ((effect, _), row) in later.plans.iter().zip(rows) {
                 if let Some(row) = row {
+                    let effect = &source.effects[*effect];
                     writes
-                        .add(conn, index, &source.effects[*effect], row, true)
+                        .add_row(conn, EventEffect { index, effect }, row, true)
                         .await?;
                 }
             }
             writes.flush(conn).await?;
             update.finish(&decisions, state);
             note = Some(format!(
-                "it shows that {} is newer, so the rows of that event were written again",
+                "this event shows that {} is newer, so the rows of that event were written again",
                 event.position.event_id
             ));
         }

@@ -18,7 +18,7 @@ use crate::model::order::{EqualVersion, Position, Standing, stand};
 use crate::model::reason::Status;
 use crate::store::{EntityState, EventSummary, ReadHad, history, lock_entities, save_entities};
 
-/// After how long a transaction begins no further entity, since workers wait for its locks.
+/// After this time a transaction starts no more entities, because workers wait for its locks.
 const BUDGET: Duration = Duration::from_millis(500);
 
 pub(super) struct Build {
@@ -37,10 +37,10 @@ pub(super) struct Built {
     pub(super) last: Option<EntityKey>,
 }
 
-/// Why no older event was merged. What an older one says may be out of date if a newer one is unknown.
+/// Why a merge ended. It cannot continue past an unknown event, because older values may be out of date.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum FinalState {
-    /// None has anything to add.
+enum MergeEnd {
+    /// Older events have nothing to add.
     Complete,
     /// A value may come from an event that is pruned, is stored under another entity, or ran the user's own SQL.
     Unknown,
@@ -50,7 +50,7 @@ enum FinalState {
 
 impl Transaction for Build {
     type Output = Built;
-    const STEP: &'static str = "build rows anew";
+    const STEP: &'static str = "rebuild rows";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Built> {
         let (now, began) = (conn.now_ms().await.step(Self::STEP)?, Instant::now());
@@ -71,7 +71,7 @@ impl Transaction for Build {
 }
 
 impl Build {
-    /// Writes an entity's rows. Returns `false` if they may lack something.
+    /// Writes an entity's rows. Returns `false` if they may be incomplete.
     async fn entity(
         &self,
         conn: &mut Conn<'_>,
@@ -81,24 +81,24 @@ impl Build {
         let source = &self.writer.source;
         let mut origins = Origins::read(state.origins.as_deref(), state.position.as_ref());
         let (mut merge, end) = self.merge(conn, key, &origins).await?;
-        let mut is_whole = end != FinalState::Unusable;
+        let mut is_complete = end != MergeEnd::Unusable;
         for row in &merge.rows {
             let (write, cells) = row.write();
-            let refused = |problem| Error::config("into", merge.hide(problem));
+            let refused = |problem| Error::config("into", merge.redact(problem));
             let row = write
                 .convert(conn, cells.into(), source.time_offset())
                 .await
                 .step(Self::STEP)?
                 .map_err(refused)?;
-            is_whole &= match self.write(conn, write, row).await {
+            is_complete &= match self.write(conn, write, row).await {
                 Err(error) if error.kind().refuses_row() => return Err(refused(error.to_string())),
                 written => written.step(Self::STEP)?,
             };
         }
-        // Late events are compared with what the row has now.
+        // Store the new origins, so that late events are compared with the rebuilt row.
         if let (Some(row), Some(last)) = (merge.rows.pop(), &state.position)
             && merge.rows.is_empty()
-            && end == FinalState::Complete
+            && end == MergeEnd::Complete
             && self.rebuild.is_in_place
         {
             origins.adopt(row.origins);
@@ -106,7 +106,7 @@ impl Build {
             state.has_moved = text != state.origins;
             state.origins = text;
         }
-        Ok(is_whole)
+        Ok(is_complete)
     }
 
     async fn merge(
@@ -114,7 +114,7 @@ impl Build {
         conn: &mut Conn<'_>,
         key: &EntityKey,
         origins: &Origins,
-    ) -> Result<(Merge<'_>, FinalState)> {
+    ) -> Result<(Merge<'_>, MergeEnd)> {
         let SourceWriter {
             source,
             table,
@@ -135,9 +135,9 @@ impl Build {
         let mut is_split = false;
         let mut merge = Merge::new(&self.writer);
         let mut end = if pruned.is_empty() {
-            FinalState::Complete
+            MergeEnd::Complete
         } else {
-            FinalState::Unknown
+            MergeEnd::Unknown
         };
         for event in sort(conn, source, key, events, origins.events().first())
             .await?
@@ -168,7 +168,7 @@ impl Build {
                     .any(|index| source.effects[*index].matches(&event.event_type)),
             };
             if !has_effect {
-                // Its own SQL may have erased what older events wrote.
+                // The user's SQL for this event may have erased what older events wrote.
                 let is_opaque = |index: &usize| {
                     source
                         .kept_table(table)
@@ -180,25 +180,25 @@ impl Build {
                         .flat_map(|stored| &stored.plans)
                         .any(|(index, _)| is_opaque(index))
                 {
-                    return Ok((merge, end.max(FinalState::Unknown)));
+                    return Ok((merge, end.max(MergeEnd::Unknown)));
                 }
                 if event.status == Some(Status::Processed) && self.wrote_table(conn, event).await? {
-                    end = FinalState::Unusable;
+                    end = MergeEnd::Unusable;
                 }
                 continue;
             }
             if let Some(stored) = stored
                 .as_ref()
-                .filter(|stored| stored.reading.new_entity.is_some())
+                .filter(|stored| stored.remapped.new_entity.is_some())
             {
                 is_split = source.mapping.rules.revision == Revision::NEWEST;
                 if is_superseded(conn, stored).await? {
-                    end = end.max(FinalState::Unknown);
+                    end = end.max(MergeEnd::Unknown);
                     continue;
                 }
             }
             if !stored.is_some_and(|stored| merge.add(&stored, &event.position)) {
-                return Ok((merge, FinalState::Unusable));
+                return Ok((merge, MergeEnd::Unusable));
             }
             if merge.is_complete() && !is_split {
                 break;
@@ -214,32 +214,33 @@ impl Build {
             table,
             writes,
         } = &*self.writer;
-        let had = ReadHad {
+        let applied = ReadHad {
             seqs: vec![event.seq],
         }
         .run(conn)
         .await?
         .remove(&event.seq)
         .unwrap_or_default();
-        // If its attempts are pruned, or its effect had a name of its own, all that is known is that it did something.
+        // If the attempts are pruned, or the effect had a custom name, we only know that the event had some effect.
         let does_nothing =
             source.forward.is_none() && source.effects_for(&event.event_type).next().is_none();
-        let is_of_table = |name: &String| match name.split_once(' ') {
-            _ if writes
-                .keys()
-                .any(|index| source.effects[*index].name() == name) =>
-            {
-                true
+        let is_of_table = |name: &String| {
+            if source.effects.iter().any(|effect| effect.name() == name) {
+                return writes
+                    .keys()
+                    .any(|index| source.effects[*index].name() == name);
             }
-            _ if source.effects.iter().any(|effect| effect.name() == name) => false,
-            Some(("upsert" | "delete", other)) => other == table,
-            Some(("insert" | "update" | "message", _)) => false,
-            _ => does_nothing,
+            // The effect is no longer configured. A default name still shows its kind and table.
+            match name.split_once(' ') {
+                Some(("upsert" | "delete", other)) => other == table,
+                Some(("insert" | "update" | "message", _)) => false,
+                _ => does_nothing,
+            }
         };
-        Ok(had.keys().any(is_of_table) || (had.is_empty() && does_nothing))
+        Ok(applied.keys().any(is_of_table) || (applied.is_empty() && does_nothing))
     }
 
-    /// Returns `false` if the row is absent, and lacks a value that a new one needs.
+    /// Writes a row. Returns `false` if it does not exist and lacks a value that an insert needs.
     async fn write(
         &self,
         conn: &mut Conn<'_>,
@@ -262,7 +263,7 @@ impl Build {
             Err(error) if may_lack && error.violates_not_null() => {
                 conn.roll_back_to_savepoint().await.map(|()| false)
             }
-            ran => ran.map(|_| true),
+            result => result.map(|_| true),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Merges an entity's events into rows. Pure.
 //!
-//! Events are added from the newest backwards. So each is a late event, and [`Origins::give`] decides what it adds, as it does
+//! Events are added from the newest backwards. So each is a late event, and [`Origins::assign`] decides what it adds, as it does
 //! for the workers.
 
 use std::cmp::Reverse;
@@ -9,7 +9,7 @@ use super::{EffectWrites, SourceWriter};
 use crate::apply::prepare::Prepared;
 use crate::db::{Cell, Write, WriteKind};
 use crate::model::order::Position;
-use crate::model::order::origins::{Newcomer, Origins, Reach};
+use crate::model::order::origins::{IncomingEvent, Origins, WriteExtent};
 use crate::model::private::Private;
 use crate::sources::effect::{Plan, RowEffect};
 
@@ -31,9 +31,9 @@ pub(super) struct MergedRow<'w> {
     delete: Option<(&'w Write, Vec<Cell>)>,
     pub(super) origins: Origins,
     /// The event that is being added.
-    event: Option<Newcomer>,
+    event: Option<IncomingEvent>,
     /// Orders the rows as their newest events wrote them.
-    turn: (Reverse<usize>, usize),
+    write_order: (Reverse<usize>, usize),
 }
 
 impl<'w> Merge<'w> {
@@ -46,7 +46,7 @@ impl<'w> Merge<'w> {
         }
     }
 
-    /// Adds an event that is older than all before. Returns `false` if it lacks what an effect needs.
+    /// Adds an event that is older than all added so far. Returns `false` if it lacks a value that an effect needs.
     pub(super) fn add(&mut self, prepared: &Prepared, position: &Position) -> bool {
         let writer = self.writer;
         let mapped = writer
@@ -67,23 +67,23 @@ impl<'w> Merge<'w> {
                 is_usable = false;
                 continue;
             };
-            // It does not matter what an earlier effect of the event would have written.
+            // A delete makes the event's earlier effects irrelevant.
             is_usable |= row.write.kind() == WriteKind::Delete;
             self.seen.push(&writes.own);
-            let turn = (Reverse(self.private.len()), *index);
-            let taken = self.given_under_other_keys(&writes.merged);
+            let write_order = (Reverse(self.private.len()), *index);
+            let superseded = self.written_under_other_keys(&writes.merged);
             let merged = self.row(writes, row.key(cells));
             let origins = &mut merged.origins;
             let event = merged.event.get_or_insert_with(|| {
                 origins.add(position.clone(), vec![false; origins.events().len()])
             });
-            let mut reach = origins.give(event, &writer.table, mapped, |column| {
+            let mut reach = origins.assign(event, &writer.table, mapped, |column| {
                 row.replaces(Some(cells), column)
             });
-            if let Reach::Columns(columns) = &mut reach {
-                columns.retain(|column| !taken.contains(column));
+            if let WriteExtent::Columns(columns) = &mut reach {
+                columns.retain(|column| !superseded.contains(column));
             } else {
-                merged.turn = turn;
+                merged.write_order = write_order;
                 merged.delete =
                     (row.write.kind() == WriteKind::Delete).then(|| (&writes.own, cells.clone()));
             }
@@ -92,12 +92,12 @@ impl<'w> Merge<'w> {
         for row in &mut self.rows {
             row.event = None;
         }
-        self.rows.sort_by_key(|row| row.turn);
+        self.rows.sort_by_key(|row| row.write_order);
         is_usable
     }
 
-    /// Names the columns that newer events wrote by another unique key, which may lead to the same row.
-    fn given_under_other_keys(&self, upsert: &Write) -> Vec<&'w str> {
+    /// Returns the columns that newer events wrote under another unique key, which may identify the same row.
+    fn written_under_other_keys(&self, upsert: &Write) -> Vec<&'w str> {
         self.rows
             .iter()
             .filter(|row| row.upsert.columns().keys != upsert.columns().keys)
@@ -123,7 +123,7 @@ impl<'w> Merge<'w> {
                 delete: None,
                 origins: Origins::default(),
                 event: None,
-                turn: Default::default(),
+                write_order: Default::default(),
             });
         }
         &mut self.rows[index]
@@ -132,7 +132,7 @@ impl<'w> Merge<'w> {
     /// Returns whether older events have nothing to add.
     pub(super) fn is_complete(&self) -> bool {
         let key_places = |write: &'w Write| &write.columns().places[..write.key_len()];
-        let is_met = |write: &'w Write| {
+        let is_covered = |write: &'w Write| {
             write.kind() == WriteKind::Delete
                 || self
                     .seen
@@ -154,11 +154,11 @@ impl<'w> Merge<'w> {
                     .writer
                     .writes
                     .values()
-                    .all(|writes| is_met(&writes.own)))
+                    .all(|writes| is_covered(&writes.own)))
     }
 
     /// Removes the events' private values from a message.
-    pub(super) fn hide(&self, message: String) -> String {
+    pub(super) fn redact(&self, message: String) -> String {
         self.private
             .iter()
             .fold(message, |message, private| private.left_out_of(&message))
@@ -166,13 +166,13 @@ impl<'w> Merge<'w> {
 }
 
 impl MergedRow<'_> {
-    fn fill(&mut self, row: &RowEffect, cells: &[Cell], reach: &Reach<'_>) {
+    fn fill(&mut self, row: &RowEffect, cells: &[Cell], reach: &WriteExtent<'_>) {
         let names = &self.upsert.columns().others;
         for (name, merged) in names.iter().zip(&mut self.cells[self.key.len()..]) {
             let is_given = match reach {
-                Reach::Row => true,
-                // Newer events leave the version open if their effects have no `version_column`.
-                Reach::Columns(columns) => {
+                WriteExtent::Row => true,
+                // Newer events leave the version unset if their effects have no `version_column`.
+                WriteExtent::Columns(columns) => {
                     columns.contains(&name.as_str())
                         || (*merged == Cell::Keep
                             && row.write.columns().version.as_ref() == Some(name))
@@ -185,7 +185,7 @@ impl MergedRow<'_> {
         }
     }
 
-    /// Returns the write that the row comes to, and its values.
+    /// Returns the row's final upsert or delete, and its values.
     pub(super) fn write(&self) -> (&Write, &[Cell]) {
         match &self.delete {
             Some((delete, cells)) => (delete, cells),

@@ -1,6 +1,6 @@
-//! Puts an entity's stored events in their order.
+//! Sorts an entity's stored events.
 
-use crate::apply::tie::Placed;
+use crate::apply::tie::PositionedEvent;
 use crate::db::Conn;
 use crate::model::error::Result;
 use crate::model::event::EntityKey;
@@ -9,10 +9,10 @@ use crate::model::reason::{Reason, Status};
 use crate::sources::source::Source;
 use crate::store::EventSummary;
 
-/// Sorts events from the oldest to the newest. They are given as they arrived, and `last` is the entity's position.
+/// Sorts events from oldest to newest. `events` is in arrival order, and `last` is the entity's position.
 ///
-/// It sorts by insertion, because the comparison is the workers' own: it may ask the database, and of two events with one version
-/// it favours the one that was there first.
+/// This is an insertion sort because it reuses the workers' comparison. That comparison may query the database, and it
+/// prefers the earlier of two events with the same version.
 pub(super) async fn sort(
     conn: &mut Conn<'_>,
     source: &Source,
@@ -31,7 +31,7 @@ pub(super) async fn sort(
             event.status,
             Some(Status::Processed | Status::IgnoredOutOfOrder | Status::IgnoredUnmatched)
         ) {
-            let placed = Placed {
+            let placed = PositionedEvent {
                 source,
                 key,
                 seq: event.seq,
@@ -42,13 +42,13 @@ pub(super) async fn sort(
             let mut index = sorted.len();
             while index > reset_at {
                 let other = &sorted[index - 1];
-                // Workers do not apply events strictly as they arrived, so what they decided comes first.
+                // Workers do not apply events strictly in arrival order, so their decision takes precedence.
                 let were_compared =
                     ![event.status, other.status].contains(&Some(Status::IgnoredUnmatched));
                 let is_newer = if were_compared && (is_last(&event) || is_last(other)) {
                     is_last(&event)
                 } else {
-                    match placed.stand(conn, Some(&other.position)).await?.0 {
+                    match placed.compare(conn, Some(&other.position)).await?.0 {
                         Standing::Stale(Reason::EqualVersion) => {
                             (event.status, other.status)
                                 == (Some(Status::Processed), Some(Status::IgnoredOutOfOrder))

@@ -1,4 +1,4 @@
-//! Answers that a route of the user finds by itself, kept for whoever sends the same again.
+//! Stores the answer of a user's route, so that a repeated request gets the same one.
 
 use std::future::Future;
 use std::sync::atomic::AtomicBool;
@@ -7,27 +7,26 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use super::{Applier, Held, WaitingRequest, claimed, taken};
+use super::{Applier, Held, WaitingRequest, claimed, leases_of};
 use crate::apply::Worker;
-use crate::apply::fail::Failed;
 use crate::apply::prepare::{Prepared, prepare};
 use crate::model::error::{Error, Failure, Result};
 use crate::model::event::StoredAnswer;
 use crate::queue::claims::held;
 use crate::store::Leases;
 
-/// How long it rests before it tries again to keep an answer.
-const KEEP_AGAIN: Duration = Duration::from_millis(500);
+/// The pause between attempts to store an answer.
+const STORE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 impl Applier {
-    /// Keeps the answer that a request finds by itself, or notes that there is none. The event is held until then.
+    /// Runs `work` while renewing the event's lease, then stores its answer or its failure.
     pub(crate) async fn answer(
         &self,
         source: &str,
         held: Held,
         work: impl Future<Output = Result<StoredAnswer, Failure>> + Send,
     ) -> Result<()> {
-        let line = self.lines.get(source).ok_or(Error::Closed)?;
+        let requests = self.queues.get(source).ok_or(Error::Closed)?;
         let (answer, _) = oneshot::channel();
         let waiting = WaitingRequest {
             source: source.into(),
@@ -35,30 +34,33 @@ impl Applier {
             since: Instant::now(),
             is_waited: Arc::new(AtomicBool::new(true)),
             answer,
-            room: None,
+            byte_budget: None,
         };
-        let taken = Mutex::new(taken([&waiting]));
-        let found = tokio::select! {
-            found = work => found,
-            () = line.worker.claims.renew(&taken) => return Err(Error::Closed),
+        let leases = Mutex::new(leases_of([&waiting]));
+        let result = tokio::select! {
+            result = work => result,
+            () = requests.worker.claims.renew(&leases) => return Err(Error::Closed),
         };
-        line.worker.keep(&waiting, &taken, found).await
+        requests
+            .worker
+            .store_result(&waiting, &leases, result)
+            .await
     }
 }
 
 impl Worker {
-    /// Settles an event that the request answered by itself; again where the store fails, since the work is done. Once the lease
-    /// may have run out, somebody else has it.
-    async fn keep(
+    /// Stores the result of a route. The work is already done, so store failures are retried until the lease may have
+    /// expired.
+    async fn store_result(
         &self,
         waiting: &WaitingRequest,
-        taken: &Mutex<Leases>,
-        found: Result<StoredAnswer, Failure>,
+        leases: &Mutex<Leases>,
+        result: Result<StoredAnswer, Failure>,
     ) -> Result<()> {
         let began = Instant::now();
-        while began.elapsed() < self.claims.limits.lease && !held(taken).is_empty() {
+        while began.elapsed() < self.claims.limits.lease && !held(leases).is_empty() {
             let event = claimed(waiting);
-            let prepared = match (prepare(&self.sources, event, true), found.clone()) {
+            let prepared = match (prepare(&self.sources, event, true), result.clone()) {
                 (Ok(prepared), Ok(answer)) => Ok(Prepared {
                     answer: Some(answer),
                     ..prepared
@@ -67,19 +69,15 @@ impl Worker {
                 (Err(refused), _) => Err(*refused),
             };
             match prepared {
-                Ok(prepared) => self.apply(&[prepared].into(), taken).await,
+                Ok(prepared) => self.apply(&[prepared].into(), leases).await,
                 Err((event, failure)) => {
-                    let failed = Failed {
-                        failure: &failure,
-                        took: Duration::ZERO,
-                    };
-                    self.fail(&event, taken, failed).await;
+                    self.fail(&event, leases, &failure, Duration::ZERO).await;
                 }
             }
-            if !held(taken).take_answered().is_empty() {
+            if !held(leases).take_answered().is_empty() {
                 return Ok(());
             }
-            tokio::time::sleep(KEEP_AGAIN).await;
+            tokio::time::sleep(STORE_RETRY_DELAY).await;
         }
         Err(Error::Busy { queue: "database" })
     }

@@ -1,64 +1,64 @@
-//! What a database said, and what that means for whoever ran the statement.
+//! Database errors and their classification.
 
 use std::fmt;
 use std::time::Duration;
 
 use sqlx::postgres::{PgDatabaseError, PgErrorPosition};
 
-/// What the database said.
+/// An error from a database or its driver.
 #[derive(Debug)]
 pub enum DbError {
-    /// Comes from SQLite.
+    /// An error from SQLite.
     Sqlite(rusqlite::Error),
-    /// Comes from PostgreSQL or MySQL, or from the way there.
+    /// An error from PostgreSQL or MySQL, or from the connection.
     Network(sqlx::Error),
-    /// Says that a statement ran longer than it may and was given up.
+    /// A statement exceeded this timeout and was abandoned.
     TooSlow(Duration),
-    /// Says that a user's table has no such column, or is not there.
+    /// A user's table or its column does not exist.
     NoColumn {
         /// The table.
         table: String,
         /// The column.
         column: String,
     },
-    /// Says that a number would lose digits on its way into SQLite.
+    /// A number would lose digits in SQLite.
     Rounded {
         /// The number.
         number: String,
         /// What would round it.
         place: String,
     },
-    /// Says that a transaction was not the one any more that was begun: what was done after that was undone as well.
+    /// The database ended the transaction early. Any work after that point was rolled back too.
     Broken,
-    /// Says that a user's own statement ended the transaction that it is a part of.
+    /// A user's statement committed the surrounding transaction.
     Committed,
-    /// Says that a query is for another kind of database than the store's.
+    /// A query is for a different kind of database than the store.
     OtherStore,
-    /// Says that a row that has to be there is not.
+    /// A required row is missing.
     Gone,
 }
 
-/// What a database error means for whoever ran the statement.
+/// The class of a database error, which determines whether to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DbErrorKind {
-    /// The row itself is refused; trying again cannot help.
+    /// The database refuses the row. A retry cannot help.
     Constraint,
-    /// A number does not fit where it is to be written; trying again cannot help.
+    /// A number does not fit its column. A retry cannot help.
     OutOfRange,
     /// The statement was interrupted because it ran too long.
     Interrupted,
-    /// Another transaction was in the way; the same again will do.
+    /// The transaction conflicted with another one and can be retried as it is.
     Contended,
-    /// The database cannot work now, or its answer never came: nothing else will go better than this.
+    /// The database cannot work or did not answer. Other statements will fail too.
     Unavailable,
-    /// The role may not do that: another one has to, or it has to be given the right.
+    /// The database role lacks a privilege.
     Forbidden,
-    /// Anything else: trying again may help.
+    /// Any other error. A retry may help.
     Other,
 }
 
 impl DbErrorKind {
-    /// Tells whether it is about the row, which nothing makes better.
+    /// Returns whether the row itself is at fault, so that a retry cannot help.
     pub fn refuses_row(self) -> bool {
         matches!(self, Self::Constraint | Self::OutOfRange)
     }
@@ -90,16 +90,16 @@ impl fmt::Display for DbError {
                 None => error.fmt(f),
             },
             Self::TooSlow(limit) => write!(f, "the statement ran longer than {}", super::seconds(*limit)),
-            Self::NoColumn { table, column } => write!(f, "there is no column {column} in a table {table}"),
+            Self::NoColumn { table, column } => write!(f, "there is no column {column} in table {table}"),
             Self::Rounded { number, place } => {
                 write!(f, "{place} would round {number}: SQLite keeps 15 digits of a number; keep it as text")
             }
-            Self::Broken => f.write_str("the database gave the transaction up before its end"),
+            Self::Broken => f.write_str("the database aborted the transaction"),
             Self::Committed => f.write_str(
-                "a statement committed: it may not, and neither may what it calls, nor may it change or lock tables",
+                "a statement committed the transaction; effects and the procedures they call must not commit, alter tables or lock tables",
             ),
-            Self::OtherStore => f.write_str("the query is for another database than the store's"),
-            Self::Gone => f.write_str("the database gave no answer where it has to"),
+            Self::OtherStore => f.write_str("the query is for a different kind of database than the configured one"),
+            Self::Gone => f.write_str("the database did not return an expected row"),
         }
     }
 }
@@ -187,7 +187,7 @@ impl DbError {
         }
     }
 
-    /// Tells what the error means.
+    /// Classifies the error.
     pub fn kind(&self) -> DbErrorKind {
         match self {
             Self::Sqlite(error) => of_sqlite(error),
@@ -227,7 +227,7 @@ fn of_sqlite(error: &rusqlite::Error) -> DbErrorKind {
     }
 }
 
-/// Reads what is not the word of a server: the way there, or the driver.
+/// Classifies an error of the connection or the driver.
 fn of_driver(error: &sqlx::Error) -> DbErrorKind {
     use sqlx::Error as E;
     match error {
@@ -243,22 +243,22 @@ fn of_driver(error: &sqlx::Error) -> DbErrorKind {
     }
 }
 
-/// Reads an SQLSTATE: classes 22 and 23 are data and integrity, 40 a transaction that was rolled back.
+/// Classifies an SQLSTATE. Class 22 is data, 23 is integrity and 40 is transaction rollback.
 fn of_postgres(code: &str) -> DbErrorKind {
     match code {
-        // Serialization, a deadlock, a lock that was waited for too long.
+        // Serialization failure, deadlock, lock timeout.
         "40001" | "40P01" | "55P03" => DbErrorKind::Contended,
         "57014" => DbErrorKind::Interrupted,
         "22003" => DbErrorKind::OutOfRange,
         "42501" => DbErrorKind::Forbidden,
-        // A standby, or a transaction that may only read.
+        // A standby, or a read-only transaction.
         "25006" => DbErrorKind::Unavailable,
-        // Raised by a trigger or a function of the user's, which refuses the row.
+        // A user's trigger or function refused the row.
         "P0001" => DbErrorKind::Constraint,
         _ => match code.get(..2) {
             Some("22" | "23") => DbErrorKind::Constraint,
-            // The connection, authentication, resources (also the disk), an operator, the system, the transaction that a
-            // time-out has ended.
+            // Connection, authentication, resources (including disk), operator intervention, system error, and a
+            // transaction ended by a timeout.
             Some("08" | "28" | "53" | "57" | "58" | "25") => DbErrorKind::Unavailable,
             _ => DbErrorKind::Other,
         },
@@ -267,21 +267,21 @@ fn of_postgres(code: &str) -> DbErrorKind {
 
 fn of_mysql(number: u16, state: &str) -> DbErrorKind {
     match number {
-        // A deadlock, a lock that was waited for too long, a certification that failed on another node.
+        // Deadlock, lock timeout, failed certification in a cluster.
         1213 | 1205 | 1020 => DbErrorKind::Contended,
-        // Interrupted, and the two names of the time limit.
+        // Interrupted, and the statement timeouts of MySQL and MariaDB.
         1317 | 3024 | 1969 => DbErrorKind::Interrupted,
-        // No connection left, no right to come in, shutting down, killed, no disk or no memory left, read-only, a node of a
-        // cluster that is not ready.
+        // Too many connections, access denied, shutting down, killed, out of disk or memory, read-only, cluster node
+        // not ready.
         1040 | 1203 | 1045 | 1053 | 1927 | 1021 | 1026 | 1037 | 1041 | 1114 | 1290 | 1792
         | 1836 | 1047 | 4031 => DbErrorKind::Unavailable,
-        // No right to the database, the table, its column, or an administrator's right.
+        // Missing privilege on the database, table or column, or a missing administrative privilege.
         1044 | 1142 | 1143 | 1227 => DbErrorKind::Forbidden,
-        // Raised by a trigger of the user's, which refuses the row.
+        // A user's trigger refused the row.
         1644 => DbErrorKind::Constraint,
         1264 | 1690 => DbErrorKind::OutOfRange,
-        // Values that do not fit their column, and checks.
-        // Collations that cannot be compared: the text has a character that the column's character set does not know.
+        // Values that do not fit their column, and check constraints. An illegal mix of collations means that the text
+        // has a character outside the column's character set.
         1267 | 1270 | 1271 | 1048 | 1265 | 1292 | 1364 | 1366 | 1406 | 3819 | 4025 => {
             DbErrorKind::Constraint
         }

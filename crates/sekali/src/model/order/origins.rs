@@ -1,8 +1,8 @@
-//! Which event gave each column its value. Pure.
+//! Tracks the origin of each column: the event that set its value. Pure.
 //!
-//! The rule: each column has the newest value that any event gave it. Only exceptions are stored. A column belongs to the newest
-//! event that wrote its row, and that is the entity's last event, unless this says otherwise. So an entity whose last event
-//! gave everything stores nothing.
+//! Each column has the newest value that any event gave it. By default, its origin is the newest event that wrote the
+//! row, and that event is the entity's last. Only exceptions are stored, so nothing is stored if the last event set
+//! every column.
 
 use std::collections::BTreeMap;
 
@@ -26,25 +26,25 @@ pub(crate) struct Origins {
 struct RowOrigins {
     /// The newest event that wrote or deleted the row.
     newest: Origin,
-    /// The columns that it left alone.
+    /// The origins of the columns that `newest` did not set.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     older: BTreeMap<String, Origin>,
 }
 
 /// The JSON in `webhook_entities.origins`. The first event is the entity's last.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredOrigins {
     /// Version, time, rank and id.
     events: Vec<(Option<i64>, Option<i64>, i64, String)>,
     rest: Origin,
     tables: BTreeMap<String, RowOrigins>,
 }
 
-/// The event that is being applied. For each event that was known before, it holds whether this one is newer.
-pub(crate) struct Newcomer(Vec<bool>);
+/// The event that is being applied. Entry `i` is true if it is newer than the known event `i`.
+pub(crate) struct IncomingEvent(Vec<bool>);
 
-impl Newcomer {
-    /// It also overwrites itself, since its effects run one after the other.
+impl IncomingEvent {
+    /// Returns whether it may overwrite a value. That includes its own values, since its effects run in sequence.
     fn overwrites(&self, origin: Origin) -> bool {
         origin
             .and_then(|index| self.0.get(index))
@@ -54,19 +54,19 @@ impl Newcomer {
 
 /// How much of a row an event may write.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Reach<'t> {
-    /// All that it has, since no newer event wrote the row.
+pub(crate) enum WriteExtent<'t> {
+    /// All its columns, since no newer event wrote the row.
     Row,
     /// These columns only, which may be none.
     Columns(Vec<&'t str>),
 }
 
 impl Origins {
-    /// Reads what is stored with an entity whose last event is `last`.
+    /// Decodes the stored origins of an entity whose last event is `last`.
     pub(crate) fn read(text: Option<&str>, last: Option<&Position>) -> Self {
-        text.and_then(|text| serde_json::from_str::<Stored>(text).ok())
+        text.and_then(|text| serde_json::from_str::<StoredOrigins>(text).ok())
             .map(
-                |Stored {
+                |StoredOrigins {
                      events,
                      rest,
                      tables,
@@ -84,7 +84,7 @@ impl Origins {
                     tables,
                 },
             )
-            // A reset, or a node of an earlier release, moves the entity and leaves the text behind.
+            // A reset, or a node of an earlier release, changes the position without updating the origins.
             .filter(|origins| origins.events.first() == last)
             .unwrap_or_else(|| Self {
                 events: last.cloned().into_iter().collect(),
@@ -93,7 +93,7 @@ impl Origins {
             })
     }
 
-    /// Returns the text to store, if any is needed. `kept` names all tables that the source keeps.
+    /// Returns the JSON to store, if any is needed. `kept` names all tables that the source maintains.
     pub(crate) fn write<'t>(
         mut self,
         last: &Position,
@@ -129,7 +129,7 @@ impl Origins {
             .iter()
             .map(|at| (at.version, at.occurred_at, at.rank, at.event_id.clone()))
             .collect();
-        serde_json::to_string(&Stored {
+        serde_json::to_string(&StoredOrigins {
             events,
             rest,
             tables: self.tables,
@@ -137,26 +137,27 @@ impl Origins {
         .ok()
     }
 
-    /// Returns the events that a newcomer is compared with. After [`Self::read`], the first is the entity's last.
+    /// Returns the events that a new one is compared with. After [`Self::read`], the first is the entity's last.
     pub(crate) fn events(&self) -> &[Position] {
         &self.events
     }
 
     /// Adds an event. `is_newer` has an entry for each of [`Self::events`].
-    pub(crate) fn add(&mut self, event: Position, is_newer: Vec<bool>) -> Newcomer {
+    pub(crate) fn add(&mut self, event: Position, is_newer: Vec<bool>) -> IncomingEvent {
         debug_assert_eq!(is_newer.len(), self.events.len());
         self.events.push(event);
-        Newcomer(is_newer)
+        IncomingEvent(is_newer)
     }
 
-    /// Decides how much of a table's row an event writes, and records that. Of the `mapped` columns, it `replaces` some.
-    pub(crate) fn give<'t>(
+    /// Decides which of a table's `mapped` columns an event may write, and records it as their origin. `replaces`
+    /// returns whether the event sets a column.
+    pub(crate) fn assign<'t>(
         &mut self,
-        event: &Newcomer,
+        event: &IncomingEvent,
         table: &str,
         mapped: &'t [String],
         replaces: impl Fn(&str) -> bool,
-    ) -> Reach<'t> {
+    ) -> WriteExtent<'t> {
         let own = Some(event.0.len());
         let row = self.tables.entry(table.to_owned()).or_insert(RowOrigins {
             newest: self.rest,
@@ -175,22 +176,22 @@ impl Origins {
                 .filter(|(_, origin)| *origin != own)
                 .collect();
             row.newest = own;
-            return Reach::Row;
+            return WriteExtent::Row;
         }
-        let mut given = Vec::new();
+        let mut assigned = Vec::new();
         for column in mapped {
             if let Some(origin) = row.older.get_mut(column)
                 && event.overwrites(*origin)
                 && replaces(column)
             {
                 *origin = own;
-                given.push(column.as_str());
+                assigned.push(column.as_str());
             }
         }
-        Reach::Columns(given)
+        WriteExtent::Columns(assigned)
     }
 
-    /// Lists the events that the values in a table's row come from, first the newest. A column without a value counts as `None`.
+    /// Lists the origins of a table's row, starting with the newest. A column without a value yields `None`.
     pub(crate) fn of_table(&self, table: &str) -> impl Iterator<Item = Option<&Position>> {
         let row = self.tables.get(table);
         std::iter::once(row.map_or(self.rest, |row| row.newest))
@@ -198,7 +199,7 @@ impl Origins {
             .map(|origin| self.events.get(origin?))
     }
 
-    /// Takes over what `other` knows about its tables.
+    /// Replaces the origins of the tables that `other` lists.
     pub(crate) fn adopt(&mut self, other: Self) {
         let offset = self.events.len();
         self.events.extend(other.events);
@@ -227,7 +228,7 @@ mod tests {
     fn next(text: Option<&str>, version: i64, columns: &[&str]) -> Option<String> {
         let mut origins = Origins::read(text, Some(&at(version - 1)));
         let event = origins.add(at(version), vec![true; origins.events().len()]);
-        origins.give(
+        origins.assign(
             &event,
             "people",
             &["email".into(), "name".into()],

@@ -1,12 +1,12 @@
-//! Inside one tick of a sender's clock: what he says about the order of two events that happened at one time. Pure.
+//! Orders events that have the same timestamp, using the sequence information in their payloads. Pure.
 
 use std::cmp::{Ordering, Reverse};
 
 use sekali_verify::Json;
 
-/// A value that rises from event to event. Only those of one kind can be compared.
+/// A value that increases with each event. Only values of the same variant can be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rising {
+pub(crate) enum SequenceValue {
     /// A number.
     Number(i128),
     /// The time in a UUID of version 1 or 6: tenths of microseconds.
@@ -15,8 +15,8 @@ pub(crate) enum Rising {
     Unix(u64),
 }
 
-impl Rising {
-    /// Reads a value; there is none in a text that holds no time.
+impl SequenceValue {
+    /// Parses an integer, a ULID or a time-based UUID.
     pub(crate) fn read(text: &str) -> Option<Self> {
         let text = text.trim();
         if let Ok(number) = text.parse() {
@@ -29,7 +29,7 @@ impl Rising {
         }
     }
 
-    /// Tells which of two values is the higher one, where that can be said.
+    /// Compares two values. Returns `None` if they are equal or not comparable.
     pub(crate) fn compare(self, other: Self) -> Option<Ordering> {
         let ordering = match (self, other) {
             (Self::Number(one), Self::Number(other)) => one.cmp(&other),
@@ -42,20 +42,20 @@ impl Rising {
 }
 
 /// Reads the time at the front of a ULID: ten characters of five bits.
-fn ulid(text: &str) -> Option<Rising> {
+fn ulid(text: &str) -> Option<SequenceValue> {
     const CROCKFORD: &[u8] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
     let digit = |byte: u8| {
         let upper = byte.to_ascii_uppercase();
-        let place = CROCKFORD.iter().position(|known| *known == upper);
-        place.and_then(|place| u64::try_from(place).ok())
+        let index = CROCKFORD.iter().position(|known| *known == upper);
+        index.and_then(|index| u64::try_from(index).ok())
     };
     let digits = text.bytes().map(digit).collect::<Option<Vec<u64>>>()?;
     let time = digits[..10].iter().fold(0, |sum, digit| sum << 5 | digit);
-    Some(Rising::Unix(time))
+    Some(SequenceValue::Unix(time))
 }
 
-/// Reads the time out of a UUID, where its version has one.
-fn uuid(text: &str) -> Option<Rising> {
+/// Reads the time from a UUID, if its version has one.
+fn uuid(text: &str) -> Option<SequenceValue> {
     let parts: Vec<&str> = text.split('-').collect();
     let [low, middle, high, _, _] = parts[..] else {
         return None;
@@ -64,40 +64,40 @@ fn uuid(text: &str) -> Option<Rising> {
     let (low, middle, high) = (hex(low)?, hex(middle)?, hex(high)?);
     let (version, rest) = (high >> 12, high & 0xfff);
     match version {
-        1 => Some(Rising::Gregorian(rest << 48 | middle << 32 | low)),
-        6 => Some(Rising::Gregorian(low << 28 | middle << 12 | rest)),
-        7 => Some(Rising::Unix(low << 16 | middle)),
+        1 => Some(SequenceValue::Gregorian(rest << 48 | middle << 32 | low)),
+        6 => Some(SequenceValue::Gregorian(low << 28 | middle << 12 | rest)),
+        7 => Some(SequenceValue::Unix(low << 16 | middle)),
         _ => None,
     }
 }
 
-/// What an event says it changed.
+/// The change that an event reports.
 #[derive(Clone, Copy)]
 pub(crate) struct ChangedFields<'j> {
-    /// The values before, of what changed.
+    /// The previous values of the changed fields.
     pub(crate) previous: Option<&'j Json<'j>>,
-    /// All values now.
+    /// The current values of all fields.
     pub(crate) current: Option<&'j Json<'j>>,
 }
 
 impl ChangedFields<'_> {
-    /// Tells whether an event may have come right after another one: it changed what that one had left.
+    /// Returns whether this event can directly follow `other`: its previous values match the other's current ones.
     fn follows(self, other: ChangedFields<'_>) -> bool {
         match (self.previous, other.current) {
             (Some(Json::Object(previous)), Some(current)) if !previous.is_empty() => {
-                was(self.previous, Some(current))
+                matches_previous(self.previous, Some(current))
             }
             _ => false,
         }
     }
 }
 
-/// How many events of one moment are linked. The work doubles with each.
+/// The maximum number of tied events that are linked. The work doubles with each.
 pub(crate) const MAX_CHAIN: usize = 10;
 
 /// Finds the order in which most events follow the one before them. `base` is the event before all of them, if that is known.
 ///
-/// Of equally good orders it takes the one that is closest to the given one. Returns `None` if the events say nothing.
+/// Among equally good orders, it picks the one closest to the input. Returns `None` if the events imply no order.
 pub(crate) fn link(
     events: &[ChangedFields<'_>],
     base: Option<ChangedFields<'_>>,
@@ -115,7 +115,8 @@ pub(crate) fn link(
         .map(|before| row(Some(*before), 2))
         .chain([row(base, 1)])
         .collect();
-    // `best[left][before]` is the weight that a set of events can add behind an event, and the one to take first for that.
+    // `best[left][before]` is the highest weight that the set `left` can add after `before`, and the event to take
+    // first.
     let mut best = vec![vec![(0, Reverse(0)); len + 1]; 1 << len];
     for left in 1..1_usize << len {
         best[left] = weights
@@ -148,13 +149,14 @@ pub(crate) fn link(
     (!is_symmetric || (len > 2 && best[(1 << len) - 1][len].0 > 1)).then_some(order)
 }
 
-/// Tells whether values are those that stood there; of an object only what is named counts, and null stands for nothing.
-fn was(previous: Option<&Json<'_>>, current: Option<&Json<'_>>) -> bool {
+/// Returns whether `previous` matches `current`. In objects, only the members of `previous` count. Null equals a
+/// missing value.
+fn matches_previous(previous: Option<&Json<'_>>, current: Option<&Json<'_>>) -> bool {
     match (previous, current) {
         (Some(Json::Object(previous)), Some(Json::Object(current))) => {
             previous.iter().all(|(name, value)| {
                 let found = current.iter().find(|(other, _)| other == name);
-                was(Some(value), found.map(|(_, value)| value))
+                matches_previous(Some(value), found.map(|(_, value)| value))
             })
         }
         (None | Some(Json::Null), None | Some(Json::Null)) => true,
@@ -167,11 +169,11 @@ mod tests {
     use super::*;
 
     fn order(one: &str, other: &str) -> Option<Ordering> {
-        Rising::read(one)?.compare(Rising::read(other)?)
+        SequenceValue::read(one)?.compare(SequenceValue::read(other)?)
     }
 
     #[test]
-    fn ids_with_a_time_in_them_rise() {
+    fn time_based_ids_are_ordered() {
         // RFC 9562 has the first of each pair, which all hold 2022-02-22T19:22:22Z.
         let later = [
             (
@@ -195,12 +197,12 @@ mod tests {
             assert_eq!(order(one, one), None, "{one}");
         }
         let random = "919108f7-52d1-4320-9bac-f847db4148a8";
-        assert_eq!(Rising::read(random), None);
-        assert_eq!(Rising::read("evt_1"), None);
+        assert_eq!(SequenceValue::read(random), None);
+        assert_eq!(SequenceValue::read("evt_1"), None);
         assert_eq!(order("12", "01ARZ3NDEKTSV4RRFFQ69G5FAV"), None);
     }
 
-    /// Compares the events of a chain of states, each of which says what it was before.
+    /// Compares two events, each of which reports its previous status.
     fn chain(
         previous: [Option<&str>; 2],
         current: [&str; 2],
@@ -210,7 +212,7 @@ mod tests {
         let before = previous.map(|value| value.map(|value| format!(r#"{{"status":"{value}"}}"#)));
         let (now, base) = (current.map(text), base.map(text));
         let json = |text: &'static str| Json::parse(text.as_bytes()).unwrap();
-        // Leaked: a test may, and everything borrows from one text.
+        // Leaked because `Json` borrows from its text.
         let read = |text: String| -> &'static Json<'static> {
             Box::leak(Box::new(json(Box::leak(text.into_boxed_str()))))
         };
@@ -226,17 +228,17 @@ mod tests {
     }
 
     #[test]
-    fn whoever_changed_what_another_left_came_later() {
+    fn previous_values_order_tied_events() {
         let created = chain([Some("incomplete"), None], ["active", "incomplete"], None);
         assert_eq!(created, Some(Ordering::Greater));
-        // Each of the two may follow the other, unless it is known what was before.
+        // Either may follow the other, unless the state before both is known.
         let (previous, current) = ([Some("active"), Some("past_due")], ["past_due", "active"]);
         assert_eq!(chain(previous, current, None), None);
         assert_eq!(
             chain(previous, current, Some("active")),
             Some(Ordering::Less)
         );
-        // One between them is missing still.
+        // An event between them is still missing.
         let (previous, current) = ([Some("a"), Some("c")], ["b", "d"]);
         assert_eq!(chain(previous, current, Some("a")), Some(Ordering::Less));
         assert_eq!(chain(previous, current, Some("x")), None);
