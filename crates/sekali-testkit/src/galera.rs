@@ -20,21 +20,21 @@ pub struct Galera {
 }
 
 struct Member {
-    /// Of the server, of the group, of increments and of snapshots.
+    /// The ports for clients, group communication, incremental transfers and snapshot transfers.
     ports: [u16; 4],
     state: State,
 }
 
 enum State {
     Up(MySql),
-    /// Killed; its folder waits for the next start.
+    /// Killed. Its folder is kept for the next start.
     Down(TempDir),
-    /// On the way from one to the other, or not started yet.
+    /// Starting, stopping, or not started yet.
     Between,
 }
 
 impl Galera {
-    /// Starts a cluster of so many members.
+    /// Starts a cluster with `len` members.
     ///
     /// # Panics
     ///
@@ -44,7 +44,7 @@ impl Galera {
             std::path::Path::new(LIBRARY).is_file(),
             "Galera is missing: install it with `apt-get install galera-4`"
         );
-        // A new member gets its first copy of the data by it.
+        // A new member gets its first copy of the data through rsync.
         crate::program("rsync", "rsync", &[]);
         let member = |_| Member {
             ports: std::array::from_fn(|_| low_port()),
@@ -65,7 +65,7 @@ impl Galera {
         self.members.len()
     }
 
-    /// Tells whether there are none.
+    /// Returns whether the cluster has no members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
@@ -74,7 +74,7 @@ impl Galera {
     ///
     /// # Panics
     ///
-    /// A member that was killed cannot be had.
+    /// Panics if the member is down.
     pub fn member(&self, member: usize) -> &MySql {
         match &self.members[member].state {
             State::Up(server) => server,
@@ -82,11 +82,11 @@ impl Galera {
         }
     }
 
-    /// Returns a member that runs.
+    /// Returns a running member.
     ///
     /// # Panics
     ///
-    /// Fails where none does.
+    /// Panics if all members are down.
     pub fn any(&self) -> &MySql {
         self.members
             .iter()
@@ -97,11 +97,11 @@ impl Galera {
             .expect("a member runs")
     }
 
-    /// Kills a member; the others go on without it.
+    /// Kills a member. The others keep running.
     ///
     /// # Panics
     ///
-    /// Fails where it is down already.
+    /// Panics if the member is already down.
     pub fn kill(&mut self, member: usize) {
         let state = &mut self.members[member].state;
         let State::Up(server) = std::mem::replace(state, State::Between) else {
@@ -111,15 +111,15 @@ impl Galera {
         *state = State::Down(folder);
     }
 
-    /// Starts a member that was killed; it gets what it missed from the others.
+    /// Restarts a killed member, which catches up from the others.
     ///
     /// # Panics
     ///
-    /// Fails where it runs, or does not start.
+    /// Panics if the member is running or does not start.
     pub fn resume(&mut self, member: usize) {
         let state = &mut self.members[member].state;
         let State::Down(folder) = std::mem::replace(state, State::Between) else {
-            panic!("member {member} runs");
+            panic!("member {member} is already running");
         };
         self.run(member, folder, false);
     }
@@ -149,7 +149,7 @@ impl Galera {
     }
 }
 
-/// Finds a free port below those that the system gives to whoever connects, and that are free only for a moment.
+/// Finds a free port below the ephemeral range, so that no outgoing connection takes it.
 fn low_port() -> u16 {
     let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
     std::iter::repeat_with(|| fastrand::u16(15_000..32_000))

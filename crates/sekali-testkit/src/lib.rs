@@ -1,9 +1,9 @@
-//! Private servers for tests: started from the installed programs on free ports in folders of their own.
+//! Private servers for tests. Each runs an installed program on a free port, in its own temporary folder.
 //!
-//! A process starts each kind of server once, when a test first asks for it, and every test gets a database of its own.
-//! The servers end with the process, however it ends. A program that is missing is a failure that names its package.
+//! A test process starts each shared server on first use, and every test gets its own database. The servers end with
+//! the process, even if it crashes. If a program is missing, the test fails and names the package to install.
 
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
+#![expect(clippy::unwrap_used, reason = "a panic is how a helper fails the test")]
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::net::TcpListener;
@@ -24,11 +24,11 @@ pub mod sqs;
 
 pub use process::{Process, signal};
 
-/// Finds an installed program, in these folders or where programs usually are.
+/// Finds an installed program in `folders`, the `PATH` or the `sbin` folders.
 ///
 /// # Panics
 ///
-/// A program that is missing is told with the package that has it.
+/// Panics with the name of the package if the program is missing.
 #[expect(
     clippy::disallowed_methods,
     reason = "that is where programs are found"
@@ -48,11 +48,11 @@ pub fn program(name: &str, package: &str, folders: &[&Path]) -> PathBuf {
         .unwrap_or_else(|| panic!("{name} is missing: install it with `apt-get install {package}`"))
 }
 
-/// Finds a free port that the system gives to no outgoing connection: a server may take a while until it listens.
+/// Finds a free port below the ephemeral range, so that no outgoing connection takes it while a server starts.
 ///
 /// # Panics
 ///
-/// Fails where there is none.
+/// Panics if no port is free.
 pub fn free_port() -> u16 {
     const TRIES: usize = 1000;
     let random = || RandomState::new().build_hasher().finish();
@@ -61,20 +61,20 @@ pub fn free_port() -> u16 {
     ports.find(is_free).expect("a free port")
 }
 
-/// Runs a command to its end.
+/// Runs a command and returns its standard output.
 ///
 /// # Panics
 ///
-/// A failure is told with everything that the command wrote.
+/// Panics with the command's output if it fails.
 pub fn run(command: &mut Command) -> String {
-    try_run(command).unwrap_or_else(|said| panic!("{command:?}: {said}"))
+    try_run(command).unwrap_or_else(|message| panic!("{command:?}: {message}"))
 }
 
-/// Like [`run`], for a command that may fail; the error is what it wrote.
+/// Like [`run`], but returns the output of a failed command as the error.
 pub(crate) fn try_run(command: &mut Command) -> Result<String, String> {
-    let done = command.output().unwrap();
-    let [out, err] = [&done.stdout, &done.stderr].map(|text| String::from_utf8_lossy(text));
-    if done.status.success() {
+    let output = command.output().unwrap();
+    let [out, err] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+    if output.status.success() {
         Ok(out.into_owned())
     } else {
         Err(format!("{out}{err}"))

@@ -17,7 +17,7 @@ pub use flavor::Flavor;
 pub struct MySql {
     process: Process,
     port: u16,
-    made: AtomicU32,
+    databases_created: AtomicU32,
 }
 
 /// Returns the server that the tests of this process share. The first call starts it.
@@ -31,7 +31,7 @@ pub fn server(flavor: Flavor) -> &'static MySql {
 }
 
 impl MySql {
-    /// Starts a server with arguments of its own.
+    /// Starts a server with extra arguments.
     ///
     /// # Panics
     ///
@@ -46,14 +46,14 @@ impl MySql {
     ///
     /// A server that cannot be started fails the test.
     pub fn resume(flavor: Flavor, folder: TempDir, port: u16, arguments: &[&str]) -> Self {
-        let place = |name: &str| folder.path().join(name).display().to_string();
-        let socket = place("sock");
+        let location = |name: &str| folder.path().join(name).display().to_string();
+        let socket = location("sock");
         let mut all = vec![
             "--no-defaults".to_owned(),
-            format!("--datadir={}", place("data")),
+            format!("--datadir={}", location("data")),
             format!("--socket={socket}"),
             format!("--port={port}"),
-            format!("--pid-file={}", place("pid")),
+            format!("--pid-file={}", location("pid")),
             format!("--tmpdir={}", folder.path().display()),
             "--bind-address=127.0.0.1".to_owned(),
             "--skip-name-resolve".to_owned(),
@@ -64,14 +64,14 @@ impl MySql {
         ];
         let arguments = flavor.arguments().iter().chain(arguments);
         all.extend(arguments.map(|argument| (*argument).to_owned()));
-        // A member of a cluster answers without its tables before it has caught up.
-        let ask = "select count(*) from mysql.user";
-        let is_ready = || client(Path::new(&socket), "", ask).status.success();
+        // A cluster member accepts connections before it has caught up, but cannot read tables until then.
+        let probe = "select count(*) from mysql.user";
+        let is_ready = || client(Path::new(&socket), "", probe).status.success();
         let process = Process::start(folder, flavor.user(), &flavor.program(), &all, is_ready);
         let server = Self {
             process,
             port,
-            made: AtomicU32::new(0),
+            databases_created: AtomicU32::new(0),
         };
         server.sql(
             "",
@@ -81,13 +81,13 @@ impl MySql {
         server
     }
 
-    /// Makes an empty database and returns its URL.
+    /// Creates an empty database and returns its URL.
     ///
     /// # Panics
     ///
-    /// Fails where the database cannot be made.
+    /// Panics if the database cannot be created.
     pub fn database(&self) -> String {
-        let number = self.made.fetch_add(1, Ordering::Relaxed);
+        let number = self.databases_created.fetch_add(1, Ordering::Relaxed);
         let name = format!("t{}_{number}", std::process::id());
         self.sql("", &format!("create database {name}"));
         self.url(&name)
@@ -101,15 +101,15 @@ impl MySql {
         )
     }
 
-    /// Runs statements in a database and returns what they print, columns behind a tabulator.
+    /// Runs statements in a database and returns their output, with tabs between columns.
     ///
     /// # Panics
     ///
-    /// A statement that fails fails the test.
+    /// Panics if a statement fails.
     pub fn sql(&self, database: &str, sql: &str) -> String {
-        let done = client(&self.process.folder().join("sock"), database, sql);
-        let [out, err] = [&done.stdout, &done.stderr].map(|text| String::from_utf8_lossy(text));
-        assert!(done.status.success(), "{sql}: {out}{err}");
+        let output = client(&self.process.folder().join("sock"), database, sql);
+        let [out, err] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+        assert!(output.status.success(), "{sql}: {out}{err}");
         out.into_owned()
     }
 
@@ -123,46 +123,46 @@ impl MySql {
         self.port
     }
 
-    /// Stops the server with a signal, such as `TERM`; its folder and port can be taken up again.
+    /// Stops the server with a signal, such as `TERM`. Returns its folder and port for [`Self::resume`].
     ///
     /// # Panics
     ///
-    /// Fails where the process goes on.
+    /// Panics if the process does not exit.
     pub fn stop(self, signal: &str) -> (TempDir, u16) {
         (self.process.stop(signal), self.port)
     }
 
-    /// Ends the server without a word; its folder and port can be taken up again.
+    /// Kills the server. Returns its folder and port for [`Self::resume`].
     ///
     /// # Panics
     ///
-    /// Fails where the process cannot be ended.
+    /// Panics if [`Process::kill`] does.
     pub fn kill(self) -> (TempDir, u16) {
         (self.process.kill(), self.port)
     }
 }
 
-/// Runs a query in the database of a URL and returns what it prints, columns behind a tabulator.
+/// Runs a query on the database at `url` and returns its output, with tabs between columns.
 ///
 /// # Panics
 ///
-/// A statement that fails fails the test.
+/// Panics if a statement fails.
 pub fn query(url: &str, sql: &str) -> String {
-    try_query(url, sql).unwrap_or_else(|said| panic!("{sql}: {said}"))
+    try_query(url, sql).unwrap_or_else(|message| panic!("{sql}: {message}"))
 }
 
-/// Like [`query`], for statements that may fail; the error is what the server said.
+/// Like [`query`], but returns the server's message as the error.
 pub fn try_query(url: &str, sql: &str) -> Result<String, String> {
     crate::try_run(client_of(url).args(["-e", sql]))
 }
 
-/// Returns the client of a URL's database, which runs what it is told or reads, up to the first failure.
+/// Returns a command-line client for the database at `url`. It stops at the first failed statement.
 pub fn client_of(url: &str) -> Command {
-    let (who, place) = url.rsplit_once('@').unwrap_or(("", url));
-    let who = who.rsplit('/').next().unwrap_or_default();
-    let (user, password) = who.split_once(':').unwrap_or((who, ""));
-    let place = place.split('?').next().unwrap_or_default();
-    let (address, name) = place.split_once('/').unwrap_or((place, ""));
+    let (credentials, location) = url.rsplit_once('@').unwrap_or(("", url));
+    let credentials = credentials.rsplit('/').next().unwrap_or_default();
+    let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+    let location = location.split('?').next().unwrap_or_default();
+    let (address, name) = location.split_once('/').unwrap_or((location, ""));
     let port = address.rsplit(':').next().unwrap_or_default();
     let mut command = Command::new(crate::program("mariadb", "mariadb-client", &[]));
     command.args(["--no-defaults", "-N", "-B", "-h", "127.0.0.1", "-P", port]);

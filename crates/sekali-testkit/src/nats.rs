@@ -24,7 +24,7 @@ impl Nats {
         Self::resume(folder(USER), crate::free_port())
     }
 
-    /// Starts a server with settings of its own, such as `--auth`.
+    /// Starts a server with extra arguments, such as `--auth`.
     ///
     /// # Panics
     ///
@@ -33,7 +33,7 @@ impl Nats {
         Self::run(folder(USER), crate::free_port(), settings)
     }
 
-    /// Starts a server in the place of an earlier one, with the streams of that.
+    /// Starts a server with the folder and port of an earlier one, and keeps its streams.
     ///
     /// # Panics
     ///
@@ -45,8 +45,7 @@ impl Nats {
     fn run(folder: TempDir, port: u16, settings: &[&str]) -> Self {
         let streams = folder.path().join("streams").display().to_string();
         let port_text = port.to_string();
-        let arguments = ["-a", "127.0.0.1", "-p", &port_text, "-js", "-sd", &streams];
-        let arguments: Vec<String> = arguments
+        let arguments: Vec<String> = ["-a", "127.0.0.1", "-p", &port_text, "-js", "-sd", &streams]
             .iter()
             .chain(settings)
             .map(|text| (*text).to_owned())
@@ -62,16 +61,16 @@ impl Nats {
         self.port
     }
 
-    /// Returns the address that clients are given.
+    /// Returns the URL of the server.
     pub fn url(&self) -> String {
         format!("nats://127.0.0.1:{}", self.port)
     }
 
-    /// Ends the server without a word; its folder and port can be taken up again.
+    /// Kills the server. Returns its folder and port for [`Self::resume`].
     ///
     /// # Panics
     ///
-    /// Fails where the process cannot be ended.
+    /// Panics if [`Process::kill`] does.
     pub fn kill(self) -> (TempDir, u16) {
         (self.process.kill(), self.port)
     }

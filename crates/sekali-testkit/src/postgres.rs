@@ -17,22 +17,22 @@ const USER: &str = "postgres";
 pub struct Postgres {
     process: Process,
     port: u16,
-    made: AtomicU32,
+    databases_created: AtomicU32,
 }
 
-/// Returns the server of this process, which it starts when it is first asked for.
+/// Returns the server that the tests of this process share. The first call starts it.
 ///
 /// # Panics
 ///
 /// A server that cannot be started fails the test.
 pub fn server() -> &'static Postgres {
     static SERVER: OnceLock<Postgres> = OnceLock::new();
-    // Nothing here outlives the process, so that the disk is not waited for.
+    // The data does not outlive the process, so durability is not needed.
     SERVER.get_or_init(|| Postgres::start(&["fsync=off", "full_page_writes=off"]))
 }
 
 impl Postgres {
-    /// Starts a server with settings of its own.
+    /// Starts a server with extra settings.
     ///
     /// # Panics
     ///
@@ -77,25 +77,26 @@ impl Postgres {
         }
         let (ready, port_text) = (program("pg_isready"), port.to_string());
         let is_ready = || {
-            let mut command = Command::new(&ready);
-            let command = command.args(["-q", "-h", "127.0.0.1", "-p", &port_text, "-U", USER]);
-            command.status().is_ok_and(|status| status.success())
+            Command::new(&ready)
+                .args(["-q", "-h", "127.0.0.1", "-p", &port_text, "-U", USER])
+                .status()
+                .is_ok_and(|status| status.success())
         };
         let process = Process::start(folder, USER, &program("postgres"), &arguments, is_ready);
         Self {
             process,
             port,
-            made: AtomicU32::new(0),
+            databases_created: AtomicU32::new(0),
         }
     }
 
-    /// Makes an empty database and returns its URL.
+    /// Creates an empty database and returns its URL.
     ///
     /// # Panics
     ///
-    /// Fails where the database cannot be made.
+    /// Panics if the database cannot be created.
     pub fn database(&self) -> String {
-        let number = self.made.fetch_add(1, Ordering::Relaxed);
+        let number = self.databases_created.fetch_add(1, Ordering::Relaxed);
         let name = format!("t{}_{number}", std::process::id());
         self.sql("postgres", &format!("create database {name}"));
         self.url(&name)
@@ -109,11 +110,11 @@ impl Postgres {
         )
     }
 
-    /// Runs statements in a database and returns what they print, columns behind a bar.
+    /// Runs statements in a database and returns their output, with `|` between columns.
     ///
     /// # Panics
     ///
-    /// A statement that fails fails the test.
+    /// Panics if a statement fails.
     pub fn sql(&self, database: &str, sql: &str) -> String {
         let mut command = Command::new(program("psql"));
         command.args([
@@ -142,54 +143,54 @@ impl Postgres {
         self.port
     }
 
-    /// Stops the server with a signal, such as `QUIT`, which has it end at once and leave the rest to the next start,; its folder and port can be taken up again.
+    /// Stops the server with a signal. Returns its folder and port for [`Self::resume`]. After `QUIT`, the server exits
+    /// immediately and runs crash recovery at the next start.
     ///
     /// # Panics
     ///
-    /// Fails where the process goes on.
+    /// Panics if the process does not exit.
     pub fn stop(self, signal: &str) -> (TempDir, u16) {
         (self.process.stop(signal), self.port)
     }
 
-    /// Ends the server without a word; its folder and port can be taken up again.
+    /// Kills the server. Returns its folder and port for [`Self::resume`].
     ///
     /// # Panics
     ///
-    /// Fails where the process cannot be ended.
+    /// Panics if [`Process::kill`] does.
     pub fn kill(self) -> (TempDir, u16) {
         (self.process.kill(), self.port)
     }
 }
 
-/// Runs a query in the database of a URL and returns what it prints, columns behind a bar.
+/// Runs a query on the database at `url` and returns its output, with `|` between columns.
 ///
 /// # Panics
 ///
-/// A statement that fails fails the test.
+/// Panics if a statement fails.
 pub fn query(url: &str, sql: &str) -> String {
-    try_query(url, sql).unwrap_or_else(|said| panic!("{sql}: {said}"))
+    try_query(url, sql).unwrap_or_else(|message| panic!("{sql}: {message}"))
 }
 
-/// Like [`query`], for statements that may fail; the error is what the server said.
+/// Like [`query`], but returns the server's message as the error.
 pub fn try_query(url: &str, sql: &str) -> Result<String, String> {
     crate::try_run(client_of(url).args(["-c", sql]))
 }
 
-/// Returns the client of a URL's database, which runs what it is told or reads, up to the first failure.
+/// Returns a command-line client for the database at `url`. It stops at the first failed statement.
 pub fn client_of(url: &str) -> Command {
     let mut command = Command::new(program("psql"));
     command.args(["-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-d", url]);
     command
 }
 
-/// Finds a program of the server in the folder that `SEKALI_POSTGRES_BIN` names, or else of the newest that is installed;
-/// Debian keeps them in folders by version.
+/// Finds a PostgreSQL program in `SEKALI_POSTGRES_BIN`, or else in Debian's folder for the newest installed version.
 #[expect(
     clippy::disallowed_methods,
     reason = "another version is chosen for a whole run"
 )]
 fn program(name: &str) -> PathBuf {
-    let asked = std::env::var_os("SEKALI_POSTGRES_BIN").map(PathBuf::from);
+    let configured = std::env::var_os("SEKALI_POSTGRES_BIN").map(PathBuf::from);
     let mut versions: Vec<(u32, PathBuf)> = std::fs::read_dir("/usr/lib/postgresql")
         .into_iter()
         .flatten()
@@ -201,6 +202,10 @@ fn program(name: &str) -> PathBuf {
         .collect();
     versions.sort_unstable();
     let newest = versions.iter().rev().map(|(_, folder)| folder.as_path());
-    let folders: Vec<&Path> = asked.iter().map(PathBuf::as_path).chain(newest).collect();
+    let folders: Vec<&Path> = configured
+        .iter()
+        .map(PathBuf::as_path)
+        .chain(newest)
+        .collect();
     crate::program(name, "postgresql", &folders)
 }

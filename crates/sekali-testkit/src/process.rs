@@ -1,4 +1,4 @@
-//! A server's process, as an unprivileged user, which ends with the one that started it.
+//! Runs a server as an unprivileged child process that ends with the test process.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -10,21 +10,22 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-/// How long a server may take to start.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a server may take to start or stop.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Reads folders, and removes them once whoever named them is gone; its servers may write for another moment.
-const REMOVE: &str = "trap '' INT TERM HUP
+/// Reads folder names from standard input and removes the folders when the test process exits. It retries, because the
+/// servers may still be writing.
+const CLEANUP_SCRIPT: &str = "trap '' INT TERM HUP
 folders=$(cat)
 for _ in 1 2 3 4 5; do
     sleep 0.5
     echo \"$folders\" | xargs -d '\\n' rm -rf -- && break
 done";
 
-/// Takes the folders to remove after this process. Servers that all tests share are never dropped.
-static AFTERWARDS: LazyLock<Mutex<ChildStdin>> = LazyLock::new(|| {
+/// The input of the clean-up script. It is needed because shared servers are never dropped.
+static CLEANUP_INPUT: LazyLock<Mutex<ChildStdin>> = LazyLock::new(|| {
     let mut remover = Command::new("sh");
-    remover.args(["-c", REMOVE]).stdin(Stdio::piped());
+    remover.args(["-c", CLEANUP_SCRIPT]).stdin(Stdio::piped());
     remover.stdout(Stdio::null()).stderr(Stdio::null());
     Mutex::new(remover.spawn().unwrap().stdin.unwrap())
 });
@@ -37,23 +38,23 @@ pub struct Process {
     user: &'static str,
 }
 
-/// Sends a process a signal, such as `TERM`; one that is sent `STOP` stands still afterwards.
+/// Sends a signal, such as `TERM`, to a process. For `STOP`, waits until all its threads have stopped.
 ///
-/// One of its threads stops all others. On a busy machine it waits for its turn, and they go on.
+/// One thread handles `STOP` and stops the others. On a busy machine they keep running until that thread is scheduled.
 ///
 /// # Panics
 ///
-/// Fails where the process is gone.
+/// Panics if the process does not exist.
 pub fn signal(id: u32, name: &str) {
     crate::run(Command::new("kill").args(["-s", name, &id.to_string()]));
     let sent = Instant::now();
-    while name == "STOP" && !stands_still(id) {
-        assert!(sent.elapsed() < PATIENCE, "the process goes on");
+    while name == "STOP" && !is_stopped(id) {
+        assert!(sent.elapsed() < TIMEOUT, "the process did not stop");
         thread::sleep(Duration::from_millis(1));
     }
 }
 
-fn stands_still(id: u32) -> bool {
+fn is_stopped(id: u32) -> bool {
     std::fs::read_dir(format!("/proc/{id}/task"))
         .unwrap()
         .all(|thread| {
@@ -62,20 +63,20 @@ fn stands_still(id: u32) -> bool {
         })
 }
 
-/// Makes a folder that a user owns.
+/// Creates a temporary folder owned by `user`.
 pub(crate) fn folder(user: &str) -> TempDir {
     let folder = tempfile::Builder::new()
         .prefix("sekali-")
         .tempdir()
         .unwrap();
-    writeln!(AFTERWARDS.lock().unwrap(), "{}", folder.path().display()).unwrap();
+    writeln!(CLEANUP_INPUT.lock().unwrap(), "{}", folder.path().display()).unwrap();
     if is_root() {
         crate::run(Command::new("chown").arg(user).arg(folder.path()));
     }
     folder
 }
 
-/// Makes a command that runs as a user, since the servers refuse to run as root.
+/// Creates a command that runs as `user` if the tests run as root. The servers refuse to run as root.
 pub(crate) fn as_user(user: &str, program: &Path) -> Command {
     let mut command = if is_root() {
         let setpriv = crate::program("setpriv", "util-linux", &[]);
@@ -99,7 +100,7 @@ impl Process {
     ///
     /// # Panics
     ///
-    /// A server that ends or does not get ready is told with its log.
+    /// Panics with the server's log if it exits or does not become ready.
     pub fn start(
         folder: TempDir,
         user: &'static str,
@@ -109,9 +110,10 @@ impl Process {
     ) -> Self {
         let (program, arguments) = (program.to_owned(), arguments.to_vec());
         let log = folder.path().join("log");
-        let written = File::create(&log).unwrap();
-        let (tell, told) = mpsc::channel();
-        // The system ends the server with the thread that started it, so that one has to last as long as the process.
+        let log_file = File::create(&log).unwrap();
+        let (sender, receiver) = mpsc::channel();
+        // `--pdeathsig` kills the server when the spawning thread ends, so that thread must live as long as the
+        // process.
         thread::spawn(move || {
             let setpriv = crate::program("setpriv", "util-linux", &[]);
             let mut command = Command::new(setpriv);
@@ -122,26 +124,26 @@ impl Process {
                 .args(["--pdeathsig", "KILL", "--"])
                 .arg(program)
                 .args(arguments);
-            let error = written.try_clone().unwrap();
+            let error = log_file.try_clone().unwrap();
             let spawned = command
                 .stdin(Stdio::null())
-                .stdout(written)
+                .stdout(log_file)
                 .stderr(error)
                 .spawn();
-            tell.send(spawned.unwrap()).unwrap();
+            sender.send(spawned.unwrap()).unwrap();
             loop {
                 thread::park();
             }
         });
         let mut process = Self {
-            child: told.recv().unwrap(),
+            child: receiver.recv().unwrap(),
             folder,
             user,
         };
         let started = Instant::now();
         while !is_ready() {
             let has_ended = process.child.try_wait().unwrap().is_some();
-            let is_late = started.elapsed() > PATIENCE;
+            let is_late = started.elapsed() > TIMEOUT;
             if has_ended || is_late {
                 let log = std::fs::read_to_string(&log).unwrap_or_default();
                 panic!("the server did not start: {log}");
@@ -170,31 +172,31 @@ impl Process {
     ///
     /// # Panics
     ///
-    /// Fails where the process is gone.
+    /// Panics if the process does not exist.
     pub fn signal(&self, name: &str) {
         signal(self.child.id(), name);
     }
 
-    /// Asks the server to end, waits until it has, and gives its folder back.
+    /// Sends a signal, waits for the server to exit, and returns its folder.
     ///
     /// # Panics
     ///
-    /// Fails where the process goes on.
+    /// Panics if the process does not exit.
     pub fn stop(mut self, signal: &str) -> TempDir {
         self.signal(signal);
-        let asked = Instant::now();
+        let signalled = Instant::now();
         while self.child.try_wait().unwrap().is_none() {
-            assert!(asked.elapsed() < PATIENCE, "the server does not stop");
+            assert!(signalled.elapsed() < TIMEOUT, "the server does not stop");
             thread::sleep(Duration::from_millis(5));
         }
         self.kill()
     }
 
-    /// Ends the server without a word, and gives its folder back.
+    /// Kills the server and returns its folder.
     ///
     /// # Panics
     ///
-    /// Fails where the process cannot be ended.
+    /// Panics if a temporary folder cannot be created.
     pub fn kill(mut self) -> TempDir {
         self.end();
         std::mem::replace(&mut self.folder, folder(self.user))

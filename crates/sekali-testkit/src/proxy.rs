@@ -1,8 +1,7 @@
-//! A proxy in front of a database, with which a test spoils the way there.
+//! A TCP proxy that injects network faults between a client and a database.
 //!
-//! It copies bytes between whoever connects and a port of this machine, and does nothing else until it is told to. What
-//! is spoiled is a connection, never a byte: TCP has none that are wrong, it has some that come late and some that never
-//! come.
+//! It forwards bytes to a local port until a test sets a [`Fault`]. Faults delay or drop bytes but never corrupt them,
+//! just as on a real TCP connection.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -11,22 +10,22 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// How the way is spoiled.
+/// A network fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Whatever is read at once goes on later.
+    /// Delays each chunk of data.
     Delay(Duration),
-    /// Nothing goes on until the fault is gone; then everything does.
+    /// Holds all data until the fault is cleared, then forwards it.
     Stall,
-    /// Nothing goes on, and what was connected meanwhile never hears anything again: the way forgot about it.
+    /// Forwards nothing. Connections that were open during the fault stay silent after it is cleared.
     BlackHole,
-    /// Connections are taken and closed at once; those that are open stay.
+    /// Accepts new connections and closes them immediately. Open connections keep working.
     Refuse,
-    /// The first half of an answer goes on, and then the connection ends.
+    /// Forwards the first half of an answer, then closes the connection.
     Halve,
-    /// A request that has one of these words in it does not go on, and the connection ends.
+    /// Drops a request that contains one of these words, and closes the connection.
     LoseRequest(&'static [&'static str]),
-    /// A request that has one of these words in it goes on, and in place of its answer the connection ends.
+    /// Forwards a request that contains one of these words, then drops its answer and closes the connection.
     LoseAnswer(&'static [&'static str]),
 }
 
@@ -48,32 +47,31 @@ struct Shared {
 struct State {
     fault: Option<Fault>,
     has_ended: bool,
-    pairs: Vec<Arc<Pair>>,
+    connections: Vec<Arc<Connection>>,
 }
 
-/// A connection: its two ends, and what became of it.
-struct Pair {
-    ends: [TcpStream; 2],
+/// A proxied connection: its client and server sockets, and its fault state.
+struct Connection {
+    sockets: [TcpStream; 2],
     has_ended: AtomicBool,
-    is_forgotten: AtomicBool,
+    is_black_holed: AtomicBool,
     loses_answer: AtomicBool,
     /// Set once half of an answer is on its way.
     is_halved: AtomicBool,
 }
 
-/// The two ways on a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
-    There,
-    Back,
+enum Direction {
+    ToServer,
+    ToClient,
 }
 
 impl Proxy {
-    /// Starts a proxy in front of a port of this machine.
+    /// Starts a proxy in front of a local port.
     ///
     /// # Panics
     ///
-    /// Fails where there is no free port.
+    /// Panics if no port is free.
     pub fn start(target: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -94,41 +92,44 @@ impl Proxy {
         self.port
     }
 
-    /// Spoils the way from now on.
+    /// Injects a fault until [`Self::resume`] is called.
     pub fn spoil(&self, fault: Fault) {
         let mut state = self.shared.lock();
         state.fault = Some(fault);
         if fault == Fault::BlackHole {
-            for pair in &state.pairs {
-                pair.is_forgotten.store(true, Ordering::SeqCst);
+            for connection in &state.connections {
+                connection.is_black_holed.store(true, Ordering::SeqCst);
             }
         }
         self.shared.changed.notify_all();
     }
 
-    /// Lets everything through again.
+    /// Clears the fault.
     pub fn resume(&self) {
         self.shared.lock().fault = None;
         self.shared.changed.notify_all();
     }
 
-    /// Leads those who connect from now on to another port.
+    /// Forwards new connections to another port.
     pub fn aim(&self, target: u16) {
         self.shared.target.store(target, Ordering::SeqCst);
     }
 
-    /// Ends all connections at once, and tells how many there were.
+    /// Closes all connections and returns how many were open.
     pub fn cut(&self) -> usize {
-        let pairs = std::mem::take(&mut self.shared.lock().pairs);
-        pairs.iter().filter(|pair| pair.cut()).count()
+        let connections = std::mem::take(&mut self.shared.lock().connections);
+        connections
+            .iter()
+            .filter(|connection| connection.cut())
+            .count()
     }
 
-    /// Tells how many connections came so far, also those that were refused.
+    /// Returns the number of connections so far, including refused ones.
     pub fn came(&self) -> usize {
         self.shared.came.load(Ordering::SeqCst)
     }
 
-    /// Tells how many requests and answers were lost or halved so far.
+    /// Returns how many requests and answers were dropped or halved so far.
     pub fn lost(&self) -> usize {
         self.shared.lost.load(Ordering::SeqCst)
     }
@@ -139,7 +140,7 @@ impl Drop for Proxy {
         self.shared.lock().has_ended = true;
         self.shared.changed.notify_all();
         self.cut();
-        // The thread that accepts looks up once somebody comes.
+        // Wake the accepting thread, so that it exits.
         let _ = TcpStream::connect(("127.0.0.1", self.port));
     }
 }
@@ -159,8 +160,9 @@ impl Shared {
                 state.fault
             };
             self.came.fetch_add(1, Ordering::SeqCst);
-            // A database that is gone ends the connection as soon as it was made.
-            if let (Ok(client), true) = (client, fault != Some(Fault::Refuse))
+            // If the database is down, the client's connection is closed immediately.
+            if let Ok(client) = client
+                && fault != Some(Fault::Refuse)
                 && let Ok(server) =
                     TcpStream::connect(("127.0.0.1", self.target.load(Ordering::SeqCst)))
             {
@@ -169,55 +171,57 @@ impl Shared {
         }
     }
 
-    fn join(self: &Arc<Self>, client: TcpStream, server: TcpStream, is_forgotten: bool) {
-        let pair = Arc::new(Pair {
-            ends: [client, server],
+    fn join(self: &Arc<Self>, client: TcpStream, server: TcpStream, is_black_holed: bool) {
+        let connection = Arc::new(Connection {
+            sockets: [client, server],
             has_ended: AtomicBool::new(false),
-            is_forgotten: AtomicBool::new(is_forgotten),
+            is_black_holed: AtomicBool::new(is_black_holed),
             loses_answer: AtomicBool::new(false),
             is_halved: AtomicBool::new(false),
         });
         {
             let mut state = self.lock();
-            state.pairs.retain(|pair| !pair.has_ended());
-            state.pairs.push(pair.clone());
+            state
+                .connections
+                .retain(|connection| !connection.has_ended());
+            state.connections.push(connection.clone());
         }
-        for way in [Way::There, Way::Back] {
-            let (shared, pair) = (self.clone(), pair.clone());
+        for direction in [Direction::ToServer, Direction::ToClient] {
+            let (shared, connection) = (self.clone(), connection.clone());
             thread::spawn(move || {
-                // However it ends, the other way ends with it.
-                let _ = shared.copy(&pair, way);
-                pair.cut();
+                // When one direction ends, for any reason, close the other too.
+                let _ = shared.copy(&connection, direction);
+                connection.cut();
             });
         }
     }
 
-    fn copy(&self, pair: &Pair, way: Way) -> std::io::Result<()> {
-        let [client, server] = &pair.ends;
-        let (mut from, mut to) = match way {
-            Way::There => (client, server),
-            Way::Back => (server, client),
+    fn copy(&self, connection: &Connection, direction: Direction) -> std::io::Result<()> {
+        let [client, server] = &connection.sockets;
+        let (mut from, mut to) = match direction {
+            Direction::ToServer => (client, server),
+            Direction::ToClient => (server, client),
         };
         to.set_nodelay(true)?;
         let mut chunk = vec![0; 64 * 1024];
         loop {
             let len = from.read(&mut chunk)?;
             let Some(len) = (len > 0)
-                .then(|| self.pass(pair, way, &chunk[..len]))
+                .then(|| self.pass(connection, direction, &chunk[..len]))
                 .flatten()
             else {
                 return Ok(());
             };
             to.write_all(&chunk[..len])?;
-            if pair.is_halved.load(Ordering::SeqCst) && way == Way::Back {
+            if connection.is_halved.load(Ordering::SeqCst) && direction == Direction::ToClient {
                 return Ok(());
             }
         }
     }
 
-    /// Waits until a chunk may go on, and tells how much of it does; `None` ends the connection.
-    fn pass(&self, pair: &Pair, way: Way, chunk: &[u8]) -> Option<usize> {
-        if pair.loses_answer.load(Ordering::SeqCst) && way == Way::Back {
+    /// Waits until a chunk may pass, and returns how many bytes to forward. `None` closes the connection.
+    fn pass(&self, connection: &Connection, direction: Direction, chunk: &[u8]) -> Option<usize> {
+        if connection.loses_answer.load(Ordering::SeqCst) && direction == Direction::ToClient {
             self.lost.fetch_add(1, Ordering::SeqCst);
             return None;
         }
@@ -227,56 +231,58 @@ impl Shared {
         }
         let mut state = self.lock();
         loop {
-            let is_forgotten = pair.is_forgotten.load(Ordering::SeqCst);
+            let is_black_holed = connection.is_black_holed.load(Ordering::SeqCst);
             match state.fault {
-                _ if state.has_ended || pair.has_ended() => return None,
-                _ if is_forgotten => {}
+                _ if state.has_ended || connection.has_ended() => return None,
+                _ if is_black_holed => {}
                 Some(Fault::Stall | Fault::BlackHole) => {}
-                Some(Fault::Halve) if way == Way::Back => {
+                Some(Fault::Halve) if direction == Direction::ToClient => {
                     self.lost.fetch_add(1, Ordering::SeqCst);
-                    pair.is_halved.store(true, Ordering::SeqCst);
+                    connection.is_halved.store(true, Ordering::SeqCst);
                     return Some(chunk.len() / 2);
                 }
-                Some(Fault::LoseRequest(words)) if way == Way::There && holds(chunk, words) => {
+                Some(Fault::LoseRequest(words))
+                    if direction == Direction::ToServer && contains(chunk, words) =>
+                {
                     self.lost.fetch_add(1, Ordering::SeqCst);
                     return None;
                 }
-                Some(Fault::LoseAnswer(words)) if way == Way::There => {
-                    pair.loses_answer
-                        .fetch_or(holds(chunk, words), Ordering::SeqCst);
+                Some(Fault::LoseAnswer(words)) if direction == Direction::ToServer => {
+                    connection
+                        .loses_answer
+                        .fetch_or(contains(chunk, words), Ordering::SeqCst);
                     return Some(chunk.len());
                 }
                 _ => return Some(chunk.len()),
             }
-            // Looked at again now and then, since a connection may end by itself.
+            // Poll, because a connection can close without a notification.
             let wait = self.changed.wait_timeout(state, Duration::from_millis(50));
             state = wait.unwrap_or_else(PoisonError::into_inner).0;
         }
     }
 }
 
-fn holds(chunk: &[u8], words: &[&str]) -> bool {
-    let holds = |word: &&str| {
+fn contains(chunk: &[u8], words: &[&str]) -> bool {
+    let contains = |word: &&str| {
         chunk
             .windows(word.len())
             .any(|found| found == word.as_bytes())
     };
-    words.iter().any(holds)
+    words.iter().any(contains)
 }
 
-impl Pair {
-    /// Ends the connection; tells whether it was open.
+impl Connection {
+    /// Closes the connection and returns whether it was open.
     fn cut(&self) -> bool {
-        // Noted first: whoever copies wakes up at once, and would note it instead.
+        // Set the flag first. The shutdown wakes the copying threads, which would otherwise set it before this one.
         let was_open = !self.has_ended.swap(true, Ordering::SeqCst);
-        for end in &self.ends {
-            // Whoever is gone already need not be told.
-            let _ = end.shutdown(Shutdown::Both);
+        for socket in &self.sockets {
+            // The peer may have closed the socket already.
+            let _ = socket.shutdown(Shutdown::Both);
         }
         was_open
     }
 
-    /// Tells whether the connection was ended.
     fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::SeqCst)
     }
@@ -312,13 +318,13 @@ mod tests {
         stream
     }
 
-    /// Asks over a connection; an answer that is cut off is what there was of it, and none that never came is `None`.
-    fn ask(mut stream: &TcpStream, text: &str) -> Option<String> {
+    /// Sends text and returns the echo, which may be truncated. Returns `None` on a timeout or an error.
+    fn exchange(mut stream: &TcpStream, text: &str) -> Option<String> {
         stream.write_all(text.as_bytes()).ok()?;
-        hear(stream, text.len())
+        receive(stream, text.len())
     }
 
-    fn hear(mut stream: &TcpStream, len: usize) -> Option<String> {
+    fn receive(mut stream: &TcpStream, len: usize) -> Option<String> {
         let (mut answer, mut chunk) = (Vec::new(), [0; 64]);
         while answer.len() < len {
             match stream.read(&mut chunk) {
@@ -331,35 +337,35 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stalled_goes_on_and_what_is_forgotten_never_does() {
+    fn stalled_connections_recover_and_black_holed_ones_do_not() {
         let proxy = Proxy::start(echo());
         let stream = open(&proxy);
-        assert_eq!(ask(&stream, "first").as_deref(), Some("first"));
+        assert_eq!(exchange(&stream, "first").as_deref(), Some("first"));
         proxy.spoil(Fault::Stall);
-        assert_eq!(ask(&stream, "late"), None);
+        assert_eq!(exchange(&stream, "late"), None);
         proxy.resume();
-        assert_eq!(hear(&stream, 4).as_deref(), Some("late"));
-        assert_eq!(ask(&stream, "more").as_deref(), Some("more"));
+        assert_eq!(receive(&stream, 4).as_deref(), Some("late"));
+        assert_eq!(exchange(&stream, "more").as_deref(), Some("more"));
         proxy.spoil(Fault::BlackHole);
         let meanwhile = open(&proxy);
-        assert_eq!(ask(&meanwhile, "never"), None);
+        assert_eq!(exchange(&meanwhile, "never"), None);
         proxy.resume();
-        assert_eq!(ask(&stream, "never"), None);
-        assert_eq!(ask(&meanwhile, "never"), None);
-        assert_eq!(ask(&open(&proxy), "new").as_deref(), Some("new"));
+        assert_eq!(exchange(&stream, "never"), None);
+        assert_eq!(exchange(&meanwhile, "never"), None);
+        assert_eq!(exchange(&open(&proxy), "new").as_deref(), Some("new"));
     }
 
     #[test]
     fn connections_are_cut_and_refused() {
         let proxy = Proxy::start(echo());
         let stream = open(&proxy);
-        assert_eq!(ask(&stream, "first").as_deref(), Some("first"));
+        assert_eq!(exchange(&stream, "first").as_deref(), Some("first"));
         assert_eq!(proxy.cut(), 1);
-        assert_eq!(ask(&stream, "second").unwrap_or_default(), "");
+        assert_eq!(exchange(&stream, "second").unwrap_or_default(), "");
         proxy.spoil(Fault::Refuse);
-        assert_eq!(ask(&open(&proxy), "third").unwrap_or_default(), "");
+        assert_eq!(exchange(&open(&proxy), "third").unwrap_or_default(), "");
         proxy.resume();
-        assert_eq!(ask(&open(&proxy), "fourth").as_deref(), Some("fourth"));
+        assert_eq!(exchange(&open(&proxy), "fourth").as_deref(), Some("fourth"));
         assert_eq!(proxy.came(), 3);
     }
 
@@ -367,16 +373,16 @@ mod tests {
     fn answers_are_halved_and_lost() {
         let proxy = Proxy::start(echo());
         proxy.spoil(Fault::Halve);
-        assert_eq!(ask(&open(&proxy), "four").as_deref(), Some("fo"));
+        assert_eq!(exchange(&open(&proxy), "four").as_deref(), Some("fo"));
         proxy.spoil(Fault::LoseAnswer(&["commit"]));
         let stream = open(&proxy);
-        assert_eq!(ask(&stream, "begin").as_deref(), Some("begin"));
-        assert_eq!(ask(&stream, "a commit").as_deref(), Some(""));
+        assert_eq!(exchange(&stream, "begin").as_deref(), Some("begin"));
+        assert_eq!(exchange(&stream, "a commit").as_deref(), Some(""));
         assert_eq!(proxy.lost(), 2);
         proxy.spoil(Fault::LoseRequest(&["commit"]));
         let stream = open(&proxy);
-        assert_eq!(ask(&stream, "begin").as_deref(), Some("begin"));
-        assert_eq!(ask(&stream, "a commit").unwrap_or_default(), "");
+        assert_eq!(exchange(&stream, "begin").as_deref(), Some("begin"));
+        assert_eq!(exchange(&stream, "a commit").unwrap_or_default(), "");
         assert_eq!(proxy.lost(), 3);
     }
 }

@@ -1,15 +1,15 @@
-//! Python with the packages that tests use, in a folder of its own.
+//! The Python virtual environment with the packages that tests use.
 
 use std::path::{Path, PathBuf};
 
-/// Where `./test` makes it.
+/// The `bin` folder of the environment that `./test` creates.
 const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/python/bin");
 
-/// Finds the folder with its programs.
+/// Returns the environment's `bin` folder.
 ///
 /// # Panics
 ///
-/// A folder that is missing is told with how it is made.
+/// Panics with installation instructions if the environment is missing.
 pub fn programs() -> &'static Path {
     let path = Path::new(PROGRAMS);
     let how = "python3 -m venv target/python && target/python/bin/pip install -r crates/sekali-testkit/python.txt";

@@ -8,16 +8,16 @@ use tempfile::TempDir;
 use crate::process::{Process, as_user, folder};
 
 const USER: &str = "rabbitmq";
-/// Where Debian has the programs that ask for no root.
+/// Debian's folder for the RabbitMQ programs that run without root.
 const PROGRAMS: &str = "/usr/lib/rabbitmq/bin";
 
 /// A RabbitMQ broker.
 pub struct RabbitMq {
     process: Process,
-    /// Knows where the broker's node is; without one of our own the node would leave a daemon behind.
-    _names: Process,
+    /// A private Erlang port mapper. Without it, the broker would start one and leave it running.
+    _epmd: Process,
     port: u16,
-    /// The variables by which its tools find it.
+    /// The environment variables with which the command-line tools find the broker.
     environment: Vec<String>,
 }
 
@@ -31,31 +31,31 @@ impl RabbitMq {
         Self::resume(folder(USER), crate::free_port())
     }
 
-    /// Starts a broker in the place of an earlier one, with what that stored.
+    /// Starts a broker with the folder and port of an earlier one, and keeps its data.
     ///
     /// # Panics
     ///
     /// A broker that cannot be started fails the test.
     pub fn resume(folder: TempDir, port: u16) -> Self {
-        let (names_port, far_port) = (crate::free_port(), crate::free_port());
-        let names = names(names_port);
-        let place = folder.path().display();
-        // Named after its port and not its folder: what it stored is found by that name.
+        let (epmd_port, distribution_port) = (crate::free_port(), crate::free_port());
+        let epmd = start_epmd(epmd_port);
+        let home = folder.path().display();
+        // The node is named after its port. It finds its stored data by name, so the name must survive a restart.
         let environment = [
-            format!("HOME={place}"),
-            format!("ERL_EPMD_PORT={names_port}"),
+            format!("HOME={home}"),
+            format!("ERL_EPMD_PORT={epmd_port}"),
             "ERL_EPMD_ADDRESS=127.0.0.1".to_owned(),
             format!("RABBITMQ_NODENAME=test{port}@localhost"),
             "RABBITMQ_NODE_IP_ADDRESS=127.0.0.1".to_owned(),
             format!("RABBITMQ_NODE_PORT={port}"),
-            format!("RABBITMQ_DIST_PORT={far_port}"),
-            format!("RABBITMQ_MNESIA_BASE={place}/mnesia"),
-            format!("RABBITMQ_LOG_BASE={place}/logs"),
-            format!("RABBITMQ_ENABLED_PLUGINS_FILE={place}/plugins"),
-            format!("RABBITMQ_CONFIG_FILE={place}/none"),
-            // Without it a script stays between us and the broker.
+            format!("RABBITMQ_DIST_PORT={distribution_port}"),
+            format!("RABBITMQ_MNESIA_BASE={home}/mnesia"),
+            format!("RABBITMQ_LOG_BASE={home}/logs"),
+            format!("RABBITMQ_ENABLED_PLUGINS_FILE={home}/plugins"),
+            format!("RABBITMQ_CONFIG_FILE={home}/none"),
+            // Without this, the child process is a wrapper script instead of the broker.
             "RUNNING_UNDER_SYSTEMD=true".to_owned(),
-            // Tests have little memory and few schedulers to themselves.
+            // Use one scheduler without busy waiting, because tests share little memory and few cores.
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=+S 1:1 +sbwt none".to_owned(),
         ];
         let server = format!("{PROGRAMS}/rabbitmq-server");
@@ -72,7 +72,7 @@ impl RabbitMq {
         let process = Process::start(folder, USER, &env, &arguments, is_ready);
         Self {
             process,
-            _names: names,
+            _epmd: epmd,
             port,
             environment: environment[..4].to_vec(),
         }
@@ -82,7 +82,7 @@ impl RabbitMq {
     ///
     /// # Panics
     ///
-    /// An expression that fails fails the test.
+    /// Panics if an expression fails.
     pub fn eval(&self, expressions: &str) {
         crate::run(
             as_user(USER, &crate::program("env", "coreutils", &[]))
@@ -101,26 +101,26 @@ impl RabbitMq {
         self.port
     }
 
-    /// Ends the broker without a word; its folder and port can be taken up again.
+    /// Kills the broker. Returns its folder and port for [`Self::resume`].
     ///
     /// # Panics
     ///
-    /// Fails where the process cannot be ended.
+    /// Panics if [`Process::kill`] does.
     pub fn kill(self) -> (TempDir, u16) {
         (self.process.kill(), self.port)
     }
 }
 
-/// Starts what Erlang finds its nodes by.
-fn names(port: u16) -> Process {
+/// Starts the Erlang port mapper.
+fn start_epmd(port: u16) -> Process {
     let program = crate::program("epmd", "erlang-base", &[]);
     let port_text = port.to_string();
-    let arguments = ["-port", &port_text, "-address", "127.0.0.1"];
-    let arguments: Vec<String> = arguments.map(str::to_owned).into();
+    let arguments = ["-port", &port_text, "-address", "127.0.0.1"].map(str::to_owned);
     let is_ready = || {
-        let mut ask = Command::new(&program);
-        let asked = ask.args(["-port", &port_text, "-names"]).output();
-        asked.is_ok_and(|asked| asked.status.success())
+        Command::new(&program)
+            .args(["-port", &port_text, "-names"])
+            .output()
+            .is_ok_and(|output| output.status.success())
     };
     Process::start(folder(USER), USER, &program, &arguments, is_ready)
 }

@@ -15,7 +15,7 @@ pub struct Redis {
 }
 
 impl Redis {
-    /// Starts a server with settings of its own, such as `--maxmemory`.
+    /// Starts a server with extra arguments, such as `--maxmemory`.
     ///
     /// # Panics
     ///
@@ -24,7 +24,7 @@ impl Redis {
         Self::resume(folder(USER), crate::free_port(), settings)
     }
 
-    /// Starts a server in the place of an earlier one; it remembers nothing.
+    /// Starts an empty server with the folder and port of an earlier one.
     ///
     /// # Panics
     ///
@@ -48,9 +48,10 @@ impl Redis {
             .map(|text| (*text).to_owned())
             .collect();
         let is_ready = || {
-            let mut ping = client(port);
-            let answer = ping.arg("ping").output();
-            answer.is_ok_and(|answer| answer.stdout.starts_with(b"PONG"))
+            client(port)
+                .arg("ping")
+                .output()
+                .is_ok_and(|answer| answer.stdout.starts_with(b"PONG"))
         };
         let program = crate::program("redis-server", "redis-server", &[]);
         let process = Process::start(folder, USER, &program, &arguments, is_ready);
@@ -83,11 +84,11 @@ impl Redis {
         &self.process
     }
 
-    /// Ends the server without a word; its folder and port can be taken up again.
+    /// Kills the server. Returns its folder and port for [`Self::resume`].
     ///
     /// # Panics
     ///
-    /// Fails where the process cannot be ended.
+    /// Panics if [`Process::kill`] does.
     pub fn kill(self) -> (TempDir, u16) {
         (self.process.kill(), self.port)
     }

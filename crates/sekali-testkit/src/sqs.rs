@@ -1,4 +1,4 @@
-//! A private server that stands in for Amazon SQS: `moto`, from PyPI.
+//! A private mock of Amazon SQS: `moto`, from PyPI.
 
 use std::net::TcpStream;
 use std::process::Command;
@@ -8,7 +8,7 @@ use crate::python::program;
 
 /// It needs no user of its own.
 const USER: &str = "root";
-/// Takes everything out of a queue and writes a line for each message: the value of an attribute, a tab, the body.
+/// Drains a queue and prints a line for each message: the idempotency key, a tab, the body.
 const TAKE: &str = "
 import sys, boto3
 queue = boto3.resource('sqs', endpoint_url=sys.argv[1], region_name='us-east-1').Queue(sys.argv[2])
@@ -53,7 +53,7 @@ impl Sqs {
         self.port
     }
 
-    /// Makes a queue; one whose name ends with `.fifo` keeps its messages in order.
+    /// Creates a queue. It is a FIFO queue if its name ends with `.fifo`.
     ///
     /// # Panics
     ///
@@ -62,7 +62,7 @@ impl Sqs {
         self.python(CREATE, name);
     }
 
-    /// Takes everything out of a queue: the messages' keys and their bodies.
+    /// Drains a queue and returns the idempotency key and body of each message.
     ///
     /// # Panics
     ///
@@ -84,13 +84,13 @@ impl Sqs {
     }
 }
 
-/// What clients say who they are; the server believes everybody.
+/// Fake credentials for clients. The server accepts any.
 pub const LOGIN: [(&str, &str); 2] = [
     ("AWS_ACCESS_KEY_ID", "not-a-real-key"),
     ("AWS_SECRET_ACCESS_KEY", "not-a-real-secret"),
 ];
 
-/// Returns the URL of a queue behind a port of this machine.
+/// Returns the URL of a queue on a local port.
 pub fn queue(port: u16, name: &str) -> String {
     format!("http://127.0.0.1:{port}/123456789012/{name}")
 }

@@ -1,11 +1,11 @@
-//! How a database is spoken to: the one door to it, and everything that differs between the databases.
+//! Database access: connections, transactions, and everything that differs between the databases.
 //!
-//! Every unit of work is a [`Transaction`]: a value with a name that runs against a [`Conn`] and commits or rolls back
-//! as a whole. SQLite has one writer on its own thread, so that a whole transaction costs one hop; admission goes first,
-//! and after each of its transactions one of the others has its turn. Reads have connections of their own. PostgreSQL and
-//! MySQL have pools, and a transaction that met another one is run again.
+//! Every unit of work is a [`Transaction`]: a named value that runs against a [`Conn`] and commits or rolls back as a
+//! whole. SQLite has one writer on its own thread, so a transaction costs one thread switch. Admission has priority,
+//! but one other transaction may run after each of its transactions. Reads use separate connections. PostgreSQL and
+//! MySQL use connection pools, and retry a transaction that conflicts with another.
 //!
-//! What is kept is of no interest here: that is [`crate::store`], the floor above.
+//! Queries on Sekali's own tables belong in [`crate::store`], the layer above.
 
 use std::fmt;
 use std::future::Future;
@@ -21,7 +21,7 @@ use crate::model::error::{Error, Result};
 use crate::model::supervisor::Supervisor;
 use crate::model::warning::Warning;
 
-/// The mark at the beginning of a transaction on MySQL, without which it is not the same one any more.
+/// The savepoint that starts every MySQL transaction. If it is missing later, the transaction has ended early.
 macro_rules! savepoint {
     () => {
         "savepoint sekali"
@@ -60,14 +60,14 @@ pub(crate) use tables::{
 
 /// One unit of work against the database; it commits or rolls back as a whole.
 ///
-/// It may be run more than once: where another transaction was in its way, everything it did is rolled back first.
+/// It may run more than once. After a conflict with another transaction, it is rolled back and retried.
 pub trait Transaction: Send + Sync + 'static {
-    /// What it returns.
+    /// The result of the transaction.
     type Output: Send + 'static;
-    /// What is being done; reads after "could not".
+    /// Names the operation in errors, after the words "could not".
     const STEP: &'static str;
 
-    /// How long it may take before a server that does not answer is given up.
+    /// Returns the timeout for the whole transaction on a database server.
     fn within(&self) -> Duration {
         Duration::from_secs(120)
     }
@@ -77,7 +77,7 @@ pub trait Transaction: Send + Sync + 'static {
         self.within()
     }
 
-    /// Returns the user's statements that it runs, so that the session can be told before.
+    /// Returns the user's statement batches that it runs, so that the session can install them first.
     fn routines(&self) -> impl Iterator<Item = &StatementBatch> + Send {
         std::iter::empty()
     }
@@ -89,7 +89,7 @@ pub trait Transaction: Send + Sync + 'static {
 /// A database, as it is named in the configuration.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Database {
-    /// A file of SQLite.
+    /// The path of a SQLite file.
     Sqlite(PathBuf),
     /// The URL of a PostgreSQL database.
     Postgres(String),
@@ -98,14 +98,14 @@ pub enum Database {
 }
 
 impl Database {
-    /// Reads the database out of a URL; the error says what can be written.
+    /// Parses a database URL. The error shows the accepted forms.
     pub fn parse(url: &str) -> Result<Self, String> {
         let (scheme, rest) = url.split_once(':').unwrap_or(("", url));
         match scheme {
             "sqlite" => {
                 let path = rest.strip_prefix("//").unwrap_or(rest);
                 match path {
-                    "" => Err("a file is missing behind sqlite:".to_owned()),
+                    "" => Err("the file path is missing; write it like sqlite:sekali.db".to_owned()),
                     path => Ok(Self::Sqlite(path.into())),
                 }
             }
@@ -119,14 +119,14 @@ impl Database {
     }
 }
 
-/// The database of a pool that an application has already: the store connects to it in the same way.
+/// Uses the connection options of an application's existing pool. The store opens its own connections.
 impl From<&sqlx::PgPool> for Database {
     fn from(pool: &sqlx::PgPool) -> Self {
         Self::Postgres(pool.connect_options().to_url_lossy().into())
     }
 }
 
-/// The database of a pool that an application has already: the store connects to it in the same way.
+/// Uses the connection options of an application's existing pool. The store opens its own connections.
 impl From<&sqlx::MySqlPool> for Database {
     fn from(pool: &sqlx::MySqlPool) -> Self {
         Self::MySql(pool.connect_options().to_url_lossy().into())
@@ -142,7 +142,7 @@ impl fmt::Display for Database {
         };
         let url = url.split('?').next().unwrap_or_default();
         match (url.split_once("://"), url.rsplit_once('@')) {
-            (Some((scheme, _)), Some((_, place))) => write!(f, "{scheme}://{place}"),
+            (Some((scheme, _)), Some((_, address))) => write!(f, "{scheme}://{address}"),
             _ => f.write_str(url),
         }
     }
@@ -164,7 +164,7 @@ pub struct Store {
 struct StoreState {
     backend: Backend,
     options: StoreSettings,
-    /// Whether an engine works on it already.
+    /// Whether an engine has already started on this store.
     is_used: AtomicBool,
     supervisor: Supervisor,
 }
@@ -175,15 +175,15 @@ enum Backend {
     MySql(network::MySqlStore),
 }
 
-/// Which line a transaction stands in.
+/// Selects a transaction's connection pool, or its queue on SQLite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Priority {
-    First,
-    Later,
+    Admission,
+    Normal,
 }
 
 impl Store {
-    /// Opens the database, creates what is missing and takes the lock of the serving process if asked to.
+    /// Opens the database. Depending on the settings, also migrates the schema and takes SQLite's serving lock.
     pub async fn open(settings: impl Into<StoreSettings>) -> Result<Self> {
         let options = settings.into();
         if options.pooler == Pooler::Transaction
@@ -210,64 +210,64 @@ impl Store {
         })
     }
 
-    /// Returns the supervisor of the tasks that work on it.
+    /// Returns the supervisor of the tasks that use this store.
     pub fn supervisor(&self) -> &Supervisor {
         &self.inner.supervisor
     }
 
     /// Runs a transaction that writes.
     pub async fn write<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
-        self.run(transaction, Priority::Later, CommitMode::Whole)
+        self.run(transaction, Priority::Normal, CommitMode::Atomic)
             .await
     }
 
-    /// Runs a transaction that writes, before all others that wait.
+    /// Runs a write transaction with admission's priority.
     pub(crate) async fn write_first<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
-        self.run(transaction, Priority::First, CommitMode::Whole)
+        self.run(transaction, Priority::Admission, CommitMode::Atomic)
             .await
     }
 
-    /// Runs a transaction of a single statement before all others that wait, where the database has statements of its own.
+    /// Runs a single [`rows::Native`] statement in autocommit mode, with admission's priority.
     pub(crate) async fn write_at_once<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
-        self.run(transaction, Priority::First, CommitMode::Apart)
+        self.run(transaction, Priority::Admission, CommitMode::Autocommit)
             .await
     }
 
     async fn run<T: Transaction>(
         &self,
         transaction: T,
-        turn: Priority,
-        frame: CommitMode,
+        priority: Priority,
+        mode: CommitMode,
     ) -> Result<T::Output> {
         match &self.inner.backend {
-            Backend::Sqlite(store) => store.run(transaction, turn).await,
-            Backend::Postgres(store) => store.run(&transaction, turn, frame).await,
-            Backend::MySql(store) => store.run(&transaction, turn, frame).await,
+            Backend::Sqlite(store) => store.run(transaction, priority).await,
+            Backend::Postgres(store) => store.run(&transaction, priority, mode).await,
+            Backend::MySql(store) => store.run(&transaction, priority, mode).await,
         }
     }
 
-    /// Runs a transaction that only reads, beside those that write.
+    /// Runs a read-only transaction, concurrently with writes.
     pub async fn read<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
         match &self.inner.backend {
             Backend::Sqlite(store) => store.read(transaction).await,
             Backend::Postgres(_) | Backend::MySql(_) => {
-                self.run(transaction, Priority::Later, CommitMode::Apart)
+                self.run(transaction, Priority::Normal, CommitMode::Autocommit)
                     .await
             }
         }
     }
 
-    /// Tells whether [`rows::Native`] statements can be run.
+    /// Returns whether the database supports [`rows::Native`] statements.
     pub(crate) fn has_native_statements(&self) -> bool {
         matches!(self.inner.backend, Backend::Postgres(_))
     }
 
-    /// Tells whether processes on the database can give each other hints.
+    /// Returns whether nodes can notify each other through the database.
     pub(crate) fn has_notifications(&self) -> bool {
         matches!(&self.inner.backend, Backend::Postgres(store) if !store.is_pooled())
     }
 
-    /// Tells the other processes that there are events to work on.
+    /// Notifies the other nodes that events are due.
     pub(crate) async fn notify_nodes(&self, sender: &str) -> Result<()> {
         match &self.inner.backend {
             Backend::Postgres(store) => store.notify_nodes(sender).await,
@@ -275,10 +275,10 @@ impl Store {
         }
     }
 
-    /// Calls back for each hint; ends at once where the database carries none.
-    pub(crate) async fn listen(&self, heard: impl FnMut(ListenerEvent<'_>) + Send) {
+    /// Calls `on_event` for each notification. Returns immediately if the database has no notifications.
+    pub(crate) async fn listen(&self, on_event: impl FnMut(ListenerEvent<'_>) + Send) {
         if let Backend::Postgres(store) = &self.inner.backend {
-            store.listen(heard).await;
+            store.listen(on_event).await;
         }
     }
 
@@ -304,12 +304,12 @@ impl Store {
         &self.inner.options.database
     }
 
-    /// Tells whether this process is the only one that works on the database.
+    /// Returns whether the database supports only one node, as SQLite does.
     pub fn is_alone(&self) -> bool {
         matches!(self.inner.backend, Backend::Sqlite(_))
     }
 
-    /// Tells the first engine of this process, and no other, that none works on the database yet.
+    /// Marks the store as used by an engine. Returns `true` only for the first call.
     pub(crate) fn claim_first(&self) -> bool {
         !self.inner.is_used.swap(true, Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! What differs between starting MySQL and starting MariaDB.
+//! The differences between starting MySQL and starting MariaDB.
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! A second server that follows the first, and takes its place.
+//! A standby server for fail-over tests.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use super::{Postgres, USER, program};
 use crate::process::{as_user, folder};
 
-/// How long a standby may take to follow.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a standby may take to become synchronous.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Postgres {
-    /// Starts a standby that streams from this server, and has every commit here wait for it.
+    /// Starts a synchronous streaming standby. Every commit on this server then waits for it.
     ///
     /// # Panics
     ///
@@ -29,15 +29,18 @@ impl Postgres {
         );
         self.sql("postgres", "select pg_reload_conf()");
         let follows = "select count(*) from pg_stat_replication where sync_state = 'sync'";
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while self.sql("postgres", follows).trim() != "1" {
-            assert!(Instant::now() < end, "the standby never followed");
+            assert!(
+                Instant::now() < end,
+                "the standby did not become synchronous"
+            );
             std::thread::sleep(Duration::from_millis(50));
         }
         standby
     }
 
-    /// Makes a standby the server that is written to.
+    /// Promotes this standby to primary.
     ///
     /// # Panics
     ///

@@ -68,11 +68,11 @@ impl From<StoreOptions> for StoreSettings {
 pub struct Column {
     /// Its name.
     pub name: String,
-    /// Whether it is of the primary key.
+    /// Whether it is part of the primary key.
     pub is_key: bool,
     /// Whether it may be null.
     pub is_optional: bool,
-    /// Whether the database fills it where nobody does.
+    /// Whether it has a default or a generated value.
     pub fills_itself: bool,
 }
 

@@ -1,8 +1,8 @@
-//! One connection over the databases: with its parts, the only file that names a driver.
+//! One connection type for all databases.
 //!
-//! Statements are written with `?` and run through [`Conn`], so that each stands in the code once; those about many rows
-//! are described in [`super::rows`]. The functions are `async` because a networked database waits; SQLite's part never
-//! does, and runs on the store's own thread.
+//! Statements use `?` placeholders and run through [`Conn`], so each is written only once. Bulk statements are
+//! described in [`super::rows`]. The methods are `async` for the networked databases. On SQLite they never yield, and
+//! run on the store's own thread.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -37,38 +37,38 @@ pub enum Conn<'c> {
     Sqlite {
         /// The connection.
         db: &'c mut rusqlite::Connection,
-        /// The clock that stands for the database's.
+        /// The clock that serves as the database's clock.
         clock: &'c Clock,
-        /// What interrupts a statement that runs too long.
+        /// Interrupts statements that run too long.
         guard: &'c Arc<StatementGuard>,
     },
     /// PostgreSQL.
     Postgres {
         /// The connection.
         db: &'c mut PgConnection,
-        /// What is known about it.
+        /// The connection's clock, deadline and session functions.
         wire: ConnectionState<'c>,
-        /// What the columns of the user's tables are.
+        /// The cached column types of the user's tables.
         types: &'c postgres::ColumnTypes,
     },
     /// MySQL or MariaDB.
     MySql {
         /// The connection.
         db: &'c mut MySqlConnection,
-        /// What is known about it.
+        /// The connection's clock and deadline.
         wire: ConnectionState<'c>,
     },
 }
 
-pub(super) use mysql::{PACKET, literal_rows, push_literal, rendered, run_several};
+pub(super) use mysql::{PACKET_BYTES, literal_rows, push_literal, rendered, run_several};
 pub(super) use postgres::ColumnTypes;
 
-/// What came of a query.
+/// The result of a query.
 #[derive(Debug)]
 pub struct QueryOutput<R> {
-    /// How many rows it changed; MySQL tells how many it met.
+    /// The number of changed rows. MySQL counts matched rows.
     pub changed: u64,
-    /// The rows that it gave.
+    /// The returned rows.
     pub rows: Vec<R>,
 }
 
@@ -82,9 +82,9 @@ impl<R> Default for QueryOutput<R> {
 }
 
 impl Conn<'_> {
-    /// Runs a query of sqlx, where the store is PostgreSQL.
+    /// Runs a sqlx query. Fails unless the store is PostgreSQL.
     ///
-    /// The connection itself is not given away: sqlx would begin and commit on it what is ended here.
+    /// The connection itself is not exposed, because a sqlx transaction on it would commit the store's transaction.
     pub async fn postgres(
         &mut self,
         query: Query<'_, Postgres, PgArguments>,
@@ -92,11 +92,13 @@ impl Conn<'_> {
         let Self::Postgres { db, wire, .. } = self else {
             return Err(DbError::OtherStore);
         };
-        wire.within(done(db.fetch_many(query), |end| end.rows_affected()))
-            .await
+        wire.within(collect_output(db.fetch_many(query), |end| {
+            end.rows_affected()
+        }))
+        .await
     }
 
-    /// Runs a query of sqlx, where the store is MySQL or MariaDB; see [`Self::postgres`].
+    /// Runs a sqlx query. Fails unless the store is MySQL or MariaDB. See [`Self::postgres`].
     pub async fn mysql(
         &mut self,
         query: Query<'_, MySql, MySqlArguments>,
@@ -104,11 +106,13 @@ impl Conn<'_> {
         let Self::MySql { db, wire } = self else {
             return Err(DbError::OtherStore);
         };
-        wire.within(done(db.fetch_many(query), |end| end.rows_affected()))
-            .await
+        wire.within(collect_output(db.fetch_many(query), |end| {
+            end.rows_affected()
+        }))
+        .await
     }
 
-    /// Returns the connection, where the store is SQLite.
+    /// Returns the connection if the store is SQLite.
     pub fn sqlite(&mut self) -> Option<&mut rusqlite::Connection> {
         match self {
             Self::Sqlite { db, .. } => Some(db),
@@ -116,8 +120,8 @@ impl Conn<'_> {
         }
     }
 
-    /// Returns the database's time in milliseconds UTC, which stands still in a transaction; SQLite has no clock but the
-    /// process's.
+    /// Returns the database's time in milliseconds UTC. In a write transaction on a server, this is the time at which
+    /// the transaction began. SQLite uses the process's clock.
     pub async fn now_ms(&mut self) -> Result<i64, DbError> {
         let (wire, sql) = match self {
             Self::Sqlite { clock, .. } => return Ok(clock.now_ms()),
@@ -134,7 +138,7 @@ impl Conn<'_> {
         }
     }
 
-    /// Returns the query for the time, if the time is the server's.
+    /// Returns the query for the server's time, or `None` for SQLite and for a manual clock.
     pub(crate) fn clock_query(&self) -> Option<&'static str> {
         match self {
             _ if self.set_time().is_some() => None,
@@ -144,7 +148,7 @@ impl Conn<'_> {
         }
     }
 
-    /// Returns the time where a test sets it.
+    /// Returns the time of the manual clock, if a test uses one.
     pub(crate) fn set_time(&self) -> Option<i64> {
         let clock = match self {
             Self::Sqlite { clock, .. } => clock,
@@ -153,17 +157,19 @@ impl Conn<'_> {
         matches!(clock, Clock::Manual(_)).then(|| clock.now_ms())
     }
 
-    /// Returns the number of the oldest transaction that writes; `None` where the database does not tell.
+    /// Returns the id of the oldest open write transaction. Only PostgreSQL reports it.
     pub(crate) async fn oldest_transaction(&mut self) -> Result<Option<i64>, DbError> {
-        self.ask_postgres(postgres::OLDEST).await
+        self.fetch_transaction_id(postgres::OLDEST_TRANSACTION_ID)
+            .await
     }
 
-    /// Returns a number that is above those of all transactions so far; `None` where the database does not tell.
+    /// Returns a transaction id higher than all earlier ones. Only PostgreSQL reports it.
     pub(crate) async fn next_transaction(&mut self) -> Result<Option<i64>, DbError> {
-        self.ask_postgres(postgres::NEXT).await
+        self.fetch_transaction_id(postgres::NEXT_TRANSACTION_ID)
+            .await
     }
 
-    async fn ask_postgres(&mut self, sql: &str) -> Result<Option<i64>, DbError> {
+    async fn fetch_transaction_id(&mut self, sql: &str) -> Result<Option<i64>, DbError> {
         match self {
             Self::Postgres { .. } => self.fetch_one(sql, &[], |row| row.int(0)).await,
             Self::Sqlite { .. } | Self::MySql { .. } => Ok(None),
@@ -224,7 +230,7 @@ impl Conn<'_> {
         Ok(self.fetch(sql, values, map).await?.into_iter().next())
     }
 
-    /// Runs statements that are not bound and give no rows.
+    /// Runs statements that have no parameters and return no rows.
     pub async fn script(&mut self, sql: &str) -> Result<(), DbError> {
         match self {
             Self::Sqlite { db, .. } => Ok(db.execute_batch(sql)?),
@@ -233,7 +239,7 @@ impl Conn<'_> {
         }
     }
 
-    /// Runs statements that make, change or lock tables. On MySQL each of them commits, with all that was done before.
+    /// Runs statements that create, alter or lock tables. On MySQL, each of them also commits all earlier work.
     pub async fn change_tables(&mut self, sql: &str) -> Result<(), DbError> {
         self.script(sql).await?;
         match self {
@@ -242,32 +248,32 @@ impl Conn<'_> {
         }
     }
 
-    /// Begins a part of the transaction that can be undone alone, and keeps the one before it.
+    /// Sets a savepoint and releases the previous one.
     pub(crate) async fn savepoint(&mut self, is_first: bool) -> Result<(), DbError> {
-        const BEGIN: &str = "savepoint sekali_part";
-        self.script(match (is_first, &self) {
-            // MySQL has one of a name at a time, and lets go of later ones with it.
-            (true, _) | (_, Self::MySql { .. }) => BEGIN,
-            (false, _) => "release savepoint sekali_part; savepoint sekali_part",
-        })
-        .await
+        // MySQL replaces a savepoint of the same name. A release would also drop all later savepoints.
+        let sql = if is_first || matches!(self, Self::MySql { .. }) {
+            "savepoint sekali_part"
+        } else {
+            "release savepoint sekali_part; savepoint sekali_part"
+        };
+        self.script(sql).await
     }
 
-    /// Undoes the last part; fails where what was done before it is gone, too.
+    /// Rolls back to the last savepoint. Fails if the work before the savepoint is lost too.
     pub(crate) async fn roll_back_to_savepoint(&mut self) -> Result<(), DbError> {
         self.script("rollback to savepoint sekali_part").await?;
         self.expect_open().await
     }
 
-    /// Tells after a user's own statements whether they left the transaction open. MySQL lets them end it.
+    /// Fails if the transaction has ended early. On MySQL, a user's statement can end it.
     pub(super) async fn expect_open(&mut self) -> Result<(), DbError> {
-        const AGAIN: &str = concat!("release ", savepoint!(), "; ", savepoint!());
+        const RENEW_SAVEPOINT: &str = concat!("release ", savepoint!(), "; ", savepoint!());
         let Self::MySql { db, .. } = self else {
             return Ok(());
         };
-        match mysql::script(db, AGAIN).await {
+        match mysql::script(db, RENEW_SAVEPOINT).await {
             Err(error) if lacks_savepoint(&error) => Err(DbError::Committed),
-            done => done,
+            result => result,
         }
     }
 
@@ -283,8 +289,8 @@ impl Conn<'_> {
         }
     }
 
-    /// Has the statements that follow interrupted after `timeout`; on SQLite, where there is one writer, also after
-    /// `give_way_after` while deliveries wait.
+    /// Interrupts the following statements after `timeout`. SQLite has only one writer, so it also interrupts them
+    /// after `give_way_after` if deliveries are waiting.
     pub fn guard(&mut self, timeout: Duration, give_way_after: Duration) {
         let now = Instant::now();
         match self {
@@ -295,7 +301,7 @@ impl Conn<'_> {
         }
     }
 
-    /// Lifts the guard, and tells what it interrupted.
+    /// Removes the limits of [`Self::guard`]. Returns the reason if SQLite interrupted a statement.
     pub fn unguard(&mut self) -> Option<Interruption> {
         match self {
             Self::Sqlite { guard, .. } => guard.disarm(),
@@ -307,17 +313,17 @@ impl Conn<'_> {
     }
 }
 
-/// Collects what a query gives and changes.
-async fn done<E, R>(
-    answers: impl Stream<Item = sqlx::Result<Either<E, R>>> + Send,
+/// Collects a query's rows and its count of changed rows.
+async fn collect_output<E, R>(
+    items: impl Stream<Item = sqlx::Result<Either<E, R>>> + Send,
     changed: fn(&E) -> u64,
 ) -> Result<QueryOutput<R>, DbError> {
-    let (mut done, mut answers) = (QueryOutput::default(), pin!(answers));
-    while let Some(answer) = answers.try_next().await? {
-        match answer {
-            Either::Left(end) => done.changed += changed(&end),
-            Either::Right(row) => done.rows.push(row),
+    let (mut output, mut items) = (QueryOutput::default(), pin!(items));
+    while let Some(item) = items.try_next().await? {
+        match item {
+            Either::Left(end) => output.changed += changed(&end),
+            Either::Right(row) => output.rows.push(row),
         }
     }
-    Ok(done)
+    Ok(output)
 }

@@ -32,7 +32,7 @@ pub(crate) enum Conversion {
 #[derive(Clone, Copy)]
 pub(crate) struct Converter<'a> {
     pub(crate) vendor: Vendor,
-    /// The offset of the source's times that name none.
+    /// The UTC offset to assume for times that have none.
     pub(crate) time_offset: Option<&'a str>,
 }
 
@@ -75,7 +75,7 @@ impl Converter<'_> {
                 Conversion::Becomes(Cell::Text(u8::from(*value).to_string()))
             }
             Cell::Bool(_) => Conversion::Fits,
-            // A cast to a domain would cut it.
+            // A cast to a domain would truncate it.
             _ if max_chars.is_some_and(is_longer) => Conversion::Refused("it is too long"),
             Cell::Int(_) if self.vendor == Vendor::MySql => {
                 Conversion::Becomes(Cell::Text(text.to_owned()))
@@ -92,9 +92,9 @@ fn to_enum(cell: &Cell, text: &str, labels: &[String]) -> Conversion {
     });
     match label {
         Some(label) => Conversion::Becomes(Cell::Text(label.clone())),
-        // MySQL would take it for the position of a label.
+        // MySQL would read a number as the index of a label.
         None if matches!(cell, Cell::Bool(_)) || text.trim().parse::<i64>().is_ok() => {
-            Conversion::Refused("it is none of the labels")
+            Conversion::Refused("it is not one of the enum's values")
         }
         // The collation may ignore case.
         None => Conversion::Doubtful,

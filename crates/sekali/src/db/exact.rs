@@ -1,14 +1,14 @@
-//! Numbers that SQLite would round: what is no integer of 64 bits becomes a float there, without a word.
+//! Detects numbers that SQLite would round. It silently stores every number that is not a 64-bit integer as a float.
 
 use super::{Conn, Value};
 use crate::model::error::DbError;
 
-/// A float keeps so many digits, whatever they are.
-const DIGITS: usize = 15;
+/// The number of significant digits that a float always preserves.
+const FLOAT_DIGITS: usize = 15;
 
 const TYPE: &str = "select type from pragma_table_xinfo(?) where name = ?";
 
-/// Tells whether a text is a number of which a float would lose something.
+/// Returns whether the text is a number that would lose precision as a float.
 pub(super) fn is_rounded(text: &str) -> bool {
     let text = text.trim();
     let is_number = |text: &str| text.bytes().all(|byte| b"0123456789+-.eE".contains(&byte));
@@ -18,9 +18,9 @@ pub(super) fn is_rounded(text: &str) -> bool {
     let Ok(number) = text.parse::<f64>() else {
         return false;
     };
-    let digits = text.split(['e', 'E']).next().unwrap_or_default();
-    let digits = digits.replace(['+', '-', '.'], "");
-    digits.trim_matches('0').len() > DIGITS || number.is_infinite()
+    let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
+    let digits = mantissa.replace(['+', '-', '.'], "");
+    digits.trim_matches('0').len() > FLOAT_DIGITS || number.is_infinite()
 }
 
 /// Refuses a value that a column would round.
@@ -33,15 +33,15 @@ pub(super) async fn expect_exact(
     let Value::Text(text) = value else {
         return Ok(());
     };
-    // Few texts are such numbers, so that few columns are asked for.
+    // Such numbers are rare, so the column's type is rarely queried.
     if !is_rounded(text) {
         return Ok(());
     }
     let table = table.rsplit('.').next().unwrap_or(table);
-    let place = [Value::Text(table), Value::Text(column)];
-    let kind = conn.fetch_one(TYPE, &place, |row| row.text(0));
+    let names = [Value::Text(table), Value::Text(column)];
+    let kind = conn.fetch_one(TYPE, &names, |row| row.text(0));
     match kind.await? {
-        Some(kind) if has_numbers(&kind) => Err(DbError::Rounded {
+        Some(kind) if has_numeric_affinity(&kind) => Err(DbError::Rounded {
             number: text.to_owned(),
             place: format!("the column {column}"),
         }),
@@ -49,8 +49,9 @@ pub(super) async fn expect_exact(
     }
 }
 
-/// Tells whether a column turns texts into numbers (<https://www.sqlite.org/datatype3.html#determination_of_column_affinity>).
-fn has_numbers(kind: &str) -> bool {
+/// Returns whether a column of this type converts text to numbers
+/// (<https://www.sqlite.org/datatype3.html#determination_of_column_affinity>).
+fn has_numeric_affinity(kind: &str) -> bool {
     let kind = kind.to_ascii_uppercase();
     let has = |parts: &[&str]| parts.iter().any(|part| kind.contains(part));
     has(&["INT"]) || !(has(&["CHAR", "CLOB", "TEXT", "BLOB"]) || kind.is_empty())
@@ -85,12 +86,12 @@ mod tests {
     }
 
     #[test]
-    fn columns_of_numbers_are_known_by_their_type() {
+    fn numeric_affinity_follows_the_type_name() {
         for kind in ["bigint", "DECIMAL(40,20)", "real", "numeric", "POINT"] {
-            assert!(has_numbers(kind), "{kind}");
+            assert!(has_numeric_affinity(kind), "{kind}");
         }
         for kind in ["text", "VARCHAR(40)", "blob", ""] {
-            assert!(!has_numbers(kind), "{kind}");
+            assert!(!has_numeric_affinity(kind), "{kind}");
         }
     }
 }

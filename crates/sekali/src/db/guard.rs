@@ -1,7 +1,7 @@
-//! What interrupts a statement on SQLite: a time limit, and deliveries that wait for the one writer.
+//! Interrupts SQLite statements that time out or block deliveries.
 //!
-//! SQLite asks the guard every few thousand steps of a statement. An effect that runs too long is interrupted; so is
-//! one that has used up the budget of its transaction while deliveries wait to be stored.
+//! SQLite calls the guard every few thousand steps of a statement. An effect is interrupted if it exceeds its timeout,
+//! or if it has used up its transaction's time budget while deliveries wait for the only writer.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,9 +10,9 @@ use std::time::Instant;
 /// Why a statement was interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interruption {
-    /// It ran longer than an effect may.
+    /// It exceeded the effect timeout.
     Timeout,
-    /// Deliveries waited and its budget was used up.
+    /// It used up its time budget while deliveries were waiting.
     GaveWay,
 }
 
@@ -20,7 +20,7 @@ pub enum Interruption {
 #[derive(Debug, Default)]
 pub struct StatementGuard {
     waiting: AtomicUsize,
-    watch: Mutex<Deadlines>,
+    deadlines: Mutex<Deadlines>,
 }
 
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ struct Deadlines {
 
 impl StatementGuard {
     pub(super) fn arm(&self, limit: Instant, give_way_from: Instant) {
-        *self.watch() = Deadlines {
+        *self.deadlines() = Deadlines {
             limit: Some(limit),
             give_way_from: Some(give_way_from),
             interrupted: None,
@@ -40,10 +40,10 @@ impl StatementGuard {
     }
 
     pub(super) fn disarm(&self) -> Option<Interruption> {
-        std::mem::take(&mut *self.watch()).interrupted
+        std::mem::take(&mut *self.deadlines()).interrupted
     }
 
-    pub(super) fn others_wait(&self) -> bool {
+    pub(super) fn has_waiting_deliveries(&self) -> bool {
         self.waiting.load(Ordering::Acquire) > 0
     }
 
@@ -51,23 +51,25 @@ impl StatementGuard {
         self.waiting.store(count, Ordering::Release);
     }
 
-    /// Tells SQLite whether to interrupt the running statement.
-    pub(super) fn interrupts(&self) -> bool {
-        let mut watch = self.watch();
-        let Some(limit) = watch.limit else {
+    /// Returns whether SQLite should interrupt the running statement, and records the reason.
+    pub(super) fn should_interrupt(&self) -> bool {
+        let mut deadlines = self.deadlines();
+        let Some(limit) = deadlines.limit else {
             return false;
         };
         let now = Instant::now();
         if now >= limit {
-            watch.interrupted = Some(Interruption::Timeout);
-        } else if watch.give_way_from.is_some_and(|from| now >= from) && self.others_wait() {
-            watch.interrupted = Some(Interruption::GaveWay);
+            deadlines.interrupted = Some(Interruption::Timeout);
+        } else if deadlines.give_way_from.is_some_and(|from| now >= from)
+            && self.has_waiting_deliveries()
+        {
+            deadlines.interrupted = Some(Interruption::GaveWay);
         }
-        watch.interrupted.is_some()
+        deadlines.interrupted.is_some()
     }
 
-    fn watch(&self) -> std::sync::MutexGuard<'_, Deadlines> {
-        self.watch
+    fn deadlines(&self) -> std::sync::MutexGuard<'_, Deadlines> {
+        self.deadlines
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
     }

@@ -1,12 +1,12 @@
-//! PostgreSQL and MySQL: connections, and transactions that are run again where another was in the way.
+//! Connection pools and transaction retries for PostgreSQL and MySQL.
 //!
-//! Admission has connections of its own, so that nothing that workers or commands do can keep a delivery waiting for one.
-//! Every transaction runs at READ COMMITTED. A deadlock, a serialization failure or a lock that was waited for too long
-//! is the database's way to ask for another try: the whole transaction is run again, a bounded number of times.
+//! Admission has its own pool, so workers and commands cannot make a delivery wait for a connection. Every transaction
+//! runs at READ COMMITTED. After a deadlock, a serialization failure or a lock timeout, the whole transaction is
+//! retried a bounded number of times.
 //!
-//! A connection is used again only after a transaction that came to a clean end. One that was given up half-way,
-//! or whose server said that it cannot work (it is shutting down, read-only, full), is closed: the next transaction gets
-//! a new one, which may lead to a server that can.
+//! A connection is reused only if its transaction ended cleanly. It is closed if the transaction was abandoned, or if
+//! the server is unavailable (shutting down, read-only or full). The next transaction opens a new connection, which may
+//! reach a healthy server.
 
 use std::time::{Duration, Instant};
 
@@ -33,23 +33,23 @@ use driver::{Driver, Session};
 pub(crate) use hint::ListenerEvent;
 use pool::{ConnectionPool, PooledConnection};
 
-/// How often a transaction is run while others are in its way.
+/// The maximum number of runs of a transaction that conflicts with others.
 const MAX_TRIES: u32 = 10;
 
-/// How statements belong together.
+/// How the statements of a [`Transaction`] commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommitMode {
     /// They commit or roll back as a whole.
-    Whole,
-    /// Each commits by itself: there is only one, or they only read.
-    Apart,
+    Atomic,
+    /// Each commits separately. Used for single statements and for reads.
+    Autocommit,
 }
 
-/// A database behind two kinds of lines.
+/// A database server with two connection pools: one for admission, one for everything else.
 pub(super) struct NetworkStore<DB: Driver> {
-    first: ConnectionPool<DB>,
-    later: ConnectionPool<DB>,
-    parts: DB::Parts,
+    admission: ConnectionPool<DB>,
+    normal: ConnectionPool<DB>,
+    shared: DB::Shared,
     clock: Clock,
     pub(super) warnings: Vec<Warning>,
     pub(super) max_packet: Option<usize>,
@@ -63,92 +63,92 @@ pub(super) type MySqlStore = NetworkStore<sqlx::MySql>;
 impl<DB: Driver> NetworkStore<DB> {
     /// Returns whether the connections lead through a transaction pooler.
     pub(super) fn is_pooled(&self) -> bool {
-        self.later.session().is_pooled
+        self.normal.session().is_pooled
     }
 
     pub(super) async fn run<T: Transaction>(
         &self,
         transaction: &T,
-        turn: Priority,
-        frame: CommitMode,
+        priority: Priority,
+        mode: CommitMode,
     ) -> Result<T::Output> {
-        let lines = match turn {
-            Priority::First => &self.first,
-            Priority::Later => &self.later,
+        let pool = match priority {
+            Priority::Admission => &self.admission,
+            Priority::Normal => &self.normal,
         };
         let mut tries = Tries::default();
-        let end = Instant::now() + transaction.within();
+        let deadline = Instant::now() + transaction.within();
         loop {
-            match self.once(lines, transaction, frame).await {
-                Err(error) if tries.again_after(&error) && Instant::now() < end => {
-                    tries.rest().await;
+            match self.run_once(pool, transaction, mode).await {
+                Err(error) if tries.should_retry(&error) && Instant::now() < deadline => {
+                    tries.back_off().await;
                 }
                 result => return result,
             }
         }
     }
 
-    async fn once<T: Transaction>(
+    async fn run_once<T: Transaction>(
         &self,
-        lines: &ConnectionPool<DB>,
+        pool: &ConnectionPool<DB>,
         transaction: &T,
-        frame: CommitMode,
+        mode: CommitMode,
     ) -> Result<T::Output> {
         let limit = transaction.within();
-        let end = Instant::now() + limit;
+        let deadline = Instant::now() + limit;
         loop {
-            let mut held = lines.acquire().await.step(T::STEP)?;
-            let work = self.inside(lines.session(), &mut held, transaction, frame);
-            let left = end.saturating_duration_since(Instant::now());
+            let mut pooled = pool.acquire().await.step(T::STEP)?;
+            let work = self.run_on_connection(pool.session(), &mut pooled, transaction, mode);
+            let left = deadline.saturating_duration_since(Instant::now());
             let result = match tokio::time::timeout(left, work).await {
                 Ok(Ok(result)) => result,
-                // The line led nowhere any more, and nothing was done yet.
-                Ok(Err(_)) if !held.is_new => continue,
+                // The reused connection was dead. Nothing has run yet, so try another.
+                Ok(Err(_)) if !pooled.is_new => continue,
                 Ok(Err(error)) => Err(error).step(T::STEP),
                 Err(_) => Err(DbError::TooSlow(limit)).step(T::STEP),
             };
             match &result {
-                // It still runs, and holds its locks.
-                Err(error) if was_given_up(error) => {
-                    if let Some(backend) = held.backend() {
-                        lines.end_session(backend);
+                // The statement is still running on the server and holds its locks.
+                Err(error) if is_timeout(error) => {
+                    if let Some(backend) = pooled.backend() {
+                        pool.end_session(backend);
                     }
                 }
                 Err(error) if !leaves_usable(error) => {}
-                _ => held.release(),
+                _ => pooled.release(),
             }
             return result;
         }
     }
 
-    /// Runs a transaction; the outer error is that of a line that did not even let it begin.
-    async fn inside<T: Transaction>(
+    /// Runs a transaction on one connection. The outer error means that the transaction could not begin.
+    async fn run_on_connection<T: Transaction>(
         &self,
         session: &Session,
-        held: &mut PooledConnection<DB>,
+        pooled: &mut PooledConnection<DB>,
         transaction: &T,
-        frame: CommitMode,
+        mode: CommitMode,
     ) -> Result<Result<T::Output>, DbError> {
         // Behind a transaction pooler, settings and prepared statements only last for a transaction. Reads need one, too.
-        let autocommits = frame == CommitMode::Apart && !session.is_pooled;
+        let autocommits = mode == CommitMode::Autocommit && !session.is_pooled;
         if autocommits {
-            held.ask().await?;
+            pooled.ping_if_idle().await?;
         }
-        let (db, kept) = held.session();
+        let (db, functions) = pooled.session();
         if !session.is_pooled {
             for statement_batch in transaction.routines() {
-                DB::keep(db, statement_batch, kept).await?;
+                DB::install_batch(db, statement_batch, functions).await?;
             }
         }
         let now = if autocommits {
             None
         } else {
-            DB::begin(db, session, frame, transaction.statement_timeout()).await?
+            DB::begin(db, session, mode, transaction.statement_timeout()).await?
         };
         let mut conn = DB::conn(
             &mut *db,
-            ConnectionState::new(&self.clock, now, kept),
-            &self.parts,
+            ConnectionState::new(&self.clock, now, functions),
+            &self.shared,
         );
         let result = transaction.run(&mut conn).await;
         if autocommits {
@@ -159,7 +159,7 @@ impl<DB: Driver> NetworkStore<DB> {
             Err(error) => Err(error),
         };
         if result.as_ref().is_err_and(leaves_usable) && DB::roll_back(db, session).await.is_err() {
-            held.is_spoiled = true;
+            pooled.is_dirty = true;
         }
         Ok(result)
     }
@@ -170,8 +170,8 @@ impl<DB: Driver> NetworkStore<DB> {
 struct Tries(u32);
 
 impl Tries {
-    /// Tells whether the same transaction may be run once more.
-    fn again_after(&mut self, error: &Error) -> bool {
+    /// Counts a failed run and returns whether to retry the transaction.
+    fn should_retry(&mut self, error: &Error) -> bool {
         let Error::Store { source, .. } = error else {
             return false;
         };
@@ -179,24 +179,24 @@ impl Tries {
         source.kind() == DbErrorKind::Contended && self.0 < MAX_TRIES
     }
 
-    async fn rest(&self) {
-        let most = 2_u64 << self.0.min(7);
-        tokio::time::sleep(Duration::from_millis(fastrand::u64(1..=most))).await;
+    async fn back_off(&self) {
+        let max_ms = 2_u64 << self.0.min(7);
+        tokio::time::sleep(Duration::from_millis(fastrand::u64(1..=max_ms))).await;
     }
 }
 
-/// Tells whether a connection can be used again after an error.
+/// Returns whether a connection can be reused after this error.
 fn leaves_usable(error: &Error) -> bool {
     match error {
         Error::Store { source, .. } => {
             !matches!(source, DbError::TooSlow(_)) && source.kind() != DbErrorKind::Unavailable
         }
-        _ => !was_given_up(error),
+        _ => !is_timeout(error),
     }
 }
 
-/// Tells whether a statement may still run.
-fn was_given_up(error: &Error) -> bool {
+/// Returns whether the client timed out, so that a statement may still be running on the server.
+fn is_timeout(error: &Error) -> bool {
     let (Error::Effect { failure, .. } | Error::Together { failure, .. }) = error else {
         return matches!(
             error,

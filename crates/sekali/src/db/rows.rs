@@ -1,9 +1,9 @@
-//! Rows of values, and statements about many of them at once, each written once for all databases.
+//! Bulk statements, each written once for all databases, and their input rows.
 //!
-//! In their texts `{0}`, `{1}`, … stand for the values of a row. SQLite, which needs no network, runs such a statement for
-//! one row after the other. PostgreSQL gets the columns as arrays and MySQL all rows as one JSON document, and both see
-//! them as a table, so that a batch costs one round trip whatever its size, and one prepared statement serves all sizes.
-//! MySQL gets new rows as literals instead, which costs it half as much.
+//! In a statement, `{0}`, `{1}`, … are placeholders for the values of a row. SQLite has no round trips, so it runs the
+//! statement once per row. PostgreSQL receives the columns as arrays, and MySQL receives all rows as one JSON document.
+//! Both read them as a table. So a batch of any size takes one round trip and uses the same prepared statement. Inserts
+//! on MySQL use literals instead, which cost the server half as much.
 
 use super::Value;
 
@@ -14,22 +14,22 @@ mod select;
 mod statement;
 
 pub(crate) use change::BulkWrite;
-pub(in crate::db) use change::as_one;
-pub(in crate::db) use dialect::{Binding, PostgresText, filled};
+pub(in crate::db) use change::combine_writes;
+pub(in crate::db) use dialect::{Binding, PostgresText, fill_placeholders};
 pub(crate) use native::Native;
 pub(crate) use select::Select;
 pub(crate) use statement::{Delete, Insert, OnConflict, Update};
 
-/// What a value is, where nothing shows it.
+/// The type of a parameter, including a null one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Is an integer of 64 bits.
+    /// A 64-bit integer.
     Int,
-    /// Is text of any length.
+    /// Text of any length.
     Text,
-    /// Is text of at most 255 bytes, which rows are found by.
+    /// Text of at most 255 bytes that is used to look up rows.
     Key,
-    /// Is bytes.
+    /// Bytes.
     Bytes,
 }
 
@@ -48,17 +48,17 @@ impl<'v> Rows<'v> {
     }
 
     pub(crate) fn push<const N: usize>(&mut self, row: [Value<'v>; N]) {
-        debug_assert_eq!(N, self.width, "a row has another width");
+        debug_assert_eq!(N, self.width, "wrong row width");
         self.values.extend(row);
     }
 
-    /// Adds a row that is made of two parts.
+    /// Adds one row: the values of `first`, then those of `rest`.
     pub(crate) fn push_both<const N: usize, const M: usize>(
         &mut self,
         first: [Value<'v>; N],
         rest: [Value<'v>; M],
     ) {
-        debug_assert_eq!(N + M, self.width, "a row has another width");
+        debug_assert_eq!(N + M, self.width, "wrong row width");
         self.values.extend(first.into_iter().chain(rest));
     }
 
@@ -74,7 +74,7 @@ impl<'v> Rows<'v> {
         self.values.chunks_exact(self.width)
     }
 
-    /// Gives the values of one column.
+    /// Returns the values of one column.
     pub(super) fn column(&self, index: usize) -> impl Iterator<Item = Value<'v>> {
         self.values.iter().skip(index).step_by(self.width).copied()
     }
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_of_rows_are_taken_out() {
+    fn column_returns_one_value_per_row() {
         let mut rows = Rows::with_capacity(2, 2);
         rows.push([1.into(), Value::Text("a")]);
         rows.push([2.into(), Value::Null(Kind::Text)]);

@@ -14,18 +14,18 @@ use crate::model::limits::Limits;
 pub struct StoreSettings {
     /// The database.
     pub database: Database,
-    /// The clock that stands for SQLite's, and for that of every database where a test moves it.
+    /// The clock for SQLite. A test's manual clock also overrides the time of a database server.
     pub clock: Clock,
-    /// Whether this process is the one that serves a file of SQLite; only one may be.
+    /// Whether this process serves the SQLite file. Only one process can.
     pub exclusive: bool,
-    /// What is done about the schema of a database that is not a file.
+    /// Whether to migrate or check the schema on a database server.
     pub schema: Schema,
-    /// How long a database is waited for that cannot be reached yet.
+    /// How long to wait for a database that is not reachable yet.
     pub connect_within: Duration,
-    /// How long a transaction may idle before the database ends it; as long as a claim holds, since what is done later
-    /// than that may not commit.
+    /// How long a transaction may idle before the database ends it. This is the lease duration, because work that
+    /// finishes later may not commit.
     pub lease: Duration,
-    /// Whether a server is used that may lose what it committed when its machine crashes.
+    /// Whether to accept a server that may lose commits if its machine crashes.
     pub allow_unsafe_durability: bool,
     /// Safeguards that the server does not need, because its storage protects commits in another way.
     pub durable_without: Vec<Safeguard>,
@@ -36,7 +36,7 @@ pub struct StoreSettings {
 }
 
 impl StoreSettings {
-    /// Opens a database as the process that serves it.
+    /// Returns the settings for the process that serves the database.
     pub fn serving(database: Database) -> Self {
         Self {
             database,
@@ -52,7 +52,7 @@ impl StoreSettings {
         }
     }
 
-    /// Opens a database beside the process that serves it.
+    /// Returns the settings for a command that runs alongside the serving process.
     pub fn beside(database: Database) -> Self {
         Self {
             exclusive: false,
@@ -63,14 +63,14 @@ impl StoreSettings {
     }
 }
 
-/// What opening a store does about its schema; that of a file is always brought up to date.
+/// How opening a store treats the schema. A SQLite file is always migrated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Schema {
-    /// Brings it up to date.
+    /// Migrates the schema.
     Make,
-    /// Refuses one that is not up to date.
+    /// Fails if the schema is not up to date.
     Expect,
-    /// Takes it as it is.
+    /// Accepts a missing or outdated schema.
     Any,
 }
 

@@ -1,7 +1,7 @@
-//! Statements that a user wrote, with named parameters: `:order` stands for a value, which is always bound.
+//! User-written statements with named parameters, such as `:order`. Values are always bound.
 //!
-//! A statement is read once: texts, quoted names and comments stay as they are, and so does a cast (`::date`). Each
-//! parameter has a kind, by which the value gets its type on every database; an amount never goes through a float.
+//! A statement is parsed once. String literals, quoted names, comments and casts (`::date`) are left unchanged. A
+//! parameter's kind determines its SQL type on every database, so an amount never goes through a float.
 
 use serde::Deserialize;
 use sqlx::{AssertSqlSafe, Executor as _, SqlSafeStr as _};
@@ -10,18 +10,18 @@ use super::exact::is_rounded;
 use super::{Conn, Value};
 use crate::model::error::DbError;
 
-/// What a parameter is.
+/// The type of a parameter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ParameterKind {
     /// Text.
     #[default]
     Text,
-    /// An integer of 64 bits.
+    /// A 64-bit integer.
     Integer,
     /// A number with its digits as they were written.
     Decimal,
-    /// True or false; 1 or 0 where the database has no such type.
+    /// True or false. It is 1 or 0 if the database has no boolean type.
     Boolean,
     /// A time, in UTC.
     Timestamp,
@@ -30,7 +30,7 @@ pub enum ParameterKind {
 }
 
 impl ParameterKind {
-    /// Names it for a person.
+    /// Returns the name for error messages.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Text => "text",
@@ -43,7 +43,7 @@ impl ParameterKind {
     }
 
     fn on_postgres(self, number: usize) -> String {
-        // Every value is bound as text: what it becomes is written here, and nowhere guessed.
+        // Every value is bound as text and cast explicitly, so the server never infers a type.
         match self {
             Self::Text => format!("${number}::text"),
             Self::Integer => format!("${number}::text::bigint"),
@@ -56,7 +56,7 @@ impl ParameterKind {
 
     fn on_mysql(self) -> &'static str {
         match self {
-            // Compared with a number, a text would become a float.
+            // MySQL would convert text to a float to compare it with a number.
             Self::Decimal => "cast(? as decimal(65,30))",
             Self::Timestamp => "cast(? as datetime(6))",
             Self::Text | Self::Integer | Self::Boolean | Self::Json => "?",
@@ -70,16 +70,16 @@ pub(crate) struct Sql {
     sqlite: String,
     postgres: String,
     mysql: String,
-    /// PostgreSQL's text inside of a function that has all parameters.
+    /// The SQL for the body of a PostgreSQL function that takes all parameters of the effect.
     in_function: String,
-    /// Which parameter stands in each place.
-    places: Vec<usize>,
-    /// Which parameters are decimal numbers.
+    /// The parameter index of each placeholder.
+    placeholders: Vec<usize>,
+    /// The indexes of the decimal parameters.
     decimals: Vec<usize>,
 }
 
 impl Sql {
-    /// Returns whether it has a table's name as a word.
+    /// Returns whether the statement contains the table's name as a word.
     pub(crate) fn names(&self, table: &str) -> bool {
         let name = table.rsplit('.').next().unwrap_or(table);
         self.sqlite
@@ -87,14 +87,14 @@ impl Sql {
             .any(|word| word.eq_ignore_ascii_case(name))
     }
 
-    /// Tells whether it may end the transaction on MySQL: what only reads or writes rows never does.
+    /// Returns whether the statement may end the transaction on MySQL. One that only reads or writes rows never does.
     pub(super) fn may_commit(&self) -> bool {
         const ROWS: [&str; 6] = ["select", "insert", "update", "delete", "replace", "with"];
         let first = self.mysql.split_whitespace().next().unwrap_or_default();
         !ROWS.iter().any(|word| word.eq_ignore_ascii_case(first))
     }
 
-    /// Reads a statement whose parameters have these names; the message reads after its place in the configuration.
+    /// Parses a statement with the given parameters. The error is worded to follow the name of its configuration key.
     pub(crate) fn parse(
         text: &str,
         parameters: &[(String, ParameterKind)],
@@ -104,7 +104,7 @@ impl Sql {
             postgres: String::with_capacity(text.len()),
             mysql: String::with_capacity(text.len()),
             in_function: String::with_capacity(text.len()),
-            places: Vec::new(),
+            placeholders: Vec::new(),
             decimals: Vec::new(),
         };
         let text = text.trim().trim_end_matches(';').trim_end();
@@ -124,44 +124,46 @@ impl Sql {
                     }
                 }
                 SqlPiece::Parameter(name) => {
-                    let place = parameters.iter().position(|(known, _)| known == name);
-                    let Some(place) = place else {
+                    let index = parameters.iter().position(|(known, _)| known == name);
+                    let Some(index) = index else {
                         return Err(format!("there is no parameter for :{name}"));
                     };
-                    sql.places.push(place);
-                    if parameters[place].1 == ParameterKind::Decimal {
-                        sql.decimals.push(place);
+                    sql.placeholders.push(index);
+                    if parameters[index].1 == ParameterKind::Decimal {
+                        sql.decimals.push(index);
                     }
-                    let (kind, number) = (parameters[place].1, sql.places.len());
+                    let (kind, number) = (parameters[index].1, sql.placeholders.len());
                     sql.sqlite.push_str(&format!("?{number}"));
                     sql.postgres.push_str(&kind.on_postgres(number));
                     sql.mysql.push_str(kind.on_mysql());
-                    sql.in_function.push_str(&kind.on_postgres(place + 1));
+                    sql.in_function.push_str(&kind.on_postgres(index + 1));
                 }
-                SqlPiece::End => {
-                    return Err("write each statement as one of the list, without ; in it".into());
+                SqlPiece::Semicolon => {
+                    return Err(
+                        "write each statement as a separate list item, without ; in it".into(),
+                    );
                 }
             }
         }
         Ok(sql)
     }
 
-    /// Tells whether a parameter is used.
+    /// Returns whether the statement uses a parameter.
     pub(crate) fn uses(&self, parameter: usize) -> bool {
-        self.places.contains(&parameter)
+        self.placeholders.contains(&parameter)
     }
 
-    /// Returns PostgreSQL's text.
+    /// Returns the SQL for PostgreSQL.
     pub(super) fn on_postgres(&self) -> String {
         self.postgres.clone()
     }
 
-    /// Returns PostgreSQL's text for a function that has all parameters.
+    /// Returns the SQL for the body of a PostgreSQL function that takes all parameters of the effect.
     pub(super) fn in_function(&self) -> &str {
         &self.in_function
     }
 
-    /// Runs the statement and returns how many rows it changed; MySQL tells how many it met.
+    /// Runs the statement and returns the number of changed rows. MySQL counts matched rows.
     pub(crate) async fn run(
         &self,
         conn: &mut Conn<'_>,
@@ -170,7 +172,7 @@ impl Sql {
         if let Conn::Sqlite { .. } = conn {
             self.expect_exact(values)?;
         }
-        let values = self.places.iter().map(|place| values[*place]);
+        let values = self.placeholders.iter().map(|index| values[*index]);
         match conn {
             Conn::Sqlite { db, .. } => {
                 let mut statement = db.prepare_cached(&self.sqlite)?;
@@ -206,8 +208,8 @@ impl Sql {
 
     /// Refuses numbers that SQLite would round, wherever the statement puts them.
     fn expect_exact(&self, values: &[Value<'_>]) -> Result<(), DbError> {
-        for place in &self.decimals {
-            if let Value::Text(text) = values[*place]
+        for index in &self.decimals {
+            if let Value::Text(text) = values[*index]
                 && is_rounded(text)
             {
                 return Err(DbError::Rounded {
@@ -243,11 +245,11 @@ impl Sql {
 enum SqlPiece<'t> {
     Text(&'t str),
     Parameter(&'t str),
-    /// A `;` with something behind it.
-    End,
+    /// A `;` that is followed by more text.
+    Semicolon,
 }
 
-/// Takes a statement apart.
+/// Splits a statement into text, parameters and semicolons.
 fn pieces(text: &str) -> Vec<SqlPiece<'_>> {
     let (mut pieces, mut begin, mut at) = (Vec::new(), 0, 0);
     while let Some(rest) = text.get(at..).filter(|rest| !rest.is_empty()) {
@@ -266,7 +268,7 @@ fn pieces(text: &str) -> Vec<SqlPiece<'_>> {
                 }
             },
             b';' => {
-                pieces.push(SqlPiece::End);
+                pieces.push(SqlPiece::Semicolon);
                 1
             }
             _ => rest.chars().next().map_or(1, char::len_utf8),
@@ -277,12 +279,12 @@ fn pieces(text: &str) -> Vec<SqlPiece<'_>> {
     pieces
 }
 
-/// Counts the bytes up to and with a character, or all where it is missing.
+/// Returns the length in bytes up to and including `end`, or the whole length if `end` is missing.
 fn until(text: &str, end: char) -> usize {
     text.find(end).map_or(text.len(), |at| at + end.len_utf8())
 }
 
-/// Returns the name that a text begins with.
+/// Returns the identifier at the start of the text.
 fn name(text: &str) -> &str {
     let is_part = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     let len = text.bytes().take_while(|byte| is_part(*byte)).count();
@@ -324,7 +326,7 @@ mod tests {
             "update t set a = $1::text::numeric, b = b + $2::text::numeric where id = $3::text \
              and c > ($4::text || '+00')::timestamptz"
         );
-        assert_eq!(sql.places, [1, 1, 0, 2]);
+        assert_eq!(sql.placeholders, [1, 1, 0, 2]);
         assert_eq!(sql.mysql.matches('?').count(), 4);
     }
 
@@ -332,7 +334,7 @@ mod tests {
     fn what_only_looks_like_a_parameter_stays() {
         let text = "select ':id', 'it''s :id', \":id\", `:id`, a::text -- :id\n, 1 /* :id ; */ from t where b = ':'";
         let sql = Sql::parse(text, &parameters()).unwrap();
-        assert_eq!((sql.sqlite.as_str(), sql.places.len()), (text, 0));
+        assert_eq!((sql.sqlite.as_str(), sql.placeholders.len()), (text, 0));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! SQLite: one writer on its own thread, and connections for readers.
 //!
-//! The thread takes transactions from two lines. Admission's line goes first; after each of its transactions one of the
-//! other line has its turn, so that a flood of deliveries does not keep the worker from applying them.
+//! The thread takes transactions from two queues. Admission's queue has priority, but one transaction from the other
+//! queue runs after each of its transactions. So a flood of deliveries cannot starve the worker.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -40,16 +40,16 @@ const MIGRATIONS: &[&str] = &[
     include_str!("../../migrations/sqlite/0009_variants.sql"),
     include_str!("../../migrations/sqlite/0010_origins.sql"),
 ];
-/// Transactions that may wait in one line.
+/// The maximum number of transactions in each queue.
 const MAX_WAITING: usize = 64;
 /// Connections that read at once. Each takes two file descriptors and a thread.
 const MAX_READERS: usize = 16;
 /// How long a statement waits for another process that writes, such as `sekali prune`.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How many steps of a statement pass between two questions to the guard.
+/// The number of SQLite virtual machine steps between calls to the guard.
 const GUARD_STEPS: i32 = 4000;
 
-/// Memory for pages, negative because that is how SQLite knows kibibytes from pages: with 32 MiB, random ids missed it.
+/// The size of the page cache. SQLite reads a negative value as KiB. With 32 MiB, random ids caused cache misses.
 const CACHE_KIB: i64 = -64_000;
 
 /// The page size of a new file. An event changes some twenty pages, and each is logged whole. This writes half as much to
@@ -87,20 +87,18 @@ impl SqliteStore {
     pub(super) async fn run<T: Transaction>(
         &self,
         transaction: T,
-        turn: Priority,
+        priority: Priority,
     ) -> Result<T::Output> {
-        self.writer.run(transaction, turn).await
+        self.writer.run(transaction, priority).await
     }
 
-    /// Runs a transaction that only reads, beside the writer.
+    /// Runs a read-only transaction, concurrently with the writer.
     pub(super) async fn read<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
         let (readers, path, clock) = (self.readers.clone(), self.path.clone(), self.clock.clone());
-        let (files, turn) = (
-            self.writer.files.clone(),
-            self.free_readers.clone().acquire_owned().await,
-        );
+        let files = self.writer.files.clone();
+        let permit = self.free_readers.clone().acquire_owned().await;
         let task = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             files.check().step(T::STEP)?;
             let all = || readers.lock().unwrap_or_else(PoisonError::into_inner);
             let idle = all().pop();
@@ -118,7 +116,7 @@ impl SqliteStore {
 
 /// The thread that owns the writing connection.
 struct WriterThread {
-    lines: Arc<JobQueues>,
+    queues: Arc<JobQueues>,
     files: Arc<OpenFiles>,
     checkpoints: Arc<Progress>,
     threads: Vec<std::thread::JoinHandle<()>>,
@@ -133,62 +131,65 @@ struct JobQueues {
 
 #[derive(Default)]
 struct QueuedJobs {
-    first: VecDeque<WriterJob>,
-    later: VecDeque<WriterJob>,
+    admission: VecDeque<WriterJob>,
+    normal: VecDeque<WriterJob>,
     is_closed: bool,
-    served_first: bool,
+    served_admission_last: bool,
 }
 
 impl WriterThread {
     fn start(path: &Path, options: &StoreSettings) -> Result<Self> {
         let mut db = open_writer(path).step("open the database")?;
         migrate(&mut db)?;
-        let lines = Arc::new(JobQueues::default());
-        let guard = lines.guard.clone();
-        db.progress_handler(GUARD_STEPS, Some(move || guard.interrupts()))
+        let queues = Arc::new(JobQueues::default());
+        let guard = queues.guard.clone();
+        db.progress_handler(GUARD_STEPS, Some(move || guard.should_interrupt()))
             .map_err(DbError::from)
             .step("set up the database")?;
         let no_thread = |error: std::io::Error| Error::Conflict {
-            problem: format!("no thread for the database: {error}"),
+            problem: format!("could not start a database thread: {error}"),
         };
         let checkpoints = Arc::new(Progress::default());
         let mut threads = Vec::new();
-        // A command beside a server makes none: the server's thread sees to the log, SQLite to that of a short command.
+        // Only a server needs a checkpoint thread. A short command relies on the server's thread, or on SQLite's
+        // automatic checkpoints.
         if options.exclusive {
             let own = open_writer(path).step("open the database")?;
             threads.push(checkpoint::start(&db, own, &checkpoints).map_err(no_thread)?);
         }
-        let (shared, options, progress) = (lines.clone(), options.clone(), checkpoints.clone());
-        let writer = std::thread::Builder::new().name("sekali-sqlite".into());
-        let writer = writer.spawn(move || serve(&mut db, &shared, &progress, &options));
+        let (shared, options, progress) = (queues.clone(), options.clone(), checkpoints.clone());
+        let writer = std::thread::Builder::new()
+            .name("sekali-sqlite".into())
+            .spawn(move || serve(&mut db, &shared, &progress, &options));
         threads.push(writer.map_err(no_thread)?);
         Ok(Self {
-            lines,
+            queues,
             files: Arc::new(OpenFiles::at(path)),
             checkpoints,
             threads,
         })
     }
 
-    async fn run<T: Transaction>(&self, transaction: T, turn: Priority) -> Result<T::Output> {
+    async fn run<T: Transaction>(&self, transaction: T, priority: Priority) -> Result<T::Output> {
         let (answer, waiting) = oneshot::channel();
         let files = self.files.clone();
         let job: WriterJob = Box::new(move |conn| {
-            // Before, too: the log would otherwise carry the changes into a file that took the database's place.
+            // Check before the transaction too. Otherwise the log would carry the changes into a file that replaced the
+            // database.
             let check = || files.check().step(T::STEP);
             let output = check().and_then(|()| transact(conn, &transaction));
             // A caller that went away does not undo what was committed.
             let _ = answer.send(output.and_then(|output| check().map(|()| output)));
         });
-        self.lines.push(job, turn)?;
+        self.queues.push(job, priority)?;
         waiting.await.map_err(|_| Error::Closed)?
     }
 }
 
 impl Drop for WriterThread {
     fn drop(&mut self) {
-        self.lines.lock().is_closed = true;
-        self.lines.arrived.notify_all();
+        self.queues.lock().is_closed = true;
+        self.queues.arrived.notify_all();
         self.checkpoints.end();
         // The last handle may be dropped on a thread of ours, by a job that held it.
         let own = std::thread::current().id();
@@ -205,38 +206,41 @@ impl JobQueues {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn push(&self, job: WriterJob, turn: Priority) -> Result<()> {
+    fn push(&self, job: WriterJob, priority: Priority) -> Result<()> {
         let mut state = self.lock();
         if state.is_closed {
             return Err(Error::Closed);
         }
-        let line = if turn == Priority::First {
-            &mut state.first
+        let queue = if priority == Priority::Admission {
+            &mut state.admission
         } else {
-            &mut state.later
+            &mut state.normal
         };
-        if line.len() >= MAX_WAITING {
+        if queue.len() >= MAX_WAITING {
             return Err(Error::Busy { queue: "database" });
         }
-        line.push_back(job);
-        self.guard.set_waiting(state.first.len());
+        queue.push_back(job);
+        self.guard.set_waiting(state.admission.len());
         drop(state);
         self.arrived.notify_one();
         Ok(())
     }
 
-    /// Waits for the next job; `None` once the store is closed and everything that waited is done.
+    /// Waits for the next job. Returns `None` once the store is closed and both queues are empty.
     fn next(&self, progress: &Progress) -> Option<WriterJob> {
         let mut state = self.lock();
         loop {
-            let job = if state.served_first && !state.later.is_empty() {
-                state.served_first = false;
-                state.later.pop_front()
+            let job = if state.served_admission_last && !state.normal.is_empty() {
+                state.served_admission_last = false;
+                state.normal.pop_front()
             } else {
-                state.served_first = !state.first.is_empty();
-                state.first.pop_front().or_else(|| state.later.pop_front())
+                state.served_admission_last = !state.admission.is_empty();
+                state
+                    .admission
+                    .pop_front()
+                    .or_else(|| state.normal.pop_front())
             };
-            self.guard.set_waiting(state.first.len());
+            self.guard.set_waiting(state.admission.len());
             if job.is_some() || state.is_closed {
                 return job;
             }
@@ -250,30 +254,30 @@ impl JobQueues {
     }
 }
 
-fn serve(db: &mut Connection, lines: &JobQueues, progress: &Progress, options: &StoreSettings) {
+fn serve(db: &mut Connection, queues: &JobQueues, progress: &Progress, options: &StoreSettings) {
     let clock = &options.clock;
-    while let Some(job) = lines.next(progress) {
+    while let Some(job) = queues.next(progress) {
         let run = AssertUnwindSafe(|| {
             job(&mut Conn::Sqlite {
                 db,
                 clock,
-                guard: &lines.guard,
+                guard: &queues.guard,
             })
         });
-        // A panic ends its transaction and not the store: whoever waits for it sees its answer dropped.
+        // A panic ends only its transaction. The caller sees its result channel close.
         if catch_unwind(run).is_err() {
-            lines.guard.disarm();
+            queues.guard.disarm();
             let _ = db.execute_batch("rollback");
         }
         progress.committed(db);
     }
     if options.exclusive {
-        // Leaves one file behind; a failure only means that the log stays beside it.
+        // Merge the log into the database file. If this fails, the log just stays on disk.
         let _ = db.execute_batch("pragma optimize; pragma wal_checkpoint(truncate);");
     }
 }
 
-/// Runs one transaction: what it did is committed as a whole, or not at all.
+/// Runs one transaction, then commits it or rolls it back.
 fn transact<T: Transaction>(conn: &mut Conn<'_>, transaction: &T) -> Result<T::Output> {
     writer(conn)
         .execute_batch("begin immediate")
@@ -291,7 +295,7 @@ fn transact<T: Transaction>(conn: &mut Conn<'_>, transaction: &T) -> Result<T::O
         Err(error) => Err(error),
     };
     if finished.is_err() && !db.is_autocommit() {
-        // Fails only where SQLite has rolled back by itself already.
+        // This only fails if SQLite has already rolled back.
         let _ = db.execute_batch("rollback");
     }
     finished
@@ -327,7 +331,7 @@ fn run_read<T: Transaction>(
     output
 }
 
-/// Takes the result of a future that never waits, as SQLite's do not.
+/// Polls a future once and returns its result. Transactions on SQLite never yield.
 fn ready<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => output,
@@ -340,9 +344,10 @@ fn open_writer(path: &Path) -> Result<Connection, DbError> {
     db.busy_timeout(BUSY_TIMEOUT)?;
     db.set_prepared_statement_cache_capacity(128);
     db.pragma_update(None, "page_size", PAGE_BYTES)?;
-    let journal = checkpoint::log_ahead(&db, BUSY_TIMEOUT)?;
+    let journal = checkpoint::enable_wal(&db, BUSY_TIMEOUT)?;
     if journal != "wal" {
         tracing::warn!(
+            event = "store.wal_unavailable",
             journal,
             "SQLite cannot use a write-ahead log here, so readers and deliveries wait for each other"
         );
@@ -371,7 +376,7 @@ fn open_reader(path: &Path) -> Result<Connection, DbError> {
     Ok(db)
 }
 
-/// Brings the schema up to date; a newer one than this program knows is refused.
+/// Migrates the schema. Fails if the schema is newer than this program.
 fn migrate(db: &mut Connection) -> Result<()> {
     const STEP: &str = "bring the schema up to date";
     let transaction = db
@@ -386,7 +391,7 @@ fn migrate(db: &mut Connection) -> Result<()> {
     if version > MIGRATIONS.len() {
         return Err(Error::Conflict {
             problem: format!(
-                "the schema has version {version}, this program knows {}; it is too old",
+                "the schema has version {version}, but this program only supports up to {}; upgrade Sekali",
                 MIGRATIONS.len()
             ),
         });

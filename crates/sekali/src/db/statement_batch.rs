@@ -1,10 +1,12 @@
-//! The statements of an effect as one piece of work, for one event or many.
+//! Runs the statements of an effect as one batch, for one or many events.
 //!
-//! Each statement would be a round trip, while everybody else waits for the rows that it locked. PostgreSQL can have them
-//! as a function of the session, which goes with the session and is seen by no other: a call runs them for all events, one
-//! event after the other, and each statement sees what the ones before it did. The function is made before the first
-//! transaction that needs it. Where that is refused (the role may make nothing temporary, a statement gives rows), and on
-//! the other databases, the statements are run one by one.
+//! Sent separately, each statement costs a round trip while other transactions wait for the locked rows. On PostgreSQL
+//! the statements therefore become a temporary function, which is private to the session. One call runs them for all
+//! events in order, and each statement sees the changes of the earlier ones. The function is created before the first
+//! transaction that needs it.
+//!
+//! The statements run one by one on other databases, if the role cannot create temporary objects, or if a statement
+//! returns rows.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -19,12 +21,12 @@ use crate::model::error::DbError;
 #[derive(Clone, Debug)]
 pub struct StatementBatch {
     statements: Vec<Sql>,
-    /// Whether the others are left out where the first changes nothing.
+    /// Whether to skip the remaining statements if the first changes no row.
     only_if_changed: bool,
     function: Function,
 }
 
-/// What PostgreSQL is told.
+/// The SQL that creates and calls the temporary function on PostgreSQL.
 #[derive(Clone, Debug)]
 struct Function {
     name: String,
@@ -33,11 +35,11 @@ struct Function {
     parameters: usize,
 }
 
-/// The routines that a session was asked to keep, by their names, and whether it does.
+/// Maps the name of each function that a session tried to install to whether it succeeded.
 pub(super) type SessionFunctions = HashMap<String, bool>;
 
 impl StatementBatch {
-    /// Puts statements together that share their parameters.
+    /// Creates a batch of statements that share their parameters.
     pub(crate) fn new(statements: Vec<Sql>, parameters: usize, only_if_changed: bool) -> Self {
         Self {
             function: Function::new(&statements, parameters, only_if_changed),
@@ -50,21 +52,23 @@ impl StatementBatch {
         &self.statements
     }
 
-    /// Tells whether many events cost one round trip.
+    /// Returns whether the batch is installed in the session, so that many events take one round trip.
     pub(crate) fn is_kept(&self, conn: &Conn<'_>) -> bool {
         match conn {
-            Conn::Postgres { wire, .. } => wire.kept.get(&self.function.name) == Some(&true),
+            Conn::Postgres { wire, .. } => wire.functions.get(&self.function.name) == Some(&true),
             Conn::Sqlite { .. } | Conn::MySql { .. } => false,
         }
     }
 
-    /// Runs the statements for each row of values, and tells for each whether they were all run.
+    /// Runs the statements for each row of values. Returns, for each row, whether all statements ran.
     pub(crate) async fn run(
         &self,
         conn: &mut Conn<'_>,
         rows: &[Vec<Value<'_>>],
     ) -> Result<Vec<bool>, DbError> {
-        if let (true, Conn::Postgres { db, wire, .. }) = (self.is_kept(conn), &mut *conn) {
+        if self.is_kept(conn)
+            && let Conn::Postgres { db, wire, .. } = conn
+        {
             return wire.within(self.function.run(db, rows)).await;
         }
         let mut ran = Vec::with_capacity(rows.len());
@@ -75,46 +79,51 @@ impl StatementBatch {
     }
 
     async fn run_one(&self, conn: &mut Conn<'_>, values: &[Value<'_>]) -> Result<bool, DbError> {
-        let mut is_whole = true;
+        let mut ran_all = true;
         for (index, sql) in self.statements.iter().enumerate() {
             let changed = sql.run(conn, values).await?;
             if index == 0 && changed == 0 && self.only_if_changed {
-                is_whole = false;
+                ran_all = false;
                 break;
             }
         }
         if self.statements.iter().any(Sql::may_commit) {
             conn.expect_open().await?;
         }
-        Ok(is_whole)
+        Ok(ran_all)
     }
 
-    /// Has a session of PostgreSQL keep the function, if it was not asked before; outside of a transaction, which could be
-    /// rolled back.
-    pub(super) async fn keep(
+    /// Installs the function in a PostgreSQL session, unless that was already tried. Call it outside a transaction,
+    /// because a rollback would remove the function.
+    pub(super) async fn install(
         &self,
         db: &mut PgConnection,
-        kept: &mut SessionFunctions,
+        functions: &mut SessionFunctions,
     ) -> sqlx::Result<()> {
         let name = &self.function.name;
-        if kept.contains_key(name) {
+        if functions.contains_key(name) {
             return Ok(());
         }
-        let is_kept = match self.make(db).await {
+        let is_kept = match self.create_function(db).await {
             Err(sqlx::Error::Database(refusal)) => {
-                tracing::debug!(%refusal, "the statements of an effect are run one by one");
-                if may_pass(&refusal.code().unwrap_or_default()) {
+                tracing::debug!(
+                    target: "sekali::db::routine",
+                    event = "statement_batch.refused",
+                    %refusal,
+                    "could not batch an effect's statements; running them one by one"
+                );
+                if is_transient(&refusal.code().unwrap_or_default()) {
                     return Ok(());
                 }
                 false
             }
-            made => made?,
+            created => created?,
         };
-        kept.insert(name.clone(), is_kept);
+        functions.insert(name.clone(), is_kept);
         Ok(())
     }
 
-    async fn make(&self, db: &mut PgConnection) -> sqlx::Result<bool> {
+    async fn create_function(&self, db: &mut PgConnection) -> sqlx::Result<bool> {
         for sql in &self.statements {
             let prepared = db.prepare(AssertSqlSafe(sql.on_postgres()).into_sql_str());
             if !prepared.await?.columns().is_empty() {
@@ -127,16 +136,16 @@ impl StatementBatch {
     }
 }
 
-/// Tells whether a refusal may be gone with the next transaction: something is locked, or not there yet.
-fn may_pass(code: &str) -> bool {
+/// Returns whether a SQLSTATE may be temporary, such as a lock timeout or a table that does not exist yet.
+fn is_transient(code: &str) -> bool {
     ["40", "42P01", "42703", "53", "55", "57"]
         .iter()
-        .any(|beginning| code.starts_with(beginning))
+        .any(|prefix| code.starts_with(prefix))
 }
 
 impl Function {
     fn new(statements: &[Sql], parameters: usize, only_if_changed: bool) -> Self {
-        // A function without parameters would have no array that says how often it is called.
+        // The length of the parameter arrays determines the number of calls, so there must be at least one.
         let parameters = parameters.max(1);
         let mut body = String::new();
         for (index, sql) in statements.iter().enumerate() {
@@ -147,10 +156,10 @@ impl Function {
                 body.push_str("if sekali_changed = 0 then return false; end if;\n");
             }
         }
-        // The same text may stand beside others that have more parameters.
+        // Two effects may have the same statements but different numbers of parameters.
         let hash = hex::encode(&Sha256::digest(format!("{parameters} {body}"))[..12]);
         let name = format!("pg_temp.sekali_{hash}");
-        // No text of the user's can end what is quoted by its own hash.
+        // The quote tag contains the body's hash, so the user's SQL cannot contain the tag and end the quote.
         let create = format!(
             "create function {name}({}) returns boolean language plpgsql as $sekali_{hash}$\n\
              #variable_conflict use_column\ndeclare sekali_changed bigint;\nbegin\n{body}return true;\nend\n$sekali_{hash}$",

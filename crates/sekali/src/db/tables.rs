@@ -1,10 +1,10 @@
-//! The user's own tables: the statements of `upsert` and `delete` effects, made from their configuration.
+//! Writes to the user's tables. Builds the statements of `upsert` and `delete` effects from their configuration.
 //!
-//! A version column carries a guard in the write itself: a row that stands higher than the event is not touched. That
-//! cannot happen behind the gate unless somebody else writes the table, and is then an error of its own.
+//! With a version column, the statement has a guard that skips a row whose version is higher than the event's. After
+//! the gate, this only happens if another program writes to the table. It is reported as a separate error.
 //!
-//! SQLite writes row by row. The others write all rows at once; for PostgreSQL values are text that is cast to the types
-//! of their columns, without the length of those, so that a text that is too long is refused and not cut.
+//! SQLite writes row by row. The other databases write all rows at once. PostgreSQL receives values as text and casts
+//! them to the column types without length limits, so text that is too long is refused instead of truncated.
 //!
 //! A row may be partial. Databases check `not null` before they look for a conflict, so such a row is updated first, and inserted
 //! only if it is absent.
@@ -32,7 +32,7 @@ pub use setup::{CheckAll, Setup};
 pub(crate) use state::StateColumn;
 pub(crate) use targets::{ConvertedRow, ExpectedValue};
 
-/// What a statement does.
+/// The operation of a [`Write`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteKind {
     Upsert,
@@ -42,9 +42,9 @@ pub(crate) enum WriteKind {
 /// Whether a write touched its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteOutcome {
-    /// It did, or there was nothing to delete.
+    /// The rows were written, or there was nothing to delete.
     Done,
-    /// A row stood higher than its event.
+    /// A row had a higher version than its event.
     MetGuard,
 }
 
@@ -63,10 +63,10 @@ pub(crate) struct Write {
 pub(crate) struct Columns {
     pub(crate) table: String,
     pub(crate) keys: Vec<String>,
-    /// Other columns; the version column is among them, and the last.
+    /// The non-key columns. The version column, if any, comes last.
     pub(crate) others: Vec<String>,
     pub(crate) version: Option<String>,
-    /// Where the value of each key and each other column comes from.
+    /// The value source of each column, keys first.
     pub(crate) places: Vec<String>,
     /// The columns that an event need not have a value for.
     pub(crate) optional: Vec<String>,
@@ -87,7 +87,7 @@ impl Columns {
 }
 
 impl Write {
-    /// Makes the statements; names are quoted, values are bound.
+    /// Builds the statements. Names are quoted and values are bound.
     pub(crate) fn new(kind: WriteKind, columns: Columns) -> Self {
         Self {
             sqlite: sqlite::SqliteWrites::new(kind, &columns),
@@ -98,7 +98,7 @@ impl Write {
         }
     }
 
-    /// Writes rows, no two of them with one key, and tells whether a guard was met.
+    /// Writes rows with distinct keys, and returns whether the version guard blocked one.
     ///
     /// The values of a row are those of the keys, then of the other columns (upsert) or of the version (delete).
     pub(crate) async fn run(
@@ -107,17 +107,17 @@ impl Write {
         rows: &[ConvertedRow<'_>],
         guarded: bool,
     ) -> Result<WriteOutcome, DbError> {
-        let ran = self
+        let outcome = self
             .execute(conn, rows, guarded && self.columns.version.is_some())
             .await;
-        if ran
+        if outcome
             .as_ref()
             .is_err_and(|error| error.is_about_value() || !error.kind().refuses_row())
         {
             // The table may have been altered since its types were read.
             self.targets.forget();
         }
-        ran
+        outcome
     }
 
     async fn execute(
@@ -144,7 +144,7 @@ impl Write {
         Ok(WriteOutcome::Done)
     }
 
-    /// Makes the same write to another table with such columns.
+    /// Returns the same write for another table with the same columns.
     pub(crate) fn to(&self, table: &str) -> Self {
         let table = table.to_owned();
         Self::new(
@@ -156,12 +156,10 @@ impl Write {
         )
     }
 
-    /// Returns what it does.
     pub(crate) fn kind(&self) -> WriteKind {
         self.kind
     }
 
-    /// Returns the table.
     pub(crate) fn table(&self) -> &str {
         &self.columns.table
     }
@@ -220,27 +218,27 @@ pub(crate) fn quoted(name: &str, quote: char) -> String {
     parts.join(".")
 }
 
-/// Writes names behind one another.
+/// Returns the names, quoted and separated by commas.
 fn list(names: &[String], quote: char) -> String {
     let names: Vec<String> = names.iter().map(|name| quoted(name, quote)).collect();
     names.join(", ")
 }
 
 /// Writes `name = ?` for each name, joined.
-fn equal(names: &[String], quote: char, joint: &str) -> String {
+fn equal(names: &[String], quote: char, separator: &str) -> String {
     let pairs: Vec<String> = names
         .iter()
         .map(|name| format!("{} = ?", quoted(name, quote)))
         .collect();
-    pairs.join(joint)
+    pairs.join(separator)
 }
 
-/// Something of an effect that can be held against the schema.
+/// A part of an effect that can be checked against the schema.
 #[derive(Clone, Debug)]
 pub(crate) enum Checked {
     /// A write to a table, with the samples for each of its columns.
     Write(Box<Write>, Vec<Vec<ExpectedValue>>),
-    /// A statement of the user.
+    /// A user-written statement.
     Sql(Sql),
     /// A column that holds a state.
     State(StateColumn),
@@ -253,7 +251,7 @@ pub struct Check {
 }
 
 impl Check {
-    /// Makes the check of something that stands in a place of the configuration.
+    /// Creates a check. `field` is the configuration key to name in errors.
     pub(crate) fn new(field: String, checked: Checked) -> Self {
         Self { field, checked }
     }
@@ -288,17 +286,17 @@ impl Check {
             Checked::State(column) => (&column.table, &column.keys),
             Checked::Sql(_) => return Ok(Vec::new()),
         };
-        let loose = loose::loose(conn, table, keys).await?;
+        let loose = loose::find(conn, table, keys).await?;
         let mut warnings: Vec<_> = loose
             .iter()
-            .map(|key| Warning::new(WarningCode::LooseKey, key.sentence(conn, table)))
+            .map(|key| Warning::new(WarningCode::LooseKey, key.message(conn, table)))
             .collect();
         warnings.extend(risks::row_security(conn, table).await?);
         if let Checked::Write(write, samples) = &self.checked {
             if write.kind == WriteKind::Upsert {
                 warnings.extend(risks::of_upsert(conn, &write.columns).await?);
             }
-            warnings.extend(write.misfits(conn, samples).await?);
+            warnings.extend(write.type_mismatches(conn, samples).await?);
         }
         Ok(warnings)
     }

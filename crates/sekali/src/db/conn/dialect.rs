@@ -1,9 +1,9 @@
-//! What a statement, or whoever runs it, has to know about the database that it is for.
+//! Differences between the databases that callers need to know about.
 
 use super::Conn;
 
 impl Conn<'_> {
-    /// Returns what an integer is cast to.
+    /// Returns the type name for a cast to an integer.
     pub(crate) fn integer(&self) -> &'static str {
         match self {
             Self::MySql { .. } => "signed",
@@ -11,17 +11,17 @@ impl Conn<'_> {
         }
     }
 
-    /// Tells whether the database says which rows of an insert are new.
+    /// Returns whether an insert reports which of its rows are new.
     pub(crate) fn names_new_rows(&self) -> bool {
         !matches!(self, Self::MySql { .. })
     }
 
-    /// Tells whether the database jumps from one value of an index to the next where only those are asked for.
+    /// Returns whether the database uses a loose index scan to list the distinct values of an index.
     pub(crate) fn skips_by_itself(&self) -> bool {
         matches!(self, Self::MySql { .. })
     }
 
-    /// Tells whether a statement costs no round trip, and holds everybody else up instead.
+    /// Returns whether statements run in this process. They then need no round trip, but block all other writes.
     pub(crate) fn is_local(&self) -> bool {
         matches!(self, Self::Sqlite { .. })
     }

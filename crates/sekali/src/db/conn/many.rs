@@ -1,4 +1,4 @@
-//! Statements about many rows, which take one round trip together where a statement is one.
+//! Runs bulk statements. On a networked database, all rows share one round trip.
 
 use std::collections::HashMap;
 
@@ -7,10 +7,10 @@ use crate::db::rows::{BulkWrite, Insert, Native, Rows, Select};
 use crate::model::error::DbError;
 
 impl Conn<'_> {
-    /// Inserts rows unless they are known, and returns for each the number it was given.
+    /// Inserts the rows that do not exist yet. Returns the id of each new row, and `None` for each existing one.
     ///
-    /// The first `key` columns are what the rows are told apart by. Where the database does not name those that are new, the
-    /// last column has to hold a mark of this insert.
+    /// The first `key` columns identify a row. MySQL does not report which rows are new, so there the last column must
+    /// hold a marker that is unique to this insert.
     pub(crate) async fn insert_new(
         &mut self,
         insert: &Insert,
@@ -23,19 +23,19 @@ impl Conn<'_> {
         match self {
             Self::Sqlite { db, .. } => {
                 let mut statement = db.prepare_cached(&insert.texts().sqlite)?;
-                let mut numbers = Vec::with_capacity(rows.len());
+                let mut inserted_ids = Vec::with_capacity(rows.len());
                 for row in rows.iter() {
                     let changed = statement.execute(rusqlite::params_from_iter(row))?;
-                    numbers.push((changed == 1).then(|| db.last_insert_rowid()));
+                    inserted_ids.push((changed == 1).then(|| db.last_insert_rowid()));
                 }
-                Ok(numbers)
+                Ok(inserted_ids)
             }
             Self::Postgres { db, .. } => postgres::insert_new(db, insert, key, rows).await,
             Self::MySql { db, .. } => mysql::insert_new(db, insert, key, rows).await,
         }
     }
 
-    /// Makes changes, then inserts one row and returns its number.
+    /// Runs `changes`, then inserts one row and returns its id.
     pub(crate) async fn insert_after(
         &mut self,
         changes: &[BulkWrite<'_>],
@@ -51,38 +51,41 @@ impl Conn<'_> {
                 .map(mysql::literal_change)
                 .collect();
             let ended = mysql::run_several(db, statements).await?;
-            return Ok(ended.last().and_then(|ended| ended.number.try_into().ok()));
+            return Ok(ended
+                .last()
+                .and_then(|ended| ended.first_id.try_into().ok()));
         }
         self.change_all(changes).await?;
         Ok(self.insert_new(insert, 1, &row).await?.pop().flatten())
     }
 
-    /// Makes a change, and returns how many rows it changed, inserted, or met where that is allowed.
+    /// Runs one bulk write and returns the number of affected rows. MySQL also counts unchanged rows that matched.
     pub(crate) async fn change(&mut self, change: BulkWrite<'_>) -> Result<u64, DbError> {
         Ok(self.change_all(&[change]).await?.into_iter().sum())
     }
 
-    /// Makes changes that have nothing to do with each other, and returns how many rows each of them changed.
+    /// Runs independent bulk writes and returns how many rows each one changed.
     ///
-    /// Where a statement is a round trip, they take one together.
+    /// On a networked database they share one round trip.
     pub(crate) async fn change_all(
         &mut self,
         changes: &[BulkWrite<'_>],
     ) -> Result<Vec<u64>, DbError> {
-        let is_any = |change: &&BulkWrite<'_>| !change.rows.is_empty();
-        let wanted: Vec<&BulkWrite<'_>> = changes.iter().filter(is_any).collect();
+        let has_rows = |change: &&BulkWrite<'_>| !change.rows.is_empty();
+        let non_empty: Vec<&BulkWrite<'_>> = changes.iter().filter(has_rows).collect();
         let changed = match self {
-            _ if wanted.is_empty() => Vec::new(),
+            _ if non_empty.is_empty() => Vec::new(),
             Self::Sqlite { db, .. } => {
-                let one =
-                    |change: &&BulkWrite<'_>| for_each(db, &change.texts().sqlite, &change.rows);
-                wanted
+                let one = |change: &&BulkWrite<'_>| {
+                    execute_per_row(db, &change.texts().sqlite, &change.rows)
+                };
+                non_empty
                     .iter()
                     .map(one)
                     .collect::<Result<Vec<u64>, DbError>>()?
             }
-            Self::Postgres { db, .. } => postgres::change_all(db, &wanted).await?,
-            Self::MySql { db, .. } => mysql::change_all(db, &wanted).await?,
+            Self::Postgres { db, .. } => postgres::change_all(db, &non_empty).await?,
+            Self::MySql { db, .. } => mysql::change_all(db, &non_empty).await?,
         };
         let mut changed = changed.into_iter();
         let count = |change: &BulkWrite<'_>| {
@@ -95,7 +98,7 @@ impl Conn<'_> {
         Ok(changes.iter().map(count).collect())
     }
 
-    /// Runs a statement of PostgreSQL's own; nobody asks another database for one.
+    /// Runs a PostgreSQL-only statement. Callers must not use it on other databases.
     pub(crate) async fn run_native<T: Send>(
         &mut self,
         native: &Native,
@@ -112,7 +115,7 @@ impl Conn<'_> {
         }
     }
 
-    /// Finds what matches each of the rows; `map` is also given the row's place.
+    /// Selects the matches of each input row. `map` also receives the index of the input row.
     pub(crate) async fn select_all<T: Send>(
         &mut self,
         select: &Select,
@@ -120,43 +123,44 @@ impl Conn<'_> {
         mut map: impl FnMut(usize, &Row<'_>) -> Result<T, DbError> + Send,
     ) -> Result<Vec<T>, DbError> {
         let texts = select.texts();
-        let place = |number: i64| usize::try_from(number - 1).unwrap_or_default();
+        let input_index = |number: i64| usize::try_from(number - 1).unwrap_or_default();
         match self {
             _ if rows.is_empty() => Ok(Vec::new()),
             Self::Sqlite { db, .. } => {
                 let mut statement = db.prepare_cached(&texts.sqlite)?;
                 let mut found = Vec::with_capacity(rows.len());
                 for (index, row) in rows.iter().enumerate() {
-                    let mut answer = statement.query(rusqlite::params_from_iter(row))?;
-                    while let Some(row) = answer.next()? {
+                    let mut results = statement.query(rusqlite::params_from_iter(row))?;
+                    while let Some(row) = results.next()? {
                         found.push(map(index, &Row::Sqlite(row))?);
                     }
                 }
                 Ok(found)
             }
             Self::Postgres { db, .. } => {
-                let answer = postgres::fetch_all(db, &texts.postgres, select.kinds(), rows).await?;
-                answer
+                let results =
+                    postgres::fetch_all(db, &texts.postgres, select.kinds(), rows).await?;
+                results
                     .iter()
                     .map(|row| {
                         let number = Row::Postgres(row, 0).int(0)?;
-                        map(place(number), &Row::Postgres(row, 1))
+                        map(input_index(number), &Row::Postgres(row, 1))
                     })
                     .collect()
             }
             Self::MySql { db, .. } => {
-                let answer = if select.is_by_row_on_mysql() {
+                let results = if select.is_by_row_on_mysql() {
                     mysql::fetch_each(db, &texts.mysql, rows).await?
                 } else if rows.len() == 1 {
-                    mysql::fetch_each(db, &select.of_one_row(), rows).await?
+                    mysql::fetch_each(db, &select.single_row_mysql_sql(), rows).await?
                 } else {
                     mysql::fetch_all(db, &texts.mysql, rows).await?
                 };
-                answer
+                results
                     .iter()
                     .map(|row| {
                         let number = Row::MySql(row, 0).int(0)?;
-                        map(place(number), &Row::MySql(row, 1))
+                        map(input_index(number), &Row::MySql(row, 1))
                     })
                     .collect()
             }
@@ -164,16 +168,16 @@ impl Conn<'_> {
     }
 }
 
-/// Tells which of the rows are new, by what the database says of those: their number and then their key.
-pub(super) fn numbers<'r>(
+/// Returns the id of each input row that was inserted. Each row in `new` has the id, followed by the key columns.
+pub(super) fn inserted_ids<'r>(
     new: impl ExactSizeIterator<Item = Row<'r>>,
     key: usize,
     rows: &Rows<'_>,
 ) -> Result<Vec<Option<i64>>, DbError> {
-    let mut known: HashMap<Vec<String>, i64> = HashMap::with_capacity(new.len());
+    let mut ids_by_key: HashMap<Vec<String>, i64> = HashMap::with_capacity(new.len());
     for row in new {
         let key: Result<Vec<String>, DbError> = (1..=key).map(|index| row.text(index)).collect();
-        known.insert(key?, row.int(0)?);
+        ids_by_key.insert(key?, row.int(0)?);
     }
     let number = |row: &[Value<'_>]| {
         let text = |value: &Value<'_>| match *value {
@@ -181,13 +185,17 @@ pub(super) fn numbers<'r>(
             _ => None,
         };
         let key: Option<Vec<String>> = row.iter().take(key).map(text).collect();
-        known.get(&key?).copied()
+        ids_by_key.get(&key?).copied()
     };
     Ok(rows.iter().map(number).collect())
 }
 
-/// Runs a statement for one row after the other, and returns how many rows it changed.
-fn for_each(db: &mut rusqlite::Connection, sql: &str, rows: &Rows<'_>) -> Result<u64, DbError> {
+/// Runs a statement once per row and returns the total number of changed rows.
+fn execute_per_row(
+    db: &mut rusqlite::Connection,
+    sql: &str,
+    rows: &Rows<'_>,
+) -> Result<u64, DbError> {
     let mut statement = db.prepare_cached(sql)?;
     let mut changed = 0;
     for row in rows.iter() {

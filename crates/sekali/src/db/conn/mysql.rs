@@ -1,6 +1,7 @@
-//! MySQL's and MariaDB's part: new rows as literals, rows to be found or changed as one JSON document.
+//! Runs statements on MySQL and MariaDB. Inserts send their rows as literals, other bulk statements as one JSON
+//! document.
 //!
-//! Nothing is used that only one of the two has.
+//! Only features that both servers have are used.
 
 use std::pin::pin;
 
@@ -11,16 +12,16 @@ use sqlx::mysql::{MySqlArguments, MySqlDatabaseError, MySqlRow};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Either, Executor as _, MySql, MySqlConnection, SqlSafeStr as _};
 
-use super::many::numbers;
+use super::many::inserted_ids;
 use super::{Row, Value};
-use crate::db::rows::{BulkWrite, Insert, Kind, Rows, filled};
+use crate::db::rows::{BulkWrite, Insert, Kind, Rows, fill_placeholders};
 use crate::model::error::DbError;
 
 mod literal;
 
 pub(in crate::db) use literal::{push as push_literal, rendered, rows as literal_rows};
 
-/// Asks for the time.
+/// Selects the server's time in milliseconds UTC.
 pub(super) const NOW: &str = "select cast(unix_timestamp(now(3)) * 1000 as signed)";
 
 type MySqlQuery<'q> = Query<'q, MySql, MySqlArguments>;
@@ -41,7 +42,7 @@ fn bound_all<'q>(sql: &str, rows: &Rows<'_>) -> MySqlQuery<'q> {
     sqlx::query(AssertSqlSafe(sql.to_owned())).bind(json(rows))
 }
 
-/// Writes rows as a JSON array of arrays; bytes as base64, and integers as text, which keeps all of their digits.
+/// Encodes rows as a JSON array of arrays. Bytes become base64. Integers become strings, so that no digit is lost.
 fn json(rows: &Rows<'_>) -> String {
     let mut out = String::with_capacity(rows.len() * 256);
     out.push('[');
@@ -63,7 +64,7 @@ fn push_value(out: &mut String, value: &Value<'_>) {
     match *value {
         Value::Null(_) => out.push_str("null"),
         Value::Int(value) => out.push_str(&format!("\"{value}\"")),
-        // A text always has a JSON form.
+        // Serializing a string cannot fail.
         Value::Text(value) => out.push_str(&serde_json::to_string(value).unwrap_or_default()),
         Value::Bytes(value) => {
             out.push('"');
@@ -107,7 +108,7 @@ pub(super) async fn fetch_all(
     Ok(bound_all(sql, rows).fetch_all(db).await?)
 }
 
-/// Makes changes in one round trip, and returns how many rows each of them changed.
+/// Runs bulk writes in one round trip and returns how many rows each one changed.
 pub(super) async fn change_all(
     db: &mut MySqlConnection,
     changes: &[&BulkWrite<'_>],
@@ -115,7 +116,7 @@ pub(super) async fn change_all(
     if let [change] = changes
         && !change.is_literal()
     {
-        // One that is prepared need not be read anew.
+        // A prepared statement does not have to be parsed again.
         let changed = execute_all(db, &change.texts().mysql, &change.rows);
         return Ok(vec![changed.await?]);
     }
@@ -130,36 +131,36 @@ pub(super) async fn change_all(
     Ok(ended.into_iter().map(|ended| ended.changed).collect())
 }
 
-/// Writes a change with its values in the text, so that several fit into one packet.
+/// Renders a bulk write with literal values, so that several can share one packet.
 pub(super) fn literal_change(change: &BulkWrite<'_>) -> String {
     let sql = &change.texts().mysql;
     if change.is_literal() {
         return sql.replacen('?', &literal::rows(change.rows.iter()), 1);
     }
     change
-        .of_like_rows(|value| literal::rendered("?", [value]))
+        .simple_mysql_sql(|value| literal::rendered("?", [value]))
         .unwrap_or_else(|| literal::rendered(sql, [&Value::Text(&json(&change.rows))]))
 }
 
-/// Runs a query once for each row, in one round trip; what it finds begins with the row's place.
+/// Runs a query once per input row, in one round trip. Each result starts with its input row's number, from 1.
 pub(super) async fn fetch_each(
     db: &mut MySqlConnection,
     sql: &str,
     rows: &Rows<'_>,
 ) -> Result<Vec<MySqlRow>, DbError> {
     let each = rows.iter().enumerate().map(|(index, row)| {
-        let literal = |place: usize| literal::rendered("?", &row[place..=place]);
+        let literal = |column: usize| literal::rendered("?", &row[column..=column]);
         format!(
             "select straight_join {} as n, {}",
             index + 1,
-            filled(sql, literal)
+            fill_placeholders(sql, literal)
         )
     });
     let text = each.collect::<Vec<_>>().join(";");
     Ok(sqlx::raw_sql(AssertSqlSafe(text)).fetch_all(db).await?)
 }
 
-/// Inserts rows, the last of whose columns is a mark, and finds those that are new by it, in one round trip.
+/// Inserts rows and finds the new ones by the marker in their last column, in one round trip.
 pub(super) async fn insert_new(
     db: &mut MySqlConnection,
     insert: &Insert,
@@ -171,7 +172,8 @@ pub(super) async fn insert_new(
         .mysql
         .replacen('?', &literal::rows(rows.iter()), 1);
     if rows.len() == 1 {
-        // The server's answer has the number of a new row, and 0 for a known one. If a trigger changed that one, it counts twice.
+        // The server returns the id of a new row, and 0 for an existing one. An existing row that a trigger changed
+        // counts as two affected rows.
         let done = sqlx::raw_sql(AssertSqlSafe(inserting)).execute(db).await?;
         return Ok(vec![
             i64::try_from(done.last_insert_id())
@@ -183,31 +185,32 @@ pub(super) async fn insert_new(
     let len = i64::try_from(rows.len()).unwrap_or(i64::MAX);
     let new_rows = [mark.unwrap_or(Value::Null(Kind::Key)), len.into()];
     let text = format!(
-        "{NONE_INSERTED}; {inserting}; {}",
+        "{RESET_LAST_INSERT_ID}; {inserting}; {}",
         literal::rendered(&insert.new_rows(), &new_rows)
     );
     let new = sqlx::raw_sql(AssertSqlSafe(text)).fetch_all(db).await?;
-    numbers(new.iter().map(|row| Row::MySql(row, 0)), key, rows)
+    inserted_ids(new.iter().map(|row| Row::MySql(row, 0)), key, rows)
 }
 
-/// An insert that makes no row leaves the number of an earlier one, from which on all rows would be looked at.
-const NONE_INSERTED: &str = "do last_insert_id(9223372036854775807)";
+/// Resets `last_insert_id`. An insert without new rows keeps the earlier id, and the search for new rows would then
+/// scan from there.
+const RESET_LAST_INSERT_ID: &str = "do last_insert_id(9223372036854775807)";
 
-/// What became of one of several statements.
+/// The result of one statement in a multi-statement query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::db) struct StatementResult {
-    /// How many rows it changed, or met.
+    /// The number of changed or matched rows.
     pub(in crate::db) changed: u64,
-    /// How many rows it gave.
+    /// The number of returned rows.
     pub(in crate::db) found: usize,
-    /// The number of the first row that it inserted.
-    pub(super) number: u64,
+    /// The id of the first inserted row.
+    pub(super) first_id: u64,
 }
 
-/// How much text goes at once, so that no packet is too large.
-pub(in crate::db) const PACKET: usize = 1024 * 1024;
+/// Statements are joined up to this many bytes, to stay below the server's packet limit.
+pub(in crate::db) const PACKET_BYTES: usize = 1024 * 1024;
 
-/// Runs several statements without waiting for the answer of each before the next.
+/// Runs several statements with as few round trips as [`PACKET_BYTES`] allows.
 pub(in crate::db) async fn run_several(
     db: &mut MySqlConnection,
     statements: Vec<String>,
@@ -215,7 +218,7 @@ pub(in crate::db) async fn run_several(
     let mut statements = statements.into_iter().peekable();
     let mut all = Vec::with_capacity(statements.size_hint().0);
     while let Some(mut text) = statements.next() {
-        while let Some(next) = statements.next_if(|next| text.len() + next.len() < PACKET) {
+        while let Some(next) = statements.next_if(|next| text.len() + next.len() < PACKET_BYTES) {
             text.push(';');
             text.push_str(&next);
         }
@@ -226,7 +229,7 @@ pub(in crate::db) async fn run_several(
                 Either::Right(_) => found += 1,
                 Either::Left(end) => all.push(StatementResult {
                     changed: end.rows_affected(),
-                    number: end.last_insert_id(),
+                    first_id: end.last_insert_id(),
                     found: std::mem::take(&mut found),
                 }),
             }
@@ -235,15 +238,15 @@ pub(in crate::db) async fn run_several(
     Ok(all)
 }
 
-/// Tells whether the mark at the beginning of the transaction is gone.
+/// Returns whether the error reports a missing savepoint.
 pub(in crate::db) fn lacks_savepoint(error: &DbError) -> bool {
-    /// What the server calls that.
-    const GONE: u16 = 1305;
-    let DbError::Network(sqlx::Error::Database(said)) = error else {
+    const SAVEPOINT_DOES_NOT_EXIST: u16 = 1305;
+    let DbError::Network(sqlx::Error::Database(error)) = error else {
         return false;
     };
-    let said = said.try_downcast_ref::<MySqlDatabaseError>();
-    said.is_some_and(|said| said.number() == GONE)
+    error
+        .try_downcast_ref::<MySqlDatabaseError>()
+        .is_some_and(|error| error.number() == SAVEPOINT_DOES_NOT_EXIST)
 }
 
 pub(in crate::db) async fn script(db: &mut MySqlConnection, sql: &str) -> Result<(), DbError> {
@@ -281,21 +284,21 @@ mod tests {
         );
     }
 
-    /// Writes two rows and undoes a third.
-    struct Parts {
-        /// Whether the server takes the transaction away before that, and says nothing.
-        is_given_up: bool,
+    /// Inserts three rows and rolls back the second.
+    struct WriteInSavepoints {
+        /// Whether to simulate a silent rollback by the server after the first row.
+        is_rolled_back: bool,
     }
 
-    impl Transaction for Parts {
+    impl Transaction for WriteInSavepoints {
         type Output = ();
-        const STEP: &'static str = "write in parts";
+        const STEP: &'static str = "write in savepoints";
 
         async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
             let insert = |name| format!("insert into parts values ('{name}')");
             conn.savepoint(true).await.step(Self::STEP)?;
             conn.script(&insert("one")).await.step(Self::STEP)?;
-            if self.is_given_up {
+            if self.is_rolled_back {
                 conn.script("rollback").await.step(Self::STEP)?;
             }
             conn.savepoint(false).await.step(Self::STEP)?;
@@ -307,7 +310,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_part_that_is_undone_hides_no_transaction_that_was_given_up() {
+    async fn a_savepoint_rollback_does_not_hide_a_lost_transaction() {
         let url = sekali_testkit::mysql::server(sekali_testkit::mysql::Flavor::MariaDb).database();
         let store = Store::open(StoreOptions {
             allow_unsafe_durability: true,
@@ -317,11 +320,11 @@ mod tests {
         .unwrap();
         let sql = "create table parts (name varchar(9) primary key)".into();
         store.write(Setup { sql }).await.unwrap();
-        let parts = |is_given_up| Parts { is_given_up };
-        assert!(store.write(parts(true)).await.is_err());
-        store.write(parts(false)).await.unwrap();
-        let names = "select group_concat(name order by name) from parts";
-        let names = sekali_testkit::mysql::query(&url, names);
+        let writes = |is_rolled_back| WriteInSavepoints { is_rolled_back };
+        assert!(store.write(writes(true)).await.is_err());
+        store.write(writes(false)).await.unwrap();
+        let sql = "select group_concat(name order by name) from parts";
+        let names = sekali_testkit::mysql::query(&url, sql);
         assert_eq!(names.trim(), "one,other");
     }
 }

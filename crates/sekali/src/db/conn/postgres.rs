@@ -1,4 +1,4 @@
-//! PostgreSQL's part: placeholders, arrays for many rows, and the types of the user's columns.
+//! Runs statements on PostgreSQL: numbers the placeholders, binds rows as arrays and caches the user's column types.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,25 +7,26 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Postgres, SqlSafeStr as _};
 
-use super::many::numbers;
+use super::many::inserted_ids;
 use super::{Row, Value};
 use crate::db::quoted;
-use crate::db::rows::{Binding, BulkWrite, Insert, Kind, PostgresText, Rows, as_one};
+use crate::db::rows::{Binding, BulkWrite, Insert, Kind, PostgresText, Rows, combine_writes};
 use crate::model::error::DbError;
 
-/// Asks for the time.
+/// Selects the server's time in milliseconds UTC.
 pub(super) const NOW: &str = "select (extract(epoch from clock_timestamp()) * 1000)::bigint";
 
-/// Asks for the oldest transaction that writes. Whoever only reads has no number, however old the state is that he looks at.
-pub(super) const OLDEST: &str = "select pg_snapshot_xmin(pg_current_snapshot())::text::bigint";
+/// Selects the id of the oldest open write transaction. Readers have no id, however old their snapshot is.
+pub(super) const OLDEST_TRANSACTION_ID: &str =
+    "select pg_snapshot_xmin(pg_current_snapshot())::text::bigint";
 
-/// Asks for the next number. Only one that is used up is above all that are at work: the end of a snapshot is the number
-/// behind the last that is over, and may be at work itself.
-pub(super) const NEXT: &str = "select pg_current_xact_id()::text::bigint";
+/// Allocates a transaction id. Only a new id is higher than those of all running transactions. A snapshot's `xmax` is
+/// just one past the last completed transaction, and may belong to a running one.
+pub(super) const NEXT_TRANSACTION_ID: &str = "select pg_current_xact_id()::text::bigint";
 
 type PostgresQuery<'q> = Query<'q, Postgres, PgArguments>;
 
-/// Numbers the placeholders; a `?` inside of a text stays.
+/// Replaces `?` with `$1`, `$2`, … outside of string literals.
 fn numbered(sql: &str) -> String {
     let mut out = String::with_capacity(sql.len() + 16);
     let (mut number, mut is_quoted) = (0, false);
@@ -151,7 +152,7 @@ pub(super) async fn fetch_all(
     Ok(bound_all(sql, kinds, rows).fetch_all(db).await?)
 }
 
-/// Makes changes in one statement, and returns how many rows each of them changed.
+/// Runs bulk writes as one statement and returns how many rows each one changed.
 pub(super) async fn change_all(
     db: &mut PgConnection,
     changes: &[&BulkWrite<'_>],
@@ -168,7 +169,7 @@ pub(super) async fn change_all(
             .max()
             .unwrap_or(0),
     );
-    let query = sqlx::query(AssertSqlSafe(as_one(changes, binding)));
+    let query = sqlx::query(AssertSqlSafe(combine_writes(changes, binding)));
     let query = changes.iter().fold(query, |query, change| {
         with_rows(query, change.kinds().into_iter(), &change.rows, binding)
     });
@@ -179,7 +180,7 @@ pub(super) async fn change_all(
         .collect()
 }
 
-/// Inserts rows; what is told of a new one is its number and then its key.
+/// Inserts rows. The statement must return the id and then the key of each new row.
 pub(super) async fn insert_new(
     db: &mut PgConnection,
     insert: &Insert,
@@ -188,7 +189,7 @@ pub(super) async fn insert_new(
 ) -> Result<Vec<Option<i64>>, DbError> {
     let sql = &insert.texts().postgres;
     let answer = fetch_all(db, sql, insert.kinds(), rows).await?;
-    numbers(answer.iter().map(|row| Row::Postgres(row, 0)), key, rows)
+    inserted_ids(answer.iter().map(|row| Row::Postgres(row, 0)), key, rows)
 }
 
 pub(super) async fn script(db: &mut PgConnection, sql: &str) -> Result<(), DbError> {
@@ -204,10 +205,10 @@ pub(super) async fn check(db: &mut PgConnection, sql: &str) -> Result<(), DbErro
     Ok(())
 }
 
-/// The types of the columns of the user's tables, by table: a value is written as text and cast to its column's type.
+/// A cache of the column types of the user's tables. Values are bound as text and cast to these types.
 #[derive(Debug, Default)]
 pub struct ColumnTypes {
-    known: Mutex<HashMap<String, Arc<HashMap<String, String>>>>,
+    cached: Mutex<HashMap<String, Arc<HashMap<String, String>>>>,
 }
 
 const COLUMNS: &str = "select a.attname::text, format('%I.%I', n.nspname, t.typname) from pg_attribute a \
@@ -215,14 +216,14 @@ const COLUMNS: &str = "select a.attname::text, format('%I.%I', n.nspname, t.typn
     where a.attrelid = to_regclass(?) and a.attnum > 0 and not a.attisdropped";
 
 impl ColumnTypes {
-    /// Finds the types of a table's columns; empty where there is no such table.
+    /// Returns the types of a table's columns, or an empty map if the table does not exist.
     pub(crate) async fn of(
         &self,
         db: &mut PgConnection,
         table: &str,
     ) -> Result<Arc<HashMap<String, String>>, DbError> {
-        if let Some(known) = self.lock().get(table) {
-            return Ok(known.clone());
+        if let Some(cached) = self.lock().get(table) {
+            return Ok(cached.clone());
         }
         let rows = fetch(db, COLUMNS, &[Value::Text(&quoted(table, '"'))]).await?;
         let pair = |row| {
@@ -237,13 +238,13 @@ impl ColumnTypes {
         Ok(columns)
     }
 
-    /// Forgets everything, since a table may have been changed.
+    /// Clears the cache, because a table may have been altered.
     pub(crate) fn forget(&self) {
         self.lock().clear();
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, Arc<HashMap<String, String>>>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -252,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn placeholders_are_numbered_outside_of_texts() {
+    fn placeholders_are_numbered_outside_of_string_literals() {
         assert_eq!(
             numbered("a = ? and b = '?''?' and c = ?"),
             "a = $1 and b = '?''?' and c = $2"

@@ -1,4 +1,4 @@
-//! One row of an answer, read in the few types that the tables have.
+//! Reads result rows as integers, text or bytes.
 
 use rusqlite::types::ValueRef;
 use sqlx::mysql::MySqlRow;
@@ -7,7 +7,7 @@ use sqlx::{Row as _, TypeInfo as _, ValueRef as _};
 
 use crate::model::error::DbError;
 
-/// One row of an answer; the number is where its first column stands.
+/// One row of a query result. The `usize` is the number of leading columns to skip.
 pub enum Row<'r> {
     /// A row of SQLite.
     Sqlite(&'r rusqlite::Row<'r>),
@@ -27,14 +27,14 @@ impl Row<'_> {
         }
     }
 
-    /// Tells whether there is no column.
+    /// Returns whether the row has no columns.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Returns an integer; a truth value counts as 0 or 1.
+    /// Returns an integer. A boolean becomes 0 or 1.
     pub fn int(&self, index: usize) -> Result<i64, DbError> {
-        self.opt_int(index)?.ok_or_else(|| null(index))
+        self.opt_int(index)?.ok_or_else(|| unexpected_null(index))
     }
 
     /// Returns an integer or null.
@@ -56,7 +56,7 @@ impl Row<'_> {
 
     /// Returns text.
     pub fn text(&self, index: usize) -> Result<String, DbError> {
-        self.opt_text(index)?.ok_or_else(|| null(index))
+        self.opt_text(index)?.ok_or_else(|| unexpected_null(index))
     }
 
     /// Returns text or null.
@@ -64,7 +64,7 @@ impl Row<'_> {
         Ok(match self {
             Self::Sqlite(row) => row.get(index)?,
             Self::Postgres(row, start) => row.try_get(index + start)?,
-            // Keys are binary there, so that no collation takes two of them for one.
+            // Keys are binary on MySQL, so that no collation treats two different keys as equal.
             Self::MySql(row, start) => {
                 let bytes: Option<Vec<u8>> = row.try_get_unchecked(index + start)?;
                 bytes
@@ -75,7 +75,7 @@ impl Row<'_> {
         })
     }
 
-    /// Returns bytes or null; a column that somebody filled with another type counts as null.
+    /// Returns bytes or null. On SQLite, a value of another type counts as null.
     pub fn opt_bytes(&self, index: usize) -> Result<Option<Vec<u8>>, DbError> {
         Ok(match self {
             Self::Sqlite(row) => match row.get_ref(index)? {
@@ -88,7 +88,7 @@ impl Row<'_> {
     }
 }
 
-fn null(index: usize) -> DbError {
+fn unexpected_null(index: usize) -> DbError {
     let unexpected = sqlx::error::UnexpectedNullError;
     DbError::Network(sqlx::Error::ColumnDecode {
         index: index.to_string(),

@@ -1,4 +1,4 @@
-//! What is known about a connection that leads to a server, beside the driver's own.
+//! The state of a server connection that the driver does not track.
 
 use std::time::Instant;
 
@@ -6,34 +6,34 @@ use crate::db::statement_batch::SessionFunctions;
 use crate::model::clock::Clock;
 use crate::model::error::DbError;
 
-/// What is known about a connection that leads to a server.
+/// The clock, statement deadline and session functions of a server connection.
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectionState<'c> {
-    /// The clock where a test moves it; the database's own otherwise.
+    /// A test's manual clock overrides the server's time.
     pub(super) clock: &'c Clock,
-    /// Until when a statement may run, where that is limited.
+    /// The deadline for statements, if one is set.
     pub(super) deadline: Option<Instant>,
     /// The server's time when the transaction began, in milliseconds UTC.
     pub(super) now: Option<i64>,
-    /// The routines that the session keeps.
-    pub(in crate::db) kept: &'c SessionFunctions,
+    /// The statement batches installed in the session.
+    pub(in crate::db) functions: &'c SessionFunctions,
 }
 
 impl<'c> ConnectionState<'c> {
     pub(in crate::db) fn new(
         clock: &'c Clock,
         now: Option<i64>,
-        kept: &'c SessionFunctions,
+        functions: &'c SessionFunctions,
     ) -> Self {
         Self {
             clock,
             deadline: None,
             now,
-            kept,
+            functions,
         }
     }
 
-    /// Waits for an answer until the deadline. A statement that is given up leaves its connection unusable.
+    /// Awaits a statement until the deadline. A timeout leaves the connection unusable.
     pub(in crate::db) async fn within<T>(
         self,
         answer: impl Future<Output = Result<T, DbError>> + Send,

@@ -7,7 +7,7 @@ use crate::db::rows::Kind;
 /// A value to bind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value<'a> {
-    /// No value, where one of this kind could be.
+    /// A null of the given type.
     Null(Kind),
     /// An integer.
     Int(i64),
@@ -18,7 +18,7 @@ pub enum Value<'a> {
 }
 
 impl Value<'_> {
-    /// Writes it as text; bytes have none.
+    /// Converts the value to text. Returns `None` for null and for bytes.
     pub(in crate::db) fn to_text(self) -> Option<String> {
         match self {
             Self::Int(value) => Some(value.to_string()),
@@ -27,7 +27,7 @@ impl Value<'_> {
         }
     }
 
-    /// Tells about how many bytes it takes.
+    /// Returns the approximate size in bytes.
     pub(in crate::db) fn size(&self) -> usize {
         match self {
             Self::Null(_) | Self::Int(_) => 8,

@@ -1,4 +1,4 @@
-//! A value out of an event, on its way into a column or parameter.
+//! A value extracted from an event for a column or parameter.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -19,12 +19,13 @@ pub(crate) enum Cell {
     Int(i64),
     /// Text that is known to be text, such as a JSON string.
     Text(String),
-    /// Text that may stand for something else: any other number digit by digit, a list, an object, a form field or a literal.
+    /// Text whose type is open: the exact digits of a number that is not an `i64`, a list, an object, a form field or a
+    /// literal.
     Raw(String),
 }
 
 impl Cell {
-    /// Returns `None` for a string that no database holds: with half a character or a NUL.
+    /// Returns `None` for a string that cannot be stored, because it has an unpaired surrogate or a NUL.
     pub(crate) fn from_json(json: &Json<'_>) -> Option<Self> {
         Some(match json {
             Json::Null => Self::Null,
@@ -41,7 +42,7 @@ impl Cell {
         })
     }
 
-    /// Returns whether it is a value to bind, which null is too.
+    /// Returns whether it is a value to bind. Null counts as a value.
     pub(crate) fn is_value(&self) -> bool {
         !matches!(self, Self::Keep | Self::Default)
     }
@@ -80,7 +81,7 @@ impl fmt::Display for Cell {
         const MAX_CHARS: usize = 120;
         let text = self.to_text().unwrap_or("null".into());
         match (self, text.chars().count()) {
-            // It is not cut, because half of a private value would not be recognised and hidden.
+            // Do not truncate it: part of a private value would not be recognised and redacted.
             (_, len @ MAX_CHARS..) => write!(f, "a value of {len} characters"),
             (Self::Text(_), _) | (_, 0) => write!(f, "\"{text}\""),
             _ => f.write_str(&text),

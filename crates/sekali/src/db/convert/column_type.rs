@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-/// Whose type it is.
+/// The database product.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Vendor {
     Sqlite,
@@ -10,7 +10,7 @@ pub(crate) enum Vendor {
     MySql,
 }
 
-/// Types that take their values in the same way.
+/// A family of column types with the same conversion rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ColumnType {
     Text {

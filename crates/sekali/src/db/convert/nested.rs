@@ -1,4 +1,4 @@
-//! Values for columns that hold several: JSON, arrays and sets.
+//! Conversions for JSON, array and set columns.
 
 use sekali_verify::Json;
 use serde::de::IgnoredAny;
@@ -33,7 +33,7 @@ pub(super) fn to_set(text: &str) -> Conversion {
             Some(members) => Conversion::Becomes(Cell::Text(members.join(","))),
             None => Conversion::Doubtful,
         },
-        // As text, a number is first looked for among the members. As a number, it is always a mask of bits.
+        // MySQL first looks up numeric text among the members. It always reads a number as a bit mask.
         _ => Conversion::Becomes(Cell::Text(text.to_owned())),
     }
 }

@@ -11,7 +11,7 @@ pub(super) fn to_integer(cell: &Cell, text: &str, range: &RangeInclusive<i128>) 
         Cell::Int(value) if range.contains(&(*value).into()) => return Conversion::Fits,
         _ => {}
     }
-    // PostgreSQL reads more, such as `0x1F`.
+    // PostgreSQL accepts other notations, such as `0x1F`.
     let Some((digits, exponent)) = split_decimal(text.trim()) else {
         return Conversion::Doubtful;
     };

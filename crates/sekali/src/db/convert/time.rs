@@ -11,8 +11,8 @@ const NO_TIME: Conversion = Conversion::Refused("it is not a time");
 const WORDS: [&str; 6] = ["now", "today", "tomorrow", "yesterday", "epoch", "infinity"];
 
 impl Cell {
-    /// Reads it as a time. An integer is a Unix time. Other digits are one only if they are as long as today's, because `2026`
-    /// and `02012026` do not mean a day in 1970.
+    /// Parses the value as a time. An integer is a Unix time. A string of digits is a Unix time only if it is about as
+    /// long as a current one, because `2026` and `02012026` do not mean a day in 1970.
     pub(crate) fn to_time(&self) -> Option<WrittenTime> {
         let text = self.to_text()?;
         let text = text.trim();

@@ -1,4 +1,4 @@
-//! What the two drivers have to answer; everything else about them is the same.
+//! The operations that differ between PostgreSQL and MySQL.
 
 use std::time::Duration;
 
@@ -14,27 +14,27 @@ use crate::model::error::{DbError, Result};
 /// The options with which a driver connects.
 pub(in crate::db) type Options<DB> = <<DB as sqlx::Database>::Connection as Connection>::Options;
 
-/// What a connection is told before it is used.
+/// The settings that are applied to each new connection.
 #[derive(Clone, Debug)]
 pub(in crate::db) struct Session {
     /// How long a statement waits for a lock.
     pub(in crate::db) lock_wait: Duration,
-    /// How long a transaction may idle before the database ends it: a node that was stopped in one keeps its locks.
+    /// How long a transaction may idle before the database ends it. A frozen node keeps its locks until then.
     pub(in crate::db) idle: Duration,
-    /// Whether it is one of admission's.
-    pub(in crate::db) is_first: bool,
+    /// Whether the connection belongs to admission's pool.
+    pub(in crate::db) is_admission: bool,
     /// Whether a transaction pooler shares the server's session with other clients.
     pub(in crate::db) is_pooled: bool,
-    /// What is demanded of the server.
+    /// The durability that the server must provide.
     pub(in crate::db) durability: Durability,
 }
 
-/// A database of the network.
+/// A networked database.
 pub(in crate::db) trait Driver: sqlx::Database {
-    /// What the connections of a store share.
-    type Parts: Default + Send + Sync + 'static;
+    /// The state that all connections of a store share.
+    type Shared: Default + Send + Sync + 'static;
 
-    /// Reads the URL.
+    /// Parses a database URL.
     fn read_url(url: &str) -> sqlx::Result<Options<Self>>;
 
     /// Returns the options for a second try, if the database's own client would make one after this error.
@@ -56,14 +56,14 @@ pub(in crate::db) trait Driver: sqlx::Database {
         session: &Session,
     ) -> impl Future<Output = sqlx::Result<ServerSettings>> + Send;
 
-    /// Asks what the server calls the session.
+    /// Returns the server's id for the session.
     fn backend(db: &mut Self::Connection) -> impl Future<Output = sqlx::Result<i64>> + Send;
 
-    /// Has a session keep a routine, where the database has them.
-    fn keep(
+    /// Installs a statement batch as a session function, if the database supports that.
+    fn install_batch(
         _db: &mut Self::Connection,
-        _routine: &StatementBatch,
-        _kept: &mut SessionFunctions,
+        _statement_batch: &StatementBatch,
+        _functions: &mut SessionFunctions,
     ) -> impl Future<Output = sqlx::Result<()>> + Send {
         std::future::ready(Ok(()))
     }
@@ -72,17 +72,17 @@ pub(in crate::db) trait Driver: sqlx::Database {
     fn begin(
         db: &mut Self::Connection,
         session: &Session,
-        frame: CommitMode,
+        mode: CommitMode,
         statement_timeout: Duration,
     ) -> impl Future<Output = sqlx::Result<Option<i64>>> + Send;
 
-    /// Commits the transaction that was begun, and none that took its place.
+    /// Commits the transaction that [`Self::begin`] started. Fails if the server has replaced it with another.
     fn commit(
         db: &mut Self::Connection,
         session: &Session,
     ) -> impl Future<Output = std::result::Result<(), DbError>> + Send;
 
-    /// Rolls back what is open.
+    /// Rolls back the open transaction.
     fn roll_back(
         db: &mut Self::Connection,
         session: &Session,
@@ -94,11 +94,11 @@ pub(in crate::db) trait Driver: sqlx::Database {
         backend: i64,
     ) -> impl Future<Output = sqlx::Result<()>> + Send;
 
-    /// Makes a connection of the store out of the driver's.
+    /// Wraps the driver's connection in a [`Conn`].
     fn conn<'c>(
         db: &'c mut Self::Connection,
         wire: ConnectionState<'c>,
-        parts: &'c Self::Parts,
+        shared: &'c Self::Shared,
     ) -> Conn<'c>;
 
     /// Reads the version of the schema, if there is one. Leaves nothing in the session.
@@ -109,11 +109,11 @@ pub(in crate::db) trait Driver: sqlx::Database {
     /// Brings the schema up to date.
     fn migrate(db: &mut Self::Connection) -> impl Future<Output = Result<()>> + Send;
 
-    /// Tells whether a server that said this at connecting may take connections later.
+    /// Returns whether a connection error with this SQLSTATE or MySQL error number may be temporary.
     fn may_be_starting(code: &str, number: Option<u16>) -> bool;
 }
 
-/// Rounds up to whole seconds, of which there is one at least.
+/// Rounds up to whole seconds, with a minimum of one.
 pub(in crate::db) fn whole_seconds(span: Duration) -> u64 {
     span.as_millis()
         .div_ceil(1000)

@@ -1,13 +1,13 @@
-//! Judging a server's settings: does it keep what it committed if its machine crashes?
+//! Checks that a server's settings keep commits safe if its machine crashes.
 //!
-//! Every new connection is judged, because an address may lead to another server after a fail-over.
+//! Every new connection is checked, because an address may lead to another server after a fail-over.
 
 use std::collections::HashMap;
 
 use crate::db::{Safeguard, StoreSettings};
 use crate::model::warning::{Warning, WarningCode};
 
-/// Reads the settings that are judged here, as rows of name and value.
+/// Reads PostgreSQL's durability settings, as rows of name and value.
 pub(super) const POSTGRES: &str = "select name, coalesce(current_setting(name, true), '') \
     from unnest(array['fsync', 'full_page_writes', 'neon.tenant_id', 'neon.timeline_id']) name";
 
@@ -51,7 +51,7 @@ impl ServerSettings {
     }
 }
 
-/// What the configuration demands of a server.
+/// The durability that the configuration requires of a server.
 #[derive(Clone, Debug)]
 pub(in crate::db) struct Durability {
     /// Whether commits have to survive a crash at all.

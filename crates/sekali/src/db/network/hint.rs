@@ -1,4 +1,5 @@
-//! Hints between the processes on one PostgreSQL: NOTIFY by whoever admitted events, LISTEN by whoever works.
+//! Notifications between nodes on PostgreSQL. A node sends NOTIFY after it admits events, and nodes with workers
+//! LISTEN.
 
 use std::time::Duration;
 
@@ -10,13 +11,13 @@ use crate::db::Conn;
 use crate::model::error::{DbError, Result, StepContext as _, chain};
 
 const CHANNEL: &str = "sekali_events";
-/// How long it rests after the connection was lost.
+/// The delay before reconnecting after the connection is lost.
 const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 
-/// What the listening connection reports.
+/// An event on the listening connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ListenerEvent<'h> {
-    /// Hints arrive from now on. Earlier ones are lost.
+    /// Notifications arrive from now on. Earlier ones are lost.
     Connected,
     Hint {
         sender: &'h str,
@@ -37,35 +38,39 @@ impl Conn<'_> {
 }
 
 impl PostgresStore {
-    /// Tells the other processes that there are events to work on.
+    /// Notifies the other nodes that events are due.
     pub(in crate::db) async fn notify_nodes(&self, sender: &str) -> Result<()> {
-        let told = sqlx::query("select pg_notify($1, $2)")
+        let query = sqlx::query("select pg_notify($1, $2)")
             .bind(CHANNEL)
             .bind(sender);
-        let given = async {
-            let mut held = self.later.acquire().await?;
-            told.execute(held.connection()).await?;
-            held.release();
+        let notify = async {
+            let mut pooled = self.normal.acquire().await?;
+            query.execute(pooled.connection()).await?;
+            pooled.release();
             Ok::<(), DbError>(())
         };
-        given.await.step("give a hint")
+        notify.await.step("notify the other nodes")
     }
 
-    /// Calls back for each hint; without an end, and over a new connection where one is lost.
-    pub(in crate::db) async fn listen(&self, mut heard: impl FnMut(ListenerEvent<'_>) + Send) {
+    /// Calls `on_event` for each notification, and reconnects if the connection is lost. Never returns.
+    pub(in crate::db) async fn listen(&self, mut on_event: impl FnMut(ListenerEvent<'_>) + Send) {
         loop {
-            if let Err(error) = self.hear(&mut heard).await {
+            if let Err(error) = self.listen_until_disconnected(&mut on_event).await {
                 tracing::debug!(
+                    event = "notifications.listen_failed",
                     error = chain(&error),
-                    "hints are not heard; workers look by themselves"
+                    "cannot listen for database notifications; workers poll until the connection is restored"
                 );
             }
-            heard(ListenerEvent::Disconnected);
+            on_event(ListenerEvent::Disconnected);
             tokio::time::sleep(RECONNECT_AFTER).await;
         }
     }
 
-    async fn hear(&self, heard: &mut (impl FnMut(ListenerEvent<'_>) + Send)) -> sqlx::Result<()> {
+    async fn listen_until_disconnected(
+        &self,
+        on_event: &mut (impl FnMut(ListenerEvent<'_>) + Send),
+    ) -> sqlx::Result<()> {
         let connect = async |options| {
             PgListener::connect_with(
                 &PgPoolOptions::new()
@@ -74,7 +79,7 @@ impl PostgresStore {
             )
             .await
         };
-        let options = self.later.options();
+        let options = self.normal.options();
         let mut listener = match connect(options.clone()).await {
             Ok(listener) => listener,
             Err(error) => {
@@ -82,10 +87,10 @@ impl PostgresStore {
             }
         };
         listener.listen(CHANNEL).await?;
-        heard(ListenerEvent::Connected);
-        while let Some(hint) = listener.try_recv().await? {
-            heard(ListenerEvent::Hint {
-                sender: hint.payload(),
+        on_event(ListenerEvent::Connected);
+        while let Some(notification) = listener.try_recv().await? {
+            on_event(ListenerEvent::Hint {
+                sender: notification.payload(),
             });
         }
         Ok(())

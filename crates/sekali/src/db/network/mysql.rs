@@ -1,9 +1,9 @@
-//! MySQL's and MariaDB's answers.
+//! The [`Driver`] for MySQL and MariaDB.
 //!
-//! The server may roll a transaction back underneath whoever is in it, and not say so: a member of a Galera cluster does where
-//! another member's commit is in the way between two statements of one packet. What follows would then commit by itself, one
-//! statement after the other, with the first half missing. So nothing commits by itself inside a transaction, and a
-//! savepoint from its beginning has to be there at its end.
+//! The server may silently roll back a transaction. A Galera member does so if another member's commit conflicts with
+//! it between two statements of one packet. The remaining statements would then autocommit without the first half. To
+//! prevent this, autocommit is off during a transaction, and the commit requires the savepoint that was set at its
+//! start.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ const COMMIT: &str = concat!(
 const ROLLBACK: &str = "rollback; set autocommit = 1, wait_timeout = default";
 
 impl Driver for MySql {
-    type Parts = ();
+    type Shared = ();
 
     fn read_url(url: &str) -> sqlx::Result<MySqlConnectOptions> {
         let url = match url.strip_prefix("mariadb://") {
@@ -109,7 +109,7 @@ impl Driver for MySql {
     }
 
     async fn schema_version(db: &mut MySqlConnection) -> Result<Option<i64>, DbError> {
-        migrate::version_of_mysql(db).await
+        migrate::mysql_schema_version(db).await
     }
 
     async fn migrate(db: &mut MySqlConnection) -> Result<()> {
@@ -117,7 +117,7 @@ impl Driver for MySql {
     }
 
     fn may_be_starting(_code: &str, number: Option<u16>) -> bool {
-        // It has no connection left, it stops, this node of a cluster is not ready.
+        // Too many connections, shutting down, or a cluster member that is not ready.
         matches!(number, Some(1040 | 1053 | 1047))
     }
 }

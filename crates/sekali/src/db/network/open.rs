@@ -1,4 +1,4 @@
-//! Opening a store on a server: connect, look for a pooler, judge the server's settings, migrate.
+//! Opens a store on a server: connects, detects a pooler, checks the server's settings and migrates.
 //!
 //! The order matters. Nothing may change the session before it is known that no other client shares it.
 
@@ -10,28 +10,28 @@ use sqlx::Connection as _;
 use super::driver::{Driver, Session};
 use super::durability::Durability;
 use super::pool::ConnectionPool;
-use super::reach::{Reached, reach};
+use super::reach::{Connected, reach};
 use super::{NetworkStore, migrate, pooler};
 use crate::db::{Database, Pooler, Schema, StoreSettings};
 use crate::model::error::{DbError, Error, Result, StepContext as _};
 use crate::model::warning::{Warning, WarningCode};
 
-/// Connections of admission: with more, batches get smaller and each costs the same.
-const FIRST_CONNECTIONS: usize = 2;
-/// Connections of everything else.
-const LATER_CONNECTIONS: usize = 8;
-/// How long a statement waits for a lock, and how long an admission may idle in its transaction: a node that was stopped
-/// there holds the keys that other nodes insert.
-const FIRST_WAITS: Duration = Duration::from_secs(4);
-/// How long any other statement waits for a lock. MySQL ends only the statement then: the session of a node that was stopped
-/// keeps the locks that it had before for as long as it may idle, so that both together are how long others wait for them.
-const LATER_WAITS: Duration = Duration::from_secs(3);
+/// The size of admission's pool. More connections would make batches smaller without making them cheaper.
+const ADMISSION_CONNECTIONS: usize = 2;
+/// The size of the pool for everything else.
+const NORMAL_CONNECTIONS: usize = 8;
+/// Admission's lock timeout and idle transaction timeout. A node that freezes during admission holds locks on keys that
+/// other nodes need to insert.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(4);
+/// The lock timeout of all other statements. On MySQL it only ends the statement, and a frozen node keeps its earlier
+/// locks until the idle timeout. So other nodes may wait for the sum of both timeouts.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 const STEP: &str = "begin a session";
 
 impl<DB: Driver> NetworkStore<DB> {
     pub(in crate::db) async fn open(url: &str, settings: &StoreSettings) -> Result<Self> {
-        let Reached {
+        let Connected {
             mut db,
             options,
             mut warnings,
@@ -51,39 +51,39 @@ impl<DB: Driver> NetworkStore<DB> {
             );
             warnings.push(Warning::new(WarningCode::UndeclaredPooler, message));
         }
-        let first = Session {
-            lock_wait: FIRST_WAITS,
-            idle: FIRST_WAITS,
-            is_first: true,
+        let admission = Session {
+            lock_wait: ADMISSION_TIMEOUT,
+            idle: ADMISSION_TIMEOUT,
+            is_admission: true,
             is_pooled,
             durability: Durability::from(settings),
         };
-        let later = Session {
-            // A node that was stopped may be waiting with one session for another one of its own: once the database ends
-            // that, this one would idle for as long again, with locks that it just got.
-            lock_wait: LATER_WAITS.min(settings.lease / 2),
+        let normal = Session {
+            // One session of a frozen node may be waiting for another of its sessions. It must give up before the
+            // database ends that one. Otherwise it would get the locks and hold them for a second idle timeout.
+            lock_wait: LOCK_TIMEOUT.min(settings.lease / 2),
             idle: settings.lease,
-            is_first: false,
-            ..first.clone()
+            is_admission: false,
+            ..admission.clone()
         };
-        let server = DB::begin_session(&mut db, &later)
+        let server = DB::begin_session(&mut db, &normal)
             .await
             .map_err(DbError::Network)
             .step(STEP)?;
-        later
+        normal
             .durability
             .check(&server)
             .map_err(|problem| Error::config("store.allow_unsafe_durability", problem))?;
-        warnings.extend(later.durability.warnings(&server));
+        warnings.extend(normal.durability.warnings(&server));
         if migrate::is_needed::<DB>(&mut db, settings.schema).await? {
-            warnings.extend(Self::migrate(&mut db, &later, settings).await?);
+            warnings.extend(Self::migrate(&mut db, &normal, settings).await?);
         }
-        // The way a session ends is of no interest.
+        // An error while closing does not matter.
         let _ = db.close().await;
         Ok(Self {
-            first: ConnectionPool::new(&options, FIRST_CONNECTIONS, first),
-            later: ConnectionPool::new(&options, LATER_CONNECTIONS, later),
-            parts: DB::Parts::default(),
+            admission: ConnectionPool::new(&options, ADMISSION_CONNECTIONS, admission),
+            normal: ConnectionPool::new(&options, NORMAL_CONNECTIONS, normal),
+            shared: DB::Shared::default(),
             clock: settings.clock.clone(),
             warnings,
             max_packet: server.get("max_allowed_packet").parse().ok(),

@@ -1,8 +1,8 @@
-//! Lines: connections that wait for their next transaction.
+//! A connection pool that does not ping busy connections.
 //!
-//! Nobody asks a busy line whether it still leads somewhere, neither before it is used nor behind: that would be two round
-//! trips more for every transaction. Where it cannot even begin one, nothing was done yet, and another line is taken. A
-//! statement that commits by itself has no such beginning: before it, a line that rested is asked.
+//! A ping before and after each use would add two round trips to every transaction. Instead, a dead connection shows
+//! when a transaction fails to begin. Nothing has run at that point, so the caller takes another connection. An
+//! autocommit statement has no such step, so a connection that has been idle is pinged before it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -16,22 +16,22 @@ use super::reach::connect;
 use crate::db::statement_batch::SessionFunctions;
 use crate::model::error::DbError;
 
-/// How long a transaction waits for a line.
-const ACQUIRE_WITHIN: Duration = Duration::from_secs(5);
-/// A line is closed after this time, so that a server that came back gets its share again, and one that nobody needs after
-/// that.
+/// How long a transaction waits for a connection.
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum lifetime of a connection, so that a recovered server gets its part of the load again.
 const MAX_AGE: Duration = Duration::from_secs(1800);
+/// How long an unused connection stays in the pool.
 const MAX_IDLE: Duration = Duration::from_secs(600);
-/// A server cannot end and come back within this time; a small PostgreSQL does it in 150 milliseconds. A busy line is used
-/// again sooner.
-const SURE_FOR: Duration = Duration::from_millis(10);
+/// A connection used this recently needs no ping. No server restarts that fast: a small PostgreSQL takes 150
+/// milliseconds. Busy connections are reused sooner.
+const PING_AFTER: Duration = Duration::from_millis(10);
 
-/// A bounded number of lines of one kind; clones share them.
+/// A bounded pool of connections with the same settings. Clones share it.
 pub(super) struct ConnectionPool<DB: Driver> {
     connect: Options<DB>,
     session: Session,
     free: Arc<Mutex<Vec<OpenConnection<DB>>>>,
-    room: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
 }
 
 impl<DB: Driver> Clone for ConnectionPool<DB> {
@@ -40,43 +40,43 @@ impl<DB: Driver> Clone for ConnectionPool<DB> {
             connect: self.connect.clone(),
             session: self.session.clone(),
             free: self.free.clone(),
-            room: self.room.clone(),
+            slots: self.slots.clone(),
         }
     }
 }
 
 struct OpenConnection<DB: Driver> {
     db: DB::Connection,
-    /// What the server calls the session. Behind a transaction pooler there is none: the id would soon be another
-    /// client's.
+    /// The server's id for the session. `None` behind a transaction pooler, because the id would soon belong to another
+    /// client.
     backend: Option<i64>,
-    kept: SessionFunctions,
-    made_at: Instant,
+    functions: SessionFunctions,
+    opened_at: Instant,
     used_at: Instant,
 }
 
-/// A line in use, which is closed unless it is given back.
+/// A connection in use. It is closed on drop unless [`Self::release`] returns it to the pool.
 pub(super) struct PooledConnection<DB: Driver> {
-    line: OpenConnection<DB>,
-    /// Whether it was made for this use: then its server was there a moment ago.
+    open: OpenConnection<DB>,
+    /// Whether it was just opened, which shows that the server was reachable.
     pub(super) is_new: bool,
-    /// Whether a transaction may still be open on it, so that nobody else gets it.
-    pub(super) is_spoiled: bool,
+    /// Whether a transaction may still be open on it. Such a connection is not reused.
+    pub(super) is_dirty: bool,
     free: Arc<Mutex<Vec<OpenConnection<DB>>>>,
-    _room: OwnedSemaphorePermit,
+    _slot: OwnedSemaphorePermit,
 }
 
 impl<DB: Driver> ConnectionPool<DB> {
-    pub(super) fn new(connect: &Options<DB>, most: usize, session: Session) -> Self {
+    pub(super) fn new(connect: &Options<DB>, size: usize, session: Session) -> Self {
         Self {
             connect: connect.clone(),
             session,
             free: Arc::default(),
-            room: Arc::new(Semaphore::new(most)),
+            slots: Arc::new(Semaphore::new(size)),
         }
     }
 
-    /// Returns how a further connection to the same server is made.
+    /// Returns the options for connecting to the same server.
     pub(super) fn options(&self) -> &Options<DB> {
         &self.connect
     }
@@ -85,54 +85,61 @@ impl<DB: Driver> ConnectionPool<DB> {
         &self.session
     }
 
-    /// Waits for a line, and makes one where none is free.
+    /// Waits for a free slot, then takes an idle connection or opens a new one.
     pub(super) async fn acquire(&self) -> Result<PooledConnection<DB>, DbError> {
-        let end = Instant::now() + ACQUIRE_WITHIN;
+        let deadline = Instant::now() + ACQUIRE_TIMEOUT;
         let too_slow = |_| DbError::Network(sqlx::Error::PoolTimedOut);
-        let room = timeout_at(end, self.room.clone().acquire_owned())
+        let slot = timeout_at(deadline, self.slots.clone().acquire_owned())
             .await
             .map_err(too_slow)?
             .map_err(|_| sqlx::Error::PoolClosed)?;
         let free = self.take_free();
         let is_new = free.is_none();
-        let line = match free {
-            Some(line) => line,
-            None => timeout_at(end, self.make()).await.map_err(too_slow)??,
+        let open = match free {
+            Some(open) => open,
+            None => timeout_at(deadline, self.open_connection())
+                .await
+                .map_err(too_slow)??,
         };
         Ok(PooledConnection {
-            line,
+            open,
             is_new,
-            is_spoiled: false,
+            is_dirty: false,
             free: self.free.clone(),
-            _room: room,
+            _slot: slot,
         })
     }
 
-    /// Has the server end a session whose statement was given up, over another line.
+    /// Terminates the session of an abandoned statement, in the background and over another connection.
     pub(super) fn end_session(&self, backend: i64) {
-        let lines = self.clone();
+        let pool = self.clone();
         tokio::spawn(async move {
             let ended = async {
-                let mut held = lines.acquire().await?;
-                DB::end_session(held.connection(), backend).await?;
-                held.release();
+                let mut pooled = pool.acquire().await?;
+                DB::end_session(pooled.connection(), backend).await?;
+                pooled.release();
                 Ok::<(), DbError>(())
             };
             if let Err(error) = ended.await {
-                tracing::warn!(%error, "a statement that ran too long could not be ended");
+                tracing::warn!(
+                    target: "sekali::db::network::lines",
+                    event = "statement.cancel_failed",
+                    %error,
+                    "could not cancel a statement that timed out; it may still hold locks"
+                );
             }
         });
     }
 
-    /// Takes the line that was used last, and lets go of those that are too old.
+    /// Closes expired connections and takes the most recently used one.
     fn take_free(&self) -> Option<OpenConnection<DB>> {
         let now = Instant::now();
         let mut free = self.free.lock().unwrap_or_else(PoisonError::into_inner);
-        free.retain(|line| now - line.made_at < MAX_AGE && now - line.used_at < MAX_IDLE);
+        free.retain(|open| now - open.opened_at < MAX_AGE && now - open.used_at < MAX_IDLE);
         free.pop()
     }
 
-    async fn make(&self) -> Result<OpenConnection<DB>, DbError> {
+    async fn open_connection(&self) -> Result<OpenConnection<DB>, DbError> {
         let mut db = connect::<DB>(self.connect.clone(), Vec::new()).await?.db;
         let server = DB::begin_session(&mut db, &self.session).await?;
         if let Err(problem) = self.session.durability.check(&server) {
@@ -147,8 +154,8 @@ impl<DB: Driver> ConnectionPool<DB> {
         Ok(OpenConnection {
             db,
             backend,
-            kept: SessionFunctions::default(),
-            made_at: now,
+            functions: SessionFunctions::default(),
+            opened_at: now,
             used_at: now,
         })
     }
@@ -156,39 +163,38 @@ impl<DB: Driver> ConnectionPool<DB> {
 
 impl<DB: Driver> PooledConnection<DB> {
     pub(super) fn connection(&mut self) -> &mut DB::Connection {
-        &mut self.line.db
+        &mut self.open.db
     }
 
-    /// Returns the connection, and the routines that its session keeps.
+    /// Returns the connection and the functions installed in its session.
     pub(super) fn session(&mut self) -> (&mut DB::Connection, &mut SessionFunctions) {
-        (&mut self.line.db, &mut self.line.kept)
+        (&mut self.open.db, &mut self.open.functions)
     }
 
-    /// Asks a line that rested whether it still leads somewhere.
-    pub(super) async fn ask(&mut self) -> Result<(), DbError> {
-        if self.is_new || self.line.used_at.elapsed() < SURE_FOR {
+    pub(super) async fn ping_if_idle(&mut self) -> Result<(), DbError> {
+        if self.is_new || self.open.used_at.elapsed() < PING_AFTER {
             Ok(())
         } else {
-            Ok(self.line.db.ping().await?)
+            Ok(self.open.db.ping().await?)
         }
     }
 
     pub(super) fn backend(&self) -> Option<i64> {
-        self.line.backend
+        self.open.backend
     }
 
-    /// Keeps the line for the next transaction.
+    /// Returns the connection to the pool.
     pub(super) fn release(self) {
-        if self.is_spoiled {
+        if self.is_dirty {
             return;
         }
-        let line = OpenConnection {
+        let open = OpenConnection {
             used_at: Instant::now(),
-            ..self.line
+            ..self.open
         };
         self.free
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .push(line);
+            .push(open);
     }
 }

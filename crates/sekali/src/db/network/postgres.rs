@@ -1,4 +1,4 @@
-//! PostgreSQL's answers.
+//! The [`Driver`] for PostgreSQL.
 
 use std::time::Duration;
 
@@ -13,29 +13,29 @@ use crate::db::conn::{ColumnTypes, Conn, ConnectionState};
 use crate::db::statement_batch::SessionFunctions;
 use crate::model::error::{DbError, Result};
 
-/// Every statement finds its rows by their keys, a batch at a time. Of a young table the planner does not know yet that it
-/// has grown, and keeps a plan that reads all of it.
-const BY_KEY: &str = "enable_seqscan = off";
-/// What is estimated to cost much would be compiled to machine code, each time anew: a claim on a big inbox, which then looks
-/// at no more than the head of an index.
-const NOT_COMPILED: &str = "jit = off";
+/// Every statement finds its rows by key, a batch at a time. The planner does not yet know that a new table has grown,
+/// and would keep a plan that scans all of it.
+const NO_SEQSCAN: &str = "enable_seqscan = off";
+/// JIT compiles a statement with a high cost estimate on every execution. A claim on a large inbox has such an
+/// estimate, although it only reads the head of an index.
+const NO_JIT: &str = "jit = off";
 /// Admission has a few statements whose plans do not depend on their values, and which take long to plan.
-const PLANNED_ONCE: &str = "force_generic_plan";
-/// What a session writes goes on to the disk soon. Otherwise it piles up until a checkpoint waits for all of it at once, and
-/// whoever commits meanwhile waits with it: 0.6 seconds were measured, and 0.14 with this, at the same rate.
-const WRITTEN_SOON: &str = "256kB";
+const GENERIC_PLANS: &str = "force_generic_plan";
+/// Flushes a session's writes early. Otherwise they pile up until a checkpoint syncs them all, which stalls concurrent
+/// commits. At the same rate, the measured stall was 0.6 seconds without this setting and 0.14 with it.
+const FLUSH_AFTER: &str = "256kB";
 /// Makes the server notice within a moment that the pooler closed the connection of an abandoned statement. Otherwise the
 /// statement keeps its locks until `statement_timeout`. PostgreSQL has this since version 14, and not on every system.
 const WATCH_CLIENT: &str = "select set_config('client_connection_check_interval', '250', true) \
     where current_setting('client_connection_check_interval', true) = '0' and version() like '%linux%'";
 
-/// The transaction has its number before it knows the time: whoever sees that no lower number is at work knows that nobody
-/// writes an earlier time any more.
-const NUMBER_AND_TIME: &str =
+/// Allocates the transaction id before reading the time. Once no transaction with a lower id is running, no row with an
+/// earlier time can still be written.
+const TRANSACTION_ID_AND_TIME: &str =
     "select pg_current_xact_id()::text, (extract(epoch from clock_timestamp()) * 1000)::bigint";
 
 impl Driver for Postgres {
-    type Parts = ColumnTypes;
+    type Shared = ColumnTypes;
 
     fn read_url(url: &str) -> sqlx::Result<PgConnectOptions> {
         let options: PgConnectOptions = url.parse()?;
@@ -64,7 +64,7 @@ impl Driver for Postgres {
         session: &Session,
     ) -> sqlx::Result<ServerSettings> {
         if !session.is_pooled {
-            // Set by statements and not at connecting, which poolers in between refuse.
+            // Use statements, because poolers refuse these settings as start-up parameters.
             let sql = format!(
                 "set default_transaction_isolation = 'read committed'; {}",
                 settings(session)
@@ -79,22 +79,22 @@ impl Driver for Postgres {
     }
 
     async fn backend(db: &mut PgConnection) -> sqlx::Result<i64> {
-        let told = db.fetch_one("select pg_backend_pid()::bigint").await?;
-        told.try_get(0)
+        let row = db.fetch_one("select pg_backend_pid()::bigint").await?;
+        row.try_get(0)
     }
 
-    async fn keep(
+    async fn install_batch(
         db: &mut PgConnection,
         statement_batch: &StatementBatch,
-        kept: &mut SessionFunctions,
+        functions: &mut SessionFunctions,
     ) -> sqlx::Result<()> {
-        statement_batch.keep(db, kept).await
+        statement_batch.install(db, functions).await
     }
 
     async fn begin(
         db: &mut PgConnection,
         session: &Session,
-        frame: CommitMode,
+        mode: CommitMode,
         statement_timeout: Duration,
     ) -> sqlx::Result<Option<i64>> {
         let begin = if session.is_pooled {
@@ -106,16 +106,16 @@ impl Driver for Postgres {
         } else {
             "begin".to_owned()
         };
-        match frame {
-            CommitMode::Whole => {
+        match mode {
+            CommitMode::Atomic => {
                 let begun = db
                     .fetch_all(sqlx::raw_sql(AssertSqlSafe(format!(
-                        "{begin}; {NUMBER_AND_TIME}"
+                        "{begin}; {TRANSACTION_ID_AND_TIME}"
                     ))))
                     .await?;
                 begun.last().ok_or(sqlx::Error::RowNotFound)?.try_get(1)
             }
-            CommitMode::Apart => db
+            CommitMode::Autocommit => db
                 .execute(sqlx::raw_sql(AssertSqlSafe(begin)))
                 .await
                 .map(|_| None),
@@ -144,7 +144,7 @@ impl Driver for Postgres {
     }
 
     async fn schema_version(db: &mut PgConnection) -> Result<Option<i64>, DbError> {
-        migrate::version_of_postgres(db).await
+        migrate::postgres_schema_version(db).await
     }
 
     async fn migrate(db: &mut PgConnection) -> Result<()> {
@@ -152,7 +152,7 @@ impl Driver for Postgres {
     }
 
     fn may_be_starting(code: &str, _number: Option<u16>) -> bool {
-        // It starts, it stops, it has no connection left.
+        // Starting up, shutting down, or too many connections.
         matches!(code, "57P03" | "57P01" | "57P02" | "53300")
     }
 }
@@ -161,21 +161,21 @@ impl Driver for Postgres {
 fn settings(session: &Session) -> String {
     let is_local = session.is_pooled;
     let set = if is_local { "set local" } else { "set" };
-    let plans = if session.is_first {
-        PLANNED_ONCE
+    let plans = if session.is_admission {
+        GENERIC_PLANS
     } else {
         "auto"
     };
     let mut sql = format!(
-        "{set} timezone = 'UTC'; {set} client_min_messages = 'warning'; {set} {BY_KEY}; {set} {NOT_COMPILED}; \
+        "{set} timezone = 'UTC'; {set} client_min_messages = 'warning'; {set} {NO_SEQSCAN}; {set} {NO_JIT}; \
          {set} plan_cache_mode = {plans}; {set} lock_timeout = {}; {set} idle_in_transaction_session_timeout = {}; \
-         select set_config('backend_flush_after', '{WRITTEN_SOON}', {is_local}) \
+         select set_config('backend_flush_after', '{FLUSH_AFTER}', {is_local}) \
          where current_setting('backend_flush_after', true) = '0'",
         session.lock_wait.as_millis(),
         session.idle.as_millis()
     );
     if session.durability.is_required {
-        // A role or a database may have switched it off, or have it end at this machine although there is a standby.
+        // A role or a database may have set it to `off`, or to `local`, which does not wait for the standby.
         sql += &format!(
             "; select set_config('synchronous_commit', 'on', {is_local}) \
              where current_setting('synchronous_commit') in ('off', 'local')"

@@ -1,4 +1,4 @@
-//! The first connection: a database that is starting, or not there yet, is waited for, with a bound and with words.
+//! Opens connections. At start-up, waits a limited time for a database that is not reachable yet.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use crate::model::error::DbError;
 use crate::model::error::{Error, Result, StepContext as _, chain, seconds};
 use crate::model::warning::{Warning, WarningCode};
 
-/// How long one try may take.
-const TRY_WITHIN: Duration = Duration::from_secs(5);
-/// How long it rests between two tries.
-const REST: Duration = Duration::from_millis(250);
+/// The timeout of one connection attempt.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay between connection attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 const PLUGIN_NOT_LOADED: u16 = 1524;
 
 /// A connection, the options that it was made from, and the risks that were found.
-pub(super) struct Reached<DB: Driver> {
+pub(super) struct Connected<DB: Driver> {
     pub(super) db: DB::Connection,
     pub(super) options: Options<DB>,
     pub(super) warnings: Vec<Warning>,
@@ -27,26 +27,28 @@ pub(super) struct Reached<DB: Driver> {
 
 /// Connects, and waits for a database that cannot be reached yet for at most `within`.
 ///
-/// What waiting cannot mend, such as a wrong password or a database that does not exist, is an error at once.
+/// A permanent error, such as a wrong password or a missing database, is returned immediately.
 pub(super) async fn reach<DB: Driver>(
     url: &str,
-    reading: &'static str,
+    parse_step: &'static str,
     database: &Database,
     within: Duration,
-) -> Result<Reached<DB>> {
+) -> Result<Connected<DB>> {
     let (url, warnings) = tls::normalize(url, database)
         .map_err(|problem| sqlx::Error::Configuration(problem.into()).into())
-        .step(reading)?;
-    let options = DB::read_url(&url).map_err(DbError::Network).step(reading)?;
-    let end = Instant::now() + within;
-    let mut has_spoken = false;
+        .step(parse_step)?;
+    let options = DB::read_url(&url)
+        .map_err(DbError::Network)
+        .step(parse_step)?;
+    let deadline = Instant::now() + within;
+    let mut has_logged = false;
     loop {
-        let connected = timeout_at(
-            Instant::now() + TRY_WITHIN,
+        let attempt = timeout_at(
+            Instant::now() + CONNECT_TIMEOUT,
             connect::<DB>(options.clone(), warnings.clone()),
         );
-        let error = match connected.await {
-            Ok(Ok(reached)) => return Ok(reached),
+        let error = match attempt.await {
+            Ok(Ok(connected)) => return Ok(connected),
             Ok(Err(error)) if tls::is_handshake_error(&error) => {
                 let problem = format!(
                     "TLS with the database {database} failed: {error}. In the URL, sslrootcert=FILE names a private authority, \
@@ -54,7 +56,7 @@ pub(super) async fn reach<DB: Driver>(
                 );
                 return Err(Error::Unreachable { problem });
             }
-            Ok(Err(error)) if !may_pass::<DB>(&error) => {
+            Ok(Err(error)) if !is_transient::<DB>(&error) => {
                 // MySQL picks a login method at random for an unknown user, also one that it has switched off.
                 let step = if mysql_number(&error) == Some(PLUGIN_NOT_LOADED) {
                     "connect to the database, which denied the login (the user is unknown, or needs caching_sha2_password)"
@@ -64,9 +66,9 @@ pub(super) async fn reach<DB: Driver>(
                 return Err(DbError::Network(error)).step(step);
             }
             Ok(Err(error)) => DbError::Network(error),
-            Err(_) => DbError::TooSlow(TRY_WITHIN),
+            Err(_) => DbError::TooSlow(CONNECT_TIMEOUT),
         };
-        if Instant::now() + REST >= end {
+        if Instant::now() + RETRY_DELAY >= deadline {
             let problem = if within.is_zero() {
                 format!(
                     "the database {database} cannot be reached: {}",
@@ -81,11 +83,17 @@ pub(super) async fn reach<DB: Driver>(
             };
             return Err(Error::Unreachable { problem });
         }
-        if !has_spoken {
-            has_spoken = true;
-            tracing::warn!(%database, error = chain(&error), within = seconds(within), "waiting for the database");
+        if !has_logged {
+            has_logged = true;
+            tracing::warn!(
+                event = "store.unreachable",
+                %database,
+                error = chain(&error),
+                within = seconds(within),
+                "waiting for the database"
+            );
         }
-        sleep(REST).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -93,10 +101,10 @@ pub(super) async fn reach<DB: Driver>(
 pub(super) async fn connect<DB: Driver>(
     options: Options<DB>,
     mut warnings: Vec<Warning>,
-) -> sqlx::Result<Reached<DB>> {
+) -> sqlx::Result<Connected<DB>> {
     let error = match DB::Connection::connect_with(&options).await {
         Ok(db) => {
-            return Ok(Reached {
+            return Ok(Connected {
                 db,
                 options,
                 warnings,
@@ -116,24 +124,24 @@ pub(super) async fn connect<DB: Driver>(
                 );
                 warnings.push(Warning::new(WarningCode::DatabaseTls, message));
             }
-            Ok(Reached {
+            Ok(Connected {
                 db,
                 options,
                 warnings,
             })
         }
-        // The server refuses this way, too. The first error is about the way that the user preferred.
+        // The server refuses the fallback too. Report the error for the mode that the user preferred.
         Err(second) if tls::is_refusal(&second) => Err(error),
         Err(second) => Err(second),
     }
 }
 
-/// Tells whether the same may go well a moment later.
-fn may_pass<DB: Driver>(error: &sqlx::Error) -> bool {
+/// Returns whether connecting may succeed a moment later.
+fn is_transient<DB: Driver>(error: &sqlx::Error) -> bool {
     match error {
         sqlx::Error::Io(_) | sqlx::Error::PoolTimedOut => true,
-        sqlx::Error::Database(said) => {
-            DB::may_be_starting(&said.code().unwrap_or_default(), mysql_number(error))
+        sqlx::Error::Database(refusal) => {
+            DB::may_be_starting(&refusal.code().unwrap_or_default(), mysql_number(error))
         }
         _ => false,
     }

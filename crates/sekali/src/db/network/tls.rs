@@ -1,12 +1,12 @@
 //! The TLS parameters of a database URL.
 //!
-//! URLs are copied from consoles and from other clients, each of which has its own words. The driver knows one set per
-//! database and ignores the rest. This module translates the modes, and warns of parameters that protect nothing.
+//! URLs are copied from consoles and from other clients, each with its own parameter names. The driver knows one set
+//! per database and ignores the rest. This module translates the modes, and warns about parameters that have no effect.
 
 use crate::db::Database;
 use crate::model::warning::{Warning, WarningCode};
 
-/// Each mode in the words of PostgreSQL and of MySQL. The last two check the certificate.
+/// Each mode's name in PostgreSQL and in MySQL. The last two check the certificate.
 const MODES: [[&str; 2]; 6] = [
     ["disable", "disabled"],
     ["prefer", "preferred"],
@@ -16,7 +16,7 @@ const MODES: [[&str; 2]; 6] = [
     ["verify-full", "verify_identity"],
 ];
 
-/// Rewrites a URL in the driver's words.
+/// Rewrites a URL with the parameter names and values that the driver knows.
 pub(super) fn normalize(url: &str, database: &Database) -> Result<(String, Vec<Warning>), String> {
     let Some((address, query)) = url.split_once('?') else {
         return Ok((url.to_owned(), Vec::new()));

@@ -49,27 +49,27 @@ impl<'v> BulkWrite<'v> {
         }
     }
 
-    /// Writes it for MySQL where one list of numbers says what it changes.
-    pub(in crate::db) fn of_like_rows(
+    /// Renders a simpler MySQL statement without `json_table`, if the rows allow it.
+    pub(in crate::db) fn simple_mysql_sql(
         &self,
         literal: impl Fn(&Value<'_>) -> String,
     ) -> Option<String> {
         match self.statement {
-            BulkStatement::Update(update) => update.of_like_rows(&self.rows, literal),
-            BulkStatement::Delete(delete) => delete.of_one_row(&self.rows, literal),
+            BulkStatement::Update(update) => update.simple_mysql_sql(&self.rows, literal),
+            BulkStatement::Delete(delete) => delete.single_row_mysql_sql(&self.rows, literal),
             BulkStatement::Insert(_) => None,
         }
     }
 
-    /// Tells whether MySQL gets its rows as literals and not as one document.
+    /// Returns whether MySQL receives the rows as literals instead of JSON.
     pub(in crate::db) fn is_literal(&self) -> bool {
         matches!(self.statement, BulkStatement::Insert(_))
     }
 }
 
-/// Writes changes as one statement of PostgreSQL, which tells how many rows each of them changed. All of them see the
-/// database as it was before, and none may change a row of another.
-pub(in crate::db) fn as_one(changes: &[&BulkWrite<'_>], binding: Binding) -> String {
+/// Combines bulk writes into one PostgreSQL statement that returns how many rows each one changed. All of them see the
+/// same snapshot, and no two may change the same row.
+pub(in crate::db) fn combine_writes(changes: &[&BulkWrite<'_>], binding: Binding) -> String {
     let (mut parts, mut counts, mut values) = (Vec::new(), Vec::new(), 0);
     for (index, change) in changes.iter().enumerate() {
         let text = renumbered(change.texts().postgres.get(binding), values);

@@ -1,9 +1,9 @@
-//! How a text with `{0}`, `{1}`, … is filled for each database, and how rows become a table there.
+//! Expands the placeholders `{0}`, `{1}`, … and builds the table of input rows for each database.
 
 use super::Kind;
 
-/// Replaces `{n}` by what `value` makes of it.
-pub(in crate::db) fn filled(text: &str, value: impl Fn(usize) -> String) -> String {
+/// Replaces each `{n}` with `value(n)`.
+pub(in crate::db) fn fill_placeholders(text: &str, value: impl Fn(usize) -> String) -> String {
     let mut parts = text.split('{');
     let mut out = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -21,7 +21,7 @@ pub(in crate::db) fn filled(text: &str, value: impl Fn(usize) -> String) -> Stri
     out
 }
 
-/// Moves the numbers of PostgreSQL's placeholders behind those of other statements.
+/// Adds `by` to the number of each `$n` placeholder, so that the statement can follow others.
 pub(super) fn renumbered(text: &str, by: usize) -> String {
     let mut parts = text.split('$');
     let mut out = parts.next().unwrap_or_default().to_owned();
@@ -34,15 +34,15 @@ pub(super) fn renumbered(text: &str, by: usize) -> String {
 }
 
 pub(super) fn sqlite(text: &str) -> String {
-    filled(text, |index| format!("?{}", index + 1))
+    fill_placeholders(text, |index| format!("?{}", index + 1))
 }
 
 pub(super) fn postgres(text: &str) -> String {
-    filled(text, |index| format!("v.c{index}"))
+    fill_placeholders(text, |index| format!("v.c{index}"))
 }
 
 pub(super) fn mysql(text: &str, kinds: &[Kind]) -> String {
-    filled(text, |index| match kinds[index] {
+    fill_placeholders(text, |index| match kinds[index] {
         Kind::Bytes => format!("from_base64(v.c{index})"),
         _ => format!("v.c{index}"),
     })
@@ -53,7 +53,7 @@ pub(super) fn mysql(text: &str, kinds: &[Kind]) -> String {
 pub(in crate::db) enum Binding {
     /// As an array for each column.
     Arrays,
-    /// As the values of a single row. With arrays of one element, the server would plan the statement anew every time.
+    /// As the values of a single row. With arrays of one element, the server would plan the statement again every time.
     Values,
 }
 
@@ -126,7 +126,7 @@ impl PostgresText {
     }
 }
 
-/// Makes a table of a JSON array of arrays; `n` numbers its rows.
+/// Returns a table expression over a JSON array of arrays. The column `n` numbers its rows.
 pub(super) fn json_table(kinds: &[Kind]) -> String {
     let column = |(index, kind): (usize, &Kind)| {
         let name = match kind {

@@ -1,14 +1,14 @@
-//! Statements of PostgreSQL alone, for the few places where one of its own costs far less than what all databases can do.
+//! PostgreSQL-only statements, for the few cases in which they are much cheaper than portable SQL.
 
 use std::sync::OnceLock;
 
 use super::Kind;
 use super::dialect::{Binding, PostgresText};
 
-/// A statement over rows that it sees as the table `v`, whose column `n` numbers them.
+/// A statement that reads its input rows from the table `v`. The column `n` numbers them.
 pub(crate) struct Native {
     columns: &'static [(&'static str, Kind)],
-    /// What follows on the table: further parts of its `with` clause, and the query.
+    /// The SQL after the definition of `v`: further `with` queries, then the main query.
     rest: &'static str,
     text: OnceLock<PostgresText>,
 }

@@ -1,4 +1,4 @@
-//! Queries about many rows: what each finds, and how it is written for the three databases.
+//! Bulk queries and their SQL for each database.
 
 use std::sync::OnceLock;
 
@@ -6,7 +6,7 @@ use super::Kind;
 use super::dialect::{PostgresText, json_table, mysql, postgres, sqlite};
 use super::statement::DialectTexts;
 
-/// Finds rows by the values of others.
+/// A query that finds the matches of each input row.
 pub(crate) struct Select {
     columns: &'static str,
     from: &'static str,
@@ -14,9 +14,9 @@ pub(crate) struct Select {
     kinds: &'static [Kind],
     locks: bool,
     /// Whether the first match of each row is enough.
-    is_enough: bool,
-    /// How many of the first matches are taken, where that differs by row.
-    take: Option<Take>,
+    first_only: bool,
+    /// The limit on matches, if each input row has its own.
+    take: Option<MatchLimit>,
     /// Whether the matches of each row are added up.
     sums: bool,
     texts: OnceLock<DialectTexts>,
@@ -24,14 +24,14 @@ pub(crate) struct Select {
 
 /// Takes the first matches of each row.
 #[derive(Clone, Copy, Debug)]
-struct Take {
-    /// What they are ordered by.
+struct MatchLimit {
+    /// The `order by` expression.
     order: &'static str,
-    /// Which value of a row is their number.
+    /// The column of the input row that holds the limit.
     limit: usize,
-    /// The index that has this order, as MySQL calls it.
+    /// MySQL's name for the index with this order.
     index: &'static str,
-    /// How they are locked.
+    /// The locking clause.
     lock: &'static str,
 }
 
@@ -48,27 +48,27 @@ impl Select {
             matching,
             kinds,
             locks: false,
-            is_enough: false,
+            first_only: false,
             take: None,
             sums: false,
             texts: OnceLock::new(),
         }
     }
 
-    /// Looks for no more than one match of each row where the database can stop there.
+    /// Stops after the first match of each input row, if the database can.
     pub(crate) const fn first(mut self) -> Self {
-        self.is_enough = true;
+        self.first_only = true;
         self
     }
 
-    /// Locks the rows, which are found by their primary key, in the order in which they are looked for.
+    /// Locks the matches in the order of the input rows. The query must match by primary key.
     pub(crate) const fn locking(mut self) -> Self {
         self.locks = true;
         self
     }
 
-    /// Locks the first matches of each row, as many as one of its values says, and passes over what others have locked.
-    /// They are found in their order by an index, which MySQL is told.
+    /// Locks the first matches of each input row, and skips rows that other transactions have locked. The input column
+    /// `limit` holds the number of matches. MySQL is forced to use `index`, which must be sorted by `order`.
     pub(crate) const fn taking(
         self,
         order: &'static str,
@@ -76,7 +76,7 @@ impl Select {
         index: &'static str,
     ) -> Self {
         let lock = " for update skip locked";
-        self.with(Take {
+        self.with(MatchLimit {
             order,
             limit,
             index,
@@ -92,7 +92,7 @@ impl Select {
         index: &'static str,
     ) -> Self {
         let lock = "";
-        self.with(Take {
+        self.with(MatchLimit {
             order,
             limit,
             index,
@@ -100,31 +100,31 @@ impl Select {
         })
     }
 
-    const fn with(mut self, take: Take) -> Self {
+    const fn with(mut self, take: MatchLimit) -> Self {
         self.take = Some(take);
         self
     }
 
-    /// Says that the columns are sums over all matches of a row.
+    /// Declares that the columns aggregate all matches of an input row.
     pub(crate) const fn summing(mut self) -> Self {
         self.sums = true;
         self
     }
 
-    /// Tells whether MySQL, which limits and adds up no part of a join, runs it for one row after the other.
+    /// Returns whether MySQL runs the query once per input row. It cannot limit or aggregate one side of a join.
     pub(in crate::db) fn is_by_row_on_mysql(&self) -> bool {
         self.take.is_some() || self.sums
     }
 
     /// Returns what follows `select` for a single row on MySQL. It saves the server a table function.
-    pub(in crate::db) fn of_one_row(&self) -> String {
+    pub(in crate::db) fn single_row_mysql_sql(&self) -> String {
         let (columns, from, matching) = (self.columns, self.from, self.matching);
         let (index, lock) = if self.locks {
             (" force index (primary)", " for update")
         } else {
             ("", "")
         };
-        let limit = if self.is_enough { " limit 1" } else { "" };
+        let limit = if self.first_only { " limit 1" } else { "" };
         format!("{columns} from {from}{index} where {matching}{limit}{lock}")
     }
 
@@ -139,9 +139,9 @@ impl Select {
         })
     }
 
-    fn taking_texts(&self, take: Take) -> DialectTexts {
+    fn taking_texts(&self, take: MatchLimit) -> DialectTexts {
         let (columns, from, matching) = (self.columns, self.from, self.matching);
-        let Take {
+        let MatchLimit {
             order,
             limit,
             index,
@@ -158,7 +158,7 @@ impl Select {
                     postgres(&first)
                 )
             }),
-            // Values are written into their places later.
+            // The caller fills the placeholders with literals.
             mysql: format!("{columns} from {from} force index ({index}) {first}{lock}"),
         }
     }
@@ -171,12 +171,12 @@ impl Select {
         } else {
             ""
         };
-        let limit = if self.is_enough { " limit 1" } else { "" };
-        // What has an offset is no part of a join: it is run for one row after the other, by the index.
-        let apart = if self.is_enough { limit } else { " offset 0" };
+        let limit = if self.first_only { " limit 1" } else { "" };
+        // An offset stops PostgreSQL from flattening the subquery into a join. It runs once per row and uses the index.
+        let no_flattening = if self.first_only { limit } else { " offset 0" };
         // MySQL refuses to lock a table function (error 3569), and MariaDB has no `for update of`. On both, a locking
         // clause does not reach into a derived table.
-        let wanted = if self.locks {
+        let input = if self.locks {
             format!("(select * from {}) v", json_table(self.kinds))
         } else {
             json_table(self.kinds)
@@ -188,17 +188,17 @@ impl Select {
             ),
             postgres: PostgresText::new(|binding| {
                 format!(
-                    "select v.n, q.* from (select * from {} offset 0) v cross join lateral (select {columns} from {from} where {}{apart}{lock}) q",
+                    "select v.n, q.* from (select * from {} offset 0) v cross join lateral (select {columns} from {from} where {}{no_flattening}{lock}) q",
                     binding.table(self.kinds, true),
                     postgres(matching)
                 )
             }),
-            // Values are written into their places later.
+            // For an aggregate, the caller fills the placeholders with literals.
             mysql: if self.sums {
                 format!("{columns} from {from} where {matching}")
             } else {
                 format!(
-                    "select straight_join v.n, {columns} from {wanted} join ({from}{by_key}) on {}{lock}",
+                    "select straight_join v.n, {columns} from {input} join ({from}{by_key}) on {}{lock}",
                     mysql(matching, self.kinds)
                 )
             },

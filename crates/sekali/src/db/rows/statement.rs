@@ -1,12 +1,12 @@
-//! The statements that write: what each does, and how it is written for the three databases.
+//! Bulk inserts, updates and deletes, and their SQL for each database.
 
 use std::sync::OnceLock;
 
-use super::dialect::{PostgresText, filled, json_table, mysql, postgres, sqlite};
+use super::dialect::{PostgresText, fill_placeholders, json_table, mysql, postgres, sqlite};
 use super::{Kind, Rows};
 use crate::db::Value;
 
-/// The three ways in which a statement is written.
+/// A statement's SQL for each database.
 #[derive(Debug)]
 pub(in crate::db) struct DialectTexts {
     pub(in crate::db) sqlite: String,
@@ -14,21 +14,21 @@ pub(in crate::db) struct DialectTexts {
     pub(in crate::db) mysql: String,
 }
 
-/// What an insert does with a row whose key is there already.
+/// How an insert handles a row whose key already exists.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OnConflict {
     /// Fails.
     Fails,
     /// Leaves the row as it is.
     Stays,
-    /// Adds to its column; the key is the one that decides.
+    /// Adds the new value to a column of the existing row.
     Adds {
         /// The columns of the key.
         key: &'static str,
         /// The column.
         column: &'static str,
     },
-    /// Gives the row these new values; the key is the one that decides, and the table has no other.
+    /// Overwrites columns of the existing row. `key` must be the table's only unique key.
     Becomes {
         /// The columns of the key.
         key: &'static str,
@@ -41,11 +41,11 @@ pub(crate) enum OnConflict {
 pub(crate) struct Insert {
     table: &'static str,
     columns: &'static [(&'static str, Kind)],
-    known: OnConflict,
-    /// What is told of the rows that are new, their number first.
+    on_conflict: OnConflict,
+    /// The columns to return for each new row, starting with its id.
     returning: &'static str,
-    /// The column, the last one, whose value is only in the rows that this insert makes.
-    mark: &'static str,
+    /// The marker column. It comes last, and its value is unique to one execution of the insert.
+    marker: &'static str,
     texts: OnceLock<DialectTexts>,
 }
 
@@ -53,36 +53,36 @@ impl Insert {
     pub(crate) const fn new(
         table: &'static str,
         columns: &'static [(&'static str, Kind)],
-        known: OnConflict,
+        on_conflict: OnConflict,
     ) -> Self {
         Self {
             table,
             columns,
-            known,
+            on_conflict,
             returning: "",
-            mark: "",
+            marker: "",
             texts: OnceLock::new(),
         }
     }
 
-    /// Also has the database tell something of each new row.
+    /// Sets the columns to return for each new row.
     pub(crate) const fn returning(mut self, columns: &'static str) -> Self {
         self.returning = columns;
         self
     }
 
-    /// Names the column, the last one, by which MySQL finds the rows that are new.
+    /// Sets the marker column by which MySQL finds the new rows. It must be the last column.
     pub(crate) const fn marked_by(mut self, column: &'static str) -> Self {
-        self.mark = column;
+        self.marker = column;
         self
     }
 
-    /// Finds the rows that the insert before made on MySQL, from the number of the first of them on.
+    /// Returns the MySQL query for the rows that the preceding insert created. It scans from the first new id.
     pub(in crate::db) fn new_rows(&self) -> String {
-        let (returning, table, mark) = (self.returning, self.table, self.mark);
+        let (returning, table, marker) = (self.returning, self.table, self.marker);
         let number = returning.split(',').next().unwrap_or_default();
         format!(
-            "select {returning} from {table} where {number} >= last_insert_id() and {mark} = ? limit ?"
+            "select {returning} from {table} where {number} >= last_insert_id() and {marker} = ? limit ?"
         )
     }
 
@@ -94,10 +94,10 @@ impl Insert {
         self.texts.get_or_init(|| {
             let names: Vec<&str> = self.columns.iter().map(|(name, _)| *name).collect();
             let kinds: Vec<Kind> = self.kinds().collect();
-            let marks: Vec<String> = (0..names.len()).map(|index| format!("{{{index}}}")).collect();
-            let (table, marks) = (self.table, marks.join(", "));
+            let placeholders: Vec<String> = (0..names.len()).map(|index| format!("{{{index}}}")).collect();
+            let (table, placeholders) = (self.table, placeholders.join(", "));
             let head = format!("insert into {table} ({})", names.join(", "));
-            let (known, mysql_known) = match self.known {
+            let (on_conflict, on_duplicate_key) = match self.on_conflict {
                 OnConflict::Fails => (String::new(), String::new()),
                 OnConflict::Stays => (
                     " on conflict do nothing".to_owned(),
@@ -123,19 +123,19 @@ impl Insert {
                 columns => format!(" returning {columns}"),
             };
             DialectTexts {
-                sqlite: format!("{head} values ({}){known}", sqlite(&marks)),
+                sqlite: format!("{head} values ({}){on_conflict}", sqlite(&placeholders)),
                 postgres: PostgresText::new(|binding| format!(
-                    "{head} select {} from {}{known}{returning}",
-                    postgres(&marks),
+                    "{head} select {} from {}{on_conflict}{returning}",
+                    postgres(&placeholders),
                     binding.table(&kinds, false)
                 )),
-                mysql: format!("{head} values ?{mysql_known}"),
+                mysql: format!("{head} values ?{on_duplicate_key}"),
             }
         })
     }
 }
 
-/// Changes the rows that match, which are found by their primary key unless it says otherwise.
+/// Updates matching rows. They are found by primary key unless [`Self::by_index`] names another index.
 pub(crate) struct Update {
     table: &'static str,
     set: &'static str,
@@ -162,7 +162,7 @@ impl Update {
         }
     }
 
-    /// Says that the rows are found by another index than their primary key.
+    /// Sets the index that MySQL uses instead of the primary key.
     pub(crate) const fn by_index(mut self, index: &'static str) -> Self {
         self.index = index;
         self
@@ -172,8 +172,8 @@ impl Update {
         self.kinds.iter().copied()
     }
 
-    /// Writes the statement for MySQL with a list of numbers, where rows that are found by one get the same values.
-    pub(in crate::db) fn of_like_rows(
+    /// Renders the MySQL statement with `in (…)`, if the rows differ only in an integer key in their first column.
+    pub(in crate::db) fn simple_mysql_sql(
         &self,
         rows: &Rows<'_>,
         literal: impl Fn(&Value<'_>) -> String,
@@ -190,9 +190,9 @@ impl Update {
             "update {} force index ({}) set {} where {column} in ({}){}",
             self.table,
             self.index,
-            filled(self.set, value),
+            fill_placeholders(self.set, value),
             numbers.join(", "),
-            filled(rest, value)
+            fill_placeholders(rest, value)
         ))
     }
 
@@ -213,7 +213,7 @@ impl Update {
                         postgres(matching)
                     )
                 }),
-                // Locked is what is read on the way: all of a small table, unless its rows are found by their keys.
+                // MySQL locks every row that it reads, and would scan all of a small table without the forced index.
                 mysql: format!(
                     "update {} straight_join {table} force index ({}) on {} set {}",
                     json_table(kinds),
@@ -250,7 +250,7 @@ impl Delete {
         }
     }
 
-    /// Says that the rows are found by their primary key, so that MySQL locks no others on its way.
+    /// Forces MySQL to use the primary key, so that it locks no other rows.
     pub(crate) const fn by_primary_key(mut self) -> Self {
         self.is_by_primary_key = true;
         self
@@ -260,8 +260,8 @@ impl Delete {
         self.kinds.iter().copied()
     }
 
-    /// Writes the statement for MySQL without a table function, if there is one row and it has a primary key.
-    pub(in crate::db) fn of_one_row(
+    /// Renders the MySQL statement without a table function, if it deletes one row by primary key.
+    pub(in crate::db) fn single_row_mysql_sql(
         &self,
         rows: &Rows<'_>,
         literal: impl Fn(&Value<'_>) -> String,
@@ -273,7 +273,7 @@ impl Delete {
         Some(format!(
             "delete from {} where {}",
             self.table,
-            filled(self.matching, |index| literal(&row[index]))
+            fill_placeholders(self.matching, |index| literal(&row[index]))
         ))
     }
 

@@ -30,13 +30,13 @@ thread_local! {
     static LOG_PAGES: Cell<(i64, i64)> = const { Cell::new((0, 0)) };
 }
 
-/// What the writer and the checkpoint thread share.
+/// The state shared by the writer and the checkpoint thread.
 #[derive(Default)]
 pub(super) struct Progress {
     new_pages: AtomicI64,
     should_finish: AtomicBool,
     is_idle: AtomicBool,
-    ends: Mutex<bool>,
+    should_stop: Mutex<bool>,
     changed: Condvar,
 }
 
@@ -47,7 +47,7 @@ impl Progress {
         LOG_PAGES.set((len, 0));
         let before = self.new_pages.fetch_add(added, Relaxed);
         if before < PASS_PAGES && before + added >= PASS_PAGES {
-            let _waiting = self.ends.lock();
+            let _waiting = self.should_stop.lock();
             self.changed.notify_one();
         }
         // A log with only this commit in it has just been reused.
@@ -57,35 +57,41 @@ impl Progress {
         }
     }
 
-    /// Notes whether the writer has something to do.
+    /// Records whether the writer is idle.
     pub(super) fn set_idle(&self, is_idle: bool) {
         self.is_idle.store(is_idle, Relaxed);
     }
 
     /// Ends the thread.
     pub(super) fn end(&self) {
-        *self.ends.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        *self
+            .should_stop
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = true;
         self.changed.notify_one();
     }
 
     /// Waits until a pass is due. Returns false if the thread should end.
     fn wait_for_pass(&self, last: Instant) -> bool {
-        let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
-        while !*ends {
+        let mut should_stop = self
+            .should_stop
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        while !*should_stop {
             let pages = self.new_pages.load(Relaxed);
             let is_grown = pages >= PASS_PAGES;
             if is_grown && (self.is_idle.load(Relaxed) || last.elapsed() >= BUSY_INTERVAL) {
                 return true;
             }
-            (ends, _) = self
+            (should_stop, _) = self
                 .changed
-                .wait_timeout(ends, if is_grown { RECHECK } else { PAUSE })
+                .wait_timeout(should_stop, if is_grown { RECHECK } else { PAUSE })
                 .unwrap_or_else(PoisonError::into_inner);
             if !is_grown && pages > 0 && pages == self.new_pages.load(Relaxed) {
                 break;
             }
         }
-        !*ends
+        !*should_stop
     }
 }
 
@@ -117,14 +123,14 @@ pub(super) fn start(
         })
 }
 
-/// Copies what can be copied without waiting, and returns how many pages the log has.
+/// Runs a checkpoint that does not wait for locks, and returns the number of pages in the log.
 fn pass(db: &Connection) -> rusqlite::Result<i64> {
     db.query_row("pragma wal_checkpoint(passive)", [], |row| row.get(1))
 }
 
-/// Has changes written to a log first. Of several processes that begin with a new file at once, SQLite refuses some instead of
-/// having them wait. Returns the mode that is in force.
-pub(super) fn log_ahead(
+/// Enables the write-ahead log and returns the resulting journal mode. It retries, because SQLite ignores the busy
+/// timeout if several processes open a new file at once.
+pub(super) fn enable_wal(
     db: &Connection,
     within: Duration,
 ) -> Result<String, crate::model::error::DbError> {

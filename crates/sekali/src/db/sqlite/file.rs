@@ -23,7 +23,7 @@ impl OpenFiles {
         )
     }
 
-    /// Fails if one was removed or replaced. What is committed to such a file is gone when the process ends.
+    /// Fails if a file was removed or replaced. Commits to such a file are lost when the process ends.
     pub(super) fn check(&self) -> Result<(), DbError> {
         match self
             .0
@@ -72,7 +72,7 @@ pub(super) fn lock(path: &Path) -> Result<File> {
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(problem(format!(
-            "{} is already served by another process; SQLite is for one node, more of them need PostgreSQL or MySQL",
+            "{} is already served by another process; SQLite supports only one node, so use PostgreSQL or MySQL to run several",
             path.display()
         ))),
         Err(TryLockError::Error(error)) => Err(problem(format!("{}: {error}", name.display()))),
@@ -81,7 +81,8 @@ pub(super) fn lock(path: &Path) -> Result<File> {
 
 /// Refuses a file that another process has open under another hard link. Each name has its own log, so two would corrupt it.
 ///
-/// SQLite's own lock on the file is asked. A second descriptor for a lock of ours would drop SQLite's locks when it is closed.
+/// This probes SQLite's own file lock. A separate lock would need a second descriptor, and closing that would drop
+/// SQLite's locks.
 pub(super) fn refuse_other_link(path: &Path, is_serving: bool) -> Result<()> {
     // A command beside a server is fine if it shares that server's log.
     let may_clash = path.metadata().is_ok_and(|file| file.nlink() > 1)

@@ -17,8 +17,8 @@ use crate::model::error::{DbError, Result, StepContext as _};
 pub(crate) struct TableCopy {
     vendor: Vendor,
     quote: char,
-    old: Side,
-    new: Side,
+    old: CopiedTable,
+    new: CopiedTable,
     /// The key by which rows of the two are matched.
     keys: Vec<String>,
     /// The new table's columns that the old one has too.
@@ -26,7 +26,7 @@ pub(crate) struct TableCopy {
 }
 
 #[derive(Debug)]
-struct Side {
+struct CopiedTable {
     /// The table's name, quoted.
     table: String,
     columns: Vec<TableColumn>,
@@ -34,7 +34,7 @@ struct Side {
     types: Arc<HashMap<String, String>>,
 }
 
-impl Side {
+impl CopiedTable {
     async fn read(conn: &mut Conn<'_>, table: &str, quote: char) -> Result<Self, DbError> {
         Ok(Self {
             table: quoted(table, quote),
@@ -64,8 +64,8 @@ impl TableCopy {
         let vendor = vendor(conn);
         let quote = if vendor == Vendor::MySql { '`' } else { '"' };
         let (old, new) = (
-            Side::read(conn, old, quote).await?,
-            Side::read(conn, write.table(), quote).await?,
+            CopiedTable::read(conn, old, quote).await?,
+            CopiedTable::read(conn, write.table(), quote).await?,
         );
         let is_old = |name: &String| {
             old.columns
@@ -99,8 +99,8 @@ impl TableCopy {
             || column.is_row_number(self.vendor)
     }
 
-    /// Inserts a row, with the old row's values in the columns that it has none for. Returns `false`, and does nothing, if there
-    /// is no old row or a new one exists.
+    /// Inserts a row, and fills its missing columns from the old row. Returns `false` and does nothing if the old table
+    /// lacks the row or the new table already has it.
     pub(crate) async fn insert(
         &self,
         conn: &mut Conn<'_>,
@@ -153,10 +153,10 @@ impl TableCopy {
     }
 
     /// Lists shared columns, each with the expression for its old value.
-    fn copied(&self, is_meant: impl Fn(&TableColumn) -> bool) -> Vec<(String, String)> {
+    fn copied(&self, is_selected: impl Fn(&TableColumn) -> bool) -> Vec<(String, String)> {
         self.shared
             .iter()
-            .filter(|column| is_meant(column))
+            .filter(|column| is_selected(column))
             .map(|column| {
                 let value = self.old_value(&column.name);
                 let was_nullable = self
@@ -187,7 +187,12 @@ impl TableCopy {
         }
     }
 
-    fn matching(&self, side: &Side, keys: &[String], value: impl Fn(&str) -> String) -> String {
+    fn matching(
+        &self,
+        side: &CopiedTable,
+        keys: &[String],
+        value: impl Fn(&str) -> String,
+    ) -> String {
         let pair = |name: &String| {
             format!(
                 "{}.{} = {}",
@@ -225,7 +230,7 @@ impl TableCopy {
         if primary.is_empty() || primary == self.keys {
             return by_key;
         }
-        // Rows of the user's own may have no provider's id.
+        // Rows that the user's code inserted may have no provider id.
         let by_primary = self.matching(&self.new, &primary, |name| self.old_value(name));
         let [old_key, new_key] = [&self.old, &self.new]
             .map(|side| format!("{}.{}", side.table, quoted(&self.keys[0], self.quote)));
@@ -289,9 +294,9 @@ impl TableCopy {
 
 /// Copies whole rows.
 pub(crate) enum CopyRows {
-    /// Those that an earlier run left in the new table, since the user's code may have changed them.
+    /// Refreshes the rows that an earlier run left in the new table. The user's code may have changed the originals.
     Again(Arc<TableCopy>),
-    /// Those that the new table lacks.
+    /// Adds the rows that the new table lacks.
     Absent(Arc<TableCopy>),
 }
 

@@ -1,4 +1,4 @@
-//! What the database's catalogue says about a user's table.
+//! Reads the columns and indexes of a user's table from the database's catalogue.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub struct Table {
 pub struct TableColumn {
     /// Its name.
     pub name: String,
-    /// Its type in the database's words, in lower case. Every enum's begins with `enum`.
+    /// The database's name for its type, in lower case. For an enum, it starts with `enum`.
     pub type_name: String,
     /// Whether it is part of the primary key.
     pub is_primary: bool,
@@ -32,9 +32,9 @@ pub struct TableColumn {
     pub is_nullable: bool,
     /// Its default, as SQL.
     pub default: Option<String>,
-    /// Whether the database computes or counts its values.
+    /// Whether the database generates its values, as for a computed or auto-increment column.
     pub is_generated: bool,
-    /// Whether it takes no value at all.
+    /// Whether it is a computed column, which cannot be written.
     pub(super) is_computed: bool,
     /// Its type with sizes and labels. A domain is replaced by its base type.
     pub(super) declared: String,
@@ -51,7 +51,7 @@ impl TableColumn {
             || (vendor == Vendor::MySql && self.type_name.starts_with("enum")))
     }
 
-    /// SQLite numbers an integer primary key without being asked.
+    /// SQLite auto-increments an `integer` primary key implicitly.
     pub(super) fn is_row_number(&self, vendor: Vendor) -> bool {
         vendor == Vendor::Sqlite && self.is_primary && self.type_name == "integer"
     }
@@ -132,7 +132,7 @@ pub struct ReadTable {
 }
 
 impl ReadTable {
-    /// Takes the name as effects write it.
+    /// Creates the query for a table, named as in an effect's configuration.
     pub fn new(name: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -142,7 +142,7 @@ impl ReadTable {
 
 impl Transaction for ReadTable {
     type Output = Option<Table>;
-    const STEP: &'static str = "look at a table";
+    const STEP: &'static str = "read a table's definition";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<Table>> {
         read_table(conn, &self.name).await.step(Self::STEP)
@@ -154,7 +154,7 @@ pub(super) async fn read_columns(
     conn: &mut Conn<'_>,
     name: &str,
 ) -> Result<Vec<TableColumn>, DbError> {
-    let mut columns = ask_catalogue(conn, name, COLUMNS, |row| {
+    let mut columns = query_catalogue(conn, name, COLUMNS, |row| {
         Ok(TableColumn {
             name: row.text(0)?,
             type_name: row.text(1)?,
@@ -174,7 +174,7 @@ pub(super) async fn read_columns(
         && columns.iter().any(|column| column.declared == "longtext")
         && conn.fetch_one(IS_MARIADB, &[], |_| Ok(())).await?.is_some()
     {
-        let checks = ask_catalogue(conn, name, [MARIADB_CHECKS; 3], |row| row.text(0)).await?;
+        let checks = query_catalogue(conn, name, [MARIADB_CHECKS; 3], |row| row.text(0)).await?;
         for column in &mut columns {
             if checks.contains(&format!("json_valid(`{}`)", column.name)) {
                 "json".clone_into(&mut column.declared);
@@ -190,7 +190,7 @@ pub(super) async fn read_table(conn: &mut Conn<'_>, name: &str) -> Result<Option
         return Ok(None);
     }
     let mut unique = BTreeMap::<String, UniqueIndex>::new();
-    let parts = ask_catalogue(conn, name, UNIQUE, |row| {
+    let parts = query_catalogue(conn, name, UNIQUE, |row| {
         Ok((row.text(0)?, row.opt_text(1)?, row.int(2)? != 0))
     });
     for (index, column, is_usable) in parts.await? {
@@ -201,7 +201,7 @@ pub(super) async fn read_table(conn: &mut Conn<'_>, name: &str) -> Result<Option
     Ok(Some(Table {
         columns,
         unique: unique.into_values().collect(),
-        is_view: !ask_catalogue(conn, name, VIEW, |_| Ok(()))
+        is_view: !query_catalogue(conn, name, VIEW, |_| Ok(()))
             .await?
             .is_empty(),
     }))
@@ -233,7 +233,7 @@ impl Transaction for ListTables {
 }
 
 /// Runs this database's query about a table. Each takes the table's name in the way that its catalogue needs.
-pub(super) async fn ask_catalogue<T: Send>(
+pub(super) async fn query_catalogue<T: Send>(
     conn: &mut Conn<'_>,
     table: &str,
     [sqlite, postgres, mysql]: [&str; 3],

@@ -1,11 +1,12 @@
-//! MySQL: all rows in one statement where that does what was asked for, and row by row where it does not.
+//! Writes rows on MySQL: in one statement if possible, otherwise row by row.
 //!
-//! `on duplicate key update` changes whatever row any unique key of the table meets, not only the one that the effect
-//! names, and needs a value for every column that has no default. So the statement looks at what it meets: a row with
-//! another key, or one that stands higher than its event, is left as it is and told by `last_insert_id(…)`. Then, and
-//! where the server refuses the statement, each row gets statements of its own: it is changed where it is there, and
-//! inserted where it is not. They say what is the matter. The rows of an entity are written under its lock, so that
-//! nobody comes in between; whoever else writes the table may, and is met as a constraint.
+//! `on duplicate key update` reacts to every unique key of the table, not only the effect's key. It also needs a value
+//! for every column without a default. So the statement checks the conflicting row. If that row has another key or a
+//! higher version, the statement leaves it unchanged and signals this through `last_insert_id(…)`.
+//!
+//! In that case, or if the server refuses the statement, each row is updated or inserted separately, which reveals the
+//! cause. The entity's lock keeps other workers from writing between those statements. Another program still can, which
+//! shows as a constraint violation.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,14 +16,14 @@ use sqlx::MySqlConnection;
 use super::single::SingleRow;
 use super::{ConvertedRow, Write, WriteKind, WriteOutcome, equal, list, quoted};
 use crate::db::Cell;
-use crate::db::conn::{PACKET, literal_rows, push_literal, rendered, run_several};
+use crate::db::conn::{PACKET_BYTES, literal_rows, push_literal, rendered, run_several};
 use crate::model::error::{DbError, DbErrorKind};
 
 /// Writes the rows of one effect.
 #[derive(Clone, Debug, Default)]
 pub(super) struct MySqlRowWriter {
-    /// Whether the table did not take its rows together.
-    is_apart: Arc<AtomicBool>,
+    /// Whether the multi-row statement has turned out not to work for this table.
+    is_row_by_row: Arc<AtomicBool>,
 }
 
 impl MySqlRowWriter {
@@ -33,13 +34,14 @@ impl MySqlRowWriter {
         rows: &[ConvertedRow<'_>],
         uses_guard: bool,
     ) -> Result<WriteOutcome, DbError> {
-        let may_join = write.kind == WriteKind::Upsert
+        let may_batch = write.kind == WriteKind::Upsert
             && !write.columns.others.is_empty()
-            && !self.is_apart.load(Ordering::Relaxed);
-        let (together, mut apart): (Vec<_>, Vec<_>) =
-            rows.iter().partition(|row| may_join && row.can_be_new());
-        let is_refused = !together.is_empty()
-            && match run_together(write, db, &together, uses_guard).await {
+            && !self.is_row_by_row.load(Ordering::Relaxed);
+        let (batched, mut separate): (Vec<_>, Vec<_>) = rows
+            .iter()
+            .partition(|row| may_batch && row.is_insertable());
+        let is_refused = !batched.is_empty()
+            && match run_batched(write, db, &batched, uses_guard).await {
                 Ok(is_written) => !is_written,
                 Err(error) if error.kind().refuses_row() || error.kind() == DbErrorKind::Other => {
                     true
@@ -47,14 +49,14 @@ impl MySqlRowWriter {
                 Err(error) => return Err(error),
             };
         if is_refused {
-            apart = rows.iter().collect();
+            separate = rows.iter().collect();
         }
-        let ran = run_apart(single(write, uses_guard), db, &apart).await?;
-        if is_refused && ran == WriteOutcome::Done {
+        let outcome = run_row_by_row(single(write, uses_guard), db, &separate).await?;
+        if is_refused && outcome == WriteOutcome::Done {
             // Nothing is wrong with the rows, so the cause is the table: it numbers its rows itself, for example.
-            self.is_apart.store(true, Ordering::Relaxed);
+            self.is_row_by_row.store(true, Ordering::Relaxed);
         }
-        Ok(ran)
+        Ok(outcome)
     }
 }
 
@@ -67,7 +69,7 @@ fn single(write: &Write, uses_guard: bool) -> SingleRow<'_> {
     }
 }
 
-/// Returns statements that need every column and right that the write needs.
+/// Returns statements that need the same columns and privileges as the write.
 pub(super) fn to_check(write: &Write) -> Vec<String> {
     let columns = &write.columns;
     let (table, names) = (
@@ -94,7 +96,7 @@ pub(super) fn to_check(write: &Write) -> Vec<String> {
 }
 
 /// Changes the rows that exist and inserts the others, in at most three round trips.
-async fn run_apart(
+async fn run_row_by_row(
     single: SingleRow<'_>,
     db: &mut MySqlConnection,
     rows: &[&ConvertedRow<'_>],
@@ -105,11 +107,11 @@ async fn run_apart(
         .flatten()
         .map(|(sql, values)| rendered(sql, values))
         .collect();
-    let mut ends = run_several(db, texts).await?.into_iter();
+    let mut results = run_several(db, texts).await?.into_iter();
     // Each untouched row: whether its guard may be the cause, and how to insert it if it is absent.
     let (mut untouched, mut finds) = (Vec::new(), Vec::new());
     for (row, change) in rows.iter().zip(&changes) {
-        if change.is_some() && ends.next().is_some_and(|end| end.changed > 0) {
+        if change.is_some() && results.next().is_some_and(|result| result.changed > 0) {
             continue;
         }
         let (is_guarded, insert) = (single.uses_guard && change.is_some(), single.insert(row));
@@ -120,8 +122,8 @@ async fn run_apart(
         }
     }
     let mut inserts = Vec::new();
-    for (end, (is_guarded, insert)) in run_several(db, finds).await?.iter().zip(&untouched) {
-        if end.found == 0 {
+    for (result, (is_guarded, insert)) in run_several(db, finds).await?.iter().zip(&untouched) {
+        if result.found == 0 {
             inserts.extend(insert.iter().map(|(sql, values)| rendered(sql, values)));
         } else if *is_guarded {
             return Ok(WriteOutcome::MetGuard);
@@ -131,8 +133,8 @@ async fn run_apart(
     Ok(WriteOutcome::Done)
 }
 
-/// Writes all rows, and returns whether each was new or met the row that is meant.
-async fn run_together(
+/// Writes all rows. Returns whether each one was inserted or updated the intended row.
+async fn run_batched(
     write: &Write,
     db: &mut MySqlConnection,
     rows: &[&ConvertedRow<'_>],
@@ -144,33 +146,33 @@ async fn run_together(
         let mut len = 0;
         let fits = |row: &&&ConvertedRow<'_>| {
             len += row.values().map(|value| value.size()).sum::<usize>() * 2;
-            len < PACKET
+            len < PACKET_BYTES
         };
         let (some, more) = rest.split_at(rest.iter().take_while(fits).count().max(1));
-        statements.push(together(write, some, uses_guard));
+        statements.push(upsert_sql(write, some, uses_guard));
         rest = more;
     }
     statements.push("select 1 from dual where last_insert_id() > 0".to_owned());
-    let ended = run_several(db, statements).await?;
-    Ok(ended.iter().all(|end| end.found == 0))
+    let results = run_several(db, statements).await?;
+    Ok(results.iter().all(|result| result.found == 0))
 }
 
 /// Builds the one statement for these rows.
-fn together(write: &Write, rows: &[&ConvertedRow<'_>], uses_guard: bool) -> String {
+fn upsert_sql(write: &Write, rows: &[&ConvertedRow<'_>], uses_guard: bool) -> String {
     let columns = &write.columns;
     let table = quoted(&columns.table, '`');
     let old = |name: &String| format!("{table}.`{name}`");
     let new = |name: &String| format!("values(`{name}`)");
-    let mut is_meant: Vec<String> = columns
+    let mut may_update: Vec<String> = columns
         .keys
         .iter()
         .map(|name| format!("{} <=> {}", old(name), new(name)))
         .collect();
     if let Some(version) = columns.version.as_ref().filter(|_| uses_guard) {
         // It is assigned last, so the other assignments still see its old value.
-        is_meant.push(format!("({} > {}) is not true", old(version), new(version)));
+        may_update.push(format!("({} > {}) is not true", old(version), new(version)));
     }
-    let (is_meant, row) = (is_meant.join(" and "), new(&columns.keys[0]));
+    let (may_update, row) = (may_update.join(" and "), new(&columns.keys[0]));
     let set = |(index, name): (usize, &String)| {
         let (old, mut new) = (old(name), new(name));
         // The inserted row cannot say which of its values are only defaults, so the rows that keep theirs are named by key.
@@ -191,7 +193,7 @@ fn together(write: &Write, rows: &[&ConvertedRow<'_>], uses_guard: bool) -> Stri
             0 => format!("if(last_insert_id(1 + ifnull(length({row}), 0)) = 0, null, {old})"),
             _ => old,
         };
-        format!("`{name}` = if({is_meant}, {new}, {kept})")
+        format!("`{name}` = if({may_update}, {new}, {kept})")
     };
     let sets: Vec<String> = columns.others.iter().enumerate().map(set).collect();
     let names = list(&[&columns.keys[..], &columns.others].concat(), '`');

@@ -11,7 +11,7 @@ use crate::model::error::DbError;
 
 mod partial;
 
-/// A write, with its guard or without.
+/// A write, with or without its version guard.
 pub(super) struct PostgresWrite<'w> {
     write: &'w Write,
     uses_guard: bool,
@@ -32,23 +32,23 @@ impl<'w> PostgresWrite<'w> {
         rows: &[ConvertedRow<'_>],
     ) -> Result<WriteOutcome, DbError> {
         let names = self.names();
-        let known = types.of(db, &self.write.columns.table).await?;
+        let column_types = types.of(db, &self.write.columns.table).await?;
         let rows = &rows.iter().collect::<Vec<_>>();
         if !rows.iter().all(|row| row.is_whole()) {
-            return self.run_partial(db, &known, rows).await;
+            return self.run_partial(db, &column_types, rows).await;
         }
-        let changed = bound(&self.text(&names, &known)?, names.len(), rows)
+        let changed = bound(&self.text(&names, &column_types)?, names.len(), rows)
             .execute(&mut *db)
             .await?
             .rows_affected();
-        let is_all = usize::try_from(changed).is_ok_and(|changed| changed == rows.len());
-        if is_all || !self.uses_guard {
+        let changed_all = usize::try_from(changed).is_ok_and(|changed| changed == rows.len());
+        if changed_all || !self.uses_guard {
             return Ok(WriteOutcome::Done);
         }
         // A delete may also have found no row.
-        let is_there =
-            self.write.kind == WriteKind::Upsert || self.is_any_there(db, &known, rows).await?;
-        Ok(if is_there {
+        let exists = self.write.kind == WriteKind::Upsert
+            || self.any_row_exists(db, &column_types, rows).await?;
+        Ok(if exists {
             WriteOutcome::MetGuard
         } else {
             WriteOutcome::Done
@@ -61,8 +61,8 @@ impl<'w> PostgresWrite<'w> {
         db: &mut PgConnection,
         types: &ColumnTypes,
     ) -> Result<(), DbError> {
-        let known = types.of(db, &self.write.columns.table).await?;
-        let sql = self.text(&self.names(), &known)?;
+        let column_types = types.of(db, &self.write.columns.table).await?;
+        let sql = self.text(&self.names(), &column_types)?;
         db.prepare(AssertSqlSafe(sql).into_sql_str()).await?;
         Ok(())
     }
@@ -123,7 +123,7 @@ impl<'w> PostgresWrite<'w> {
         Ok(format!("{head} do update set {}{guard}", sets.join(", ")))
     }
 
-    async fn is_any_there(
+    async fn any_row_exists(
         &self,
         db: &mut PgConnection,
         types: &HashMap<String, String>,

@@ -1,5 +1,5 @@
-//! What a table lacks for an effect, although the database accepts the effect's statement. Each warning has the SQL that
-//! removes its cause.
+//! Warns about tables that do not suit an effect, although the database accepts its statement. The warnings include the
+//! SQL that removes their cause.
 
 use super::describe::{Table, TableColumn, read_table};
 use super::{Columns, list, quoted, vendor};

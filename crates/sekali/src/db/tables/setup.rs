@@ -1,4 +1,4 @@
-//! The user's own set-up statements: run for good, or only for as long as effects are checked against what they make.
+//! Runs the user's set-up statements, either permanently or as a dry run for checking effects.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Tells whether a transaction can take back what the statements did: on MySQL each of them commits, and elsewhere
-    /// a file may do so by itself.
-    fn can_be_taken_back(&self, database: &Database) -> bool {
+    /// Returns whether the statements can be rolled back. On MySQL each one commits implicitly. On other databases the
+    /// script may contain a `commit`.
+    fn can_roll_back(&self, database: &Database) -> bool {
         let commits = self
             .sql
             .split(|c: char| !c.is_alphanumeric() && c != '_')
@@ -30,7 +30,7 @@ impl Transaction for Setup {
     const STEP: &'static str = "run the set-up statements";
 
     fn within(&self) -> Duration {
-        // They may make an index on a big table.
+        // They may build an index on a large table.
         Duration::from_secs(3600)
     }
 
@@ -39,20 +39,20 @@ impl Transaction for Setup {
     }
 }
 
-/// Checks effects against the schema as the set-up statements would leave it, and leaves it as it was.
+/// Runs the set-up statements, checks effects against the resulting schema, and rolls back.
 pub struct CheckAll {
     setup: Option<Setup>,
     checks: Vec<Check>,
 }
 
 impl CheckAll {
-    /// Takes the set-up statements, which are left out where they could not be taken back, and the checks.
+    /// Creates the checks. The set-up statements are skipped if they cannot be rolled back.
     pub fn new(database: &Database, setup: Option<Setup>, checks: Vec<Check>) -> Self {
-        let setup = setup.filter(|setup| setup.can_be_taken_back(database));
+        let setup = setup.filter(|setup| setup.can_roll_back(database));
         Self { setup, checks }
     }
 
-    /// Tells whether the set-up statements are tried out as well.
+    /// Returns whether the checks include a dry run of the set-up statements.
     pub fn tries_setup(&self) -> bool {
         self.setup.is_some()
     }
@@ -63,7 +63,7 @@ impl CheckAll {
     }
 
     async fn warnings(&self, conn: &mut Conn<'_>) -> Result<Vec<Vec<Warning>>> {
-        const TAKE_BACK: &str =
+        const ROLL_BACK: &str =
             "rollback to savepoint before_setup; release savepoint before_setup";
         if let Some(setup) = &self.setup {
             conn.script("savepoint before_setup")
@@ -76,10 +76,10 @@ impl CheckAll {
             found.push(check.warnings(conn).await?);
         }
         if self.setup.is_some() {
-            conn.script(TAKE_BACK).await.step(Self::STEP)?;
+            conn.script(ROLL_BACK).await.step(Self::STEP)?;
         }
         if let Conn::Postgres { types, .. } = conn {
-            // They may be those of tables that are gone again.
+            // The cache may describe tables that were just rolled back.
             types.forget();
         }
         Ok(found)
@@ -87,13 +87,13 @@ impl CheckAll {
 }
 
 impl Transaction for CheckAll {
-    /// What each check found that can be used, and is probably not meant.
+    /// The warnings of each check, as text.
     type Output = Vec<Vec<String>>;
     const STEP: &'static str = "check the effects";
 
     fn within(&self) -> Duration {
         match self.setup {
-            // What takes longer, such as an index on a big table, is not made in vain beside those who work with it.
+            // A slow dry run, such as building an index on a large table, would block other sessions for nothing.
             Some(_) => Duration::from_secs(10),
             None => Duration::from_secs(120),
         }
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_can_be_taken_back_is_tried_out() {
+    fn setup_gets_a_dry_run_only_if_it_can_roll_back() {
         let tries = |url: &str, sql: &str| {
             let setup = Setup {
                 sql: sql.to_owned(),

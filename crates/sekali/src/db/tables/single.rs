@@ -1,4 +1,4 @@
-//! Statements about a single row that name only the columns which the row has something for. SQLite and MySQL run them.
+//! Single-row statements for SQLite and MySQL. They name only the columns that the row sets.
 
 use std::fmt::Write as _;
 

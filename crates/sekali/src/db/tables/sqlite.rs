@@ -1,4 +1,4 @@
-//! SQLite: one row a statement, which costs nothing but its work.
+//! Writes rows on SQLite with one statement per row, since there are no round trips to save.
 
 use super::single::SingleRow;
 use super::{Columns, ConvertedRow, Write, WriteKind, WriteOutcome, equal, list, quoted};

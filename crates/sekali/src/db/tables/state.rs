@@ -1,4 +1,4 @@
-//! A column of a user's table that holds the state of a thing, and is the truth about it.
+//! A column of a user's table that is the source of truth for an entity's state.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,18 +16,17 @@ pub(crate) struct StateColumn {
 }
 
 impl StateColumn {
-    /// Locks the row and reads its state: nothing where there is no such row, and none where the column is null.
+    /// Locks the row and reads its state. Returns `None` if the row is missing, and `Some(None)` if the column is null.
     pub(crate) async fn read(
         &self,
         conn: &mut Conn<'_>,
         key: &[Value<'_>],
     ) -> Result<Option<Option<String>>, DbError> {
-        let sql = self.reading(&Spelling::of(conn, &self.table).await?)?;
+        let sql = self.select_sql(&Dialect::of(conn, &self.table).await?)?;
         conn.fetch_one(&sql, key, |row| row.opt_text(0)).await
     }
 
-    /// Changes the state where it is one of those that the step may come from, and tells whether it was; null stands for
-    /// the initial one.
+    /// Sets the state to `to` if it is one of `from`, and returns whether it was. Null counts as `initial`.
     pub(crate) async fn change(
         &self,
         conn: &mut Conn<'_>,
@@ -36,8 +35,8 @@ impl StateColumn {
         to: &str,
         initial: &str,
     ) -> Result<bool, DbError> {
-        let spelling = Spelling::of(conn, &self.table).await?;
-        let sql = self.changing(&spelling, from.len())?;
+        let dialect = Dialect::of(conn, &self.table).await?;
+        let sql = self.update_sql(&dialect, from.len())?;
         let mut values = vec![Value::Text(to)];
         values.extend_from_slice(key);
         values.push(Value::Text(initial));
@@ -46,55 +45,55 @@ impl StateColumn {
     }
 
     pub(super) async fn check(&self, conn: &mut Conn<'_>) -> Result<(), DbError> {
-        let spelling = Spelling::of(conn, &self.table).await?;
-        conn.check(&self.reading(&spelling)?).await?;
-        conn.check(&self.changing(&spelling, 1)?).await
+        let dialect = Dialect::of(conn, &self.table).await?;
+        conn.check(&self.select_sql(&dialect)?).await?;
+        conn.check(&self.update_sql(&dialect, 1)?).await
     }
 
-    fn reading(&self, spelling: &Spelling) -> Result<String, DbError> {
-        let column = spelling.name(&self.column);
-        let text = match spelling.quote {
+    fn select_sql(&self, dialect: &Dialect) -> Result<String, DbError> {
+        let column = dialect.name(&self.column);
+        let text = match dialect.quote {
             '`' => format!("cast({column} as char)"),
             _ => format!("cast({column} as text)"),
         };
         Ok(format!(
             "select {text} from {} where {}{}",
-            spelling.name(&self.table),
-            self.matching(spelling)?,
-            spelling.lock
+            dialect.name(&self.table),
+            self.matching(dialect)?,
+            dialect.lock
         ))
     }
 
-    fn changing(&self, spelling: &Spelling, from: usize) -> Result<String, DbError> {
-        let value = spelling.value(self, &self.column)?;
+    fn update_sql(&self, dialect: &Dialect, from: usize) -> Result<String, DbError> {
+        let value = dialect.value(self, &self.column)?;
         Ok(format!(
             "update {} set {column} = {value} where {} and coalesce({column}, {value}) in ({})",
-            spelling.name(&self.table),
-            self.matching(spelling)?,
+            dialect.name(&self.table),
+            self.matching(dialect)?,
             vec![value.as_str(); from].join(", "),
-            column = spelling.name(&self.column),
+            column = dialect.name(&self.column),
         ))
     }
 
-    fn matching(&self, spelling: &Spelling) -> Result<String, DbError> {
+    fn matching(&self, dialect: &Dialect) -> Result<String, DbError> {
         let equal = |name: &String| {
-            let value = spelling.value(self, name)?;
-            Ok(format!("{} = {value}", spelling.name(name)))
+            let value = dialect.value(self, name)?;
+            Ok(format!("{} = {value}", dialect.name(name)))
         };
         let pairs: Result<Vec<String>, DbError> = self.keys.iter().map(equal).collect();
         Ok(pairs?.join(" and "))
     }
 }
 
-/// How a database wants the statements to be written.
-struct Spelling {
+/// The syntax that differs between the databases.
+struct Dialect {
     quote: char,
     lock: &'static str,
-    /// The types of the columns, where a value has to be cast to them.
+    /// The column types, if the database needs casts.
     types: Option<Arc<HashMap<String, String>>>,
 }
 
-impl Spelling {
+impl Dialect {
     async fn of(conn: &mut Conn<'_>, table: &str) -> Result<Self, DbError> {
         Ok(match conn {
             Conn::Sqlite { .. } => Self {

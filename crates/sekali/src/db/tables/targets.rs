@@ -12,14 +12,14 @@ use crate::model::error::DbError;
 use crate::model::warning::{Warning, WarningCode};
 
 /// How long types are used before they are read again, because tables are altered while Sekali runs.
-const KEEP_TYPES: Duration = Duration::from_secs(10);
+const TYPE_CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// A column that a write fills.
 #[derive(Debug, PartialEq, Eq)]
 struct TargetColumn {
     name: String,
     /// Where its value comes from.
-    place: String,
+    value_source: String,
     declared: String,
     column_type: ColumnType,
     is_nullable: bool,
@@ -51,11 +51,11 @@ impl TargetColumn {
     fn describe(&self, cell: &Cell) -> String {
         format!(
             "column {} ({}) got {cell} from {}",
-            self.name, self.declared, self.place
+            self.name, self.declared, self.value_source
         )
     }
 
-    fn never_takes(&self, converter: Converter<'_>, sample: &ExpectedValue) -> bool {
+    fn never_accepts(&self, converter: Converter<'_>, sample: &ExpectedValue) -> bool {
         let (ExpectedValue::Constant(cell) | ExpectedValue::Like(cell)) = sample;
         match (
             &self.column_type,
@@ -87,7 +87,7 @@ impl TargetColumn {
 /// A value that a column may get, as far as that is known before any event arrives.
 #[derive(Clone, Debug)]
 pub(crate) enum ExpectedValue {
-    /// This very value.
+    /// Exactly this value.
     Constant(Cell),
     /// A value of this kind.
     Like(Cell),
@@ -165,7 +165,7 @@ impl<'c> ConvertedRow<'c> {
             .zip(&self.conversions)
     }
 
-    /// Returns what a column gets.
+    /// Returns the converted value of a column.
     pub(super) fn cell(&self, column: usize) -> &Cell {
         match &self.conversions[column] {
             Conversion::Becomes(converted) => converted,
@@ -209,20 +209,20 @@ impl<'c> ConvertedRow<'c> {
             .any(|word| self.lacking().any(|name| name.eq_ignore_ascii_case(word)))
     }
 
-    /// Returns whether it may be inserted, and has all that a new row needs.
-    pub(crate) fn can_be_new(&self) -> bool {
+    /// Returns whether the row may be inserted and has every required column.
+    pub(crate) fn is_insertable(&self) -> bool {
         !self.is_late && self.lacking().next().is_none()
     }
 
     /// Returns whether a plain upsert writes it.
     pub(super) fn is_whole(&self) -> bool {
-        self.can_be_new() && self.cells().all(Cell::is_value)
+        self.is_insertable() && self.cells().all(Cell::is_value)
     }
 
     /// Completes the message with which the database refused this row.
     pub(crate) fn explain(&self, message: &str) -> String {
         let mut explained = message.to_owned();
-        // MySQL quotes the value that it got, but a private value is only hidden as the sender wrote it.
+        // MySQL quotes the converted value, but redaction only recognises a private value as the sender wrote it.
         for ((_, cell), conversion) in self.columns() {
             if let Conversion::Becomes(Cell::Text(converted)) = conversion {
                 explained = explained.replace(&format!("'{converted}'"), &cell.to_string());
@@ -273,18 +273,18 @@ impl Write {
             vendor: vendor(conn),
             time_offset,
         };
-        let known = self.targets.lock().clone();
-        // A refusal is final, so it never rests on types that may be out of date.
-        if let Some(known) = known
+        let cached = self.targets.lock().clone();
+        // A refusal is final, so it is never based on cached types.
+        if let Some(cached) = cached
             .clone()
-            .filter(|known| known.read_at.elapsed() < KEEP_TYPES)
-            && let Ok(row) = ConvertedRow::new(known, cells.clone(), converter)
+            .filter(|cached| cached.read_at.elapsed() < TYPE_CACHE_TTL)
+            && let Ok(row) = ConvertedRow::new(cached, cells.clone(), converter)
         {
             return Ok(Ok(row));
         }
         let fresh = Arc::new(self.read_targets(conn).await?);
         if let Conn::Postgres { types, .. } = conn
-            && known.is_none_or(|known| known.columns != fresh.columns)
+            && cached.is_none_or(|cached| cached.columns != fresh.columns)
         {
             types.forget();
         }
@@ -292,8 +292,8 @@ impl Write {
         Ok(ConvertedRow::new(fresh, cells, converter))
     }
 
-    /// Warns of each column that takes none of its samples. A column without samples may get anything.
-    pub(super) async fn misfits(
+    /// Warns about each column that accepts none of its samples. A column without samples may get any value.
+    pub(super) async fn type_mismatches(
         &self,
         conn: &mut Conn<'_>,
         samples: &[Vec<ExpectedValue>],
@@ -309,20 +309,20 @@ impl Write {
             } else if !samples.is_empty()
                 && samples
                     .iter()
-                    .all(|sample| target.never_takes(converter, sample))
+                    .all(|sample| target.never_accepts(converter, sample))
             {
-                "map another place, or change the column's type"
+                "map another field, or change the column's type"
             } else {
                 continue;
             };
             let TargetColumn {
                 name,
                 declared,
-                place,
+                value_source,
                 ..
             } = target;
             let message = format!(
-                "{place} never fits {}.{name} ({declared}); {advice}",
+                "{value_source} never fits {}.{name} ({declared}); {advice}",
                 self.columns.table
             );
             warnings.push(Warning::new(WarningCode::TypeMismatch, message));
@@ -335,7 +335,7 @@ impl Write {
         let existing = read_columns(conn, &written.table).await?;
         // The database reports a missing column when the row is written.
         let missing = TableColumn::default();
-        let target = |(name, place): (&String, &String)| {
+        let target = |(name, value_source): (&String, &String)| {
             let column = existing
                 .iter()
                 .find(|column| column.is_named(name, vendor))
@@ -343,7 +343,7 @@ impl Write {
             let is_assigned = self.kind == WriteKind::Upsert && !written.keys.contains(name);
             TargetColumn {
                 name: name.clone(),
-                place: place.clone(),
+                value_source: value_source.clone(),
                 declared: column.declared.clone(),
                 column_type: if column.is_computed && is_assigned {
                     ColumnType::Computed

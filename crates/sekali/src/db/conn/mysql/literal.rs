@@ -1,14 +1,14 @@
-//! Values written into the text of a statement.
+//! Renders values as SQL literals.
 //!
-//! Many rows in one statement would need as many prepared statements as there are numbers of rows. Texts and bytes are
-//! written as hexadecimal digits, so that nothing in them can end the literal, whatever the server takes for an escape.
+//! With bound values, a multi-row insert would need one prepared statement per row count. Bytes, and text with special
+//! characters, are encoded as hex or base64. So no value can end its literal, whatever the server's escape rules are.
 
 use std::fmt::Write as _;
 
 use crate::db::Value;
 
 /// A longer value is written as base64, which takes less of the largest packet that the server accepts.
-const LONG: usize = 64 * 1024;
+const MAX_HEX_BYTES: usize = 64 * 1024;
 
 /// Writes rows as `(…), (…)`.
 pub(in crate::db) fn rows<'r, 'v: 'r>(
@@ -28,7 +28,7 @@ pub(in crate::db) fn rows<'r, 'v: 'r>(
     out
 }
 
-/// Writes values in the places of the question marks; names must not hold any.
+/// Replaces each question mark with a value. Identifiers in `sql` must not contain question marks.
 pub(in crate::db) fn rendered<'v>(
     sql: &str,
     values: impl IntoIterator<Item = &'v Value<'v>>,
@@ -39,7 +39,7 @@ pub(in crate::db) fn rendered<'v>(
         if index > 0 {
             match values.next() {
                 Some(value) => push(&mut out, value),
-                // The statement is refused by the server as one with a missing value would be.
+                // Keep the placeholder, so that the server rejects the statement.
                 None => out.push('?'),
             }
         }
@@ -52,36 +52,36 @@ pub(in crate::db) fn rendered<'v>(
 pub(in crate::db) fn push(out: &mut String, value: &Value<'_>) {
     match *value {
         Value::Null(_) => out.push_str("null"),
-        // Writing to a text cannot fail.
+        // Writing to a `String` cannot fail.
         Value::Int(value) => drop(write!(out, "{value}")),
         Value::Text(text) if is_plain(text) => {
             out.push('\'');
             out.push_str(text);
             out.push('\'');
         }
-        Value::Text(text) if text.len() > LONG => {
+        Value::Text(text) if text.len() > MAX_HEX_BYTES => {
             out.push_str("convert(");
-            push_long(out, text.as_bytes());
+            push_base64(out, text.as_bytes());
             out.push_str(" using utf8mb4)");
         }
         Value::Text(text) => {
             out.push_str("_utf8mb4 ");
-            push_digits(out, text.as_bytes());
+            push_hex(out, text.as_bytes());
         }
-        Value::Bytes(bytes) if bytes.len() > LONG => push_long(out, bytes),
-        Value::Bytes(bytes) => push_digits(out, bytes),
+        Value::Bytes(bytes) if bytes.len() > MAX_HEX_BYTES => push_base64(out, bytes),
+        Value::Bytes(bytes) => push_hex(out, bytes),
     }
 }
 
-/// Tells whether a text is short and has no character that any server could take for more than itself.
+/// Returns whether the text is short and has no character that is special to any server.
 fn is_plain(text: &str) -> bool {
     let is_harmless = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-.:/ ".contains(byte);
     text.len() < 256 && text.as_bytes().iter().all(is_harmless)
 }
 
-fn push_digits(out: &mut String, bytes: &[u8]) {
+fn push_hex(out: &mut String, bytes: &[u8]) {
     out.push_str("x'");
-    // Digits by the piece: a body has thousands of them.
+    // Encode in chunks, because a body has thousands of bytes.
     let mut digits = [0; 512];
     for piece in bytes.chunks(digits.len() / 2) {
         let written = &mut digits[..piece.len() * 2];
@@ -92,7 +92,7 @@ fn push_digits(out: &mut String, bytes: &[u8]) {
     out.push('\'');
 }
 
-fn push_long(out: &mut String, bytes: &[u8]) {
+fn push_base64(out: &mut String, bytes: &[u8]) {
     use base64::Engine as _;
     out.push_str("from_base64('");
     base64::prelude::BASE64_STANDARD.encode_string(bytes, out);
@@ -119,7 +119,7 @@ mod tests {
             rendered("? ? ? ? ? ? end", &values),
             "-9223372036854775808 'order.paid' _utf8mb4 x'69742773205c20c3bc3f' x'0027' null '' end"
         );
-        let long = "ü".repeat(LONG);
+        let long = "ü".repeat(MAX_HEX_BYTES);
         let text = rendered("?", &[Value::Text(&long)]);
         assert!(
             text.starts_with("convert(from_base64('w7zDvMO8"),
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_stand_behind_one_another() {
+    fn rows_are_separated_by_commas() {
         let mut two = Rows::with_capacity(2, 2);
         two.push([1.into(), "a".into()]);
         two.push([2.into(), Value::Bytes(b"\xff")]);

@@ -22,30 +22,30 @@ impl PostgresWrite<'_> {
         rows: &[&ConvertedRow<'_>],
     ) -> Result<WriteOutcome, DbError> {
         let untouched = self.update(db, types, rows).await?;
-        let (new, doubtful): (Vec<_>, Vec<_>) =
-            untouched.into_iter().partition(|row| row.can_be_new());
-        if self.meets_guard(db, types, &doubtful).await? {
+        let (new, incomplete): (Vec<_>, Vec<_>) =
+            untouched.into_iter().partition(|row| row.is_insertable());
+        if self.is_blocked_by_guard(db, types, &incomplete).await? {
             return Ok(WriteOutcome::MetGuard);
         }
         // A trigger may fill what a row lacks, so the database decides whether it can be inserted.
         let absent: Vec<_> = new
             .into_iter()
-            .chain(doubtful)
+            .chain(incomplete)
             .filter(|row| !row.is_late)
             .collect();
         if self.insert(db, types, &absent).await? == absent.len() as u64 {
             return Ok(WriteOutcome::Done);
         }
-        // A row exists after all: its guard held, or another session has just inserted it.
+        // A row exists after all: the version guard blocked its update, or another session has just inserted it.
         let untouched = self.update(db, types, &absent).await?;
-        Ok(if self.meets_guard(db, types, &untouched).await? {
+        Ok(if self.is_blocked_by_guard(db, types, &untouched).await? {
             WriteOutcome::MetGuard
         } else {
             WriteOutcome::Done
         })
     }
 
-    async fn meets_guard(
+    async fn is_blocked_by_guard(
         &self,
         db: &mut PgConnection,
         types: &TypesByColumn,
@@ -53,7 +53,7 @@ impl PostgresWrite<'_> {
     ) -> Result<bool, DbError> {
         Ok(self.uses_guard
             && !untouched.is_empty()
-            && self.is_any_there(db, types, untouched).await?)
+            && self.any_row_exists(db, types, untouched).await?)
     }
 
     /// Updates the rows that exist, and returns the others.
