@@ -5,8 +5,8 @@
 //! cargo run -p sekali --features axum --example payments -- postgres://postgres@localhost/shop
 //! ```
 //!
-//! The gateway sends to `POST /hooks/gateway`. The order, the stock and the mark in the inbox change in one transaction, once
-//! for each payment; whoever repeats a payment gets the answer that was given.
+//! The gateway sends to `POST /hooks/gateway`. One transaction updates the order and the stock and marks the event as
+//! processed, once per payment. A duplicate gets the stored answer.
 
 use std::error::Error;
 
@@ -25,7 +25,7 @@ const TABLES: &str = "
     create table if not exists orders (id varchar(64) primary key, status varchar(32) not null);
     create table if not exists inventory (order_id varchar(64) primary key, stock bigint not null);";
 
-/// What the gateway sends.
+/// The gateway's payload.
 #[derive(Deserialize)]
 pub(crate) struct Payment {
     order_id: String,
@@ -84,7 +84,7 @@ pub(crate) async fn start(
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::args()
         .nth(1)
-        .ok_or("write the URL of a database")?;
+        .ok_or("pass the database URL as the first argument")?;
     let secret = std::env::var("GATEWAY_WEBHOOK_SECRET")?;
     let (_engine, app) = start(Database::parse(&url)?, secret).await?;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:8686").await?;

@@ -1,8 +1,8 @@
 //! Webhooks over HTTP: a router to mount in an axum application.
 //!
-//! It is the way of a delivery from its first byte to its answer, and all that stands around that: limits on size, time and
-//! number, addresses behind proxies, the senders' handshakes, and keys that have to be fetched. The server is made of it,
-//! and so is whoever has an application already:
+//! This module takes a delivery from its first byte to its answer. It enforces size, time and rate limits, finds the
+//! sender's address behind proxies, answers handshakes and fetches verification keys. Sekali's server uses it, and so
+//! can your application:
 //!
 //! ```no_run
 //! # async fn start(engine: sekali::Engine) -> Result<(), Box<dyn std::error::Error>> {
@@ -48,8 +48,8 @@ mod body;
 mod fetch;
 mod handshake;
 mod hooks;
+mod idempotency;
 mod keys;
-mod once;
 mod origin;
 mod public_url;
 mod store_health;
@@ -58,36 +58,36 @@ mod throttle;
 pub use applications::Applications;
 pub use body::{MemoryBudget, MemoryShare};
 pub use fetch::tls_connector;
-pub use once::{Idempotent, Once};
+pub use idempotency::{Idempotent, Once};
 pub use public_url::PublicUrl;
 
 use keys::Keys;
 use store_health::StoreHealth;
 use throttle::Throttle;
 
-/// How long the store may take to show that it answers.
-const READY_WITHIN: Duration = Duration::from_secs(2);
+/// The timeout of the readiness check's database ping.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is taken from whom.
+/// The limits and network settings of a [`Receiver`].
 #[derive(Clone, Debug)]
 pub struct ReceiverOptions {
-    /// Under which address senders know the receiver, where that is fixed.
+    /// The base URL that senders call. If `None`, it is derived from each request.
     pub public_url: Option<PublicUrl>,
-    /// Whose word counts about who sent a request, and where to.
+    /// The proxies whose `Forwarded` and `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Addresses,
     /// The largest body, in bytes.
     pub max_body: usize,
     /// How long a body may take to arrive.
     pub body_timeout: Duration,
-    /// How many bytes of bodies are held at once.
+    /// The memory budget for all bodies in flight, in bytes.
     pub max_in_flight: usize,
     /// How long a sender waits for the store, or for its event to be applied.
     pub answer_within: Duration,
-    /// How many deliveries with a wrong signature an address may send before they are only answered 429.
+    /// The per-address limit on deliveries with a wrong signature. Above it, they are answered with 429.
     pub unverified_rate: RateLimit,
-    /// How keys of senders are fetched.
+    /// How verification keys are fetched.
     pub keys: KeyOptions,
-    /// A lock on the events whose senders wait for them.
+    /// The Redis lock for events of synchronous sources.
     #[cfg(feature = "redis-lock")]
     pub lock: Option<Lock>,
 }
@@ -112,16 +112,16 @@ impl Default for ReceiverOptions {
     }
 }
 
-/// How keys of senders are fetched that are not configured.
+/// Settings for fetching the verification keys that providers publish.
 #[derive(Clone, Debug)]
 pub struct KeyOptions {
-    /// How long a fetched document is used.
+    /// How long a key document is cached.
     pub keep: Duration,
-    /// How long one is not fetched anew, although a key is missing in it.
+    /// The minimum time between fetches of a document that lacks a key.
     pub refresh: Duration,
-    /// How long fetching one may take.
+    /// The timeout of one fetch.
     pub timeout: Duration,
-    /// Further root certificates, in PEM.
+    /// Additional root certificates, in PEM.
     pub further_roots: Option<Vec<u8>>,
     /// Whether documents may come from private addresses, as in a test.
     pub allow_private: bool,
@@ -139,13 +139,13 @@ impl Default for KeyOptions {
     }
 }
 
-/// Receives webhooks for an engine; clones share everything.
+/// Receives webhooks for an engine. Clones share their state.
 #[derive(Clone)]
 pub struct Receiver {
-    app: Arc<ReceiverState>,
+    state: Arc<ReceiverState>,
 }
 
-/// What all requests share.
+/// The state that all requests share.
 struct ReceiverState {
     admission: Admission,
     applier: Applier,
@@ -157,9 +157,9 @@ struct ReceiverState {
     keys: Keys,
     budget: MemoryBudget,
     throttle: Throttle,
-    trouble: StoreHealth,
+    store_health: StoreHealth,
     stopping: AtomicBool,
-    /// Closed once nobody shares this any more.
+    /// Closes when this state is dropped, which completes [`Receiver::gone`].
     shared: watch::Sender<()>,
 }
 
@@ -170,9 +170,9 @@ impl ReceiverState {
 }
 
 impl Receiver {
-    /// Makes what receives for an engine.
+    /// Creates a receiver for an engine.
     pub fn new(engine: &Engine, options: ReceiverOptions) -> Result<Self> {
-        let app = ReceiverState {
+        let state = ReceiverState {
             admission: engine.admission().clone(),
             applier: engine.applier().clone(),
             sources: engine.sources().clone(),
@@ -190,34 +190,36 @@ impl Receiver {
             ),
             throttle: Throttle::new(options.unverified_rate, engine.sources()),
             config: options,
-            trouble: StoreHealth::default(),
+            store_health: StoreHealth::default(),
             stopping: AtomicBool::new(false),
             shared: watch::channel(()).0,
         };
-        Ok(Self { app: Arc::new(app) })
+        Ok(Self {
+            state: Arc::new(state),
+        })
     }
 
-    /// Returns the routes: `/hooks/{source}`, with whatever a sender puts behind it.
+    /// Returns the router for `/hooks/{source}` and every path below it.
     pub fn router(&self) -> Router {
         Router::new()
             .route("/hooks/{source}", any(hooks::receive))
             .route("/hooks/{source}/", any(hooks::receive))
             .route("/hooks/{source}/{*tail}", any(hooks::receive))
             .layer(DefaultBodyLimit::disable())
-            .with_state(self.app.clone())
+            .with_state(self.state.clone())
     }
 
-    /// Returns a layer that gives a route idempotency, by a source that [`Source::route`] made.
+    /// Returns a layer that makes a route idempotent. `source` is the id of a source created by [`Source::route`].
     ///
-    /// A key belongs to the client that `client` names: by an account, say, and by nothing that changes between two tries, as
-    /// tokens and cookies do. Whoever is the same client with the same key gets the stored answer, so what proves the client
-    /// has to be checked before this layer.
+    /// Idempotency keys are scoped to the id that `client` returns. Use an id that is stable across retries, such as an
+    /// account id, and not a token or cookie. Any request with the same client id and key gets the stored answer, so
+    /// authenticate the client before this layer.
     ///
     /// ```no_run
     /// # fn build(webhooks: sekali::receive::Receiver) -> Result<(), sekali::Error> {
     /// # async fn pay() {}
     /// # #[derive(Clone)] struct Account { id: String }
-    /// // A layer around this one checked who it is.
+    /// // An outer layer has authenticated the account.
     /// let once = webhooks.idempotent("payments", |request| {
     ///     let account = request.extensions.get::<Account>();
     ///     account.map_or(String::new(), |account| account.id.clone())
@@ -234,58 +236,59 @@ impl Receiver {
         client: impl Fn(&Parts) -> String + Send + Sync + 'static,
     ) -> Result<Idempotent> {
         let source = self
-            .app
+            .state
             .sources
             .get(source)
             .filter(|source| source.entrance == Entrance::Route)
             .cloned()
             .ok_or_else(|| Error::NotFound {
-                what: "source of a route",
+                what: "route source",
                 name: source.to_owned(),
             })?;
         Ok(Idempotent::new(self.clone(), source, Arc::new(client)))
     }
 
-    /// Returns the budget of `max_in_flight`, so that a server can count the heads of requests against it.
+    /// Returns the `max_in_flight` budget, so that a server can count request headers against it.
     pub fn memory(&self) -> &MemoryBudget {
-        &self.app.budget
+        &self.state.budget
     }
 
-    /// Answers a request that leads nowhere, and counts it.
+    /// Returns the 404 for an unknown path, and counts the request.
     pub fn unknown(&self) -> Response {
-        hooks::unknown_source(&self.app)
+        hooks::unknown_source(&self.state)
     }
 
-    /// Says why deliveries cannot be taken in now.
+    /// Checks that deliveries can be accepted now. The error says why not.
     ///
-    /// A receiver is ready where the store answers and takes writes. That a disk is full shows only when something is
-    /// stored: after a delivery that could not be, it is not ready until the next one is, or senders have come again.
+    /// The receiver is ready if the database responds and accepts writes. Only a write reveals a full disk. So after a
+    /// delivery fails to be stored, the receiver is not ready until another one is stored or senders have had time to
+    /// retry.
     pub async fn ready(&self) -> std::result::Result<(), &'static str> {
-        if self.app.is_stopping() {
+        if self.state.is_stopping() {
             return Err("stopping");
         }
-        if self.app.store.supervisor().is_restarting() {
-            return Err("a task that takes deliveries is being restarted");
+        if self.state.store.supervisor().is_restarting() {
+            return Err("a task that stores deliveries is restarting");
         }
-        if self.app.trouble.is_recent() {
-            return Err("a delivery could not be stored a moment ago");
+        if self.state.store_health.failed_recently() {
+            return Err("a recent delivery could not be stored");
         }
-        match tokio::time::timeout(READY_WITHIN, self.app.store.read(Ping)).await {
+        match tokio::time::timeout(PING_TIMEOUT, self.state.store.read(Ping)).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err("the store cannot be written"),
-            Err(_) => Err("the store does not answer"),
+            Ok(Err(_)) => Err("the database is not writable"),
+            Err(_) => Err("the database is not responding"),
         }
     }
 
-    /// Returns what waits until every clone and every request that it answers is gone.
+    /// Returns a future that completes when all clones are dropped and all requests have ended.
     pub fn gone(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut shared = self.app.shared.subscribe();
+        let mut shared = self.state.shared.subscribe();
         // Nothing is ever sent.
         async move { while shared.changed().await.is_ok() {} }
     }
 
-    /// Has every further delivery answered 503, so that senders and load balancers see the end coming.
+    /// Answers all further deliveries with 503, so that senders and load balancers notice the shutdown.
     pub fn stop(&self) {
-        self.app.stopping.store(true, Ordering::Relaxed);
+        self.state.stopping.store(true, Ordering::Relaxed);
     }
 }

@@ -1,4 +1,4 @@
-//! Answers: the one place where an outcome becomes an HTTP response.
+//! Converts outcomes to HTTP responses.
 
 use crate::model::event::{AnswerText, StoredAnswer};
 use crate::sources::source::Answers;
@@ -9,43 +9,43 @@ use http::{HeaderName, HeaderValue, StatusCode, header};
 /// The header that carries the request's id.
 pub(crate) const REQUEST_ID: &str = "x-request-id";
 
-/// What a sender is told.
+/// The answer to a delivery.
 #[derive(Debug)]
 pub(crate) struct HttpAnswer {
     pub(crate) status: u16,
     pub(crate) outcome: Outcome,
     pub(crate) reason: Option<Reason>,
-    /// Only for verified deliveries: nobody else learns what is known.
+    /// Set only for verified deliveries, so that other callers learn nothing about stored events.
     pub(crate) event_id: Option<String>,
     pub(crate) request_id: String,
     /// In seconds.
     pub(crate) retry_after: Option<u64>,
     /// Whether the connection ends with this answer.
-    pub(crate) closes: bool,
-    /// What the provider wants to read instead of our own words.
-    pub(crate) body: Option<OwnBody>,
+    pub(crate) closes_connection: bool,
+    /// Replaces the default JSON body.
+    pub(crate) body: Option<CustomBody>,
 }
 
-/// A body that is not made of the outcome: the provider wants to read it, or it was answered before.
+/// A response body that the provider requires, or that of a stored answer.
 #[derive(Debug)]
-pub(crate) struct OwnBody {
+pub(crate) struct CustomBody {
     bytes: Vec<u8>,
     headers: Vec<(HeaderName, HeaderValue)>,
 }
 
-impl OwnBody {
-    /// Takes the body of success, where the source has one.
-    pub(crate) fn of_success(answers: &Answers) -> Option<Self> {
+impl CustomBody {
+    /// Returns the source's body for success, if it has one.
+    pub(crate) fn for_success(answers: &Answers) -> Option<Self> {
         let content_type = answers.content_type.as_deref().unwrap_or("text/plain");
         Some(Self::new(answers.body.as_deref()?, content_type))
     }
 
-    /// Takes the body of a refused signature, where the source has one.
-    pub(crate) fn of_refusal(answers: &Answers) -> Option<Self> {
+    /// Returns the source's body for a wrong signature, if it has one.
+    pub(crate) fn for_refusal(answers: &Answers) -> Option<Self> {
         Some(Self::new(answers.refused_body.as_deref()?, "text/plain"))
     }
 
-    /// Takes the answer that was given before.
+    /// Returns the body and headers of a stored answer.
     pub(crate) fn stored(answer: StoredAnswer) -> Self {
         let header = |(name, value): (String, String)| {
             Some((name.parse().ok()?, HeaderValue::from_str(&value).ok()?))
@@ -82,10 +82,10 @@ impl IntoResponse for HttpAnswer {
         };
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let json = HeaderValue::from_static("application/json");
-        let (body, own) = match self.body {
+        let (body, custom) = match self.body {
             _ if status == StatusCode::NO_CONTENT => (Vec::new(), Vec::new()),
-            Some(own) => (own.bytes, own.headers),
-            // A struct of texts has a JSON form.
+            Some(custom) => (custom.bytes, custom.headers),
+            // Serializing strings cannot fail.
             None => {
                 let text = serde_json::to_vec(&text).unwrap_or_default();
                 (text, vec![(header::CONTENT_TYPE, json)])
@@ -94,26 +94,26 @@ impl IntoResponse for HttpAnswer {
         let mut response = (status, body).into_response();
         let headers = response.headers_mut();
         headers.remove(header::CONTENT_TYPE);
-        headers.extend(own);
+        headers.extend(custom);
         if let Ok(id) = HeaderValue::from_str(&self.request_id) {
             headers.insert(REQUEST_ID, id);
         }
         if let Some(seconds) = self.retry_after {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }
-        if self.closes {
+        if self.closes_connection {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         response
     }
 }
 
-/// Makes an id for a request.
+/// Generates a random request id.
 pub(crate) fn request_id() -> String {
     format!("req_{:016x}", fastrand::u64(..))
 }
 
-/// Answers a request that reaches no source.
+/// Answers a request with an unknown source or method.
 pub(crate) fn plain(status: StatusCode, message: &'static str) -> Response {
     let body = format!("{{\"message\":\"{message}\"}}");
     let mut response = (status, body).into_response();

@@ -1,7 +1,7 @@
-//! Requests to the applications behind: one for each event of a source that forwards.
+//! The HTTP client that sends events to the user's applications.
 //!
-//! The address stands in the configuration. Where it names a host, what that resolves to is checked like any other: a name
-//! that leads to a private network has to be allowed. Redirects are not followed.
+//! The URL comes from the configuration. A host name other than `localhost` that resolves to a private address needs
+//! `allow_private`. Redirects are not followed.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use http_body_util::Full;
 use super::fetch::{FetchClient, FetchLimits, FetchPolicy};
 use crate::model::error::Result;
 
-/// How much of an answer is read.
+/// The default size limit of a response body.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 
 /// Sends events to applications.
@@ -23,7 +23,7 @@ pub struct Applications {
 }
 
 impl Applications {
-    /// Makes what connects to them.
+    /// Creates a client with the default settings.
     pub fn new() -> Result<Self> {
         Self::reading(MAX_ANSWER_BYTES)
     }
@@ -33,7 +33,7 @@ impl Applications {
         Self::build(MAX_ANSWER_BYTES, Some(pem))
     }
 
-    /// Makes what connects to them and reads so much of an answer.
+    /// Creates a client with its own size limit for response bodies.
     pub fn reading(max_body_bytes: usize) -> Result<Self> {
         Self::build(max_body_bytes, None)
     }
@@ -43,7 +43,7 @@ impl Applications {
             within: Duration::MAX,
             max_body_bytes,
             max_in_flight: 256,
-            keeps_open: true,
+            keep_alive: true,
         };
         Ok(Self {
             client: FetchClient::new(limits, further_roots)?,
@@ -54,31 +54,31 @@ impl Applications {
         let uri: http::Uri = call
             .url
             .parse()
-            .map_err(|_| "the url cannot be read".to_owned())?;
+            .map_err(|_| "the URL is invalid".to_owned())?;
         let host = uri.host().unwrap_or_default();
         let authority = uri.authority().map_or(host, http::uri::Authority::as_str);
-        let rule = FetchPolicy::hosts([authority])?.allow_http();
-        // Whoever writes an address, or the name of this very machine, means it.
-        let is_written =
+        let policy = FetchPolicy::hosts([authority])?.allow_http();
+        // A literal IP address or `localhost` is the operator's explicit choice, so it may be private.
+        let is_literal =
             host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        let rule = if call.allow_private || is_written {
-            rule.allow_private()
+        let policy = if call.allow_private || is_literal {
+            policy.allow_private()
         } else {
-            rule
+            policy
         };
         let mut request = http::Request::new(Full::new(call.body));
         *request.method_mut() = http::Method::POST;
         *request.headers_mut() = call.headers;
         let answer = self
             .client
-            .call(&call.url, &Arc::new(rule), request)
+            .call(&call.url, &Arc::new(policy), request)
             .await
             .map_err(|error| crate::model::error::chain(&error))?;
         let (parts, body) = answer.into_parts();
         let header = |(name, value): (&http::HeaderName, &http::HeaderValue)| {
             Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))
         };
-        // What an application did is told by its status, also where the rest is too much or breaks off.
+        // The status decides the result, even if the body is too large or cut off.
         Ok(StoredAnswer {
             status: parts.status.as_u16(),
             headers: parts.headers.iter().filter_map(header).collect(),

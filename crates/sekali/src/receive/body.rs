@@ -1,4 +1,4 @@
-//! Receiving a body: raw bytes under a size limit, a time limit and a budget of bytes in flight.
+//! Reads raw request bodies within a size limit, a timeout and a shared memory budget.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,38 +10,39 @@ use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
 use http_body_util::BodyExt as _;
 
-/// How much of a body that is too large is still read, so that its sender reads the answer.
+/// How much of an oversized body is drained, so that the sender gets to read the answer.
 const MAX_DISCARDED: usize = 64 << 20;
-/// How long that may take.
-const DISCARD_TIME: Duration = Duration::from_secs(2);
+/// The timeout for draining a body.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Up to this size a body is small, as almost all are.
-const SMALL: usize = 64 << 10;
+/// The largest body that may use the reserve. Almost all bodies are smaller.
+const MAX_SMALL_BYTES: usize = 64 << 10;
 
-/// How many bytes of bodies are held at once. A quarter is for small ones alone: whoever sends large ones that never end keeps out
-/// only those who do so, too.
+/// Limits the total size of the bodies in flight.
+///
+/// Up to a quarter is reserved for small bodies, so large uploads that never end block only other large ones.
 #[derive(Clone)]
 pub struct MemoryBudget {
-    all: BudgetPool,
+    general: BudgetPool,
     small: BudgetPool,
 }
 
-/// Bytes that are free.
+/// A shared counter of free bytes.
 type BudgetPool = Arc<AtomicUsize>;
 
-/// Bytes that were taken out of the budget; dropping gives them back.
+/// Bytes taken from a [`MemoryBudget`]. Dropping the share releases them.
 pub struct MemoryShare {
     budget: MemoryBudget,
-    of_all: usize,
-    of_small: usize,
+    general_bytes: usize,
+    reserve_bytes: usize,
 }
 
 impl MemoryBudget {
     pub(crate) fn new(bytes: usize, largest: usize) -> Self {
-        // The largest body has to fit beside them.
+        // The largest body must fit outside of the reserve.
         let small = (bytes / 4).min(bytes.saturating_sub(largest));
         Self {
-            all: Arc::new(AtomicUsize::new(bytes - small)),
+            general: Arc::new(AtomicUsize::new(bytes - small)),
             small: Arc::new(AtomicUsize::new(small)),
         }
     }
@@ -50,58 +51,60 @@ impl MemoryBudget {
     pub fn hold(&self) -> MemoryShare {
         MemoryShare {
             budget: self.clone(),
-            of_all: 0,
-            of_small: 0,
+            general_bytes: 0,
+            reserve_bytes: 0,
         }
     }
 }
 
 impl MemoryShare {
-    /// Grows to this many bytes, without touching what is kept for small bodies. Returns whether there was room.
+    /// Grows to this many bytes, without using the reserve for small bodies. Returns whether there was room.
     pub fn grow_to(&mut self, bytes: usize) -> bool {
-        let more = bytes.saturating_sub(self.of_all);
-        let is_taken = withdraw(&self.budget.all, more);
-        self.of_all += if is_taken { more } else { 0 };
+        let more = bytes.saturating_sub(self.general_bytes);
+        let is_taken = withdraw(&self.budget.general, more);
+        self.general_bytes += if is_taken { more } else { 0 };
         is_taken
     }
 
-    /// Takes more for a body; tells whether there was as much.
+    /// Takes more bytes for a body. Returns whether there was room.
     fn take(&mut self, bytes: usize) -> bool {
-        if self.grow_to(self.of_all + bytes) {
+        if self.grow_to(self.general_bytes + bytes) {
             return true;
         }
-        let is_small = self.of_all + self.of_small + bytes <= SMALL;
+        let is_small = self.general_bytes + self.reserve_bytes + bytes <= MAX_SMALL_BYTES;
         let is_taken = is_small && withdraw(&self.budget.small, bytes);
-        self.of_small += if is_taken { bytes } else { 0 };
+        self.reserve_bytes += if is_taken { bytes } else { 0 };
         is_taken
     }
 }
 
-fn withdraw(purse: &BudgetPool, bytes: usize) -> bool {
-    purse
-        .fetch_update(Ordering::AcqRel, Ordering::Acquire, |free| {
-            free.checked_sub(bytes)
-        })
-        .is_ok()
+fn withdraw(pool: &BudgetPool, bytes: usize) -> bool {
+    pool.fetch_update(Ordering::AcqRel, Ordering::Acquire, |free| {
+        free.checked_sub(bytes)
+    })
+    .is_ok()
 }
 
 impl Drop for MemoryShare {
     fn drop(&mut self) {
-        self.budget.all.fetch_add(self.of_all, Ordering::AcqRel);
-        self.budget.small.fetch_add(self.of_small, Ordering::AcqRel);
+        self.budget
+            .general
+            .fetch_add(self.general_bytes, Ordering::AcqRel);
+        self.budget
+            .small
+            .fetch_add(self.reserve_bytes, Ordering::AcqRel);
     }
 }
 
-/// A body that arrived whole, and its share of the budget.
+/// A complete body and its share of the budget.
 pub(crate) struct ReceivedBody {
     pub(crate) bytes: Bytes,
-    _held: MemoryShare,
+    _share: MemoryShare,
 }
 
-/// Why a body was not taken.
+/// Why a body was refused.
 pub(crate) type BodyError = (Outcome, Reason);
 
-/// The limits on a body.
 pub(crate) struct BodyLimits<'a> {
     pub(crate) max_bytes: usize,
     pub(crate) within: Duration,
@@ -116,7 +119,7 @@ pub(crate) async fn receive(
 ) -> Result<ReceivedBody, BodyError> {
     let announced = body.size_hint().exact();
     if announced.is_some_and(|bytes| bytes > limits.max_bytes as u64) {
-        // A sender that waits for "100 Continue" gets its answer instead; one that does not is still sending.
+        // A sender that waits for "100 Continue" gets the refusal instead. Any other sender is already uploading.
         if !headers.contains_key(http::header::EXPECT) {
             discard(body).await;
         }
@@ -134,7 +137,7 @@ pub(crate) async fn receive(
 }
 
 async fn collect(body: &mut Body, limits: &BodyLimits<'_>) -> Result<ReceivedBody, BodyError> {
-    let mut held = limits.budget.hold();
+    let mut share = limits.budget.hold();
     let mut first = Bytes::new();
     let mut more = BytesMut::new();
     while let Some(frame) = body.frame().await {
@@ -145,10 +148,10 @@ async fn collect(body: &mut Body, limits: &BodyLimits<'_>) -> Result<ReceivedBod
         if first.len() + more.len() + data.len() > limits.max_bytes {
             return Err((Outcome::TooLarge, Reason::BodyTooLarge));
         }
-        if !held.take(data.len()) {
+        if !share.take(data.len()) {
             return Err((Outcome::Unavailable, Reason::MemoryFull));
         }
-        // Most bodies are one piece, which needs no copy.
+        // Most bodies arrive in one frame, which needs no copy.
         match (first.is_empty(), more.is_empty()) {
             (true, true) => first = data,
             (false, true) => {
@@ -163,10 +166,13 @@ async fn collect(body: &mut Body, limits: &BodyLimits<'_>) -> Result<ReceivedBod
     } else {
         more.freeze()
     };
-    Ok(ReceivedBody { bytes, _held: held })
+    Ok(ReceivedBody {
+        bytes,
+        _share: share,
+    })
 }
 
-/// Reads on without keeping anything: a connection that is closed on a sender in mid-sentence loses the answer.
+/// Drains a body. If the connection closed during the upload, the sender would lose the answer.
 async fn discard(mut body: Body) {
     let read = async {
         let mut bytes = 0;
@@ -177,7 +183,7 @@ async fn discard(mut body: Body) {
             }
         }
     };
-    let _ = tokio::time::timeout(DISCARD_TIME, read).await;
+    let _ = tokio::time::timeout(DISCARD_TIMEOUT, read).await;
 }
 
 #[cfg(test)]
@@ -189,15 +195,15 @@ mod tests {
         let budget = MemoryBudget::new(8 << 20, 1 << 20);
         let mut large: Vec<MemoryShare> = Vec::new();
         loop {
-            let mut held = budget.hold();
-            if !held.take(1 << 20) {
+            let mut share = budget.hold();
+            if !share.take(1 << 20) {
                 break;
             }
-            large.push(held);
+            large.push(share);
         }
         assert_eq!(large.len(), 6);
         let mut small = budget.hold();
-        assert!(small.take(SMALL / 2) && small.take(SMALL / 2));
+        assert!(small.take(MAX_SMALL_BYTES / 2) && small.take(MAX_SMALL_BYTES / 2));
         assert!(!small.take(1), "it is not small any more");
         drop((large, small));
         assert!(budget.hold().take(6 << 20), "all of it came back");

@@ -1,9 +1,8 @@
-//! Requests that the receiver makes by itself: for documents with keys, and to confirm a subscription.
+//! Outgoing HTTP requests, protected against server-side request forgery.
 //!
-//! Nothing else in the binary connects to another server on its own account. What is asked for may stand in a delivery
-//! that nobody has verified yet, so every request comes with a [`FetchPolicy`] that says where it may go, the address that is
-//! connected to is checked as well, redirects are not followed, and time, size and number are bounded. What an answer
-//! means is not decided here.
+//! The receiver fetches key documents and confirms subscriptions. The URL may come from an unverified delivery, so
+//! every request has a [`FetchPolicy`] that lists the allowed hosts. The resolved address is checked too. Redirects are
+//! not followed, and time, size and concurrency are limited. The caller interprets the response.
 
 use std::fmt;
 use std::future::Future;
@@ -15,52 +14,49 @@ use bytes::Bytes;
 mod address;
 mod cache;
 mod client;
-mod open;
-mod rule;
+mod policy;
+mod pool;
 mod tls;
 
 pub(crate) use cache::{CacheLifetimes, KeyCache};
 pub(crate) use client::{FetchClient, FetchLimits};
-pub(crate) use rule::FetchPolicy;
+pub(crate) use policy::FetchPolicy;
 pub use tls::tls_connector;
 
-/// How a document is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Method {
-    /// Without a body.
     Get,
-    /// With a body of JSON, where there is one.
+    /// Any body is sent as JSON.
     Post,
 }
 
-/// What is asked for, and where that may be. Two that are equal are for the same document.
+/// A request with its policy. It is also the cache key of the document.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct FetchRequest {
     pub(crate) method: Method,
     pub(crate) url: String,
-    /// JSON; it may hold credentials and is never shown.
+    /// JSON. It may contain credentials, so it is never logged.
     pub(crate) body: Option<Bytes>,
-    pub(crate) rule: Arc<FetchPolicy>,
+    pub(crate) policy: Arc<FetchPolicy>,
 }
 
 impl FetchRequest {
-    /// Asks for a document.
-    pub(crate) fn get(url: impl Into<String>, rule: Arc<FetchPolicy>) -> Self {
+    pub(crate) fn get(url: impl Into<String>, policy: Arc<FetchPolicy>) -> Self {
         Self {
             method: Method::Get,
             url: url.into(),
             body: None,
-            rule,
+            policy,
         }
     }
 
-    /// Sends JSON.
-    pub(crate) fn post(url: impl Into<String>, body: Bytes, rule: Arc<FetchPolicy>) -> Self {
+    /// Creates a POST request with a JSON body.
+    pub(crate) fn post(url: impl Into<String>, body: Bytes, policy: Arc<FetchPolicy>) -> Self {
         Self {
             method: Method::Post,
             url: url.into(),
             body: Some(body),
-            rule,
+            policy,
         }
     }
 }
@@ -68,53 +64,53 @@ impl FetchRequest {
 impl fmt::Debug for FetchRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let body = self.body.as_ref().map(|_| "***");
-        f.debug_struct("Request")
+        f.debug_struct("FetchRequest")
             .field("method", &self.method)
             .field("url", &self.url)
             .field("body", &body)
-            .field("rule", &self.rule)
+            .field("policy", &self.policy)
             .finish()
     }
 }
 
-/// What is on its way.
+/// A fetch in flight.
 pub(crate) type Fetching<'a> = Pin<Box<dyn Future<Output = Result<Bytes, FetchError>> + Send + 'a>>;
 
-/// Something that answers requests; tests bring their own.
+/// Fetches documents. Tests use a fake.
 pub(crate) trait Fetch: Send + Sync {
-    /// Returns the body of an answer with a status of 200 to 299.
+    /// Returns the body of a 2xx response.
     fn fetch(&self, request: FetchRequest) -> Fetching<'_>;
 }
 
-/// Why the connection failed, or the handshake on it. It is shared by all who waited for the same answer.
+/// A connection or TLS error, shared by all requests that waited for the same fetch.
 pub(crate) type Cause = Arc<dyn std::error::Error + Send + Sync>;
 
-/// Why there is no answer that can be used.
+/// Why a fetch failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum FetchError {
-    /// The URL is not one that the rule allows; nothing was sent.
-    #[error("the URL is not one that may be asked")]
+    /// The policy does not allow the URL. Nothing was sent.
+    #[error("the URL's scheme, host or port is not allowed")]
     HostNotAllowed,
-    /// The host has an address inside of a network; nothing was sent.
-    #[error("the host has an address that may not be asked")]
+    /// The host resolves to an address that is not public. Nothing was sent.
+    #[error("the host resolves to a private address; set allow_private if that is intended")]
     AddressNotAllowed,
-    /// Too much was asked for lately, or is being asked for; nothing was sent.
-    #[error("too many documents were asked for")]
+    /// A rate or concurrency limit was reached. Nothing was sent.
+    #[error("too many key fetches")]
     Throttled,
-    /// The whole answer was not there in time, or there was no free place to ask for it.
-    #[error("there was no answer in time")]
+    /// The timeout passed while waiting for a permit or for the complete response.
+    #[error("the request timed out")]
     Timeout,
     /// The body is larger than the limit.
-    #[error("the answer is too large")]
+    #[error("the response is too large")]
     TooLarge,
-    /// The status says that the body is not what was asked for; that holds for redirects, too.
-    #[error("the answer has the status {0}")]
+    /// The status is not 2xx. That includes redirects.
+    #[error("the server answered {0}")]
     Status(u16),
-    /// The host could not prove to be the one that was meant.
-    #[error("could not agree on a secure connection")]
+    /// The TLS handshake failed, for example on an invalid certificate.
+    #[error("TLS handshake failed")]
     Tls(#[source] Cause),
-    /// The host could not be found or reached, or broke off.
-    #[error("could not talk to the host")]
+    /// The host could not be resolved or reached, or closed the connection.
+    #[error("connection failed")]
     Connection(#[source] Cause),
 }
 

@@ -1,4 +1,4 @@
-//! Questions of a provider that are no events: answered at once, recorded, and followed by what they ask for.
+//! Answers, records and confirms handshakes, which are a provider's checks of the endpoint.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use sekali_verify::{Handshake, Rejection, Reply};
 
 use super::ReceiverState;
 use super::answer::REQUEST_ID;
-use super::hooks::Hook;
+use super::hooks::HookRequest;
 
-impl Hook<'_> {
-    /// Sends a handshake's reply; what it leads to goes on behind.
-    fn replied(&self, handshake: &Handshake, reply: Reply) -> Response {
+impl HookRequest<'_> {
+    /// Builds the response to a handshake. A background task records and confirms it.
+    fn handshake_response(&self, handshake: &Handshake, reply: Reply) -> Response {
         let name = handshake.name.as_str();
         let outcome = if reply.is_answered {
             HandshakeOutcome::Answered
@@ -21,10 +21,12 @@ impl Hook<'_> {
             HandshakeOutcome::Refused
         };
         tracing::info!(
-            target: "sekali::receiver::handshake", source = &*self.source.id,
+            target: "sekali::receiver::handshake",
+            event = "handshake.received",
+            source = &*self.source.id,
             handshake = name,
             outcome = outcome.code(),
-            "a handshake was asked"
+            "handshake received"
         );
         let note = NoteHandshake {
             source: self.source.id.clone(),
@@ -36,21 +38,21 @@ impl Hook<'_> {
             secret: reply.show,
         };
         let confirm = reply.confirm.filter(|_| self.source.confirm_handshakes);
-        // What anybody can ask is answered as often as it is asked, and recorded only as often as forgers are heard.
+        // Unsigned handshakes are always answered, but recorded only within the rate limit for unverified requests.
         let is_flood = !handshake.is_verified()
             && self.remote.is_some_and(|address| {
-                self.app
+                self.state
                     .throttle
                     .unverified(address, self.received_at)
                     .is_err()
             });
         if !is_flood {
-            let app = Arc::clone(self.app);
-            tokio::spawn(async move { follow(&app, note, confirm).await });
+            let state = Arc::clone(self.state);
+            tokio::spawn(async move { record_and_confirm(&state, note, confirm).await });
         }
         let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::OK);
         let mut response = (status, reply.body).into_response();
-        // A reply has the headers that the provider asks for, and no guess about its body.
+        // Send only the headers that the provider expects, without axum's default content type.
         response.headers_mut().remove(http::header::CONTENT_TYPE);
         for (name, value) in reply.headers {
             if let Some(name) = name {
@@ -63,7 +65,7 @@ impl Hook<'_> {
         response
     }
 
-    /// Finds out whether the request asks instead of telling, and answers it.
+    /// Answers the request if it is a handshake. Returns `None` otherwise.
     pub(super) async fn handshake(
         &self,
         request: &sekali_verify::Request<'_>,
@@ -71,24 +73,30 @@ impl Hook<'_> {
         let verifier = self.source.answerer();
         let handshake = verifier.handshake(&self.source.handshakes, request)?;
         if handshake.is_verified()
-            && let Err(rejection) = self.proven(request).await
+            && let Err(rejection) = self.verify(request).await
         {
             return Some(Err(rejection));
         }
-        let documents = self.app.keys.at(&self.source.id, self.received_at);
+        let documents = self.state.keys.at(&self.source.id, self.received_at);
         let reply = verifier.answer(handshake, request, self.received_at, &documents);
-        Some(reply.map(|reply| self.replied(handshake, reply)))
+        Some(reply.map(|reply| self.handshake_response(handshake, reply)))
     }
 }
 
-/// Records a handshake, and calls the address that it asks to confirm, where that is switched on.
-async fn follow(app: &ReceiverState, note: NoteHandshake, confirm: Option<(String, Vec<String>)>) {
+/// Records a handshake. If `confirm` has a URL and its allowed hosts, calls the URL and records the result.
+async fn record_and_confirm(
+    state: &ReceiverState,
+    note: NoteHandshake,
+    confirm: Option<(String, Vec<String>)>,
+) {
     let source = note.source.clone();
     let record = |note| async {
-        if let Err(error) = app.store.write(note).await {
+        if let Err(error) = state.store.write(note).await {
             tracing::warn!(
-                target: "sekali::receiver::handshake", error = crate::model::error::chain(&error),
-                "a handshake could not be recorded"
+                target: "sekali::receiver::handshake",
+                event = "handshake.record_failed",
+                error = crate::model::error::chain(&error),
+                "could not record the handshake"
             );
         }
     };
@@ -96,7 +104,7 @@ async fn follow(app: &ReceiverState, note: NoteHandshake, confirm: Option<(Strin
     let Some((url, hosts)) = confirm else {
         return;
     };
-    let confirmed = app.keys.confirm(&url, &hosts).await;
+    let confirmed = state.keys.confirm(&url, &hosts).await;
     let (outcome, detail) = match &confirmed {
         Ok(()) => (HandshakeOutcome::Confirmed, url),
         Err(error) => (
@@ -109,12 +117,14 @@ async fn follow(app: &ReceiverState, note: NoteHandshake, confirm: Option<(Strin
         ),
     };
     tracing::info!(
-        target: "sekali::receiver::handshake", source = &*source,
+        target: "sekali::receiver::handshake",
+        event = "handshake.confirmation_attempted",
+        source = &*source,
         outcome = outcome.code(),
-        "a handshake was confirmed or failed"
+        "handshake confirmation attempted"
     );
     record(NoteHandshake {
-        at_ms: app.clock.now_ms(),
+        at_ms: state.clock.now_ms(),
         outcome,
         detail: Some(detail),
         secret: None,

@@ -1,4 +1,5 @@
-//! The way of a delivery: receive, handshake, verify, identify, admit, answer. Each step is named below and does one thing.
+//! The handler of `/hooks/{source}`. It reads the body, answers handshakes, verifies the signature, then identifies and
+//! admits the events.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -23,18 +24,18 @@ use crate::receive::fetch::FetchError;
 
 mod admit;
 mod apply;
-mod keep;
+mod capture;
 mod lock;
 mod refuse;
 
 use refuse::RefusedDelivery;
 
-/// How often a key is fetched for one request: its document, and once more where that lacks the key.
-const KEY_FETCHES: usize = 2;
+/// The limit on key fetches per request: one for the document, and one refresh if it lacks the key.
+const MAX_KEY_FETCHES: usize = 2;
 
-/// A request on its way, as far as it is known.
-pub(super) struct Hook<'a> {
-    pub(super) app: &'a Arc<ReceiverState>,
+/// The context of one webhook request.
+pub(super) struct HookRequest<'a> {
+    pub(super) state: &'a Arc<ReceiverState>,
     pub(super) source: &'a Arc<Source>,
     pub(super) remote: Option<IpAddr>,
     pub(super) received_at: i64,
@@ -42,13 +43,13 @@ pub(super) struct Hook<'a> {
     pub(super) request_id: String,
     /// The trace context that the request came with.
     caller: Option<String>,
-    /// The one that its events go on with, where that is another one.
+    /// The trace context to store with the events, if the observer started a new one.
     trace: Option<String>,
 }
 
-/// Takes a delivery in.
+/// Handles a webhook request.
 pub(crate) async fn receive(
-    State(app): State<Arc<ReceiverState>>,
+    State(state): State<Arc<ReceiverState>>,
     request: Request<Body>,
 ) -> Response {
     let path = request
@@ -57,30 +58,30 @@ pub(crate) async fn receive(
         .strip_prefix("/hooks/")
         .unwrap_or_default();
     let name = path.split('/').next().unwrap_or_default();
-    let Some(source) = app.sources.at(name) else {
-        return unknown_source(&app);
+    let Some(source) = state.sources.at(name) else {
+        return unknown_source(&state);
     };
     if !source.methods().any(|method| method == request.method()) {
-        return wrong_method(&app, source);
+        return wrong_method(&state, source);
     }
     let peer = peer(request.extensions());
     let caller = traceparent(request.headers());
-    let trusted = &app.config.trusted_proxies;
-    let delivery = Hook {
-        app: &app,
+    let trusted = &state.config.trusted_proxies;
+    let delivery = HookRequest {
+        state: &state,
         source,
         remote: peer.map(|peer| client_address(peer.ip(), request.headers(), trusted)),
-        received_at: app.clock.now_ms(),
+        received_at: state.clock.now_ms(),
         started: Instant::now(),
         request_id: request_id(),
-        trace: app.observer.trace(caller.as_deref()),
+        trace: state.observer.trace(caller.as_deref()),
         caller,
     };
     let (parts, body) = request.into_parts();
     delivery.answer(&parts, body).await
 }
 
-/// Finds the other end of the connection, as the server noted it or as axum does.
+/// Returns the peer address that Sekali's server or axum attached to the request.
 pub(super) fn peer(extensions: &Extensions) -> Option<SocketAddr> {
     extensions.get::<SocketAddr>().copied().or_else(|| {
         extensions
@@ -89,16 +90,16 @@ pub(super) fn peer(extensions: &Extensions) -> Option<SocketAddr> {
     })
 }
 
-pub(super) fn unknown_source(app: &ReceiverState) -> Response {
-    app.observer.unknown("source");
+pub(super) fn unknown_source(state: &ReceiverState) -> Response {
+    state.observer.unknown("source");
     plain(StatusCode::NOT_FOUND, "There is no such source.")
 }
 
-fn wrong_method(app: &ReceiverState, source: &Source) -> Response {
-    app.observer.unknown("method");
+fn wrong_method(state: &ReceiverState, source: &Source) -> Response {
+    state.observer.unknown("method");
     let mut response = plain(
         StatusCode::METHOD_NOT_ALLOWED,
-        "Webhooks do not come by this method here.",
+        "Method not allowed for this source.",
     );
     let mut methods: Vec<&str> = source.methods().map(Method::as_str).collect();
     methods.dedup();
@@ -108,44 +109,44 @@ fn wrong_method(app: &ReceiverState, source: &Source) -> Response {
     response
 }
 
-impl Hook<'_> {
+impl HookRequest<'_> {
     async fn answer(&self, parts: &Parts, body: Body) -> Response {
-        if let Err(refused) = self.may_come(parts) {
+        if let Err(refused) = self.check_head(parts) {
             return refused.into_response();
         }
-        let config = &self.app.config;
+        let config = &self.state.config;
         let limits = BodyLimits {
             max_bytes: self.source.max_body().unwrap_or(config.max_body),
             within: config.body_timeout,
-            budget: &self.app.budget,
+            budget: &self.state.budget,
         };
         match receive_body(&parts.headers, body, limits).await {
-            Ok(received) => self.received(parts, received.bytes.clone()).await,
+            Ok(received) => self.answer_with_body(parts, received.bytes.clone()).await,
             Err((outcome, reason)) => {
-                let known = RefusedDelivery {
-                    closes: true,
+                let details = RefusedDelivery {
+                    closes_connection: true,
                     ..RefusedDelivery::default()
                 };
-                self.refuse(outcome, reason, known).into_response()
+                self.refuse(outcome, reason, details).into_response()
             }
         }
     }
 
-    /// Refuses what need not be read to be refused.
-    fn may_come(&self, parts: &Parts) -> Result<(), Box<HttpAnswer>> {
+    /// Runs the checks that do not need the body.
+    fn check_head(&self, parts: &Parts) -> Result<(), Box<HttpAnswer>> {
         let closed = |status| RefusedDelivery {
             status,
-            closes: true,
+            closes_connection: true,
             ..RefusedDelivery::default()
         };
-        let refused = if self.app.is_stopping() {
+        let refused = if self.state.is_stopping() {
             self.refuse(Outcome::Unavailable, Reason::ShuttingDown, closed(None))
-        } else if !self.comes_from_listed() {
-            let known = RefusedDelivery {
+        } else if !self.is_address_allowed() {
+            let details = RefusedDelivery {
                 signature_valid: Some(false),
                 ..closed(None)
             };
-            self.refuse(Outcome::Signature, Reason::AddressNotAllowed, known)
+            self.refuse(Outcome::Signature, Reason::AddressNotAllowed, details)
         } else if is_compressed(parts) {
             self.refuse(
                 Outcome::Malformed,
@@ -158,14 +159,14 @@ impl Hook<'_> {
         Err(Box::new(refused))
     }
 
-    fn comes_from_listed(&self) -> bool {
+    fn is_address_allowed(&self) -> bool {
         let Some(list) = &self.source.allow_from else {
             return true;
         };
         self.remote.is_some_and(|remote| list.contains(remote))
     }
 
-    async fn received(&self, parts: &Parts, body: Bytes) -> Response {
+    async fn answer_with_body(&self, parts: &Parts, body: Bytes) -> Response {
         let url = self.url(parts);
         let body = payload(&parts.method, parts.uri.query(), &body);
         let request = sekali_verify::Request {
@@ -179,63 +180,71 @@ impl Hook<'_> {
             Some(Ok(response)) => return response,
             Some(Err(rejection)) => self.rejected(rejection, &request).await,
             None if !self.source.takes(&parts.method) => {
-                return wrong_method(self.app, self.source);
+                return wrong_method(self.state, self.source);
             }
-            None => self.verify(&request).await,
+            None => self.verify_and_admit(&request).await,
         };
         answer.into_response()
     }
 
-    /// Gives the URL as its sender called it; a source that knows its own takes only the query from the request.
+    /// Returns the URL that the sender called. If the source has a `public_url`, only the path suffix and the query
+    /// come from the request.
     fn url(&self, parts: &Parts) -> String {
-        let Some(known) = &self.source.public_url else {
-            return public_url(parts, &self.app.config);
+        let Some(base) = &self.source.public_url else {
+            return public_url(parts, &self.state.config);
         };
         let tail = match tail(parts.uri.path()) {
             "" => String::new(),
             tail => format!("/{tail}"),
         };
         match parts.uri.query() {
-            Some(query) => format!("{known}{tail}?{query}"),
-            None => format!("{known}{tail}"),
+            Some(query) => format!("{base}{tail}?{query}"),
+            None => format!("{base}{tail}"),
         }
     }
 
-    async fn verify(&self, request: &sekali_verify::Request<'_>) -> HttpAnswer {
-        match self.proven(request).await {
-            Ok(verified) => self.verified(&verified, request).await,
+    async fn verify_and_admit(&self, request: &sekali_verify::Request<'_>) -> HttpAnswer {
+        match self.verify(request).await {
+            Ok(verified) => self.admit_verified(&verified, request).await,
             Err(rejection) => self.rejected(rejection, request).await,
         }
     }
 
-    /// Proves who sent a request, and fetches the keys that are needed for it.
-    pub(super) async fn proven(
+    /// Verifies a request, fetching missing keys if necessary.
+    pub(super) async fn verify(
         &self,
         request: &sekali_verify::Request<'_>,
     ) -> Result<Verified, Rejection> {
-        let mut documents = self.app.keys.at(&self.source.id, self.received_at);
+        let mut documents = self.state.keys.at(&self.source.id, self.received_at);
         let mut outcome = self.source.verify(request, self.received_at, &documents);
-        for _ in 0..KEY_FETCHES {
+        for _ in 0..MAX_KEY_FETCHES {
             let Err(Rejection::KeyNeeded(document)) = &outcome else {
                 break;
             };
-            // Whoever sends decides what is fetched, and has proven nothing yet.
-            let may_ask = || {
-                let throttle = &self.app.throttle;
+            // The sender chooses what is fetched and is not verified yet, so fetches are rate limited.
+            let may_fetch = || {
+                let throttle = &self.state.throttle;
                 throttle.fetch(&self.source.id, self.remote, self.received_at)
             };
-            let fetched = documents.fetch(document, may_ask).await;
+            let fetched = documents.fetch(document, may_fetch).await;
             if let Err(FetchError::Throttled) = fetched {
-                tracing::debug!(target: "sekali::receiver::hooks", source = &*self.source.id, "a key was not fetched");
+                tracing::debug!(
+                    target: "sekali::receiver::hooks",
+                    event = "key.fetch_throttled",
+                    source = &*self.source.id,
+                    "verification key not fetched: too many key fetches"
+                );
                 break;
             }
             if let Err(error) = fetched {
                 tracing::warn!(
-                    target: "sekali::receiver::hooks", source = &*self.source.id,
+                    target: "sekali::receiver::hooks",
+                    event = "key.fetch_failed",
+                    source = &*self.source.id,
                     url = document.url,
                     code = error.code(),
                     error = crate::model::error::chain(&error),
-                    "a key could not be fetched"
+                    "could not fetch the verification key"
                 );
                 break;
             }
@@ -244,26 +253,26 @@ impl Hook<'_> {
         outcome
     }
 
-    async fn verified(
+    async fn admit_verified(
         &self,
         verified: &Verified,
         request: &sekali_verify::Request<'_>,
     ) -> HttpAnswer {
         let drift_ms = verified.drift_ms();
         if let Err(seconds) = self
-            .app
+            .state
             .throttle
             .verified(&self.source.id, self.received_at)
         {
-            let known = RefusedDelivery {
+            let details = RefusedDelivery {
                 retry_after: Some(seconds),
-                ..self.known(request.body, drift_ms)
+                ..self.refusal_details(request.body, drift_ms)
             };
-            return self.refuse(Outcome::Throttled, Reason::RateLimited, known);
+            return self.refuse(Outcome::Throttled, Reason::RateLimited, details);
         }
         match identify(self.source, verified, self.arrival(request)) {
             Ok(events) => self.admit(events, None, drift_ms).await,
-            Err(refusal) => self.unusable(refusal, self.known(request.body, drift_ms)),
+            Err(refusal) => self.unusable(refusal, self.refusal_details(request.body, drift_ms)),
         }
     }
 
@@ -276,7 +285,7 @@ impl Hook<'_> {
     }
 }
 
-/// Gives the path behind the source's name.
+/// Returns the part of the path after `/hooks/{source}/`.
 fn tail(path: &str) -> &str {
     let path = path.strip_prefix("/hooks/").unwrap_or_default();
     path.split_once('/').map_or("", |(_, tail)| tail)

@@ -1,7 +1,7 @@
-//! Keys of senders that are not configured: fetched, kept for a while, and handed to the verification.
+//! Fetches and caches the verification keys that providers publish.
 //!
-//! Verification itself never waits: it names the document that it lacks, the document is fetched here, and the request is
-//! verified again. What cannot be fetched is a reason for the sender to come again, and never a valid signature.
+//! Verification does no I/O. It names the document that it lacks, this module fetches it, and the request is verified
+//! again. If the fetch fails, the delivery is refused and the sender is asked to retry.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::receive::fetch::{
 
 /// The documents that were fetched, and the client that fetches them.
 pub(crate) struct Keys {
-    /// Each source has its own, so that what is sent to one pushes nothing out of another.
+    /// One cache per source, so that deliveries to one source cannot evict another's keys.
     caches: HashMap<Arc<str>, KeyCache>,
     fetch: Arc<dyn Fetch>,
     roots: Vec<u8>,
@@ -27,7 +27,6 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    /// Makes the client that the configuration asks for.
     pub(crate) fn new(options: &KeyOptions, sources: &Sources) -> Result<Self> {
         let roots = options.further_roots.clone();
         let limits = FetchLimits {
@@ -52,9 +51,9 @@ impl Keys {
         })
     }
 
-    /// Looks at the documents of a source as they are now.
-    pub(crate) fn at(&self, source: &str, now_ms: i64) -> KeysAt<'_> {
-        KeysAt {
+    /// Returns a view of a source's documents at `now_ms`.
+    pub(crate) fn at(&self, source: &str, now_ms: i64) -> RequestKeys<'_> {
+        RequestKeys {
             keys: self,
             cache: self.caches.get(source),
             now_ms,
@@ -62,7 +61,7 @@ impl Keys {
         }
     }
 
-    /// Calls an address that a handshake asks to confirm.
+    /// Calls the confirmation URL of a handshake.
     pub(crate) async fn confirm(&self, url: &str, hosts: &[String]) -> Result<(), FetchError> {
         let request = self.request(url, None, hosts)?;
         self.fetch.fetch(request).await.map(drop)
@@ -74,48 +73,48 @@ impl Keys {
         post: Option<&str>,
         hosts: &[String],
     ) -> Result<FetchRequest, FetchError> {
-        let mut rule = FetchPolicy::hosts(hosts.iter().map(String::as_str))
+        let mut policy = FetchPolicy::hosts(hosts.iter().map(String::as_str))
             .map_err(|_| FetchError::HostNotAllowed)?;
         if self.allow_private {
-            rule = rule.allow_private();
+            policy = policy.allow_private();
         }
-        let rule = Arc::new(rule);
+        let policy = Arc::new(policy);
         Ok(match post {
-            Some(json) => FetchRequest::post(url, Bytes::copy_from_slice(json.as_bytes()), rule),
-            None => FetchRequest::get(url, rule),
+            Some(json) => FetchRequest::post(url, Bytes::copy_from_slice(json.as_bytes()), policy),
+            None => FetchRequest::get(url, policy),
         })
     }
 }
 
 /// The documents as one request sees them.
-pub(crate) struct KeysAt<'k> {
+pub(crate) struct RequestKeys<'k> {
     keys: &'k Keys,
     cache: Option<&'k KeyCache>,
     now_ms: i64,
-    /// What was fetched anew for this very request.
+    /// The document that was refreshed for this request.
     refreshed: Option<Bytes>,
 }
 
-impl KeysAt<'_> {
-    /// Fetches what the verification lacks, where `may_ask` allows another fetch.
+impl RequestKeys<'_> {
+    /// Fetches a document that verification needs, if `may_fetch` allows it.
     pub(crate) async fn fetch(
         &mut self,
         document: &KeyDocument,
-        may_ask: impl FnOnce() -> bool,
+        may_fetch: impl FnOnce() -> bool,
     ) -> Result<(), FetchError> {
         let cache = self.cache.ok_or(FetchError::HostNotAllowed)?;
         let post = document.post.as_deref();
         let request = self.keys.request(&document.url, post, &document.hosts)?;
         if document.is_refresh {
-            self.refreshed = Some(cache.refresh(&request, self.now_ms, may_ask).await?);
+            self.refreshed = Some(cache.refresh(&request, self.now_ms, may_fetch).await?);
         } else {
-            cache.get(&request, self.now_ms, may_ask).await?;
+            cache.get(&request, self.now_ms, may_fetch).await?;
         }
         Ok(())
     }
 }
 
-impl KeyDocuments for KeysAt<'_> {
+impl KeyDocuments for RequestKeys<'_> {
     fn find(&self, document: &KeyDocument) -> Option<Bytes> {
         if document.is_refresh {
             return self.refreshed.clone();

@@ -1,8 +1,8 @@
-//! Where a request came from, and what its sender called: both as they were before proxies passed it on.
+//! Finds the sender's address and the URL that it called, behind reverse proxies.
 //!
-//! A header says what its writer likes, so it counts only as far as it was written by a proxy that is trusted: hop by hop,
-//! from the peer of the connection towards the sender, and never past the first address that is not trusted. A header that
-//! cannot be read counts as one that is not there. Nothing is refused here.
+//! A sender can forge forwarding headers, so only entries written by trusted proxies count. They are followed hop by
+//! hop from the connection's peer towards the sender, up to the first untrusted address. Malformed headers are ignored.
+//! This module never refuses a request.
 
 use std::net::IpAddr;
 
@@ -17,18 +17,18 @@ use super::ReceiverOptions;
 mod forwarded;
 mod x_forwarded;
 
-/// What a proxy says about the request that it was sent.
+/// One proxy's report of the request that it received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Hop {
-    /// Who sent it; `None` where the proxy does not say.
+    /// The proxy's client, unless the proxy hides it.
     address: Option<IpAddr>,
     proto: Option<Proto>,
     host: Option<String>,
-    /// The port where `host`, or the header `Host`, has none.
+    /// The port to use if the host has none.
     port: Option<u16>,
 }
 
-/// How a request was sent.
+/// The URL scheme of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Proto {
     Http,
@@ -37,11 +37,9 @@ enum Proto {
 
 impl Proto {
     fn parse(text: &str) -> Option<Self> {
-        match text {
-            _ if text.eq_ignore_ascii_case("http") => Some(Self::Http),
-            _ if text.eq_ignore_ascii_case("https") => Some(Self::Https),
-            _ => None,
-        }
+        [Self::Http, Self::Https]
+            .into_iter()
+            .find(|proto| text.eq_ignore_ascii_case(proto.name()))
     }
 
     fn name(self) -> &'static str {
@@ -59,15 +57,15 @@ impl Proto {
     }
 }
 
-/// Returns the address of who sent a request: the last one on the way from the peer that no trusted proxy has.
+/// Returns the sender's address: the first untrusted one, starting from the peer.
 pub(crate) fn client_address(peer: IpAddr, headers: &HeaderMap, trusted: &Addresses) -> IpAddr {
-    follow(peer, headers, trusted).0
+    find_origin(peer, headers, trusted).0
 }
 
-/// Returns the absolute URL as the sender called it; path and query are those of the request, byte for byte.
+/// Returns the absolute URL that the sender called. Path and query are copied from the request byte for byte.
 ///
-/// The peer is the `SocketAddr` among the extensions of the request. A request that names no host, in a configuration
-/// that names none either, has a URL without one.
+/// The peer is read from the request's extensions. If neither the request nor the configuration names a host, the URL
+/// has none.
 pub(crate) fn public_url(parts: &Parts, config: &ReceiverOptions) -> String {
     let target = parts.uri.path_and_query().map_or("/", |path| path.as_str());
     if let Some(base) = &config.public_url {
@@ -75,7 +73,7 @@ pub(crate) fn public_url(parts: &Parts, config: &ReceiverOptions) -> String {
     }
     let peer = super::hooks::peer(&parts.extensions);
     let hop = peer
-        .and_then(|peer| follow(peer.ip(), &parts.headers, &config.trusted_proxies).1)
+        .and_then(|peer| find_origin(peer.ip(), &parts.headers, &config.trusted_proxies).1)
         .unwrap_or_default();
     let proto = hop.proto.unwrap_or(Proto::Http);
     let host = hop.host.unwrap_or_else(|| host(&parts.headers, &parts.uri));
@@ -86,11 +84,12 @@ pub(crate) fn public_url(parts: &Parts, config: &ReceiverOptions) -> String {
     format!("{}://{host}{port}{target}", proto.name())
 }
 
-/// Follows what the headers say from the peer towards the sender; what the standard's header says of the URL wins.
+/// Returns the sender's address and the outermost trusted hop. For the URL, `Forwarded` takes precedence over
+/// `X-Forwarded-*`.
 ///
-/// A proxy that knows one kind of header passes the other one on as the sender wrote it. Where the two name different
-/// senders, nobody can tell which is the sender's invention, so neither counts.
-fn follow(peer: IpAddr, headers: &HeaderMap, trusted: &Addresses) -> (IpAddr, Option<Hop>) {
+/// A proxy that supports one kind of header passes the other on unchecked. If the two name different senders, either
+/// could be forged, so both are ignored.
+fn find_origin(peer: IpAddr, headers: &HeaderMap, trusted: &Addresses) -> (IpAddr, Option<Hop>) {
     let peer = peer.to_canonical();
     if !trusted.contains(peer) {
         return (peer, None);
@@ -107,7 +106,7 @@ fn follow(peer: IpAddr, headers: &HeaderMap, trusted: &Addresses) -> (IpAddr, Op
     }
 }
 
-/// Walks from the peer towards the sender, as long as a trusted proxy tells the next hop.
+/// Walks from the peer towards the sender while a trusted proxy reports the next hop.
 fn walk(peer: IpAddr, hops: Vec<Hop>, trusted: &Addresses) -> (IpAddr, Option<Hop>) {
     let (mut address, mut last) = (peer, None);
     for hop in hops.into_iter().rev() {
@@ -124,7 +123,7 @@ fn walk(peer: IpAddr, hops: Vec<Hop>, trusted: &Addresses) -> (IpAddr, Option<Ho
     (address, last)
 }
 
-/// Returns the host that a request names. Two that differ are no name.
+/// Returns the request's host, or an empty string if it has several `Host` headers.
 fn host(headers: &HeaderMap, uri: &Uri) -> String {
     let mut hosts = headers.get_all(HOST).iter();
     match (hosts.next(), hosts.next()) {
@@ -135,15 +134,15 @@ fn host(headers: &HeaderMap, uri: &Uri) -> String {
     .to_owned()
 }
 
-/// Tells whether a host comes with its port; the colons of an address in brackets are none.
+/// Returns whether a host has a port. Colons in a bracketed IPv6 address do not count.
 fn has_port(host: &str) -> bool {
     host.rsplit(']')
         .next()
         .is_some_and(|rest| rest.contains(':'))
 }
 
-/// Reads an address with or without a port; one of IPv6 stands in brackets, or alone where `is_bare_allowed`.
-fn node(text: &str, is_bare_allowed: bool) -> Option<IpAddr> {
+/// Parses an address with an optional port. An IPv6 address needs brackets unless `is_bare_allowed`.
+fn parse_address(text: &str, is_bare_allowed: bool) -> Option<IpAddr> {
     let (address, rest) = match text.strip_prefix('[') {
         Some(text) => {
             let (address, rest) = text.split_once(']')?;
@@ -157,25 +156,25 @@ fn node(text: &str, is_bare_allowed: bool) -> Option<IpAddr> {
             (IpAddr::V4(address.parse().ok()?), rest)
         }
     };
-    let is_rest_fine = rest.is_empty() || rest.strip_prefix(':').is_some_and(is_port);
-    is_rest_fine.then_some(address)
+    let has_valid_port = rest.is_empty() || rest.strip_prefix(':').is_some_and(is_port);
+    has_valid_port.then_some(address)
 }
 
-/// Tells whether this is a port, or the hidden one that a proxy may write instead.
+/// Returns whether this is a numeric or obfuscated port (RFC 7239).
 fn is_port(text: &str) -> bool {
-    let is_hidden = text.starts_with('_');
-    is_hidden || (1..=5).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit())
+    let is_obfuscated = text.starts_with('_');
+    is_obfuscated || (1..=5).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Tells whether a proxy says that it does not say the address.
-fn is_hidden(text: &str) -> bool {
+/// Returns whether this is `unknown` or an obfuscated identifier (RFC 7239) instead of an address.
+fn is_obfuscated(text: &str) -> bool {
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     let (name, port) = text.split_once(':').unwrap_or((text, "0"));
     let is_named = name.len() > 1 && name.starts_with('_') && name.bytes().all(is_name);
     (is_named || name.eq_ignore_ascii_case("unknown")) && is_port(port)
 }
 
-/// Tells whether this is a host with or without a port.
+/// Returns whether this is a host with an optional port.
 fn is_host(text: &str) -> bool {
     !text.contains('@')
         && text

@@ -1,4 +1,4 @@
-//! The address under which senders know the receiver, as it is written in the config file.
+//! The configured base URL that senders call.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 use http::Uri;
 use serde::{Deserialize, Deserializer, de};
 
-/// Scheme, authority and, where there is one, a prefix of the path; without a slash at its end.
+/// A scheme, an authority and an optional path prefix, without a trailing slash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicUrl(String);
 
@@ -16,16 +16,16 @@ impl FromStr for PublicUrl {
     fn from_str(text: &str) -> Result<Self, String> {
         let problem =
             |what: &str| format!("{text}: {what}; write it like https://hooks.example.com");
-        let url: Uri = text.parse().map_err(|_| problem("this is no URL"))?;
+        let url: Uri = text.parse().map_err(|_| problem("not a valid URL"))?;
         if !matches!(url.scheme_str(), Some("http" | "https")) {
             return Err(problem("it must begin with https:// or http://"));
         }
         let authority = url.authority().map_or("", |authority| authority.as_str());
         if authority.contains('@') || url.host().is_none_or(str::is_empty) {
-            return Err(problem("after the scheme comes the host alone"));
+            return Err(problem("it must have a host and no credentials"));
         }
         if text.contains(['?', '#']) {
-            return Err(problem("it has neither query nor fragment"));
+            return Err(problem("it must not have a query or fragment"));
         }
         Ok(Self(text.trim_end_matches('/').to_owned()))
     }
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_base_is_refused() {
+    fn invalid_base_urls_are_refused() {
         for text in [
             "",
             "hooks.example.com",

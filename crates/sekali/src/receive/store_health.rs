@@ -1,45 +1,42 @@
-//! Whether deliveries could not be stored a moment ago because of the store.
+//! Tracks whether the database recently failed to store a delivery, for the readiness check.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long a delivery that could not be stored counts: a little longer than senders are told to stay away.
-const TROUBLE_LASTS: Duration = Duration::from_secs(6);
+/// How long a failure counts as recent: slightly longer than the `Retry-After` that senders get.
+const FAILURE_WINDOW: Duration = Duration::from_secs(6);
 
-/// When a delivery could not be stored because of the store.
 pub(super) struct StoreHealth {
     since: Instant,
-    /// In milliseconds since then, from 1; 0 once a delivery was stored.
-    last_ms: AtomicU64,
+    /// The time of the last failure, in milliseconds after `since`, starting at 1. It is 0 after a success.
+    last_failure_ms: AtomicU64,
 }
 
 impl Default for StoreHealth {
     fn default() -> Self {
         Self {
             since: Instant::now(),
-            last_ms: AtomicU64::new(0),
+            last_failure_ms: AtomicU64::new(0),
         }
     }
 }
 
 impl StoreHealth {
-    /// Notes that the store could not take a delivery.
-    pub(super) fn note(&self) {
-        self.last_ms.store(self.now_ms(), Ordering::Relaxed);
+    pub(super) fn record_failure(&self) {
+        self.last_failure_ms.store(self.now_ms(), Ordering::Relaxed);
     }
 
-    /// Notes that the store took a delivery.
-    pub(super) fn is_over(&self) {
-        // Written to only where it says something else, as every delivery comes by.
-        if self.last_ms.load(Ordering::Relaxed) != 0 {
-            self.last_ms.store(0, Ordering::Relaxed);
+    pub(super) fn record_success(&self) {
+        // Every delivery calls this, so avoid writing to shared memory unless the value changes.
+        if self.last_failure_ms.load(Ordering::Relaxed) != 0 {
+            self.last_failure_ms.store(0, Ordering::Relaxed);
         }
     }
 
-    pub(super) fn is_recent(&self) -> bool {
-        let last_ms = self.last_ms.load(Ordering::Relaxed);
-        let age_ms = u128::from(self.now_ms().saturating_sub(last_ms));
-        last_ms != 0 && age_ms < TROUBLE_LASTS.as_millis()
+    pub(super) fn failed_recently(&self) -> bool {
+        let last_failure_ms = self.last_failure_ms.load(Ordering::Relaxed);
+        let age_ms = u128::from(self.now_ms().saturating_sub(last_failure_ms));
+        last_failure_ms != 0 && age_ms < FAILURE_WINDOW.as_millis()
     }
 
     fn now_ms(&self) -> u64 {

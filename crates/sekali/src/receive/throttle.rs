@@ -1,8 +1,8 @@
-//! Rate limits: token buckets for the verified deliveries of a source and the unverified ones of an address.
+//! Token buckets that limit verified deliveries per source and unverified deliveries per address.
 //!
-//! An address is only held against its unverified deliveries: behind a proxy the honest share it with the forger, so a
-//! delivery with a right signature always passes, and a wrong one is answered 429 instead of 401 once the bucket is empty.
-//! Keys that have to be fetched for somebody who is not proven yet are counted too.
+//! Behind a proxy, genuine senders may share an address with a forger. So the address limit never applies to a correct
+//! signature. A wrong one gets 429 instead of 401 once the bucket is empty. Key fetches are limited too, since
+//! unverified requests cause them.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -11,35 +11,35 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::Sources;
 use crate::sources::source::RateLimit;
 
-/// Addresses that are remembered; the fullest buckets are forgotten first, since they hold nothing against anybody.
+/// The limit on tracked addresses. Full buckets are evicted first, since they are the same as new ones.
 const MAX_ADDRESSES: usize = 10_000;
 
-/// How often an address may cause a key to be fetched: a sender has a handful of keys.
-const FETCHES_OF_ADDRESS: RateLimit = RateLimit {
+/// The limit on key fetches per address. A sender has only a handful of keys.
+const FETCHES_PER_ADDRESS: RateLimit = RateLimit {
     per_second: 1,
     burst: Some(10),
 };
-/// How often all senders of a source may.
-const FETCHES_OF_SOURCE: RateLimit = RateLimit {
+/// The limit on key fetches per source.
+const FETCHES_PER_SOURCE: RateLimit = RateLimit {
     per_second: 5,
     burst: Some(20),
 };
 
 /// All buckets of a process.
 pub(crate) struct Throttle {
-    unverified: Addresses,
-    fetching: Addresses,
-    fetches: HashMap<Arc<str>, Mutex<Bucket>>,
+    unverified: AddressBuckets,
+    address_fetches: AddressBuckets,
+    source_fetches: HashMap<Arc<str>, Mutex<Bucket>>,
     sources: HashMap<Arc<str>, (RateLimit, Mutex<Bucket>)>,
 }
 
 /// A bucket for each address.
-struct Addresses {
+struct AddressBuckets {
     limit: RateLimit,
     buckets: Mutex<HashMap<IpAddr, Bucket>>,
 }
 
-/// Tokens that come back with time.
+/// A token bucket.
 #[derive(Clone, Copy, Debug)]
 struct Bucket {
     tokens: f64,
@@ -54,7 +54,7 @@ impl Bucket {
         }
     }
 
-    /// Takes a token, or tells in how many seconds there will be one.
+    /// Takes a token. The error is the number of seconds until there is one.
     fn take(&mut self, limit: RateLimit, now_ms: i64) -> Result<(), u64> {
         let elapsed = now_ms.saturating_sub(self.at_ms).max(0) as f64 / 1000.0;
         self.tokens = (self.tokens + elapsed * f64::from(limit.per_second)).min(capacity(limit));
@@ -79,14 +79,14 @@ impl Throttle {
             .iter()
             .filter_map(|source| Some((source.id.clone(), source.rate_limit?)));
         Self {
-            unverified: Addresses::new(unverified),
-            fetching: Addresses::new(FETCHES_OF_ADDRESS),
-            fetches: sources
+            unverified: AddressBuckets::new(unverified),
+            address_fetches: AddressBuckets::new(FETCHES_PER_ADDRESS),
+            source_fetches: sources
                 .iter()
                 .map(|source| {
                     (
                         source.id.clone(),
-                        Mutex::new(Bucket::full(FETCHES_OF_SOURCE, 0)),
+                        Mutex::new(Bucket::full(FETCHES_PER_SOURCE, 0)),
                     )
                 })
                 .collect(),
@@ -96,7 +96,7 @@ impl Throttle {
         }
     }
 
-    /// Counts a verified delivery of a source; the error is after how many seconds to come again.
+    /// Counts a verified delivery to a source. The error is the `Retry-After` in seconds.
     pub(crate) fn verified(&self, source: &str, now_ms: i64) -> Result<(), u64> {
         let Some((limit, bucket)) = self.sources.get(source) else {
             return Ok(());
@@ -107,24 +107,24 @@ impl Throttle {
             .take(*limit, now_ms)
     }
 
-    /// Counts an unverified delivery of an address; the error is after how many seconds to come again.
+    /// Counts an unverified delivery from an address. The error is the `Retry-After` in seconds.
     pub(crate) fn unverified(&self, address: IpAddr, now_ms: i64) -> Result<(), u64> {
         self.unverified.take(address, now_ms)
     }
 
-    /// Counts a key that is fetched for somebody who is not proven, and tells whether it may be.
+    /// Counts a key fetch and returns whether it is within the limits.
     pub(crate) fn fetch(&self, source: &str, address: Option<IpAddr>, now_ms: i64) -> bool {
-        if address.is_some_and(|address| self.fetching.take(address, now_ms).is_err()) {
+        if address.is_some_and(|address| self.address_fetches.take(address, now_ms).is_err()) {
             return false;
         }
-        self.fetches.get(source).is_some_and(|bucket| {
+        self.source_fetches.get(source).is_some_and(|bucket| {
             let mut bucket = bucket.lock().unwrap_or_else(PoisonError::into_inner);
-            bucket.take(FETCHES_OF_SOURCE, now_ms).is_ok()
+            bucket.take(FETCHES_PER_SOURCE, now_ms).is_ok()
         })
     }
 }
 
-impl Addresses {
+impl AddressBuckets {
     fn new(limit: RateLimit) -> Self {
         Self {
             limit,
@@ -171,7 +171,7 @@ mod tests {
         assert_eq!(bucket.take(limit, 0), Err(1));
         assert!(bucket.take(limit, 500).is_ok());
         assert!(bucket.take(limit, 500).is_err());
-        // A clock that is set back gives nothing and takes nothing.
+        // Setting the clock back neither adds nor removes tokens.
         assert!(bucket.take(limit, 0).is_err());
         assert!((0..3).all(|_| bucket.take(limit, 60_000).is_ok()));
         assert!(bucket.take(limit, 60_000).is_err());
@@ -181,8 +181,8 @@ mod tests {
     fn keys_are_fetched_a_few_times_for_each_address_and_source() {
         let sources = Sources::default();
         let mut throttle = Throttle::new(LIMIT, &sources);
-        let bucket = Mutex::new(Bucket::full(FETCHES_OF_SOURCE, 0));
-        throttle.fetches.insert("a".into(), bucket);
+        let bucket = Mutex::new(Bucket::full(FETCHES_PER_SOURCE, 0));
+        throttle.source_fetches.insert("a".into(), bucket);
         let address = |last: u8| Some(IpAddr::from([127, 0, 0, last]));
         let fetched = |last, times| {
             (0..times)

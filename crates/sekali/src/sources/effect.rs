@@ -1,7 +1,7 @@
 //! Effects: what applying an event does to the user's tables, declared in the configuration.
 //!
-//! An effect is checked once, when its source is built, and planned for each event away from the database: the values
-//! are taken out of the payload there. Running the plan belongs to the worker, inside the apply transaction.
+//! An effect is validated once, when its source is built. For each event it is then planned, which reads its values
+//! from the payload and needs no database. The worker runs the plan in the apply transaction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub(crate) use statements::Statements;
 pub(crate) use tables::KeptTable;
 pub(crate) use transition::{PlannedStep, Transition};
 
-/// An effect, checked and with its statements made.
+/// A validated effect with its SQL statements.
 #[derive(Clone, Debug)]
 pub struct Effect {
     name: String,
@@ -55,18 +55,18 @@ pub struct Effect {
     act: EffectAction,
 }
 
-/// What is done.
+/// The part of an effect that depends on its kind.
 #[derive(Clone, Debug)]
 pub(crate) enum EffectAction {
-    /// A row is written.
+    /// Upserts or deletes a row.
     Row(Box<RowEffect>),
-    /// Statements are run.
+    /// Runs the user's SQL.
     Statements(Statements),
-    /// A step is taken.
+    /// Advances a state machine.
     Step(Box<Transition>),
-    /// The event is handed on.
+    /// Queues a message for a destination.
     Message(Box<MessageEffect>),
-    /// A handler is run.
+    /// Runs a Rust handler.
     Handler(Arc<dyn Run>),
 }
 
@@ -77,28 +77,29 @@ pub(crate) enum Plan {
     Row(Vec<Cell>),
     /// The values of the parameters.
     Statements(Vec<Cell>),
-    /// The state that is to be reached.
+    /// The target state and its values.
     Step(PlannedStep),
-    /// What is handed on.
+    /// The topic and body of the message.
     Message(PlannedMessage),
     /// The handler reads the payload itself.
     Handler,
 }
 
-/// Returns cells as they are bound.
+/// Borrows cells as bind values.
 pub(crate) fn values(cells: &[Cell]) -> Vec<Value<'_>> {
     cells.iter().map(Cell::as_value).collect()
 }
 
 impl Effect {
-    /// Checks an effect's settings; the message reads after its place in the configuration.
+    /// Validates the settings and creates the effect. The caller prefixes the error with the effect's configuration
+    /// path.
     pub fn new(config: &EffectSettings) -> Result<Self, String> {
-        if let Some(name) = config.foreign() {
+        if let Some(name) = config.inapplicable_setting() {
             let kind = config.kind.name();
-            return Err(format!("{name} is no setting of kind = \"{kind}\""));
+            return Err(format!("{name} does not apply to kind = \"{kind}\""));
         }
         if config.timeout.is_some_and(|timeout| timeout.0.is_zero()) {
-            return Err("a timeout of 0 would end every statement".into());
+            return Err("timeout must be greater than 0".into());
         }
         let act = match config.kind {
             EffectKind::Upsert | EffectKind::Delete => {
@@ -110,14 +111,16 @@ impl Effect {
             EffectKind::Sql => {
                 let statements = Statements::build("statements", &config.statements, config)?;
                 if let Some(name) = Statements::unused(&[&statements]) {
-                    return Err(format!("parameters: no statement has a place for :{name}"));
+                    return Err(format!("parameters: no statement uses :{name}"));
                 }
                 EffectAction::Statements(statements)
             }
             EffectKind::Transition => EffectAction::Step(Box::new(Transition::build(config)?)),
             EffectKind::Message => EffectAction::Message(Box::new(MessageEffect::build(config)?)),
             EffectKind::Handler => {
-                return Err("a handler is given to a source, not configured".into());
+                return Err(
+                    "a handler cannot be configured; add it with Source::handled_by".into(),
+                );
             }
         };
         let order = config.order.unwrap_or(match act {
@@ -129,11 +132,11 @@ impl Effect {
         });
         if order == EffectOrder::None && config.version_column.is_some() {
             return Err(
-                "version_column guards the order of versions, and order = \"none\" has none".into(),
+                "version_column cannot be used with order = \"none\"; remove one of them".into(),
             );
         }
         Ok(Self {
-            name: config.name.clone().unwrap_or_else(|| called(config)),
+            name: config.name.clone().unwrap_or_else(|| default_name(config)),
             kind: config.kind,
             when: config.when.clone(),
             condition: config.condition.as_deref().map(Filter::parse).transpose()?,
@@ -143,8 +146,8 @@ impl Effect {
         })
     }
 
-    /// Makes an effect of a handler; stale events have it, too.
-    pub(crate) fn handled(when: Vec<String>, handler: Arc<dyn Run>) -> Self {
+    /// Wraps a handler in an effect, which also runs for stale events.
+    pub(crate) fn from_handler(when: Vec<String>, handler: Arc<dyn Run>) -> Self {
         Self {
             name: "handler".to_owned(),
             kind: EffectKind::Handler,
@@ -156,8 +159,8 @@ impl Effect {
         }
     }
 
-    /// Lets a name in `when` stand for all its actions, if the preset says that types have them.
-    pub(crate) fn under(mut self, rules: &Rules) -> Self {
+    /// Expands each bare `name` in `when` to also match `name.*`, if the preset's event types have actions.
+    pub(crate) fn with_preset_rules(mut self, rules: &Rules) -> Self {
         if rules.types_have_actions {
             let names = self.when.iter().filter(|pattern| !pattern.contains('.'));
             self.when
@@ -166,7 +169,7 @@ impl Effect {
         self
     }
 
-    /// Returns whether it applies to any of the types that a pattern stands for.
+    /// Returns whether the effect applies to any event type that matches the pattern.
     pub(crate) fn may_match(&self, types: &str) -> bool {
         self.when.is_empty()
             || self
@@ -175,27 +178,27 @@ impl Effect {
                 .any(|pattern| patterns_overlap(pattern, types))
     }
 
-    /// Returns what it is called in decisions and logs.
+    /// Returns the effect's name in decisions and logs.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Returns what it does.
+    /// Returns the kind of effect.
     pub fn kind(&self) -> EffectKind {
         self.kind
     }
 
-    /// Tells whether stale events have the effect.
+    /// Returns the ordering rule, which decides whether the effect runs for stale events.
     pub fn order(&self) -> EffectOrder {
         self.order
     }
 
-    /// Returns after how long its statements are interrupted, where it has a limit of its own.
+    /// Returns the effect's own statement timeout, if it has one.
     pub fn timeout(&self) -> Option<Duration> {
         self.timeout
     }
 
-    /// Returns the state machine that it takes a step of.
+    /// Returns the state machine of a transition effect.
     pub fn machine(&self) -> Option<&crate::model::machine::Machine> {
         match &self.act {
             EffectAction::Step(transition) => Some(&transition.machine),
@@ -206,20 +209,21 @@ impl Effect {
         }
     }
 
-    /// Returns the destination that it hands events on to.
+    /// Returns the destination of a message effect.
     pub fn destination(&self) -> Option<&str> {
         match &self.act {
-            EffectAction::Message(handing) => Some(&handing.to),
+            EffectAction::Message(message) => Some(&message.to),
             _ => None,
         }
     }
 
-    /// Tells whether it hands on something of the payload beside the body as it was received.
+    /// Returns whether the effect copies payload values into a message's topic or transformed body.
     pub(crate) fn copies_payload(&self) -> bool {
-        matches!(&self.act, EffectAction::Message(handing) if handing.copies_payload())
+        matches!(&self.act, EffectAction::Message(message) if message.copies_payload())
     }
 
-    /// Tells whether it keeps a state beside the entity's position, and in no column of the user.
+    /// Returns whether this is a transition that stores its state with the entity's position instead of in a user's
+    /// column.
     pub(crate) fn keeps_state(&self) -> bool {
         matches!(&self.act, EffectAction::Step(transition) if transition.column.is_none())
     }
@@ -236,7 +240,7 @@ impl Effect {
         &self.act
     }
 
-    /// Returns the statements of the user that it runs.
+    /// Returns the user-written SQL that the effect runs.
     pub(crate) fn routines(&self) -> impl Iterator<Item = &StatementBatch> {
         let (own, steps) = match &self.act {
             EffectAction::Statements(statements) => (Some(&statements.statement_batch), None),
@@ -248,7 +252,7 @@ impl Effect {
         own.into_iter().chain(steps.into_iter().flatten())
     }
 
-    /// Lists what can be held against the schema, each with its setting.
+    /// Returns the checks to run against the schema, each with the path of its setting.
     pub(crate) fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, Checked)> {
         match &self.act {
             EffectAction::Row(row) => {
@@ -267,7 +271,7 @@ impl Effect {
         }
     }
 
-    /// Tells whether it applies to an event type.
+    /// Returns whether the effect applies to an event type.
     pub fn matches(&self, event_type: &str) -> bool {
         self.when.is_empty()
             || self
@@ -276,7 +280,7 @@ impl Effect {
                 .any(|pattern| matches_pattern(pattern, event_type))
     }
 
-    /// Tells whether its condition holds for a payload.
+    /// Evaluates the effect's condition. Returns true if it has none.
     pub(crate) fn is_meant(&self, body: &[u8]) -> Result<bool, Failure> {
         let Some(condition) = &self.condition else {
             return Ok(true);
@@ -300,13 +304,13 @@ impl Effect {
         }
     }
 
-    /// Returns whether planning it runs a filter of jq.
+    /// Returns whether planning the effect runs a jq filter.
     pub(crate) fn has_filter(&self) -> bool {
         self.condition.is_some()
-            || matches!(&self.act, EffectAction::Message(handing) if handing.transform.is_some())
+            || matches!(&self.act, EffectAction::Message(message) if message.transform.is_some())
     }
 
-    /// Tells whether a column would get a text that no database holds: with half a character or a NUL.
+    /// Returns whether a column would get text that cannot be stored, because it has an unpaired surrogate or a NUL.
     pub(crate) fn meets_unwritable_text(&self, lookup: &Lookup<'_>) -> bool {
         let is_unwritable = |column: &ColumnConfig| value::is_unwritable(lookup, column);
         match &self.act {
@@ -317,7 +321,7 @@ impl Effect {
         }
     }
 
-    /// Takes the values for one event out of its payload.
+    /// Reads the effect's values from an event.
     pub(crate) fn plan(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> Result<Plan, Failure> {
         if let (EffectOrder::LatestWins, Some(reason)) = (self.order, unordered(event)) {
             let message = format!("{}: {}", self.name, reason.sentence());
@@ -334,7 +338,7 @@ impl Effect {
                 statements.plan(event, lookup).map(Plan::Statements)
             }
             EffectAction::Step(transition) => transition.plan(event, lookup).map(Plan::Step),
-            EffectAction::Message(handing) => handing
+            EffectAction::Message(message) => message
                 .plan(event, lookup)
                 .map(Plan::Message)
                 .map_err(|error| self.filter_failed(&error)),
@@ -343,18 +347,18 @@ impl Effect {
     }
 }
 
-/// Says what an effect does to which table.
-fn called(config: &EffectSettings) -> String {
+/// Derives an effect's name from its action and target, such as `upsert orders`.
+fn default_name(config: &EffectSettings) -> String {
     let kind = config.kind.name();
     if let Some(what) = config.table.as_ref().or(config.to.as_ref()) {
         return format!("{kind} {what}");
     }
-    let fills = ["into", "from", "or", "ignore", "only"];
+    let keywords = ["into", "from", "or", "ignore", "only"];
     let words: Vec<&str> = config
         .statements
         .iter()
         .flat_map(|text| text.split_whitespace())
-        .filter(|word| !fills.contains(&word.to_ascii_lowercase().as_str()))
+        .filter(|word| !keywords.contains(&word.to_ascii_lowercase().as_str()))
         .take(2)
         .collect();
     match words[..] {
@@ -365,7 +369,7 @@ fn called(config: &EffectSettings) -> String {
     }
 }
 
-/// Tells whether a text can be the name of a table or column of a user; the message says why not.
+/// Validates the name of a user's table or column.
 pub fn check_name(name: &str) -> Result<(), String> {
     let is_word = |part: &str| {
         part.bytes()
@@ -375,29 +379,34 @@ pub fn check_name(name: &str) -> Result<(), String> {
                 .next()
                 .is_some_and(|first| !first.is_ascii_digit())
     };
-    let is_ours = name.to_ascii_lowercase().starts_with("webhook_");
-    match name.split('.').count() <= 2 && name.split('.').all(is_word) {
-        true if is_ours => Err(format!("{name} is one of Sekali's own names (webhook_…)")),
-        true => Ok(()),
-        false if name.contains(['"', '`']) => Err(format!(
+    let is_reserved = name.to_ascii_lowercase().starts_with("webhook_");
+    if name.contains(['"', '`']) {
+        return Err(format!(
             "write {name} without SQL quotes; Sekali quotes names and keeps their case"
-        )),
-        false => Err(format!(
-            "{name} is no name of a table or column; it may have letters, digits and _"
-        )),
+        ));
     }
+    if name.split('.').count() > 2 || !name.split('.').all(is_word) {
+        return Err(format!(
+            "{name} is not a valid table or column name; use letters, digits and _"
+        ));
+    }
+    if is_reserved {
+        return Err(format!(
+            "{name} starts with webhook_, which is reserved for Sekali"
+        ));
+    }
+    Ok(())
 }
 
-/// Tells why an event cannot be ordered; such a one is stored where the configuration was another when it came.
+/// Returns why an event cannot be ordered. This happens if it was admitted under a different configuration.
 fn unordered(event: &ClaimedEvent) -> Option<Reason> {
     let position = &event.position;
-    match (
-        event.entity_id.is_empty(),
-        position.version.or(position.occurred_at),
-    ) {
-        (true, _) => Some(Reason::EntityMissing),
-        (false, None) => Some(Reason::PositionMissing),
-        (false, Some(_)) => None,
+    if event.entity_id.is_empty() {
+        Some(Reason::EntityMissing)
+    } else if position.version.is_none() && position.occurred_at.is_none() {
+        Some(Reason::PositionMissing)
+    } else {
+        None
     }
 }
 

@@ -1,8 +1,8 @@
-//! Forwards: an application gets the event over HTTP, and what it answers is what the event is answered with.
+//! Forwards an event to an application over HTTP. The application's response becomes the answer to the delivery.
 //!
-//! The application does its own work in its own database, so it may be asked more than once where an answer was lost: every
-//! try carries the same `Idempotency-Key`. An answer is final where it says yes, or says no for good; anything else is no
-//! answer, and the event is tried again. How a request is sent is the caller's: nothing here opens a connection.
+//! The application commits to its own database, so it gets the event again if a response is lost. Every attempt carries
+//! the same `Idempotency-Key`. A success or a permanent refusal is final, and anything else is retried. This module
+//! opens no connections: a [`Forwarder`] sends the requests.
 
 use std::fmt;
 use std::future::Future;
@@ -23,24 +23,24 @@ mod key;
 
 pub use key::{HeaderEncoding, IdempotencyKey};
 
-/// The largest body of an answer that is kept.
-const MAX_KEPT_BYTES: usize = 64 * 1024;
-/// The headers of an answer that are kept.
-const KEPT: [&str; 3] = ["content-type", "content-language", "location"];
-/// Client errors that say nothing about the event: another try may be answered otherwise.
+/// The largest response body that is stored.
+const MAX_STORED_BYTES: usize = 64 * 1024;
+/// The response headers that are stored.
+const STORED_HEADERS: [&str; 3] = ["content-type", "content-language", "location"];
+/// Client errors that are not about the event itself, so a retry may succeed.
 const NOT_FINAL: [u16; 9] = [401, 403, 404, 407, 408, 409, 423, 425, 429];
 
 /// The settings of an HTTP destination. A forward has these and more: [`ForwardSettings`].
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ForwardConfig {
-    /// The address of the application.
+    /// The application's URL.
     pub url: String,
-    /// The secret that requests are signed with after Standard Webhooks: `env:NAME` or `file:PATH`.
+    /// The Standard Webhooks signing secret: `env:NAME` or `file:PATH`.
     pub secret: String,
     /// How long the application may take (10s).
     pub timeout: Option<Span>,
-    /// Whether the name in the address may lead to a private network.
+    /// Whether the URL's host name may resolve to a private address.
     #[serde(default)]
     pub allow_private: bool,
 }
@@ -50,23 +50,23 @@ pub struct ForwardConfig {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ForwardSettings {
-    /// The address of the application.
+    /// The application's URL.
     pub url: String,
-    /// The secret that requests are signed with after Standard Webhooks: `env:NAME` or `file:PATH`.
+    /// The Standard Webhooks signing secret: `env:NAME` or `file:PATH`.
     pub secret: String,
     /// How long the application may take (10s).
     pub timeout: Option<Span>,
-    /// Whether the name in the address may lead to a private network.
+    /// Whether the URL's host name may resolve to a private address.
     #[serde(default)]
     pub allow_private: bool,
-    /// The refusals that are meant for good. Any other answer but a 2xx is then a failed attempt. Without a list, most 4xx
-    /// answers are final.
+    /// The 4xx statuses that are permanent refusals. Any other status except 2xx is then a failed attempt. Without a
+    /// list, most 4xx statuses are final.
     #[serde(rename = "final")]
     pub final_statuses: Option<Vec<u16>>,
-    /// What the `Idempotency-Key` of new events is made of.
+    /// How the `Idempotency-Key` of new events is derived.
     #[serde(default)]
     pub idempotency_key: IdempotencyKey,
-    /// How values are written into headers (as UTF-8).
+    /// How header values are encoded (UTF-8 by default).
     pub header_encoding: Option<HeaderEncoding>,
 }
 
@@ -89,7 +89,7 @@ impl From<ForwardConfig> for ForwardSettings {
 pub(crate) enum FinalAnswers {
     /// Client errors that are about the request itself.
     ClientErrors,
-    /// Those and redirects, for idempotent routes.
+    /// The same client errors plus redirects, for idempotent routes.
     #[cfg(feature = "axum")]
     ClientErrorsAndRedirects,
     /// The statuses of `forward.final`.
@@ -109,24 +109,24 @@ impl FinalAnswers {
     }
 }
 
-/// Where events are forwarded to, checked.
+/// The validated target of a forward.
 #[derive(Debug)]
 pub struct Forward {
-    /// The address.
+    /// The application's URL.
     pub url: String,
     /// How long the application may take.
     pub timeout: Duration,
-    /// Whether the name in the address may lead to a private network.
+    /// Whether the URL's host name may resolve to a private address.
     pub allow_private: bool,
     pub(crate) final_answers: FinalAnswers,
     pub(crate) header_encoding: HeaderEncoding,
     signer: Verifier,
 }
 
-/// A request that is to be sent.
+/// A signed request to an application.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// The address.
+    /// The application's URL.
     pub url: String,
     /// The headers.
     pub headers: HeaderMap,
@@ -134,16 +134,16 @@ pub struct Call {
     pub body: Bytes,
     /// How long the application may take.
     pub timeout: Duration,
-    /// Whether the name in the address may lead to a private network.
+    /// Whether the URL's host name may resolve to a private address.
     pub allow_private: bool,
 }
 
-/// An answer, or why there is none.
+/// The future of [`Forwarder::call`]: a response, or why there is none.
 pub type Calling<'a> = Pin<Box<dyn Future<Output = Result<StoredAnswer, String>> + Send + 'a>>;
 
 /// Sends requests to applications.
 pub trait Forwarder: Send + Sync {
-    /// Sends a request and returns what was answered, whatever that is.
+    /// Sends a request and returns the response, whatever its status.
     fn call(&self, call: Call) -> Calling<'_>;
 }
 
@@ -154,12 +154,12 @@ impl fmt::Debug for dyn Forwarder {
 }
 
 impl Forward {
-    /// Checks the settings; the message reads after the setting's name.
+    /// Validates the settings. The caller prefixes the error with their configuration path.
     pub(crate) fn build(config: &ForwardSettings, secret: Vec<u8>) -> Result<Self, String> {
         let is_http = config.url.starts_with("http://") || config.url.starts_with("https://");
         let uri = config.url.parse::<http::Uri>().ok().filter(|_| is_http);
         let authority = uri.as_ref().and_then(http::Uri::authority);
-        // Credentials in it would be logged with every failure; the signature says who asks.
+        // Credentials in the URL would be logged with every failure. The signature authenticates the request instead.
         if authority.is_none_or(|authority| authority.as_str().contains('@')) {
             return Err(
                 "url: write it like http://127.0.0.1:8080/webhook, without credentials".into(),
@@ -169,7 +169,7 @@ impl Forward {
             .timeout
             .map_or(Duration::from_secs(10), Duration::from);
         if timeout.is_zero() {
-            return Err("timeout: 0 would end every request".into());
+            return Err("timeout: must be greater than 0".into());
         }
         if let Some(status) = config
             .final_statuses
@@ -181,7 +181,8 @@ impl Forward {
                 "final: {status} is not a refusal; list statuses from 400 to 499"
             ));
         }
-        let preset = Preset::find("standard-webhooks").ok_or("the scheme is missing")?;
+        let preset =
+            Preset::find("standard-webhooks").ok_or("the standard-webhooks preset is missing")?;
         let secret = Secret::new(secret).map_err(|problem| format!("secret: {problem}"))?;
         let window = Window {
             past_ms: 0,
@@ -204,7 +205,7 @@ impl Forward {
         })
     }
 
-    /// Makes the request for an event: its body as received, the headers that were kept, and who it is.
+    /// Builds the request for an event from its raw body, stored headers and metadata.
     pub(crate) fn call(
         &self,
         event: &ClaimedEvent,
@@ -212,31 +213,34 @@ impl Forward {
         now_ms: i64,
     ) -> Result<Call, String> {
         let attempt = event.attempt.to_string();
-        let about = [
+        let metadata = [
             ("x-sekali-source", event.source.as_str()),
             ("x-sekali-scope", &event.scope),
             ("x-sekali-event-id", &event.position.event_id),
             ("x-sekali-event-type", &event.event_type),
             ("x-sekali-attempt", &attempt),
         ];
-        self.request(&key::of(event), about.into_iter(), payload, now_ms)
+        let (headers, body) = payload;
+        self.request(&key::of(event), metadata.into_iter(), headers, body, now_ms)
     }
 
-    /// Makes a signed request, which the application knows by its id.
+    /// Builds a signed request. `id` is its `webhook-id` and `Idempotency-Key`.
     pub(crate) fn request<'v>(
         &self,
         id: &str,
-        about: impl Iterator<Item = (&'static str, &'v str)>,
-        (kept, body): (&HeaderMap, Bytes),
+        metadata: impl Iterator<Item = (&'static str, &'v str)>,
+        stored_headers: &HeaderMap,
+        body: Bytes,
         now_ms: i64,
     ) -> Result<Call, String> {
-        let mut headers = kept.clone();
+        let mut headers = stored_headers.clone();
         for (name, value) in [("webhook-id", id.into()), ("idempotency-key", id.into())]
             .into_iter()
-            .chain(about.map(|(name, value)| (name, self.header_encoding.encode(value))))
+            .chain(metadata.map(|(name, value)| (name, self.header_encoding.encode(value))))
         {
-            let value =
-                HeaderValue::from_str(&value).map_err(|_| format!("{name} cannot be sent"))?;
+            let value = HeaderValue::from_str(&value).map_err(|_| {
+                format!("{name} contains characters that are not allowed in an HTTP header")
+            })?;
             headers.insert(HeaderName::from_static(name), value);
         }
         let request = Outgoing::post(&self.url, headers, body);
@@ -254,10 +258,10 @@ impl Forward {
     }
 }
 
-/// How long an application may put its next try off.
-const LONGEST_WAIT: Duration = Duration::from_secs(3600);
+/// The upper limit on an application's `Retry-After`.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
-/// Reads `Retry-After`: seconds, or a date, which counts from the answer's `Date`, or from now if it has none.
+/// Parses `Retry-After` as seconds or a date. A date is relative to the response's `Date` header, or else to `now_ms`.
 pub(crate) fn retry_after(answer: &StoredAnswer, now_ms: i64) -> Option<Duration> {
     let header = |name: &str| {
         answer
@@ -273,34 +277,34 @@ pub(crate) fn retry_after(answer: &StoredAnswer, now_ms: i64) -> Option<Duration
         let now = header("date").and_then(date).unwrap_or(now_ms / 1000);
         u64::try_from(date(wait)?.saturating_sub(now)).ok()?
     };
-    let wait = Duration::from_secs(seconds).min(LONGEST_WAIT);
+    let wait = Duration::from_secs(seconds).min(MAX_RETRY_AFTER);
     (!wait.is_zero()).then_some(wait)
 }
 
-/// Returns an answer as it is kept, or why it is none.
+/// Returns the part of a final response that is stored, or a retryable failure for any other result.
 pub(crate) fn judge(
     answer: Result<StoredAnswer, String>,
     final_answers: &FinalAnswers,
     now_ms: i64,
 ) -> Result<StoredAnswer, Failure> {
-    let no_answer = |message: String| Failure {
+    let retryable = |message: String| Failure {
         reason: Reason::ForwardFailed,
         message,
         is_permanent: false,
         retry_after: None,
     };
-    let mut answer = answer.map_err(no_answer)?;
+    let mut answer = answer.map_err(retryable)?;
     if !answer.is_success() && !final_answers.contains(answer.status) {
         let status = answer.status;
         return Err(Failure {
             retry_after: retry_after(&answer, now_ms),
-            ..no_answer(format!("the application answered {status}"))
+            ..retryable(format!("the application answered {status}"))
         });
     }
     answer
         .headers
-        .retain(|(name, _)| KEPT.contains(&name.as_str()));
-    if answer.body.len() > MAX_KEPT_BYTES {
+        .retain(|(name, _)| STORED_HEADERS.contains(&name.as_str()));
+    if answer.body.len() > MAX_STORED_BYTES {
         answer.body.clear();
         answer.headers.clear();
     }
@@ -323,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn an_application_says_when_it_wants_to_be_asked_again() {
+    fn retry_after_is_parsed_and_capped() {
         let now = (
             "date".to_owned(),
             "Wed, 21 Oct 2015 07:28:00 GMT".to_owned(),
@@ -366,7 +370,7 @@ mod tests {
             assert!(!failure.is_permanent && failure.message.ends_with(&status.to_string()));
         }
         let large = judge(
-            Ok(answer(200, MAX_KEPT_BYTES + 1)),
+            Ok(answer(200, MAX_STORED_BYTES + 1)),
             &FinalAnswers::ClientErrors,
             0,
         )

@@ -1,7 +1,7 @@
-//! Handlers: what applying an event does, written in Rust.
+//! Handlers are effects written in Rust.
 //!
-//! A handler gets the event and the open transaction. What it writes there, the answer and the mark in the inbox commit
-//! together, so it has its effect once, whatever is sent, and however often it is called.
+//! A handler gets the event and the open transaction. Its writes, its answer and the event's status commit together. So
+//! it takes effect once, however often the event is delivered or the handler is called.
 //!
 //! ```
 //! use sekali::event::StoredAnswer;
@@ -26,9 +26,9 @@
 //! }
 //! ```
 //!
-//! Queries of sqlx and rusqlite run in it, too ([`Tx::postgres`], [`Tx::mysql`], [`Tx::sqlite`]). A handler returns whatever error
-//! the database gives it: the transaction is of no use after that. On SQLite it waits for nothing but its transaction, since
-//! everybody else waits for that.
+//! You can also run sqlx and rusqlite queries in the transaction ([`Tx::postgres`], [`Tx::mysql`], [`Tx::sqlite`]). A
+//! handler must return every database error, since the transaction is unusable after one. On SQLite it should await
+//! nothing but the transaction, because it blocks all other writers.
 
 use std::fmt;
 use std::future::Future;
@@ -49,12 +49,12 @@ use crate::model::reason::Reason;
 /// The open transaction.
 pub type Tx<'c> = Conn<'c>;
 
-/// What a handler returns: the answer, which a source with `mode = "sync"` gives and keeps.
+/// A handler's result. A source with `mode = "sync"` sends the answer and stores it for duplicates.
 pub type Handled = Result<StoredAnswer, HandlerError>;
 
 /// Applies events of one source.
 pub trait Handler: Send + Sync + 'static {
-    /// What the body of an event is read as.
+    /// The type that the JSON body is deserialized into.
     type Payload: DeserializeOwned + Send;
 
     /// Applies an event.
@@ -65,7 +65,7 @@ pub trait Handler: Send + Sync + 'static {
     ) -> impl Future<Output = Handled> + Send;
 }
 
-/// An event on its way through a handler.
+/// The event that a handler receives.
 #[derive(Clone, Debug)]
 pub struct Event<P> {
     /// The source's stable id.
@@ -74,49 +74,49 @@ pub struct Event<P> {
     pub scope: String,
     /// The sender's id of the event.
     pub id: String,
-    /// What kind of event it is.
+    /// The event type.
     pub event_type: String,
-    /// The kind of thing that it is about.
+    /// The type of the entity that the event is about.
     pub entity_type: String,
-    /// Its id.
+    /// The entity's id.
     pub entity_id: String,
-    /// Its version.
+    /// The entity's version.
     pub version: Option<i64>,
-    /// When it happened, in nanoseconds UTC.
+    /// When the event happened, in nanoseconds UTC.
     pub occurred_at: Option<i64>,
-    /// Which attempt this is, from 1.
+    /// The attempt number, starting at 1.
     pub attempt: i64,
-    /// Whether its entity stands above it already.
+    /// Whether a newer event of the same entity was already applied.
     pub is_stale: bool,
-    /// The headers that were kept.
+    /// The stored headers.
     pub headers: HeaderMap,
     /// The body as it was received.
     pub body: Bytes,
-    /// The body as it was read.
+    /// The deserialized body.
     pub payload: P,
 }
 
-/// Why an event was not applied; everything that was written for it is rolled back.
+/// Why a handler failed. All writes for the event are rolled back.
 #[derive(Debug, thiserror::Error)]
 pub enum HandlerError {
-    /// It is tried again.
+    /// A temporary failure. The event is retried.
     #[error("{message}")]
     Retry {
-        /// What happened, for a person.
+        /// A description for operators.
         message: String,
-        /// After how long; by the source's backoff otherwise.
+        /// The delay before the retry. Defaults to the source's backoff.
         after: Option<Duration>,
     },
-    /// Trying again cannot help.
+    /// A permanent failure. The event becomes a dead letter.
     #[error("{0}")]
     Dead(String),
-    /// The database failed; what that means is decided by what it said.
+    /// A database error. Its kind decides whether the event is retried.
     #[error(transparent)]
     Database(#[from] DbError),
 }
 
 impl HandlerError {
-    /// Has the event tried again.
+    /// Creates an error that retries the event with the source's backoff.
     pub fn retry(why: impl fmt::Display) -> Self {
         let message = why.to_string();
         Self::Retry {
@@ -125,7 +125,7 @@ impl HandlerError {
         }
     }
 
-    /// Has the event tried again after a time.
+    /// Creates an error that retries the event after a delay.
     pub fn retry_after(after: Duration, why: impl fmt::Display) -> Self {
         let message = why.to_string();
         Self::Retry {
@@ -134,7 +134,7 @@ impl HandlerError {
         }
     }
 
-    /// Gives the event up; a person can redrive it.
+    /// Creates an error that makes the event a dead letter. An operator can redrive it.
     pub fn dead(why: impl fmt::Display) -> Self {
         Self::Dead(why.to_string())
     }
@@ -152,22 +152,22 @@ impl From<rusqlite::Error> for HandlerError {
     }
 }
 
-/// Why a handler's attempt ended.
+/// Why a handler's attempt failed.
 pub(crate) enum HandlerOutcome {
-    /// The event fails.
+    /// The handler failed, or its payload could not be deserialized.
     Failed(Failure),
-    /// The database says why.
+    /// A database error, which the caller classifies.
     Database(DbError),
 }
 
-/// What a handler gets before its payload is read.
-pub(crate) type Raw = Event<()>;
+/// An event whose payload is not deserialized yet.
+pub(crate) type RawEvent = Event<()>;
 
 type Running<'a> = Pin<Box<dyn Future<Output = Result<StoredAnswer, HandlerOutcome>> + Send + 'a>>;
 
-/// A handler whatever its payload is.
+/// A [`Handler`] with its payload type erased.
 pub(crate) trait Run: Send + Sync {
-    fn run<'a>(&'a self, event: Raw, tx: &'a mut Tx<'_>) -> Running<'a>;
+    fn run<'a>(&'a self, event: RawEvent, tx: &'a mut Tx<'_>) -> Running<'a>;
 }
 
 impl fmt::Debug for dyn Run {
@@ -177,7 +177,7 @@ impl fmt::Debug for dyn Run {
 }
 
 impl<H: Handler> Run for H {
-    fn run<'a>(&'a self, event: Raw, tx: &'a mut Tx<'_>) -> Running<'a> {
+    fn run<'a>(&'a self, event: RawEvent, tx: &'a mut Tx<'_>) -> Running<'a> {
         Box::pin(async move {
             let payload = serde_json::from_slice(&event.body)
                 .map_err(|error| failed(Reason::FieldInvalid, &error, true, None))?;
@@ -210,11 +210,11 @@ fn failed(
     })
 }
 
-/// Runs a handler between two marks in the transaction. A panic is its event's failure, and so is an error of the database that
-/// it kept to itself: the second mark, or SQLite itself, shows that the transaction is not what it was.
+/// Runs a handler. The event fails if the handler panics, or if it leaves the transaction broken by swallowing a
+/// database error. A savepoint that cannot be released reveals that, and on SQLite the autocommit flag does.
 pub(crate) async fn run(
     handler: &dyn Run,
-    event: Raw,
+    event: RawEvent,
     tx: &mut Tx<'_>,
 ) -> Result<StoredAnswer, HandlerOutcome> {
     let is_local = tx.is_local();
@@ -227,13 +227,13 @@ pub(crate) async fn run(
         .catch_unwind()
         .await
         .unwrap_or_else(|_| Err(failed(Reason::HandlerFailed, &"it panicked", false, None)))?;
-    let is_whole = match tx.sqlite() {
-        // It rolls all of a transaction back by itself where a write is interrupted.
+    let is_intact = match tx.sqlite() {
+        // SQLite rolls back the whole transaction if a write is interrupted.
         Some(db) => !db.is_autocommit(),
         None => tx.script("release savepoint sekali_handler").await.is_ok(),
     };
-    if !is_whole {
-        let why = "it went on after an error of the database, or ended the transaction";
+    if !is_intact {
+        let why = "it ignored a database error or ended the transaction";
         return Err(failed(Reason::HandlerFailed, &why, false, None));
     }
     Ok(answer)

@@ -1,4 +1,4 @@
-//! How a source's payload is read: the places of everything that is found in it.
+//! Maps a source's payloads to event fields such as id, type, entity and version.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
@@ -45,7 +45,7 @@ pub struct Mapping {
     pub(crate) rules: Rules,
 }
 
-/// What was found before the rules about usable events are applied.
+/// The fields read from an event, before admission decides whether it is usable.
 pub(crate) struct MappedFields<'a> {
     pub(crate) entity_type: Option<String>,
     pub(crate) entity_id: Option<String>,
@@ -53,28 +53,28 @@ pub(crate) struct MappedFields<'a> {
     pub(crate) scope: Option<String>,
     pub(crate) version: Option<i64>,
     pub(crate) occurred_at: Option<i64>,
-    /// Whether it may lack both version and time.
+    /// Whether the event may lack both version and time.
     pub(crate) is_untimed: bool,
     pub(crate) provenance: Provenance,
     pub(crate) lookup: Lookup<'a>,
-    /// Whether the body holds `\u…`: only so can a text have half a character or a NUL.
+    /// Whether the body contains `\u…`, the only way for a string to have an unpaired surrogate or a NUL.
     pub(crate) has_escapes: bool,
-    /// The first thing that is wrong, in the order in which fields are read.
+    /// The first error, in the order in which fields are read.
     pub(crate) problem: Option<Reason>,
 }
 
 impl Mapping {
-    /// Returns the places of the event id.
+    /// Returns the value sources of the event id.
     pub(crate) fn id_places(&self) -> &[ValueSource] {
         self.event_id.places()
     }
 
-    /// Lists everywhere that the event id stands, also where it only repeats it.
+    /// Returns all value sources of the event id, including those that only repeat it.
     pub fn all_id_places(&self) -> impl Iterator<Item = &ValueSource> {
         self.id_places().iter().chain(&self.event_id_same_as)
     }
 
-    /// Returns the places of a value that rises from event to event.
+    /// Returns the value sources of the sequence, if it is a value that rises with each event.
     pub(crate) fn rising(&self) -> &[ValueSource] {
         match &self.sequence {
             Some(Sequence::Rises(places)) => &places.0,
@@ -82,12 +82,12 @@ impl Mapping {
         }
     }
 
-    /// Tells whether versions count changes, so that no two of those share one. Times do not.
+    /// Returns whether versions are counters, which are unique per change. Times are not.
     pub(crate) fn counts_changes(&self) -> bool {
         self.times.version_is == VersionIs::Integer
     }
 
-    /// Tells whether a delivery may carry several events.
+    /// Returns whether a delivery may carry several events.
     pub(crate) fn has_batches(&self) -> bool {
         !self.batch.is_empty()
     }
@@ -110,7 +110,7 @@ impl Mapping {
         ];
         ValueSources(lists.concat())
             .all()
-            .filter_map(|place| match place {
+            .filter_map(|source| match source {
                 ValueSource::Header(name) | ValueSource::DecodedHeader(name) => Some(name.clone()),
                 ValueSource::Nonce => Some(HeaderName::from_static("signature-input")),
                 _ => None,
@@ -119,7 +119,7 @@ impl Mapping {
             .into_iter()
     }
 
-    /// Looks at a stored event the way it was looked at when it arrived.
+    /// Decodes a stored event as admission did, and passes it to `read`.
     pub(crate) fn look<T>(
         &self,
         headers: &HeaderMap,
@@ -152,7 +152,7 @@ impl Mapping {
     }
 
     pub(crate) fn rank_of(&self, event_type: &str) -> i64 {
-        // The pattern that says most about the type: `a.deleted` more than `*.deleted`, and that more than `*`.
+        // The most specific pattern wins: `a.deleted` over `*.deleted` over `*`.
         let name = event_type
             .split('.')
             .next()
@@ -160,31 +160,29 @@ impl Mapping {
         let fits = |(_, ranked): &(usize, &String)| {
             matches_pattern(ranked, event_type) || name == Some(ranked)
         };
-        let said = |ranked: &str| (!ranked.contains('*'), ranked.len());
-        let place = self
-            .rank
+        let specificity = |ranked: &str| (!ranked.contains('*'), ranked.len());
+        self.rank
             .iter()
             .enumerate()
             .filter(fits)
-            .max_by_key(|(_, ranked)| said(ranked));
-        let place = place.map(|(place, _)| place);
-        place.map_or(0, |place| {
-            i64::try_from(place).unwrap_or(i64::MAX).saturating_add(1)
-        })
+            .max_by_key(|(_, ranked)| specificity(ranked))
+            .map_or(0, |(index, _)| {
+                i64::try_from(index).unwrap_or(i64::MAX).saturating_add(1)
+            })
     }
 }
 
 impl Mapping {
     pub(crate) fn reads_the_body(&self) -> bool {
         self.identifying()
-            .any(|place| matches!(place, ValueSource::Body(_)))
+            .any(|source| matches!(source, ValueSource::Body(_)))
     }
 
     /// Returns whether events may come as a form or as XML.
     pub(crate) fn reads_forms(&self) -> bool {
         self.identifying()
             .chain(self.id_places())
-            .any(|place| matches!(place, ValueSource::Form(_) | ValueSource::Xml(_)))
+            .any(|source| matches!(source, ValueSource::Form(_) | ValueSource::Xml(_)))
     }
 
     fn identifying(&self) -> impl Iterator<Item = &ValueSource> {

@@ -1,8 +1,8 @@
-//! Handing on: what destinations are, and what they get.
+//! Destinations and the messages that they receive.
 //!
-//! An effect of `kind = "message"` writes a message in the transaction that applies its event; the relay sends it afterwards,
-//! as often as it takes. A destination may so get a message twice, and knows it by its id. How one is sent is the business
-//! of an [`Publisher`]; nothing here opens a connection.
+//! An effect with `kind = "message"` stores a message in the transaction that applies its event. The relay sends it
+//! afterwards, with retries. Delivery is at least once, so destinations should deduplicate by message id. This module
+//! opens no connections: a [`Publisher`] does the sending.
 
 use std::fmt;
 use std::future::Future;
@@ -22,32 +22,32 @@ mod endpoint;
 
 pub use endpoint::Endpoint;
 
-/// A place that messages go to.
+/// A system that receives messages.
 #[derive(Clone)]
 pub struct Destination {
-    /// The stable id: the key of the messages that wait for it.
+    /// The stable id, under which the destination's messages are stored.
     pub id: Arc<str>,
-    /// Sends them; without one, workers fetch them ([`Pull`](crate::Pull)).
+    /// The publisher. Without one, external workers fetch the messages through [`Pull`](crate::Pull).
     pub outlet: Option<Arc<dyn Publisher>>,
-    /// Whether messages about one entity go one after the other.
+    /// Whether the messages of an entity are sent one at a time, in order.
     pub in_order: bool,
-    /// Whether those behind a message that was given up wait until a person turns to it.
+    /// Whether a dead letter blocks the entity's later messages until an operator resolves it.
     pub blocks_on_dead: bool,
-    /// How failed attempts are repeated.
+    /// The retry policy.
     pub retry: Retry,
-    /// How many messages are on their way at once.
+    /// The limit on messages in flight.
     pub concurrency: usize,
-    /// How many are sent in a second at most.
+    /// The limit on messages per second.
     pub per_second: Option<u32>,
-    /// What is done to each body before it is sent, such as leaving private values out.
+    /// Rewrites each body before it is sent, for example to remove private values.
     pub edit: Option<Edit>,
 }
 
-/// Makes another body of one.
+/// A function that rewrites a message body.
 pub type Edit = Arc<dyn Fn(Bytes) -> Bytes + Send + Sync>;
 
 impl Destination {
-    /// Makes a destination with the usual settings.
+    /// Creates a destination with the default settings.
     pub fn new(id: &str, outlet: Arc<dyn Publisher>) -> Self {
         Self {
             outlet: Some(outlet),
@@ -55,7 +55,7 @@ impl Destination {
         }
     }
 
-    /// Makes a destination whose messages workers fetch.
+    /// Creates a pull destination, whose messages external workers fetch.
     pub fn fetched(id: &str) -> Self {
         Self {
             id: id.into(),
@@ -80,10 +80,10 @@ impl fmt::Debug for Destination {
     }
 }
 
-/// What a destination gets.
+/// An event on its way to a destination.
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// What it is known by: the same at every attempt, another one where the event is handed on again on purpose.
+    /// The message id. It stays the same across retries, and a replay gets a new one.
     pub id: String,
     /// The source of the event.
     pub source: String,
@@ -91,21 +91,21 @@ pub struct Message {
     pub scope: String,
     /// The sender's id of the event.
     pub event_id: String,
-    /// What kind of event it is.
+    /// The event type.
     pub event_type: String,
-    /// The kind of thing that it is about.
+    /// The type of the entity that the event is about.
     pub entity_type: String,
-    /// The id of that.
+    /// The entity's id.
     pub entity_id: String,
-    /// What brokers sort messages by.
+    /// The topic that brokers route by.
     pub topic: Option<String>,
-    /// The headers that were kept of the event's delivery.
+    /// The stored headers of the event's delivery.
     pub headers: HeaderMap,
-    /// The body as it was received, or what a filter made of it.
+    /// The raw body, or the output of the effect's transform.
     pub body: Bytes,
-    /// Whether the event's entity stood above it: it came late.
+    /// Whether a newer event of the same entity had already been applied.
     pub is_stale: bool,
-    /// Which attempt this is, from 1.
+    /// The attempt number, starting at 1.
     pub attempt: i64,
     /// When the event was received, in milliseconds UTC.
     pub received_at: i64,
@@ -113,17 +113,17 @@ pub struct Message {
     pub traceparent: Option<String>,
 }
 
-/// What became of an attempt to send a message.
+/// The result of an attempt to send a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The status code, where the destination gives one.
+    /// The HTTP status, if the destination returned one.
     pub http_status: Option<u16>,
-    /// Why the destination does not have the message; without one it has.
+    /// Why the attempt failed, or `None` if the message was delivered.
     pub failure: Option<Failure>,
 }
 
 impl Answer {
-    /// The destination has the message.
+    /// Reports that the message was delivered.
     pub fn taken(http_status: Option<u16>) -> Self {
         Self {
             http_status,
@@ -131,22 +131,22 @@ impl Answer {
         }
     }
 
-    /// The destination takes nothing now, this message or another one.
+    /// Reports that the destination cannot accept any message right now.
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::failed(Reason::DestinationUnavailable, message.into(), false)
     }
 
-    /// The destination does not take this message now, and may do so later.
+    /// Reports that the destination refused this message, but may accept a retry.
     pub fn not_now(message: impl Into<String>) -> Self {
         Self::failed(Reason::MessageRefused, message.into(), false)
     }
 
-    /// The destination will never take this message.
+    /// Reports that the destination refused this message permanently.
     pub fn refused(message: impl Into<String>) -> Self {
         Self::failed(Reason::MessageRefused, message.into(), true)
     }
 
-    /// Says when the destination wants to be asked again.
+    /// Sets the retry delay that the destination requested.
     #[must_use]
     pub fn again_after(mut self, wait: Option<Duration>) -> Self {
         if let Some(failure) = &mut self.failure {
@@ -169,11 +169,11 @@ impl Answer {
     }
 }
 
-/// An attempt that is under way.
+/// The future of [`Publisher::send`].
 pub type Sending<'a> = Pin<Box<dyn Future<Output = Answer> + Send + 'a>>;
 
-/// Sends messages to one place.
+/// Sends messages to one destination.
 pub trait Publisher: Send + Sync {
-    /// Sends a message; it comes to an end by itself, whatever the destination does.
+    /// Sends a message. The implementation must enforce its own timeout.
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a>;
 }

@@ -1,8 +1,8 @@
-//! A source: one sender as configured, checked once, and asked for every delivery.
+//! A source is one configured sender.
 //!
-//! [`SourceSettings`] is the text of the config file as data; [`Source`] is what the engine works with. A source knows how
-//! its sender signs ([`Source::verify`]), how its payload is read ([`crate::admit::identify`]) and what applying does
-//! ([`crate::sources::effect`]). It does no I/O: secrets are handed in.
+//! [`SourceSettings`] mirrors the config file, and [`Source`] is the validated form that the engine uses. A source
+//! defines how requests are verified ([`Source::verify`]), how payloads are read ([`crate::admit::identify`]) and which
+//! effects run ([`crate::sources::effect`]). It does no I/O, so the caller resolves its secrets.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -29,21 +29,21 @@ mod addresses;
 mod compat;
 mod config;
 mod mapping;
-mod proof;
 mod setting;
 mod sources;
+mod verification;
 
 pub use crate::model::answers::{Answers, default_status};
 pub use crate::model::fingerprint::FingerprintRule;
 pub use addresses::{Addresses, Network};
 pub use compat::SourceConfig;
 pub use config::SourceSettings;
-use proof::verifier;
 pub use sekali_verify::{Span, Unusable};
 pub use setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
 pub use sources::Sources;
+use verification::verifier;
 
-/// Turns a secret's reference (`env:NAME`, `file:PATH`) into its bytes, or says why it cannot.
+/// Resolves a secret reference (`env:NAME`, `file:PATH`) to its bytes, or returns an error message.
 pub type Resolve<'a> = &'a dyn Fn(&str) -> std::result::Result<Vec<u8>, String>;
 
 /// Where a source's events come in.
@@ -51,18 +51,18 @@ pub type Resolve<'a> = &'a dyn Fn(&str) -> std::result::Result<Vec<u8>, String>;
 pub(crate) enum Entrance {
     /// At `/hooks/{path}`.
     Hook,
-    /// At a route of the application, which alone can answer them.
+    /// At an idempotent route of the application. Only that route can handle them.
     Route,
-    /// In this process, which tells them itself.
+    /// From this process itself, such as alerts.
     Inside,
 }
 
-/// One sender, checked and ready.
+/// A configured and validated sender.
 #[derive(Debug)]
 pub struct Source {
-    /// The stable id: the key of everything that is stored.
+    /// The stable id, under which all of the source's data is stored.
     pub id: Arc<str>,
-    /// What the inbox knows of it.
+    /// The settings that admission needs.
     pub sender: Arc<Sender>,
     /// Where it is received: `/hooks/{path}`.
     pub path: String,
@@ -70,39 +70,39 @@ pub struct Source {
     pub mapping: Mapping,
     /// What applying an event does.
     pub effects: Vec<Effect>,
-    /// What a delivery that is signed but cannot be used leads to.
+    /// How a verified but unusable delivery is handled.
     pub unusable: Unusable,
-    /// Whether a late retry of a known event is refused like any other.
+    /// Whether an expired timestamp is refused even for a duplicate of a stored event.
     pub strict_expiry: bool,
-    /// What an event does whose version its entity already has.
+    /// How an event with the same version as its entity is handled.
     pub equal_version: EqualVersion,
-    /// What decides between two events at the same place, where the sender says nothing.
+    /// The tie-breaker for events that the sender's data does not order.
     pub tie: Tie,
-    /// The rules of the order; a test switches one off to see that it is missed.
+    /// The ordering rules. Tests remove one to show that it is needed.
     pub rules: &'static [Rule],
-    /// Whether an event without a version goes to the dead letter.
+    /// Whether an event without a version becomes a dead letter.
     pub require_version: bool,
-    /// How versions follow each other.
+    /// How gaps between versions are handled.
     pub ordering: Ordering,
-    /// What part of the workers' time it gets.
+    /// The source's fair share of the workers.
     pub work: Work,
-    /// How failed attempts are repeated.
+    /// The retry policy.
     pub retry: Retry,
-    /// How many verified deliveries are taken in.
+    /// The rate limit on verified deliveries.
     pub rate_limit: Option<RateLimit>,
     /// Which headers of the first delivery are kept.
     pub kept_headers: KeptHeaders,
-    /// What the sender asks beside sending events.
+    /// The handshakes that the provider may send.
     pub handshakes: Vec<Handshake>,
-    /// Whether an address is called that a handshake asks to confirm.
+    /// Whether Sekali calls the confirmation URL of a handshake.
     pub confirm_handshakes: bool,
-    /// The URL as the sender knows it, where the server's own address and headers do not tell.
+    /// The URL that the sender calls, if it cannot be derived from the server's settings and the request.
     pub public_url: Option<String>,
-    /// The addresses that deliveries may come from; any where there is no list.
+    /// The addresses that deliveries may come from. `None` allows all.
     pub allow_from: Option<Addresses>,
-    /// How many requests with a wrong signature are kept to be looked at.
+    /// How many requests with a wrong signature are stored for inspection.
     pub keep_rejected: u32,
-    /// Places in bodies whose values nobody sees.
+    /// The body fields whose values are redacted.
     pub private: Vec<Pointer>,
     /// The preset that it was made from.
     pub preset: Option<&'static Preset>,
@@ -110,7 +110,7 @@ pub struct Source {
     pub(crate) forward: Option<Forward>,
     /// Where its events come in.
     pub(crate) entrance: Entrance,
-    /// How long a request holds its event, where it is answered once that is applied.
+    /// The duration of a synchronous request's lease. `None` for an asynchronous source.
     pub(crate) held_for: Option<Duration>,
     /// How long an event waits for a row that it needs.
     pub(crate) wait_for_row: Duration,
@@ -125,7 +125,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// Checks a configuration and makes the source of it.
+    /// Validates the settings and creates the source.
     pub fn new(config: SourceSettings, resolve: Resolve<'_>) -> Result<Self> {
         config.check_names()?;
         let preset = config.preset()?;
@@ -198,7 +198,7 @@ impl Source {
         })
     }
 
-    /// Makes a source for a route that is given idempotency: requests are known by their `Idempotency-Key`.
+    /// Creates a source for an idempotent route. Requests are identified by their `Idempotency-Key`.
     pub fn route(id: &str) -> Result<Self> {
         let config = serde_json::json!({
             "id": id,
@@ -208,8 +208,8 @@ impl Source {
             "answer": { "inconsistent": 409, "in_progress": 409 },
             "map": { "event_id": "header:Idempotency-Key" },
         });
-        let config = serde_json::from_value(config);
-        let config = config.map_err(|error| Error::config("source", error.to_string()))?;
+        let config = serde_json::from_value(config)
+            .map_err(|error| Error::config("source", error.to_string()))?;
         let none = |name: &str| Err(format!("{name} is not needed"));
         Ok(Self {
             entrance: Entrance::Route,
@@ -217,14 +217,13 @@ impl Source {
         })
     }
 
-    /// Has errors quote no value that stands at one of these places in a body.
+    /// Sets the body fields whose values error messages must not quote.
     #[must_use]
     pub fn hiding(self, private: Vec<Pointer>) -> Self {
         Self { private, ..self }
     }
 
-    /// Accepts bodies as large as the provider documents them, instead of the receiver's `max_body`. Changes nothing if the
-    /// preset knows no such size.
+    /// Uses the provider's documented size limit instead of the receiver's `max_body`, if the preset has one.
     #[must_use]
     pub fn with_provider_max_body(self) -> Self {
         let max_body = self
@@ -238,90 +237,93 @@ impl Source {
         self.max_body
     }
 
-    /// Keeps it from the outside: its events are those that this process tells ([`Engine::emitter`](crate::Engine::teller)).
+    /// Marks the source as internal. It has no URL and gets its events from
+    /// [`Engine::emitter`](crate::Engine::emitter).
     #[must_use]
     pub fn inside(self) -> Self {
         let entrance = Entrance::Inside;
         Self { entrance, ..self }
     }
 
-    /// Returns the path below `/hooks/` that it is received at, where it is received over HTTP.
+    /// Returns the source's path below `/hooks/`, if it has one.
     pub fn hook(&self) -> Option<&str> {
         (self.entrance == Entrance::Hook).then_some(&*self.path)
     }
 
-    /// Has deliveries proven by code of one's own instead of a scheme that is data.
+    /// Sets a custom verifier in place of the configured schemes. This turns the replay guard off.
     #[must_use]
-    pub fn verified_by(self, prove: Arc<dyn Verify>) -> Self {
+    pub fn verified_by(self, verifier: Arc<dyn Verify>) -> Self {
         Self {
-            custom: Some(prove),
+            custom: Some(verifier),
             replay_guard: false,
             ..self
         }
     }
 
-    /// Has events applied by a handler, beside whatever effects are configured; `when` lists their types, `*` stands for
-    /// any text, and without one all are meant.
+    /// Adds a handler to the configured effects. `when` lists its event types, in which `*` matches any text. An empty
+    /// list matches all types.
     #[must_use]
     pub fn handled_by(mut self, when: &[&str], handler: impl Handler) -> Self {
         let when = when.iter().map(|pattern| (*pattern).to_owned()).collect();
-        self.effects
-            .push(Effect::handled(when, Arc::new(handler)).under(&self.mapping.rules));
+        self.effects.push(
+            Effect::from_handler(when, Arc::new(handler)).with_preset_rules(&self.mapping.rules),
+        );
         self
     }
 
-    /// Tells whether something gets the payload as it was received.
+    /// Returns whether a forward or a handler needs the raw payload.
     pub(crate) fn passes_payload(&self) -> bool {
         let is_handler = |effect: &Effect| effect.kind() == EffectKind::Handler;
         self.forward.is_some() || self.effects.iter().any(is_handler)
     }
 
-    /// Verifies one delivery; a source without signatures lets everything through, marked as unsigned.
+    /// Verifies a delivery. An unsigned source accepts every delivery and marks it as unsigned.
     pub fn verify(
         &self,
         request: &Request<'_>,
         now_ms: i64,
         documents: &dyn KeyDocuments,
     ) -> std::result::Result<Verified, Rejection> {
-        match self.prove() {
+        match self.active_verifier() {
             None => Ok(Verified::unsigned(request.body.clone())),
-            Some(prove) => prove.verify(request, now_ms, documents),
+            Some(verifier) => verifier.verify(request, now_ms, documents),
         }
     }
 
-    fn prove(&self) -> Option<&dyn Verify> {
+    fn active_verifier(&self) -> Option<&dyn Verify> {
         self.custom
             .as_deref()
             .or_else(|| self.verifier().map(|verifier| verifier as &dyn Verify))
     }
 
-    /// Returns what holds the schemes and secrets, where the proof is data.
+    /// Returns the verifier of the configured schemes, if there are any.
     pub fn verifier(&self) -> Option<&Verifier> {
         self.is_signed.then_some(&self.verifier)
     }
 
-    /// Returns what answers the sender's questions, which a source without signatures may have as well.
+    /// Returns the verifier that answers handshakes. Unsigned sources have one too.
     pub fn answerer(&self) -> &Verifier {
         &self.verifier
     }
 
-    /// Lists the methods that its requests may have.
+    /// Returns the HTTP methods allowed for events or handshakes.
     pub fn methods(&self) -> impl Iterator<Item = &Method> {
         let asked = self.handshakes.iter().flat_map(Handshake::methods);
         self.methods.iter().chain(asked)
     }
 
-    /// Tells whether events come by a method.
+    /// Returns whether events may be sent with this HTTP method.
     pub fn takes(&self, method: &Method) -> bool {
         self.methods.contains(method)
     }
 
-    /// Tells whether the replay guard is on: the signature covers the whole body, and the id stands outside of it.
+    /// Returns whether the replay guard is on. It applies if the signature covers the whole body but not the event id.
     pub fn has_replay_guard(&self) -> bool {
         self.replay_guard
     }
 
-    /// Lists the types, of one effect or all, whose deliveries can be replayed, because the preset lets their bodies repeat.
+    /// Returns the event types that are open to replay attacks because the preset allows identical bodies. With
+    /// `effect`, returns only types that it may match.
     pub fn repeating_types(&self, effect: Option<&Effect>) -> Vec<&str> {
         self.sender
             .id_rules
@@ -339,24 +341,26 @@ impl Source {
         self.forward.as_ref()
     }
 
-    /// Tells whether its deliveries are answered once their events are applied.
+    /// Returns whether deliveries are answered only after their events are applied.
     pub fn is_synchronous(&self) -> bool {
         self.held_for.is_some()
     }
 
-    /// Tells whether its deliveries are signed.
+    /// Returns whether deliveries are signed.
     pub fn is_signed(&self) -> bool {
-        self.prove().is_some()
+        self.active_verifier().is_some()
     }
 
-    /// Tells whether the URL, as the sender knows it, is part of what is proven.
+    /// Returns whether the signature covers the URL that the sender called.
     pub fn signs_url(&self) -> bool {
         self.verifier().is_some_and(Verifier::signs_url)
     }
 
-    /// Returns for how long a signed time counts, in milliseconds: how long a replay has to be remembered at least.
+    /// Returns how long a signed timestamp is valid, in milliseconds. Deliveries must be remembered at least this long
+    /// to detect replays.
     pub fn window_ms(&self) -> Option<i64> {
-        self.prove().filter(|prove| prove.signs_time())?;
+        self.active_verifier()
+            .filter(|verifier| verifier.signs_time())?;
         Some(self.window.past_ms.saturating_add(self.window.future_ms))
     }
 
@@ -382,7 +386,7 @@ impl Source {
 
     /// Returns the tables that its effects write in the order of events.
     pub(crate) fn kept_tables(&self) -> &[KeptTable] {
-        // Not before the first event, since a program may still add effects.
+        // Computed on first use, since a program may add effects after `new`.
         self.kept_tables
             .get_or_init(|| KeptTable::all(&self.effects))
     }
@@ -395,19 +399,19 @@ impl Source {
         self.kept_tables().iter().map(|table| &*table.name)
     }
 
-    /// Returns the offset of the provider's times that name none.
+    /// Returns the UTC offset to assume for times that have none.
     pub(crate) fn time_offset(&self) -> Option<&str> {
         self.mapping.times.offset.as_deref()
     }
 
-    /// Tells whether an event may have to wait for others of its entity, or is compared with more than the last one.
+    /// Returns whether an event may wait for other events of its entity, or be compared with more than the latest one.
     pub(crate) fn looks_around(&self) -> bool {
         let follows = matches!(self.mapping.sequence, Some(Sequence::Follows(_)));
         let mut effects = self.effects.iter();
         self.ordering.contiguous || follows || effects.any(|effect| effect.machine().is_some())
     }
 
-    /// Returns the rank of an event type at equal times; 0 for one that no rank is set for.
+    /// Returns the rank that orders this event type among events with equal times, or 0 if it has none.
     pub fn rank(&self, event_type: &str) -> i64 {
         self.mapping.rank_of(event_type)
     }
@@ -423,7 +427,7 @@ impl Source {
 fn effects(config: &SourceSettings, rules: &Rules) -> Result<Vec<Effect>> {
     let build = |(index, effect): (usize, &EffectSettings)| {
         Effect::new(effect)
-            .map(|effect| effect.under(rules))
+            .map(|effect| effect.with_preset_rules(rules))
             .map_err(|problem| {
                 Error::config(format!("source.{}.effect[{index}]", config.id), problem)
             })
@@ -431,7 +435,7 @@ fn effects(config: &SourceSettings, rules: &Rules) -> Result<Vec<Effect>> {
     config.effect.iter().enumerate().map(build).collect()
 }
 
-/// How long a claim by version may wait for the versions before it.
+/// Returns how long an event waits for missing earlier versions, if versions must be contiguous.
 pub(crate) fn gap_wait_ms(ordering: &Ordering) -> Option<i64> {
     ordering
         .contiguous

@@ -1,9 +1,9 @@
-//! Which addresses belong to the public internet. An address that carries another one (mapped, NAT64, 6to4) is as public
-//! as that one.
+//! Classifies IP addresses as public or not. An IPv6 address that embeds an IPv4 address (mapped, NAT64, 6to4) is
+//! classified by that address.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Tells whether an address is one of the public internet, and so not one of a network that strangers must not reach.
+/// Returns whether an address is on the public internet. Senders must not be able to reach any other.
 pub(super) fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => is_public_v4(address),
@@ -31,16 +31,16 @@ fn is_public_v4(address: Ipv4Addr) -> bool {
 
 fn is_public_v6(address: Ipv6Addr) -> bool {
     let [a, b, c, d, e, f, g, h] = address.segments();
-    let carried = |high: u16, low: u16| {
+    let embedded_is_public = |high: u16, low: u16| {
         let [[a, b], [c, d]] = [high.to_be_bytes(), low.to_be_bytes()];
         is_public_v4(Ipv4Addr::new(a, b, c, d))
     };
     match [a, b, c, d, e, f] {
-        [0, 0, 0, 0, 0, 0xffff] | [0x64, 0xff9b, 0, 0, 0, 0] => carried(g, h),
-        [0x2002, ..] => carried(b, c),
-        // Protocol assignments (Teredo among them), and addresses for documents.
+        [0, 0, 0, 0, 0, 0xffff] | [0x64, 0xff9b, 0, 0, 0, 0] => embedded_is_public(g, h),
+        [0x2002, ..] => embedded_is_public(b, c),
+        // Protocol assignments (including Teredo) and documentation ranges.
         [0x2001, 0..0x200, ..] | [0x2001, 0xdb8, ..] | [0x3fff, 0..0x1000, ..] => false,
-        // Everything else that is assigned to the public begins like this.
+        // The rest of the global unicast range.
         [0x2000..0x4000, ..] => true,
         _ => false,
     }
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_not() {
+    fn private_and_reserved_addresses_are_not_public() {
         for text in [
             "0.0.0.0",
             "0.1.2.3",

@@ -1,8 +1,8 @@
-//! Documents with keys, kept for a while, so that a delivery hardly ever waits for another server.
+//! Caches key documents, so that a delivery rarely waits for another server.
 //!
-//! Requests for one document share one fetch. A failure is remembered for a moment, and a document is fetched anew no
-//! more often than once a minute, so that a flood of bad deliveries cannot be turned against the server that is asked.
-//! Nothing that has expired is ever handed out.
+//! Concurrent requests for a document share one fetch. Failures are cached briefly, and by default a document is
+//! refreshed at most once a minute. This keeps a flood of bad deliveries from flooding the key server. Expired
+//! documents are never returned.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,23 +13,22 @@ use tokio::sync::Semaphore;
 
 use super::{Fetch, FetchError, FetchRequest};
 
-mod shelf;
+mod lru;
 
-use shelf::Shelf;
+use lru::LruMap;
 
-/// How many documents are kept, and how many failures.
+/// The capacity for documents. Failures have a separate cache of the same size.
 const MAX_DOCUMENTS: usize = 64;
-/// How many documents are fetched at once; one that is slow to come must not keep those of other sources waiting.
-const MAX_FLIGHTS: usize = 4;
+/// The limit on concurrent fetches per source, so that a slow key server cannot block other sources.
+const MAX_IN_FLIGHT: usize = 4;
 
-/// How long things are remembered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CacheLifetimes {
     /// How long a document can be used.
     pub(crate) keep: Duration,
-    /// For how long a failure is the answer.
+    /// How long a failure is cached.
     pub(crate) keep_failure: Duration,
-    /// How long a document is not fetched anew, whatever is missing in it.
+    /// The minimum time between refreshes of a document that lacks a key.
     pub(crate) between_refreshes: Duration,
 }
 
@@ -43,27 +42,27 @@ impl Default for CacheLifetimes {
     }
 }
 
-/// The documents of one source, by what was asked for.
+/// The cached key documents of one source.
 pub(crate) struct KeyCache {
     fetch: Arc<dyn Fetch>,
-    times: CacheLifetimes,
-    places: Semaphore,
-    known: Mutex<CacheState>,
+    lifetimes: CacheLifetimes,
+    permits: Semaphore,
+    state: Mutex<CacheState>,
 }
 
 struct CacheState {
-    documents: Shelf<Document>,
-    failures: Shelf<CachedFailure>,
-    /// What is being fetched, and how many want it. Whoever has the turn fetches, the others wait for it.
-    flights: HashMap<FetchRequest, (usize, CacheLookup)>,
+    documents: LruMap<Document>,
+    failures: LruMap<CachedFailure>,
+    /// The number of waiters and the lock of each fetch in flight. The waiter that holds the lock fetches.
+    in_flight: HashMap<FetchRequest, (usize, FetchLock)>,
 }
 
-type CacheLookup = Arc<tokio::sync::Mutex<()>>;
+type FetchLock = Arc<tokio::sync::Mutex<()>>;
 
 struct Document {
     bytes: Bytes,
     fetched_at_ms: i64,
-    /// The last try to fetch it anew, and how that failed.
+    /// When the last fetch was attempted. `failure` is its error, if any.
     tried_at_ms: i64,
     failure: Option<FetchError>,
 }
@@ -73,110 +72,120 @@ struct CachedFailure {
     at_ms: i64,
 }
 
-/// What somebody wants to know.
+/// How recent a cached document must be.
 #[derive(Clone, Copy)]
-enum Want {
-    /// The document, as long as it has not expired.
-    Kept,
-    /// A document that was not fetched too long ago to be fetched anew.
-    Fresh,
+enum Freshness {
+    /// Fetched within [`CacheLifetimes::keep`].
+    Unexpired,
+    /// Also fetched within [`CacheLifetimes::between_refreshes`].
+    Refreshed,
 }
 
 impl KeyCache {
     /// Creates an empty cache.
-    pub(crate) fn new(fetch: Arc<dyn Fetch>, times: CacheLifetimes) -> Self {
+    pub(crate) fn new(fetch: Arc<dyn Fetch>, lifetimes: CacheLifetimes) -> Self {
         Self {
             fetch,
-            times,
-            places: Semaphore::new(MAX_FLIGHTS),
-            known: Mutex::new(CacheState {
-                documents: Shelf::new(MAX_DOCUMENTS),
-                failures: Shelf::new(MAX_DOCUMENTS),
-                flights: HashMap::new(),
+            lifetimes,
+            permits: Semaphore::new(MAX_IN_FLIGHT),
+            state: Mutex::new(CacheState {
+                documents: LruMap::new(MAX_DOCUMENTS),
+                failures: LruMap::new(MAX_DOCUMENTS),
+                in_flight: HashMap::new(),
             }),
         }
     }
 
-    /// Returns a document if it is there and has not expired.
+    /// Returns a cached document that has not expired.
     pub(crate) fn cached(&self, request: &FetchRequest, now_ms: i64) -> Option<Bytes> {
-        self.known(request, now_ms, Want::Kept)?.ok()
+        self.lookup(request, now_ms, Freshness::Unexpired)?.ok()
     }
 
-    /// Returns a document, fetched if need be and if that may be: `may_ask` is called in front of each fetch.
+    /// Returns a document, fetching it if necessary. `may_fetch` is called before a fetch and can refuse it.
     pub(crate) async fn get(
         &self,
         request: &FetchRequest,
         now_ms: i64,
-        may_ask: impl FnOnce() -> bool,
+        may_fetch: impl FnOnce() -> bool,
     ) -> Result<Bytes, FetchError> {
-        self.find(request, now_ms, Want::Kept, may_ask).await
+        self.get_or_fetch(request, now_ms, Freshness::Unexpired, may_fetch)
+            .await
     }
 
-    /// Returns a document fetched anew, for one in which a key is missing.
+    /// Refreshes a document that lacks a key.
     ///
-    /// Within a minute after the last try it is the document that is there, or how that try failed.
+    /// Within [`CacheLifetimes::between_refreshes`] of the last attempt, returns that attempt's document or error.
     pub(crate) async fn refresh(
         &self,
         request: &FetchRequest,
         now_ms: i64,
-        may_ask: impl FnOnce() -> bool,
+        may_fetch: impl FnOnce() -> bool,
     ) -> Result<Bytes, FetchError> {
-        self.find(request, now_ms, Want::Fresh, may_ask).await
+        self.get_or_fetch(request, now_ms, Freshness::Refreshed, may_fetch)
+            .await
     }
 
-    async fn find(
+    async fn get_or_fetch(
         &self,
         request: &FetchRequest,
         now_ms: i64,
-        want: Want,
-        may_ask: impl FnOnce() -> bool,
+        freshness: Freshness,
+        may_fetch: impl FnOnce() -> bool,
     ) -> Result<Bytes, FetchError> {
-        if let Some(known) = self.known(request, now_ms, want) {
-            return known;
+        if let Some(cached) = self.lookup(request, now_ms, freshness) {
+            return cached;
         }
-        let flight = self.board(request);
-        let _turn = flight.turn.lock().await;
-        // Whoever had the turn before may have brought it.
-        if let Some(known) = self.known(request, now_ms, want) {
-            return known;
+        let waiter = self.add_waiter(request);
+        let _guard = waiter.fetch_lock.lock().await;
+        // The previous lock holder may have fetched it.
+        if let Some(cached) = self.lookup(request, now_ms, freshness) {
+            return cached;
         }
-        let Ok(_place) = self.places.try_acquire() else {
+        let Ok(_permit) = self.permits.try_acquire() else {
             return Err(FetchError::Throttled);
         };
-        if !may_ask() {
+        if !may_fetch() {
             return Err(FetchError::Throttled);
         }
         let answer = self.fetch.fetch(request.clone()).await;
-        self.note(request, now_ms, &answer);
+        self.record(request, now_ms, &answer);
         answer
     }
 
-    fn known(
+    fn lookup(
         &self,
         request: &FetchRequest,
         now_ms: i64,
-        want: Want,
+        freshness: Freshness,
     ) -> Option<Result<Bytes, FetchError>> {
-        let mut known = self.lock();
-        if let Some(document) = known.documents.get(request) {
-            let is_kept = is_within(self.times.keep, document.fetched_at_ms, now_ms);
-            let is_new = is_within(self.times.between_refreshes, document.tried_at_ms, now_ms);
-            match (want, &document.failure) {
-                (Want::Fresh, Some(error)) if is_new => return Some(Err(error.clone())),
-                (Want::Fresh, None) if is_new && is_kept => {
+        let mut state = self.lock();
+        if let Some(document) = state.documents.get(request) {
+            let is_unexpired = is_within(self.lifetimes.keep, document.fetched_at_ms, now_ms);
+            let tried_recently = is_within(
+                self.lifetimes.between_refreshes,
+                document.tried_at_ms,
+                now_ms,
+            );
+            match (freshness, &document.failure) {
+                (Freshness::Refreshed, Some(error)) if tried_recently => {
+                    return Some(Err(error.clone()));
+                }
+                (Freshness::Refreshed, None) if tried_recently && is_unexpired => {
                     return Some(Ok(document.bytes.clone()));
                 }
-                (Want::Kept, _) if is_kept => return Some(Ok(document.bytes.clone())),
+                (Freshness::Unexpired, _) if is_unexpired => {
+                    return Some(Ok(document.bytes.clone()));
+                }
                 _ => {}
             }
         }
-        let failure = known.failures.get(request)?;
-        let is_fresh = is_within(self.times.keep_failure, failure.at_ms, now_ms);
+        let failure = state.failures.get(request)?;
+        let is_fresh = is_within(self.lifetimes.keep_failure, failure.at_ms, now_ms);
         is_fresh.then(|| Err(failure.error.clone()))
     }
 
-    fn note(&self, request: &FetchRequest, now_ms: i64, answer: &Result<Bytes, FetchError>) {
-        let mut known = self.lock();
+    fn record(&self, request: &FetchRequest, now_ms: i64, answer: &Result<Bytes, FetchError>) {
+        let mut state = self.lock();
         match answer {
             Ok(bytes) => {
                 let document = Document {
@@ -185,60 +194,61 @@ impl KeyCache {
                     tried_at_ms: now_ms,
                     failure: None,
                 };
-                known.documents.put(request.clone(), document);
+                state.documents.put(request.clone(), document);
             }
-            // Nothing was asked, so nobody needs protection, and senders must not push real failures out.
+            // Nothing was sent, so no server needs protection. Caching this would let senders evict real failures.
             Err(FetchError::HostNotAllowed) => {}
             Err(error) => {
-                if let Some(document) = known.documents.get(request) {
+                if let Some(document) = state.documents.get(request) {
                     document.tried_at_ms = now_ms;
                     document.failure = Some(error.clone());
                 }
                 let error = error.clone();
                 let at_ms = now_ms;
-                known
+                state
                     .failures
                     .put(request.clone(), CachedFailure { error, at_ms });
             }
         }
     }
 
-    fn board<'a>(&'a self, request: &'a FetchRequest) -> Flight<'a> {
-        let mut known = self.lock();
-        let (passengers, turn) = known.flights.entry(request.clone()).or_default();
-        *passengers += 1;
-        Flight {
+    fn add_waiter<'a>(&'a self, request: &'a FetchRequest) -> Waiter<'a> {
+        let mut state = self.lock();
+        let (waiters, fetch_lock) = state.in_flight.entry(request.clone()).or_default();
+        *waiters += 1;
+        Waiter {
             cache: self,
             request,
-            turn: turn.clone(),
+            fetch_lock: fetch_lock.clone(),
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, CacheState> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Somebody who waits for a document. The last one to leave clears up, also where the delivery was given up.
-struct Flight<'a> {
+/// A request's registration for a fetch. The last waiter removes the entry, even if its request was cancelled.
+struct Waiter<'a> {
     cache: &'a KeyCache,
     request: &'a FetchRequest,
-    turn: CacheLookup,
+    fetch_lock: FetchLock,
 }
 
-impl Drop for Flight<'_> {
+impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let mut known = self.cache.lock();
-        if let Some((passengers, _)) = known.flights.get_mut(self.request) {
-            *passengers -= 1;
-            if *passengers == 0 {
-                known.flights.remove(self.request);
+        let mut state = self.cache.lock();
+        if let Some((waiters, _)) = state.in_flight.get_mut(self.request) {
+            *waiters -= 1;
+            if *waiters == 0 {
+                state.in_flight.remove(self.request);
             }
         }
     }
 }
 
-/// Tells whether two times are close; a clock that was set back must not make something last longer.
+/// Returns whether two times are less than `span` apart. The distance is absolute, so that an entry also expires if the
+/// clock is set back.
 fn is_within(span: Duration, at_ms: i64, now_ms: i64) -> bool {
     u128::from(now_ms.abs_diff(at_ms)) < span.as_millis()
 }

@@ -1,7 +1,7 @@
-//! The client itself: a connection for every request, over TLS unless the rule allows otherwise.
+//! The HTTP client. It uses TLS unless the policy allows plain HTTP.
 //!
-//! A name is resolved once for a connection, which goes to an address that was checked: an answer of the name server cannot
-//! change in between. Connections are kept only where that is asked for: documents are cached, so requests for them are rare.
+//! The client resolves the host once per connection and connects to an address that it checked, which prevents DNS
+//! rebinding. Connection reuse is optional, since key documents are cached and rarely fetched.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,28 +20,26 @@ use tokio_rustls::rustls;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::address::is_public;
-use super::open::{IdleConnections, Open, Purpose};
-use super::rule::{CheckedUrl, FetchPolicy};
+use super::policy::{CheckedUrl, FetchPolicy};
+use super::pool::{Connection, IdleConnections, PoolKey};
 use super::tls::tls_connector;
 use super::{Fetch, FetchError, FetchRequest, Fetching, Method};
 use crate::model::error::{Error, Result};
 
-/// How the receiver calls itself.
 const USER_AGENT: &str = concat!("sekali/", env!("CARGO_PKG_VERSION"));
-/// After how long the next address of a host is tried, so that one that swallows everything does not use up the time.
-const CONNECT_WITHIN: Duration = Duration::from_secs(2);
+/// The connect timeout per address, so that an unresponsive address leaves time to try the next.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How much a request may take.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FetchLimits {
     /// The time from the call to the last byte of the answer.
     pub(crate) within: Duration,
-    /// The size of an answer.
+    /// The size limit of a response body.
     pub(crate) max_body_bytes: usize,
-    /// How many requests run at once; one more waits, in its own time.
+    /// The limit on concurrent requests. Waiting for a permit counts towards the timeout.
     pub(crate) max_in_flight: usize,
     /// Whether connections are kept for the next request.
-    pub(crate) keeps_open: bool,
+    pub(crate) keep_alive: bool,
 }
 
 impl Default for FetchLimits {
@@ -50,7 +48,7 @@ impl Default for FetchLimits {
             within: Duration::from_secs(5),
             max_body_bytes: 256 << 10,
             max_in_flight: 8,
-            keeps_open: false,
+            keep_alive: false,
         }
     }
 }
@@ -58,29 +56,29 @@ impl Default for FetchLimits {
 /// A body, or why it was not read to its end.
 type Body = Result<Bytes, FetchError>;
 
-/// Asks servers of the internet.
+/// An HTTP client that enforces a [`FetchPolicy`].
 pub(crate) struct FetchClient {
     limits: FetchLimits,
     tls: TlsConnector,
-    pub(super) places: Semaphore,
-    kept: IdleConnections,
+    pub(super) permits: Semaphore,
+    idle: IdleConnections,
 }
 
 impl FetchClient {
-    /// Creates a client that trusts the usual authorities, and those of a PEM file where there is one.
+    /// Creates a client that trusts the public certificate authorities and those in `further_roots` (PEM).
     pub(crate) fn new(limits: FetchLimits, further_roots: Option<&[u8]>) -> Result<Self> {
         let tls = tls_connector(further_roots);
         Ok(Self {
             limits,
             tls: tls.map_err(|problem| Error::config("keys.ca_file", problem))?,
-            places: Semaphore::new(limits.max_in_flight),
-            kept: IdleConnections::default(),
+            permits: Semaphore::new(limits.max_in_flight),
+            idle: IdleConnections::default(),
         })
     }
 
-    async fn ask(&self, request: &FetchRequest) -> Result<Bytes, FetchError> {
+    async fn fetch_body(&self, request: &FetchRequest) -> Result<Bytes, FetchError> {
         let answer = self
-            .call(&request.url, &request.rule, outgoing(request))
+            .call(&request.url, &request.policy, outgoing(request))
             .await?;
         if answer.status().is_success() {
             answer.into_body()
@@ -89,95 +87,103 @@ impl FetchClient {
         }
     }
 
-    /// Sends a request to a URL that a rule allows, and returns the answer whatever it says.
+    /// Sends a request if the policy allows the URL. Returns the response whatever its status.
     pub(crate) async fn call(
         &self,
         url: &str,
-        rule: &FetchPolicy,
+        policy: &FetchPolicy,
         mut request: http::Request<Full<Bytes>>,
     ) -> Result<http::Response<Body>, FetchError> {
-        let target = rule.target(url)?;
+        let target = policy.target(url)?;
         // The semaphore is never closed.
-        let _place = self.places.acquire().await.map_err(connection)?;
-        address(&mut request, &target)?;
-        let keeps_open = self.limits.keeps_open;
-        if !keeps_open {
+        let _permit = self.permits.acquire().await.map_err(connection_error)?;
+        set_target(&mut request, &target)?;
+        let keep_alive = self.limits.keep_alive;
+        if !keep_alive {
             let close = HeaderValue::from_static("close");
             request.headers_mut().insert(header::CONNECTION, close);
         }
-        let purpose = (
-            target.authority.clone(),
-            target.is_tls,
-            rule.allows_private(),
-        );
-        let (mut open, answer) = match self.ask_again(&purpose, &request).await {
+        let key = PoolKey {
+            authority: target.authority.clone(),
+            is_tls: target.is_tls,
+            allows_private: policy.allows_private(),
+        };
+        let (mut connection, answer) = match self.send_on_idle(&key, &request).await {
             Some(answered) => answered,
             None => {
-                let mut open = self.open(target, rule).await?;
-                let answer = open.send(request).await.map_err(connection)?;
-                (open, answer)
+                let mut connection = self.connect_to(target, policy).await?;
+                let answer = connection.send(request).await.map_err(connection_error)?;
+                (connection, answer)
             }
         };
         let (parts, body) = answer.into_parts();
         let body = read(body, self.limits.max_body_bytes).await;
-        if keeps_open && body.is_ok() && open.is_ready().await {
-            self.kept.put(purpose, open);
+        if keep_alive && body.is_ok() && connection.is_ready().await {
+            self.idle.put(key, connection);
         }
         Ok(http::Response::from_parts(parts, body))
     }
 
-    /// Sends a request over a connection that was kept, where there is one that still works.
-    async fn ask_again(
+    /// Sends a request on an idle connection. Returns `None` if there is none or it fails.
+    async fn send_on_idle(
         &self,
-        purpose: &Purpose,
+        key: &PoolKey,
         request: &http::Request<Full<Bytes>>,
-    ) -> Option<(Open, http::Response<Incoming>)> {
-        let mut open = self.kept.take(purpose)?;
-        let answer = open.send(request.clone()).await.ok()?;
-        Some((open, answer))
+    ) -> Option<(Connection, http::Response<Incoming>)> {
+        let mut connection = self.idle.take(key)?;
+        let answer = connection.send(request.clone()).await.ok()?;
+        Some((connection, answer))
     }
 
-    async fn open(&self, target: CheckedUrl, rule: &FetchPolicy) -> Result<Open, FetchError> {
-        let stream = connect(&target, rule.allows_private()).await?;
+    async fn connect_to(
+        &self,
+        target: CheckedUrl,
+        policy: &FetchPolicy,
+    ) -> Result<Connection, FetchError> {
+        let stream = connect(&target, policy.allows_private()).await?;
         let opened = if target.is_tls {
-            let name = ServerName::try_from(target.host).map_err(connection)?;
-            let stream = self.tls.connect(name, stream).await.map_err(handshake)?;
-            Open::new(stream).await
+            let name = ServerName::try_from(target.host).map_err(connection_error)?;
+            let stream = self
+                .tls
+                .connect(name, stream)
+                .await
+                .map_err(handshake_error)?;
+            Connection::new(stream).await
         } else {
-            Open::new(stream).await
+            Connection::new(stream).await
         };
-        opened.map_err(connection)
+        opened.map_err(connection_error)
     }
 }
 
 impl Fetch for FetchClient {
     fn fetch(&self, request: FetchRequest) -> Fetching<'_> {
         Box::pin(async move {
-            timeout(self.limits.within, self.ask(&request))
+            timeout(self.limits.within, self.fetch_body(&request))
                 .await
                 .unwrap_or(Err(FetchError::Timeout))
         })
     }
 }
 
-/// Connects to the first address of a host that answers. One address that may not be asked spoils the host.
+/// Connects to the first reachable address of a host. Refuses the host if any of its addresses is not allowed.
 async fn connect(target: &CheckedUrl, allows_private: bool) -> Result<TcpStream, FetchError> {
     let addresses: Vec<SocketAddr> = lookup_host((target.host.as_str(), target.port))
         .await
-        .map_err(connection)?
+        .map_err(connection_error)?
         .collect();
     if !allows_private && !addresses.iter().all(|address| is_public(address.ip())) {
         return Err(FetchError::AddressNotAllowed);
     }
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
     for address in addresses {
-        match timeout(CONNECT_WITHIN, TcpStream::connect(address)).await {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => last = error,
             Err(elapsed) => last = elapsed.into(),
         }
     }
-    Err(connection(last))
+    Err(connection_error(last))
 }
 
 fn outgoing(request: &FetchRequest) -> http::Request<Full<Bytes>> {
@@ -198,13 +204,13 @@ fn outgoing(request: &FetchRequest) -> http::Request<Full<Bytes>> {
     outgoing
 }
 
-/// Writes the target into a request, and what every request says.
-fn address(
+/// Sets the path and the `Host` and `User-Agent` headers.
+fn set_target(
     request: &mut http::Request<Full<Bytes>>,
     target: &CheckedUrl,
 ) -> Result<(), FetchError> {
-    *request.uri_mut() = target.path.parse::<Uri>().map_err(connection)?;
-    let host = HeaderValue::from_str(&target.authority).map_err(connection)?;
+    *request.uri_mut() = target.path.parse::<Uri>().map_err(connection_error)?;
+    let host = HeaderValue::from_str(&target.authority).map_err(connection_error)?;
     let headers = request.headers_mut();
     headers.insert(header::HOST, host);
     headers.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
@@ -214,7 +220,7 @@ fn address(
 async fn read(mut body: Incoming, max_body_bytes: usize) -> Body {
     let mut bytes = BytesMut::new();
     while let Some(frame) = body.frame().await {
-        let Ok(data) = frame.map_err(connection)?.into_data() else {
+        let Ok(data) = frame.map_err(connection_error)?.into_data() else {
             continue;
         };
         if bytes.len() + data.len() > max_body_bytes {
@@ -225,14 +231,14 @@ async fn read(mut body: Incoming, max_body_bytes: usize) -> Body {
     Ok(bytes.freeze())
 }
 
-fn connection(cause: impl std::error::Error + Send + Sync + 'static) -> FetchError {
+fn connection_error(cause: impl std::error::Error + Send + Sync + 'static) -> FetchError {
     FetchError::Connection(Arc::new(cause))
 }
 
-/// Tells a host that proves nothing from a connection that breaks during the handshake.
-fn handshake(error: io::Error) -> FetchError {
+/// Distinguishes a TLS error from a connection that broke during the handshake.
+fn handshake_error(error: io::Error) -> FetchError {
     match error.downcast::<rustls::Error>() {
         Ok(error) => FetchError::Tls(Arc::new(error)),
-        Err(error) => connection(error),
+        Err(error) => connection_error(error),
     }
 }

@@ -48,7 +48,7 @@ impl Server {
                         answer(request)
                     });
                     let http = hyper::server::conn::http1::Builder::new();
-                    // What a client does not like, it breaks off.
+                    // Some tests make the client drop the connection.
                     let _ = match tls {
                         None => http.serve_connection(TokioIo::new(stream), answer).await,
                         Some(tls) => match tls.accept(stream).await {
@@ -78,17 +78,17 @@ impl Server {
         Self::start(Some(TlsAcceptor::from(Arc::new(config)))).await
     }
 
-    /// Asks for a path of this server, without TLS.
+    /// Returns a plain HTTP request for a path of this server.
     fn get(&self, path: &str) -> FetchRequest {
         let host = format!("127.0.0.1:{}", self.port);
-        let rule = rule(&host).allow_http().allow_private();
-        FetchRequest::get(format!("http://{host}{path}"), Arc::new(rule))
+        let policy = policy(&host).allow_http().allow_private();
+        FetchRequest::get(format!("http://{host}{path}"), Arc::new(policy))
     }
 
     fn get_tls(&self, host: &str) -> FetchRequest {
         let host = format!("{host}:{}", self.port);
         let url = format!("https://{host}/");
-        FetchRequest::get(url, Arc::new(rule(&host).allow_private()))
+        FetchRequest::get(url, Arc::new(policy(&host).allow_private()))
     }
 
     fn requests(&self) -> usize {
@@ -96,7 +96,7 @@ impl Server {
     }
 }
 
-fn rule(host: &str) -> FetchPolicy {
+fn policy(host: &str) -> FetchPolicy {
     FetchPolicy::hosts([host]).unwrap()
 }
 
@@ -144,20 +144,20 @@ async fn code(client: &FetchClient, request: FetchRequest) -> &'static str {
 }
 
 #[tokio::test]
-async fn requests_arrive_as_they_were_meant() {
+async fn requests_arrive_unchanged() {
     let server = Server::start(None).await;
     let get = server.get("/echo?a=%2f&b");
     let answer = client().fetch(get.clone()).await.unwrap();
     assert_eq!(answer, "GET /echo?a=%2f&b - ");
     let body = Bytes::from_static(b"{\"secret\":1}");
-    let post = FetchRequest::post(get.url, body, get.rule);
+    let post = FetchRequest::post(get.url, body, get.policy);
     assert!(!format!("{post:?}").contains("secret"), "{post:?}");
     let answer = client().fetch(post).await.unwrap();
     assert_eq!(answer, "POST /echo?a=%2f&b application/json {\"secret\":1}");
 }
 
 #[tokio::test]
-async fn an_answer_has_a_largest_size() {
+async fn response_size_is_limited() {
     let server = Server::start(None).await;
     let largest = FetchLimits::default().max_body_bytes;
     let fits = server.get(&format!("/bytes?{largest}"));
@@ -177,7 +177,7 @@ async fn a_redirect_is_not_followed() {
 }
 
 #[tokio::test]
-async fn a_server_that_does_not_answer_is_given_up() {
+async fn an_unresponsive_server_times_out() {
     let server = Server::start(None).await;
     let limits = FetchLimits {
         within: Duration::from_millis(100),
@@ -186,10 +186,10 @@ async fn a_server_that_does_not_answer_is_given_up() {
     };
     let client = FetchClient::new(limits, None).unwrap();
     let (first, second) = (server.get("/never"), server.get("/never"));
-    // The second does not even get its place in time.
+    // The second request times out while waiting for a permit.
     let both = tokio::join!(code(&client, first), code(&client, second));
     assert_eq!(both, ("timeout", "timeout"));
-    assert_eq!(client.places.available_permits(), 1);
+    assert_eq!(client.permits.available_permits(), 1);
 }
 
 #[tokio::test]
@@ -206,33 +206,33 @@ async fn eight_requests_run_at_once() {
         tokio::task::yield_now().await;
     }
     // The ninth has to wait for one of them.
-    assert_eq!(client.places.available_permits(), 0);
+    assert_eq!(client.permits.available_permits(), 0);
     for one in asked {
         one.abort();
         let _ = one.await;
     }
-    assert_eq!(client.places.available_permits(), 8);
+    assert_eq!(client.permits.available_permits(), 8);
 }
 
 #[tokio::test]
-async fn what_is_not_allowed_is_not_sent() {
+async fn disallowed_requests_are_not_sent() {
     let server = Server::start(None).await;
     let host = format!("127.0.0.1:{}", server.port);
-    let request = |url: String, rule: FetchPolicy| FetchRequest::get(url, Arc::new(rule));
+    let request = |url: String, policy: FetchPolicy| FetchRequest::get(url, Arc::new(policy));
     let http = format!("http://{host}/");
-    let no_http = request(http.clone(), rule(&host).allow_private());
+    let no_http = request(http.clone(), policy(&host).allow_private());
     assert_eq!(code(&client(), no_http).await, "host_not_allowed");
     let other_host = request(
         http.clone(),
-        rule("example.com").allow_http().allow_private(),
+        policy("example.com").allow_http().allow_private(),
     );
     assert_eq!(code(&client(), other_host).await, "host_not_allowed");
-    let private = request(http, rule(&host).allow_http());
+    let private = request(http, policy(&host).allow_http());
     assert_eq!(code(&client(), private).await, "address_not_allowed");
-    // Also where a name or another spelling leads there.
+    // Names and other spellings of the address are refused too.
     for host in ["localhost", "[::ffff:127.0.0.1]", "2130706433", "0"] {
         let host = format!("{host}:{}", server.port);
-        let hidden = request(format!("http://{host}/"), rule(&host).allow_http());
+        let hidden = request(format!("http://{host}/"), policy(&host).allow_http());
         assert_eq!(
             code(&client(), hidden).await,
             "address_not_allowed",
@@ -243,7 +243,7 @@ async fn what_is_not_allowed_is_not_sent() {
 }
 
 #[tokio::test]
-async fn a_host_proves_who_it_is() {
+async fn server_certificates_are_verified() {
     let server = Server::tls().await;
     let answer = client().fetch(server.get_tls("localhost")).await;
     assert_eq!(answer.unwrap(), "hello");
@@ -257,7 +257,7 @@ async fn a_host_proves_who_it_is() {
 }
 
 #[tokio::test]
-async fn a_host_that_is_not_there_is_no_connection() {
+async fn a_closed_port_is_a_connection_error() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     drop(listener);
@@ -269,21 +269,21 @@ async fn a_host_that_is_not_there_is_no_connection() {
     let error = client().fetch(nobody.get("/")).await.unwrap_err();
     assert_eq!(error.code(), "connection");
     let chain = crate::model::error::chain(&error);
-    assert!(chain.starts_with("could not talk to the host: "), "{chain}");
+    assert!(chain.starts_with("connection failed: "), "{chain}");
 }
 
-fn keeping() -> FetchClient {
+fn keep_alive_client() -> FetchClient {
     let limits = FetchLimits {
-        keeps_open: true,
+        keep_alive: true,
         ..FetchLimits::default()
     };
     FetchClient::new(limits, Some(CA)).unwrap()
 }
 
 #[tokio::test]
-async fn a_connection_is_kept_for_the_next_request_where_that_is_wanted() {
+async fn connections_are_reused_only_with_keep_alive() {
     let (plain, tls) = (Server::start(None).await, Server::tls().await);
-    for (client, connections) in [(keeping(), 1), (client(), 1 + 5)] {
+    for (client, connections) in [(keep_alive_client(), 1), (client(), 1 + 5)] {
         for _ in 0..5 {
             client.fetch(plain.get("/")).await.unwrap();
             client.fetch(tls.get_tls("localhost")).await.unwrap();
@@ -295,14 +295,14 @@ async fn a_connection_is_kept_for_the_next_request_where_that_is_wanted() {
 }
 
 #[tokio::test]
-async fn what_a_kept_connection_loses_is_sent_again_over_a_new_one() {
+async fn a_request_is_resent_if_a_reused_connection_breaks() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let host = listener.local_addr().unwrap().to_string();
     let serving = tokio::spawn(async move {
         let mut asked = 0;
         for answers in [1, 1] {
             let (mut stream, _) = listener.accept().await.unwrap();
-            // The last request on the first connection is read, and nobody answers.
+            // The last request on the first connection is read but not answered.
             for number in 0..=answers {
                 let mut read = [0; 4096];
                 if stream.read(&mut read).await.unwrap_or(0) == 0 {
@@ -317,10 +317,10 @@ async fn what_a_kept_connection_loses_is_sent_again_over_a_new_one() {
         }
         asked
     });
-    let client = keeping();
-    let rule = Arc::new(rule(&host).allow_http().allow_private());
+    let client = keep_alive_client();
+    let policy = Arc::new(policy(&host).allow_http().allow_private());
     for _ in 0..2 {
-        let get = FetchRequest::get(format!("http://{host}/"), rule.clone());
+        let get = FetchRequest::get(format!("http://{host}/"), policy.clone());
         assert_eq!(client.fetch(get).await.unwrap(), "hi");
     }
     drop(client);
@@ -328,7 +328,7 @@ async fn what_a_kept_connection_loses_is_sent_again_over_a_new_one() {
 }
 
 #[test]
-fn a_file_of_roots_must_have_some() {
+fn a_ca_file_must_contain_a_certificate() {
     assert!(FetchClient::new(FetchLimits::default(), Some(b"")).is_err());
     assert!(FetchClient::new(FetchLimits::default(), Some(KEY)).is_err());
 }

@@ -1,4 +1,4 @@
-//! Whom connections to others trust.
+//! The root certificates for outgoing TLS connections.
 
 use std::sync::Arc;
 
@@ -8,11 +8,11 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-/// Makes what opens connections over TLS: it trusts the usual authorities, and those of a PEM file where there is one.
+/// Creates a TLS connector that trusts the public certificate authorities and those in `further_roots` (PEM).
 ///
 /// # Errors
 ///
-/// The file holds no certificate, or one that is no authority's.
+/// `further_roots` contains no certificate, or one that cannot be used as a root.
 pub fn tls_connector(further_roots: Option<&[u8]>) -> Result<TlsConnector, String> {
     let mut roots = RootCertStore::from_iter(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
     if let Some(pem) = further_roots {

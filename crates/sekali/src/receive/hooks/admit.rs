@@ -1,15 +1,15 @@
-//! Admission: all events of a request are stored, or none, and one answer is given for all of them.
+//! Stores the events of a request atomically and builds one answer for all of them.
 
 use crate::model::error::DbErrorKind;
 use crate::model::event::{Delivery, NewEvent, Receipt};
 use crate::model::observer;
 use crate::{Error, Outcome, Reason};
 
-use super::Hook;
+use super::HookRequest;
 use super::refuse::RefusedDelivery;
-use crate::receive::answer::{HttpAnswer, OwnBody};
+use crate::receive::answer::{CustomBody, HttpAnswer};
 
-/// What names an event in a line of the log.
+/// The fields that identify an event in logs and refusals.
 pub(super) struct LogLabels {
     pub(super) event_id: String,
     pub(super) event_type: String,
@@ -40,7 +40,7 @@ impl From<LogLabels> for RefusedDelivery {
     }
 }
 
-impl Hook<'_> {
+impl HookRequest<'_> {
     /// Stores all events of a request, or none.
     pub(super) async fn admit(
         &self,
@@ -49,14 +49,14 @@ impl Hook<'_> {
         drift_ms: Option<i64>,
     ) -> HttpAnswer {
         let Some(lock) = self.lock(&events).await else {
-            let known = events
+            let details = events
                 .first()
                 .map(|event| RefusedDelivery::from(LogLabels::of(event)))
                 .unwrap_or_default();
-            return self.refuse(Outcome::InProgress, Reason::BeingProcessed, known);
+            return self.refuse(Outcome::InProgress, Reason::BeingProcessed, details);
         };
         let answer = self.admit_all(events, only_if_known, drift_ms).await;
-        // Whoever comes after the answer must not meet it.
+        // Release before answering, so that an immediate retry does not find the lock held.
         lock.release().await;
         answer
     }
@@ -68,8 +68,8 @@ impl Hook<'_> {
         drift_ms: Option<i64>,
     ) -> HttpAnswer {
         let mut labels: Vec<LogLabels> = events.iter().map(LogLabels::of).collect();
-        // Whoever applies it at once need not read it again.
-        let waited_for = self
+        // A synchronous request keeps a copy of its event, to apply it without reading it back.
+        let sync_event = self
             .source
             .is_synchronous()
             .then(|| events.first().cloned())
@@ -86,39 +86,38 @@ impl Hook<'_> {
             only_if_known,
         };
         let deliveries = events.into_iter().map(delivery).collect();
-        let admitted = self.app.admission.admit_all(deliveries);
-        match tokio::time::timeout(self.app.config.answer_within, admitted).await {
+        let admitted = self.state.admission.admit_all(deliveries);
+        match tokio::time::timeout(self.state.config.answer_within, admitted).await {
             Ok(Ok(mut receipts)) => {
-                self.app.trouble.is_over();
-                if let Some(event) = waited_for
+                self.state.store_health.record_success();
+                if let Some(event) = sync_event
                     && let (Some(receipt), Some(labels)) = (receipts.pop(), labels.pop())
                 {
-                    let receipt = (receipt, event);
-                    return self.answer_applied(receipt, labels, drift_ms).await;
+                    return self.answer_applied(receipt, event, labels, drift_ms).await;
                 }
                 self.admitted(&receipts, labels, drift_ms)
             }
             failed => {
-                if failed.as_ref().map_or(true, is_of_store) {
-                    self.app.trouble.note();
+                if failed.as_ref().map_or(true, is_store_unavailable) {
+                    self.state.store_health.record_failure();
                 }
                 let reason = match failed {
                     Ok(Err(Error::Busy { .. })) => Reason::QueueFull,
-                    Ok(Err(Error::Closed)) if self.app.is_stopping() => Reason::ShuttingDown,
+                    Ok(Err(Error::Closed)) if self.state.is_stopping() => Reason::ShuttingDown,
                     _ => Reason::StoreUnavailable,
                 };
                 let first = labels.into_iter().next();
-                let known = RefusedDelivery {
+                let details = RefusedDelivery {
                     signature_valid: self.source.is_signed().then_some(true),
                     drift_ms,
                     ..first.map(RefusedDelivery::from).unwrap_or_default()
                 };
-                self.refuse(Outcome::Unavailable, reason, known)
+                self.refuse(Outcome::Unavailable, reason, details)
             }
         }
     }
 
-    /// Answers for all events of a request: with what is told of one, else with the most that has to be told.
+    /// Builds the answer to a request from the most significant outcome among its events.
     fn admitted(
         &self,
         receipts: &[Receipt],
@@ -127,7 +126,7 @@ impl Hook<'_> {
     ) -> HttpAnswer {
         for (index, (receipt, labels)) in receipts.iter().zip(&labels).enumerate() {
             let observed = self.observed(receipt.outcome, receipt.reason, drift_ms);
-            self.app.observer.received(observer::Received {
+            self.state.observer.received(observer::Received {
                 traceparent: observed.traceparent.filter(|_| index == 0),
                 event_type: Some(&labels.event_type),
                 event_id: Some(&labels.event_id),
@@ -135,11 +134,11 @@ impl Hook<'_> {
                 ..observed
             });
         }
-        let telling = receipts
+        let most_significant = receipts
             .iter()
-            .max_by_key(|receipt| weight(receipt.outcome));
-        let outcome = telling.map_or(Outcome::Accepted, |receipt| receipt.outcome);
-        let reason = telling.and_then(|receipt| receipt.reason);
+            .max_by_key(|receipt| significance(receipt.outcome));
+        let outcome = most_significant.map_or(Outcome::Accepted, |receipt| receipt.outcome);
+        let reason = most_significant.and_then(|receipt| receipt.reason);
         let is_success = !matches!(outcome, Outcome::Timestamp);
         HttpAnswer {
             status: self.source.http_status(outcome),
@@ -151,9 +150,9 @@ impl Hook<'_> {
             },
             request_id: self.request_id.clone(),
             retry_after: None,
-            closes: false,
+            closes_connection: false,
             body: is_success
-                .then(|| OwnBody::of_success(&self.source.sender.answers))
+                .then(|| CustomBody::for_success(&self.source.sender.answers))
                 .flatten(),
         }
     }
@@ -179,16 +178,16 @@ impl Hook<'_> {
     }
 }
 
-/// Tells whether a delivery failed because of the store, and not because of itself.
-fn is_of_store(failed: &Result<Vec<Receipt>, Error>) -> bool {
+/// Returns whether admission failed because the database is unavailable.
+fn is_store_unavailable(failed: &Result<Vec<Receipt>, Error>) -> bool {
     match failed {
         Err(Error::Store { source, .. }) => source.kind() == DbErrorKind::Unavailable,
         _ => false,
     }
 }
 
-/// Orders outcomes by how much a sender has to hear of them.
-fn weight(outcome: Outcome) -> u8 {
+/// Ranks outcomes by their significance to the sender.
+fn significance(outcome: Outcome) -> u8 {
     match outcome {
         Outcome::Duplicate => 0,
         Outcome::Replay => 1,

@@ -1,19 +1,20 @@
-//! Synchronous sources: the event is applied before its delivery is answered, and whoever repeats it gets that answer.
+//! Applies the event of a synchronous source before answering. Duplicates get the stored answer.
 
 use crate::model::event::{Answered, NewEvent, Receipt, StoredAnswer};
 use crate::model::observer;
 use crate::{Held, Outcome, Reason, Status};
 
-use super::Hook;
+use super::HookRequest;
 use super::admit::LogLabels;
 use super::refuse::RETRY_AFTER;
-use crate::receive::answer::{HttpAnswer, OwnBody};
+use crate::receive::answer::{CustomBody, HttpAnswer};
 
-impl Hook<'_> {
-    /// Answers a delivery whose sender waits for its event.
+impl HookRequest<'_> {
+    /// Applies the event if this request got its lease, and builds the answer.
     pub(super) async fn answer_applied(
         &self,
-        (receipt, event): (Receipt, NewEvent),
+        receipt: Receipt,
+        event: NewEvent,
         labels: LogLabels,
         drift_ms: Option<i64>,
     ) -> HttpAnswer {
@@ -29,7 +30,7 @@ impl Hook<'_> {
             (outcome, stored) = self.apply(held, &labels.event_id).await;
         }
         let (outcome, reason) = outcome;
-        self.app.observer.received(observer::Received {
+        self.state.observer.received(observer::Received {
             event_type: Some(&labels.event_type),
             event_id: Some(&labels.event_id),
             entity_id: Some(&labels.entity_id),
@@ -46,29 +47,31 @@ impl Hook<'_> {
             event_id: Some(labels.event_id),
             request_id: self.request_id.clone(),
             retry_after: retries.then_some(RETRY_AFTER),
-            closes: false,
-            body: stored.map(OwnBody::stored),
+            closes_connection: false,
+            body: stored.map(CustomBody::stored),
         }
     }
 
-    /// Applies the event that this request holds, for as long as its sender waits.
+    /// Applies the leased event, waiting for the result until `answer_within` has passed.
     async fn apply(
         &self,
         held: Held,
         event_id: &str,
     ) -> ((Outcome, Option<Reason>), Option<StoredAnswer>) {
-        let within = self.app.config.answer_within;
+        let within = self.state.config.answer_within;
         let left = within.saturating_sub(self.started.elapsed());
-        let applied = self.app.applier.apply(&self.source.id, held);
+        let applied = self.state.applier.apply(&self.source.id, held);
         match tokio::time::timeout(left, applied).await {
             Ok(Ok(answered)) => self.settled(answered, event_id),
-            // It is stored, and a worker finishes it.
+            // The event is stored, so a worker will apply it later.
             Ok(Err(error)) => {
                 tracing::warn!(
-                    target: "sekali::receiver::hooks::apply", source = &*self.source.id,
+                    target: "sekali::receiver::hooks::apply",
+                    event = "event.sync_apply_failed",
+                    source = &*self.source.id,
                     event_id,
                     error = crate::model::error::chain(&error),
-                    "an event could not be applied for its request"
+                    "could not apply the event during its request; a worker will retry it"
                 );
                 ((Outcome::Failed, Some(Reason::StoreUnavailable)), None)
             }
@@ -85,11 +88,10 @@ impl Hook<'_> {
             Status::Failed => Outcome::Failed,
             status if status.is_pending() => Outcome::Accepted,
             status => {
-                let standing = (status, answered.reason);
                 let answers = &self.source.sender.answers;
-                let stored = answered.answer;
-                let stored =
-                    stored.unwrap_or_else(|| StoredAnswer::of(answers, standing, event_id));
+                let stored = answered.answer.unwrap_or_else(|| {
+                    StoredAnswer::of(answers, (status, answered.reason), event_id)
+                });
                 let outcome = match status {
                     Status::Processed => Outcome::Processed,
                     Status::DeadLetter => Outcome::GivenUp,

@@ -1,12 +1,12 @@
-//! The lock on an event whose sender waits for it. It saves twins from coming as far as the database; what is applied once
-//! is decided there.
+//! The optional Redis lock on the event of a synchronous request. It keeps concurrent duplicates away from the
+//! database. The database alone guarantees that an event is applied once.
 
-use super::Hook;
+use super::HookRequest;
 use crate::model::event::NewEvent;
 #[cfg(feature = "redis-lock")]
 use crate::queue::lock::{Acquired, LockGuard, LockKey};
 
-/// What a request has to itself.
+/// The guard of a request's Redis lock, if it has one.
 #[derive(Default)]
 pub(super) struct RequestLock {
     #[cfg(feature = "redis-lock")]
@@ -14,7 +14,7 @@ pub(super) struct RequestLock {
 }
 
 impl RequestLock {
-    /// Lets others have it, and waits until they can.
+    /// Releases the lock and waits for Redis to confirm.
     #[cfg_attr(
         not(feature = "redis-lock"),
         expect(clippy::unused_async, reason = "there is nothing to wait for")
@@ -27,12 +27,13 @@ impl RequestLock {
     }
 }
 
-impl Hook<'_> {
-    /// Takes the lock where there is one; `None` where somebody else has it.
+impl HookRequest<'_> {
+    /// Acquires the lock, or returns `None` if another request holds it. The guard is empty if no lock applies or Redis
+    /// is unavailable.
     #[cfg(feature = "redis-lock")]
     pub(super) async fn lock(&self, events: &[NewEvent]) -> Option<RequestLock> {
         let (Some(lock), true, Some(event)) = (
-            &self.app.config.lock,
+            &self.state.config.lock,
             self.source.is_synchronous(),
             events.first(),
         ) else {
@@ -50,7 +51,7 @@ impl Hook<'_> {
         }
     }
 
-    /// There is no lock.
+    /// Returns an empty guard, since this build has no Redis support.
     #[cfg(not(feature = "redis-lock"))]
     pub(super) async fn lock(&self, _events: &[NewEvent]) -> Option<RequestLock> {
         Some(RequestLock::default())

@@ -1,4 +1,4 @@
-//! Refusals: what a delivery is refused as, its answer now, and its row behind.
+//! Answers and records refused deliveries.
 
 use crate::admit::identify::{Refusal, identify_late};
 use crate::model::event::Rejected;
@@ -8,13 +8,13 @@ use bytes::Bytes;
 use sekali_verify::{Rejection, SignatureProblem, StaleReason, TimestampProblem};
 use sha2::{Digest as _, Sha256};
 
-use super::Hook;
-use crate::receive::answer::{HttpAnswer, OwnBody};
+use super::HookRequest;
+use crate::receive::answer::{CustomBody, HttpAnswer};
 
-/// After how many seconds a sender comes again when nothing better is known.
+/// The default `Retry-After`, in seconds.
 pub(super) const RETRY_AFTER: u64 = 5;
 
-/// What is known of a delivery that is refused.
+/// The details of a refused delivery, as far as they are known.
 #[derive(Default)]
 pub(super) struct RefusedDelivery {
     pub(super) event_id: Option<String>,
@@ -25,80 +25,82 @@ pub(super) struct RefusedDelivery {
     pub(super) drift_ms: Option<i64>,
     pub(super) retry_after: Option<u64>,
     pub(super) status: Option<u16>,
-    pub(super) closes: bool,
+    pub(super) closes_connection: bool,
 }
 
-impl Hook<'_> {
-    /// Answers a request whose sender is not proven, or not in time.
+impl HookRequest<'_> {
+    /// Answers a request that failed verification.
     pub(super) async fn rejected(
         &self,
         rejection: Rejection,
         request: &sekali_verify::Request<'_>,
     ) -> HttpAnswer {
-        let known = |drift_ms| self.known(request.body, drift_ms);
+        let details = |drift_ms| self.refusal_details(request.body, drift_ms);
         match rejection {
             Rejection::Stale(stale) => {
                 let reason = match stale.reason() {
                     StaleReason::Expired => Reason::TimestampTooOld,
                     StaleReason::InFuture => Reason::TimestampInFuture,
                 };
-                // Only a known event can be recognized; what cannot be identified is just too old.
+                // A stale request is accepted only as a duplicate of a stored event, so it must be identifiable.
                 match identify_late(self.source, &stale, self.arrival(request)) {
                     Ok(events) if !self.source.strict_expiry && !events.is_empty() => {
                         self.admit(events, Some(reason), Some(stale.drift_ms()))
                             .await
                     }
-                    _ => self.refuse(Outcome::Timestamp, reason, known(Some(stale.drift_ms()))),
+                    _ => self.refuse(Outcome::Timestamp, reason, details(Some(stale.drift_ms()))),
                 }
             }
-            Rejection::Timestamp(problem) => {
-                self.refuse(Outcome::Timestamp, timestamp_reason(&problem), known(None))
-            }
+            Rejection::Timestamp(problem) => self.refuse(
+                Outcome::Timestamp,
+                timestamp_reason(&problem),
+                details(None),
+            ),
             Rejection::KeyNeeded(_) => {
-                let known = RefusedDelivery {
+                let details = RefusedDelivery {
                     signature_valid: None,
-                    ..known(None)
+                    ..details(None)
                 };
-                self.refuse(Outcome::Unavailable, Reason::KeyUnavailable, known)
+                self.refuse(Outcome::Unavailable, Reason::KeyUnavailable, details)
             }
             Rejection::Signature(problem) => self.unverified(signature_reason(&problem), request),
         }
     }
 
     fn unverified(&self, reason: Reason, request: &sekali_verify::Request<'_>) -> HttpAnswer {
-        let known = RefusedDelivery {
+        let details = RefusedDelivery {
             signature_valid: Some(false),
-            ..self.known(request.body, None)
+            ..self.refusal_details(request.body, None)
         };
         match self.remote.map_or(Ok(()), |address| {
-            self.app.throttle.unverified(address, self.received_at)
+            self.state.throttle.unverified(address, self.received_at)
         }) {
             Ok(()) => {
-                self.keep(reason, request);
-                self.refuse(Outcome::Signature, reason, known)
+                self.capture_rejected(reason, request);
+                self.refuse(Outcome::Signature, reason, details)
             }
             Err(seconds) => {
-                let known = RefusedDelivery {
+                let details = RefusedDelivery {
                     retry_after: Some(seconds),
-                    ..known
+                    ..details
                 };
-                self.refuse(Outcome::Throttled, Reason::RateLimited, known)
+                self.refuse(Outcome::Throttled, Reason::RateLimited, details)
             }
         }
     }
 
-    pub(super) fn unusable(&self, refusal: Refusal, known: RefusedDelivery) -> HttpAnswer {
+    pub(super) fn unusable(&self, refusal: Refusal, details: RefusedDelivery) -> HttpAnswer {
         self.refuse(
             Outcome::Malformed,
             refusal.reason,
             RefusedDelivery {
                 event_id: refusal.event_id,
-                ..known
+                ..details
             },
         )
     }
 
-    pub(super) fn known(&self, body: &Bytes, drift_ms: Option<i64>) -> RefusedDelivery {
+    pub(super) fn refusal_details(&self, body: &Bytes, drift_ms: Option<i64>) -> RefusedDelivery {
         RefusedDelivery {
             payload_hash: Some(Sha256::digest(body).into()),
             signature_valid: self.source.is_signed().then_some(true),
@@ -107,30 +109,30 @@ impl Hook<'_> {
         }
     }
 
-    /// Refuses a delivery: the answer now, its row behind.
+    /// Builds the answer to a refused delivery. The refusal is stored in the background.
     pub(super) fn refuse(
         &self,
         outcome: Outcome,
         reason: Reason,
-        known: RefusedDelivery,
+        details: RefusedDelivery,
     ) -> HttpAnswer {
-        let status = known
+        let status = details
             .status
             .unwrap_or_else(|| self.source.http_status(outcome));
-        self.app.observer.received(observer::Received {
-            event_id: known.event_id.as_deref(),
-            event_type: known.event_type.as_deref(),
-            entity_id: known.entity_id.as_deref(),
-            ..self.observed(outcome, Some(reason), known.drift_ms)
+        self.state.observer.received(observer::Received {
+            event_id: details.event_id.as_deref(),
+            event_type: details.event_type.as_deref(),
+            entity_id: details.entity_id.as_deref(),
+            ..self.observed(outcome, Some(reason), details.drift_ms)
         });
-        self.app.admission.reject(Rejected {
+        self.state.admission.reject(Rejected {
             source: self.source.id.clone(),
             received_at: self.received_at,
             outcome,
             reason,
             http_status: status,
-            payload_hash: known.payload_hash,
-            signature_valid: known.signature_valid,
+            payload_hash: details.payload_hash,
+            signature_valid: details.signature_valid,
             remote_address: self.remote.map(|remote| remote.to_string()),
             duration_us: i64::try_from(self.started.elapsed().as_micros()).unwrap_or(i64::MAX),
         });
@@ -142,12 +144,12 @@ impl Hook<'_> {
             status,
             outcome,
             reason: Some(reason),
-            event_id: known.event_id,
+            event_id: details.event_id,
             request_id: self.request_id.clone(),
-            retry_after: known.retry_after.or(retries.then_some(RETRY_AFTER)),
-            closes: known.closes,
+            retry_after: details.retry_after.or(retries.then_some(RETRY_AFTER)),
+            closes_connection: details.closes_connection,
             body: match outcome {
-                Outcome::Signature => OwnBody::of_refusal(&self.source.sender.answers),
+                Outcome::Signature => CustomBody::for_refusal(&self.source.sender.answers),
                 _ => None,
             },
         }

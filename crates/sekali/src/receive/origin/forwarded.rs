@@ -3,9 +3,9 @@
 use http::HeaderMap;
 use http::header::FORWARDED;
 
-use super::{Hop, Proto, is_hidden, is_host, node};
+use super::{Hop, Proto, is_host, is_obfuscated, parse_address};
 
-/// Reads all values of the header as one list; `None` where one of them is malformed.
+/// Parses all values of the header as one list. Returns `None` if any is malformed.
 pub(super) fn read(headers: &HeaderMap) -> Option<Vec<Hop>> {
     let mut hops = Vec::new();
     for value in headers.get_all(FORWARDED) {
@@ -17,7 +17,7 @@ pub(super) fn read(headers: &HeaderMap) -> Option<Vec<Hop>> {
     Some(hops)
 }
 
-/// What is left to read.
+/// The remaining input.
 struct Scanner<'a>(&'a str);
 
 impl Scanner<'_> {
@@ -26,7 +26,7 @@ impl Scanner<'_> {
         self.0.is_empty()
     }
 
-    /// Reads to the end of an element and over its comma. Lists may have empty elements, which say nothing.
+    /// Consumes an element and its comma. Returns `Some(None)` for an empty element and `None` for a malformed one.
     fn element(&mut self) -> Option<Option<Hop>> {
         let (mut hop, mut names) = (Hop::default(), Vec::<String>::new());
         loop {
@@ -43,7 +43,7 @@ impl Scanner<'_> {
                     self.0 = self.0.strip_prefix('=')?;
                     let value = self.value()?;
                     set(&mut hop, &name, value)?;
-                    // A parameter that comes twice is an attempt to be read in two ways.
+                    // A repeated parameter is refused, since parsers could disagree on its value.
                     if name.is_empty() || names.contains(&name) || !self.is_at_end_of_pair() {
                         return None;
                     }
@@ -56,7 +56,7 @@ impl Scanner<'_> {
 
     fn value(&mut self) -> Option<String> {
         let Some(text) = self.0.strip_prefix('"') else {
-            // Many proxies leave out the quotes that the colon of a port asks for; nothing else can be meant.
+            // Many proxies omit the quotes that a port's colon requires. That is unambiguous, so accept it.
             let value = self.take_while(|byte| is_token(byte) || b":[]".contains(&byte));
             return (!value.is_empty()).then(|| value.to_owned());
         };
@@ -89,11 +89,11 @@ impl Scanner<'_> {
     }
 }
 
-/// Notes a parameter; `None` where it must not have this value. What is unknown is none of our business.
+/// Sets a parameter, or returns `None` if its value is invalid. Unknown parameters are ignored.
 fn set(hop: &mut Hop, name: &str, value: String) -> Option<()> {
     match name {
-        "for" if is_hidden(&value) => {}
-        "for" => hop.address = Some(node(&value, false)?),
+        "for" if is_obfuscated(&value) => {}
+        "for" => hop.address = Some(parse_address(&value, false)?),
         "proto" => hop.proto = Some(Proto::parse(&value)?),
         "host" if is_host(&value) => hop.host = Some(value),
         "host" => return None,
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_forms_of_the_standard_are_read() {
+    fn rfc_7239_syntax_is_parsed() {
         for (value, expected) in [
             ("for=192.0.2.43", "192.0.2.43 - -"),
             ("For=\"192.0.2.43:47011\"", "192.0.2.43 - -"),
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn one_malformed_value_spoils_all() {
+    fn one_malformed_value_invalidates_the_header() {
         for value in [
             "for",
             "for=",

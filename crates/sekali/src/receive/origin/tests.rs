@@ -1,4 +1,4 @@
-//! What is believed of a request's way, and the URL that comes of it.
+//! Tests of the sender's address and URL behind proxies.
 
 use std::net::SocketAddr;
 
@@ -39,7 +39,7 @@ fn url(peer: &str, headers: Headers<'_>) -> String {
 }
 
 #[test]
-fn only_a_trusted_peer_is_believed() {
+fn headers_from_untrusted_peers_are_ignored() {
     let headers: Headers = &[("x-forwarded-for", "203.0.113.7")];
     assert_eq!(client("127.0.0.1", headers), "203.0.113.7");
     assert_eq!(client("::1", headers), "203.0.113.7");
@@ -53,11 +53,11 @@ fn only_a_trusted_peer_is_believed() {
 fn the_client_is_the_last_address_that_is_not_trusted() {
     for (chain, expected) in [
         ("203.0.113.7", "203.0.113.7"),
-        // What the sender wrote itself stands on the left.
+        // Entries that the sender wrote are on the left.
         ("1.2.3.4, 203.0.113.7", "203.0.113.7"),
         ("10.9.9.9, 203.0.113.7, 10.0.0.1", "203.0.113.7"),
         ("10.9.9.9, 10.0.0.1", "10.9.9.9"),
-        // A proxy that does not say who it was sent by is the last that is known.
+        // The walk ends at a proxy that hides its client.
         ("203.0.113.7, unknown, 10.0.0.1", "10.0.0.1"),
         ("203.0.113.7:1234", "203.0.113.7"),
         ("2001:db8::1", "2001:db8::1"),
@@ -78,7 +78,7 @@ fn the_client_is_the_last_address_that_is_not_trusted() {
 }
 
 #[test]
-fn a_malformed_header_is_not_there() {
+fn a_malformed_header_is_ignored() {
     for chain in [
         "203.0.113.7, nonsense",
         "203.0.113.7;",
@@ -96,7 +96,7 @@ fn a_malformed_header_is_not_there() {
 }
 
 #[test]
-fn the_header_of_the_standard_tells_the_url() {
+fn forwarded_takes_precedence_for_the_url() {
     for standard in ["for=203.0.113.7;proto=http", "proto=http"] {
         let headers: Headers = &[
             ("x-forwarded-for", "203.0.113.7"),
@@ -110,8 +110,8 @@ fn the_header_of_the_standard_tells_the_url() {
 }
 
 #[test]
-fn two_headers_that_name_different_senders_name_none() {
-    // A proxy that knows one of them passes on the other as the sender invented it.
+fn conflicting_headers_are_ignored() {
+    // A proxy that supports one header passes the other on, even if the sender forged it.
     for standard in [
         "for=203.0.113.8",
         "for=203.0.113.7, for=_hidden",
@@ -128,7 +128,7 @@ fn two_headers_that_name_different_senders_name_none() {
     }
 }
 
-/// Holds URLs against requests, whose headers are written as `proto: https | host: out` without `X-Forwarded-`.
+/// Asserts the base URL for each set of headers, written as `proto: https | host: out` without `X-Forwarded-`.
 fn assert_urls(cases: &[(&str, &str)]) {
     for (headers, base) in cases {
         let named: Vec<_> = headers
@@ -165,7 +165,7 @@ fn the_url_is_what_the_outermost_trusted_proxy_was_sent() {
 }
 
 #[test]
-fn the_unofficial_headers_tell_the_url_too() {
+fn x_forwarded_headers_set_the_url() {
     assert_urls(&[
         ("proto: https | host: out.example", "https://out.example"),
         (
@@ -176,7 +176,7 @@ fn the_unofficial_headers_tell_the_url_too() {
             "for: 203.0.113.7, 10.0.0.1 | proto: https",
             "https://in.example:81",
         ),
-        // It cannot be told to whom which of the three belongs.
+        // Three values cannot be matched to two hops.
         (
             "for: 203.0.113.7, 10.0.0.1 | proto: https, http, http",
             "http://in.example:81",

@@ -1,19 +1,20 @@
 //! The headers `X-Forwarded-For`, `-Proto`, `-Host` and `-Port`, which no standard describes.
 //!
-//! Each is a list that every proxy extends, or one value that the outermost proxy wrote. A list of as many values as there
-//! are addresses belongs to them one by one, one value belongs to all; anything else cannot be told and spoils all four.
+//! Each is either a list that every proxy extends, or a single value from the outermost proxy. A list must have one
+//! value per address, and a single value applies to all hops. Any other length is ambiguous and invalidates all four
+//! headers.
 
 use http::HeaderMap;
 
-use super::{Hop, Proto, is_hidden, is_host, node};
+use super::{Hop, Proto, is_host, is_obfuscated, parse_address};
 
-/// Reads all values of the headers; `None` where one of them is malformed.
+/// Parses the headers into hops. Returns `None` if any is malformed.
 pub(super) fn read(headers: &HeaderMap) -> Option<Vec<Hop>> {
-    let addresses = list(headers, "x-forwarded-for", |text| {
-        if is_hidden(text) {
+    let mut addresses = list(headers, "x-forwarded-for", |text| {
+        if is_obfuscated(text) {
             Some(None)
         } else {
-            node(text, true).map(Some)
+            parse_address(text, true).map(Some)
         }
     })?;
     let protos = list(headers, "x-forwarded-proto", Proto::parse)?;
@@ -21,26 +22,26 @@ pub(super) fn read(headers: &HeaderMap) -> Option<Vec<Hop>> {
         is_host(text).then(|| text.to_owned())
     })?;
     let ports = list(headers, "x-forwarded-port", port)?;
-    let says_nothing = protos.is_empty() && hosts.is_empty() && ports.is_empty();
-    let addresses = match addresses.is_empty() {
-        true if says_nothing => return Some(Vec::new()),
-        true => vec![None],
-        false => addresses,
-    };
+    if addresses.is_empty() {
+        if protos.is_empty() && hosts.is_empty() && ports.is_empty() {
+            return Some(Vec::new());
+        }
+        addresses.push(None);
+    }
     let len = addresses.len();
     let (protos, hosts, ports) = (
         spread(protos, len)?,
         spread(hosts, len)?,
         spread(ports, len)?,
     );
-    let of_hops = addresses.into_iter().zip(protos).zip(hosts).zip(ports);
+    let fields = addresses.into_iter().zip(protos).zip(hosts).zip(ports);
     let hop = |(((address, proto), host), port)| Hop {
         address,
         proto,
         host,
         port,
     };
-    Some(of_hops.map(hop).collect())
+    Some(fields.map(hop).collect())
 }
 
 /// Reads all values of a header as one list.
@@ -55,7 +56,7 @@ fn list<T>(headers: &HeaderMap, name: &str, read: impl Fn(&str) -> Option<T>) ->
     Some(values)
 }
 
-/// Gives each hop its value; `None` where it cannot be told which.
+/// Returns one value per hop, or `None` if the number of values does not fit.
 fn spread<T: Clone>(values: Vec<T>, len: usize) -> Option<Vec<Option<T>>> {
     match values.as_slice() {
         [] => Some(vec![None; len]),

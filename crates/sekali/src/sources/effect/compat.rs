@@ -38,7 +38,7 @@ predecessor! {
 }
 
 impl Effect {
-    /// Like [`Effect::new`], for the predecessor of its settings.
+    /// Like [`Effect::new`], but takes the older [`EffectConfig`].
     pub fn build(config: &EffectConfig) -> Result<Self, String> {
         Self::new(&config.clone().into())
     }

@@ -1,4 +1,4 @@
-//! The settings of an effect as they stand in the config file.
+//! The settings of an effect, as written in the config file.
 
 use std::collections::BTreeMap;
 
@@ -19,11 +19,11 @@ pub enum EffectKind {
     Delete,
     /// Runs statements.
     Sql,
-    /// Takes a step of a state machine.
+    /// Advances a state machine.
     Transition,
-    /// Hands the event on to a destination.
+    /// Delivers the event to a destination.
     Message,
-    /// Runs a handler, which no configuration can name.
+    /// Runs a Rust handler. It is not available in the config file.
     #[serde(skip)]
     Handler,
 }
@@ -46,16 +46,16 @@ impl EffectKind {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct EffectSettings {
-    /// What it does.
+    /// The kind of effect.
     pub kind: EffectKind,
-    /// What it is called in decisions and logs; made of what it does otherwise.
+    /// The name in decisions and logs. By default it is derived from the action and its target.
     pub name: Option<String>,
-    /// Event types it applies to; `*` stands for any text. All by default.
+    /// The event types that the effect applies to (all by default). `*` matches any text.
     #[serde(default)]
     pub when: Vec<String>,
-    /// A filter of jq that has to hold for the payload.
+    /// A jq filter on the payload. The effect runs only if it is true.
     pub condition: Option<String>,
-    /// The table it writes; for a transition the one whose column holds the state.
+    /// The table to write. For a transition, the table that stores the state.
     pub table: Option<String>,
     /// The columns that identify the row.
     #[serde(default)]
@@ -63,49 +63,49 @@ pub struct EffectSettings {
     /// The other columns that an upsert writes.
     #[serde(default)]
     pub columns: BTreeMap<String, ColumnSettings>,
-    /// The column that holds the entity's version; it guards the write.
+    /// The column that stores the entity's version and guards against stale writes.
     pub version_column: Option<String>,
-    /// The statements that are run, in the same transaction.
+    /// The SQL statements to run in the apply transaction.
     #[serde(default)]
     pub statements: Vec<String>,
-    /// The values that stand in the statements as `:name`.
+    /// The values of the `:name` placeholders in the statements.
     #[serde(default)]
     pub parameters: BTreeMap<String, ParameterConfig>,
-    /// Whether the other statements are run only where the first changed a row.
+    /// Whether the remaining statements run only if the first one changed a row.
     #[serde(default)]
     pub only_if_changed: bool,
-    /// The destination that the event is handed on to.
+    /// The destination to deliver the event to.
     pub to: Option<String>,
-    /// A filter of jq whose output is sent instead of the payload.
+    /// A jq filter whose output is sent instead of the payload.
     pub transform: Option<String>,
-    /// What brokers sort messages by: a text in which `{…}` stands for a value of the event.
+    /// The topic that brokers route by. `{…}` inserts a value of the event.
     pub topic: Option<String>,
-    /// Where the payload says which state is reached.
+    /// The field that contains the target state.
     pub state: Option<FieldRefs>,
-    /// The states that its values stand for; those that are not listed are none.
+    /// Maps values of `state` to states. If set, an unlisted value causes no transition.
     #[serde(default)]
     pub values: BTreeMap<String, String>,
-    /// The state in which things begin.
+    /// The state of a new entity.
     pub initial: Option<String>,
     /// The states that may follow each state.
     #[serde(default)]
     pub transitions: BTreeMap<String, Vec<String>>,
-    /// For how long a step waits whose time has not come (24h).
+    /// How long an event that arrived early waits for its transition to become possible (24h).
     pub wait: Option<Span>,
-    /// The statements that are run where a step leads to a state, in the same transaction.
+    /// The statements to run on entering each state, in the same transaction.
     #[serde(default)]
     pub on: BTreeMap<String, Vec<String>>,
     /// The column that holds the state, in the row that `table` and `key` name.
     pub column: Option<String>,
-    /// Whether stale events have the effect: not those that write a whole row, all others.
+    /// Whether the effect runs for stale events. By default, upserts and deletes do not, and all other kinds do.
     pub order: Option<EffectOrder>,
-    /// After how long its statements are interrupted; `worker.effect_timeout` without.
+    /// The statement timeout. Defaults to `worker.effect_timeout`.
     pub timeout: Option<Span>,
 }
 
 impl EffectSettings {
-    /// Finds a setting that an effect of this kind does not have.
-    pub(super) fn foreign(&self) -> Option<&'static str> {
+    /// Returns the first setting that is set but does not apply to this kind of effect.
+    pub(super) fn inapplicable_setting(&self) -> Option<&'static str> {
         let (is_row, is_step, is_message) = (
             matches!(self.kind, EffectKind::Upsert | EffectKind::Delete),
             self.kind == EffectKind::Transition,
@@ -156,9 +156,9 @@ impl EffectSettings {
 /// Where a column's value comes from.
 #[derive(Clone, Debug)]
 pub struct ColumnConfig {
-    /// The places, in the order in which they are tried.
+    /// The value sources, tried in order.
     pub from: FieldRefs,
-    /// Whether the column becomes NULL where none of them holds a value; without it the event goes to the dead letter.
+    /// Whether the column becomes NULL if no source has a value. Otherwise the event becomes a dead letter.
     pub optional: bool,
 }
 
@@ -166,9 +166,9 @@ pub struct ColumnConfig {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ColumnSettings {
-    /// The places, and whether an event may lack them all.
+    /// The value sources, and whether the value is optional.
     pub value: ColumnConfig,
-    /// What it means if an event does. By default, null.
+    /// What happens to the column if the event has no value. By default it becomes NULL.
     pub missing: Option<Missing>,
 }
 
@@ -181,12 +181,12 @@ impl From<ColumnConfig> for ColumnSettings {
     }
 }
 
-/// Where a parameter's value comes from, and what it is.
+/// The source and type of an SQL parameter.
 #[derive(Clone, Debug)]
 pub struct ParameterConfig {
-    /// The value.
+    /// Where the value comes from.
     pub column: ColumnConfig,
-    /// What it is; text by default.
+    /// The type. Defaults to text.
     pub kind: ParameterKind,
 }
 
@@ -194,7 +194,7 @@ impl<'de> Deserialize<'de> for ColumnSettings {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
-        struct Table {
+        struct ColumnTable {
             from: FieldRefs,
             optional: Option<bool>,
             missing: Option<Missing>,
@@ -202,26 +202,26 @@ impl<'de> Deserialize<'de> for ColumnSettings {
         #[derive(Deserialize)]
         #[serde(
             untagged,
-            expecting = "a place (\"/a/b\", \"header:Name\", \"event:field\"), a list of them, or { from = …, missing = \"keep\" or \"null\" }"
+            expecting = "a field (\"/a/b\", \"header:Name\", \"event:field\"), a list of them, or { from = …, missing = \"keep\" or \"null\" }"
         )]
-        enum Form {
+        enum ColumnForm {
             Plain(FieldRefs),
-            Table(Table),
+            Table(ColumnTable),
         }
-        match Form::deserialize(deserializer)? {
-            Form::Plain(from) => Ok(ColumnConfig {
+        match ColumnForm::deserialize(deserializer)? {
+            ColumnForm::Plain(from) => Ok(ColumnConfig {
                 from,
                 optional: false,
             }
             .into()),
-            Form::Table(Table {
+            ColumnForm::Table(ColumnTable {
                 optional: Some(false),
                 missing: Some(_),
                 ..
             }) => Err(de::Error::custom(
-                "a column with missing is optional; remove optional = false",
+                "setting `missing` makes a column optional; remove optional = false",
             )),
-            Form::Table(Table {
+            ColumnForm::Table(ColumnTable {
                 from,
                 optional,
                 missing,
@@ -244,7 +244,7 @@ impl<'de> Deserialize<'de> for ColumnConfig {
                 missing: None,
             } => Ok(value),
             _ => Err(de::Error::custom(
-                "only the columns of an upsert take missing; a key does not",
+                "`missing` applies only to the columns of an upsert, not to its key",
             )),
         }
     }
@@ -254,7 +254,7 @@ impl<'de> Deserialize<'de> for ParameterConfig {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
-        struct Table {
+        struct ParameterTable {
             from: FieldRefs,
             #[serde(default)]
             optional: bool,
@@ -264,16 +264,16 @@ impl<'de> Deserialize<'de> for ParameterConfig {
         #[derive(Deserialize)]
         #[serde(
             untagged,
-            expecting = "a place (\"/a/b\", \"header:Name\", \"event:field\"), a list of them, or { from = …, \
+            expecting = "a field (\"/a/b\", \"header:Name\", \"event:field\"), a list of them, or { from = …, \
                 type = \"text|integer|decimal|boolean|timestamp|json\", optional = true }"
         )]
-        enum Form {
+        enum ParameterForm {
             Plain(FieldRefs),
-            Table(Table),
+            Table(ParameterTable),
         }
-        let (from, optional, kind) = match Form::deserialize(deserializer)? {
-            Form::Plain(from) => (from, false, ParameterKind::default()),
-            Form::Table(table) => (table.from, table.optional, table.kind),
+        let (from, optional, kind) = match ParameterForm::deserialize(deserializer)? {
+            ParameterForm::Plain(from) => (from, false, ParameterKind::default()),
+            ParameterForm::Table(table) => (table.from, table.optional, table.kind),
         };
         let column = ColumnConfig { from, optional };
         Ok(Self { column, kind })

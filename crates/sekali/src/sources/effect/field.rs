@@ -1,4 +1,4 @@
-//! Where the values of an effect come from: places in the payload, and what identification found.
+//! The sources of an effect's values: the stored request, and the event fields identified at admission.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,12 +6,12 @@ use std::str::FromStr;
 use sekali_verify::{OneOrMany, ValueSource};
 use serde::{Deserialize, Deserializer, de};
 
-/// Where a value comes from: a place in the payload, or `event:field`.
+/// Where a value comes from: the stored request, or `event:field`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FieldRef {
-    /// A place in the stored body or its headers.
+    /// A value in the stored body or headers.
     Place(ValueSource),
-    /// What identification found: `event:id`, `event:type`, `event:entity_id`, `event:version`, `event:occurred_at`, …
+    /// A field identified at admission, such as `event:id`, `event:type` or `event:version`.
     Event(EventField),
 }
 
@@ -45,15 +45,15 @@ impl FromStr for FieldRef {
         if let Some(name) = text.strip_prefix("event:") {
             return event_field(name).map(Self::Event);
         }
-        let place: ValueSource = text.parse()?;
-        match place {
+        let source: ValueSource = text.parse()?;
+        match source {
             ValueSource::Query(_)
             | ValueSource::Tail(_)
             | ValueSource::Above(..)
             | ValueSource::Count(..) => Err(format!(
-                "{text} is read at admission only; an effect has the stored body and headers, and event:…"
+                "{text} is not stored with the event; an effect can read only the body, the stored headers and event:…"
             )),
-            place => Ok(Self::Place(place)),
+            source => Ok(Self::Place(source)),
         }
     }
 }
@@ -61,7 +61,7 @@ impl FromStr for FieldRef {
 impl fmt::Display for FieldRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Place(place) => write!(f, "{place}"),
+            Self::Place(source) => write!(f, "{source}"),
             Self::Event(field) => {
                 let name = EVENT_FIELDS.iter().find(|(_, known)| known == field);
                 write!(f, "event:{}", name.map_or("", |(name, _)| name))
@@ -89,13 +89,13 @@ fn event_field(name: &str) -> std::result::Result<EventField, String> {
         .map(|(_, field)| *field)
         .ok_or_else(|| {
             format!(
-                "event:{name} is unknown; there are {}",
+                "event:{name} is unknown; use one of {}",
                 EVENT_FIELDS.map(|(name, _)| name).join(", ")
             )
         })
 }
 
-/// A value's place with its fall-backs: the first that is there and not null counts.
+/// A value source with fallbacks. The first value that is present and not null is used.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FieldRefs(pub Vec<FieldRef>);
 
@@ -104,20 +104,20 @@ impl<'de> Deserialize<'de> for FieldRefs {
         let texts = OneOrMany::deserialize(deserializer)?.0;
         texts
             .iter()
-            .map(|text| place_of_value(text))
+            .map(|text| parse_value_source(text))
             .collect::<std::result::Result<_, _>>()
             .map(Self)
             .map_err(de::Error::custom)
     }
 }
 
-/// Reads the place of a value, which may be the whole document: its JSON pointer is empty.
-fn place_of_value(text: &str) -> std::result::Result<FieldRef, String> {
+/// Parses the source of a column or parameter. The empty JSON pointer selects the whole document.
+fn parse_value_source(text: &str) -> std::result::Result<FieldRef, String> {
     match text {
         "" => text
             .parse()
             .map(|whole| FieldRef::Place(ValueSource::Body(whole))),
-        // Empty text is a value, although it could be no id.
+        // An empty literal is a valid value, although it is not a valid id.
         "literal:" => Ok(FieldRef::Place(ValueSource::Literal(String::new()))),
         _ => text.parse(),
     }
@@ -129,9 +129,9 @@ mod tests {
 
     #[test]
     fn only_a_value_may_be_the_whole_document() {
-        let whole = place_of_value("");
+        let whole = parse_value_source("");
         assert!(matches!(whole, Ok(FieldRef::Place(ValueSource::Body(_)))));
         assert!("".parse::<FieldRef>().is_err());
-        assert!(place_of_value("id").is_err());
+        assert!(parse_value_source("id").is_err());
     }
 }

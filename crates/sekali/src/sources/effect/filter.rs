@@ -1,4 +1,4 @@
-//! Filters of jq: conditions on the payload, and what is made of it.
+//! Conditions and transforms, written as jq filters.
 //!
 //! The operator writes a filter, but the sender chooses its input, and so its cost. [`FilterSandbox`] bounds that.
 
@@ -13,19 +13,19 @@ mod sandbox;
 
 pub use sandbox::FilterSandbox;
 
-/// The largest body that a filter may make, in bytes.
+/// The size limit of a filter's output, in bytes.
 pub(super) const MAX_OUTPUT_BYTES: usize = 4 << 20;
 
 type Compiled = jaq_core::compile::Filter<Native<data::JustLut<Val>>>;
 
-/// A filter, of which the first output counts.
+/// A compiled jq filter. Only its first output is used.
 #[derive(Clone)]
 pub struct Filter {
     text: String,
     filter: Arc<Compiled>,
 }
 
-/// What is wanted of a filter's first output.
+/// The form in which a filter's output is returned.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FilterOutput {
     /// One byte if it is neither null nor false, and none otherwise.
@@ -36,10 +36,10 @@ enum FilterOutput {
 /// Why a filter has no result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FilterError {
-    /// It would fail again for this payload.
+    /// The filter failed, and would fail again for this payload.
     #[error("{0}")]
     Failed(String),
-    /// It did not get to its end, which may be the machine's fault.
+    /// The filter did not finish, perhaps because the machine is overloaded. A retry may succeed.
     #[error("{0}")]
     Unfinished(String),
 }
@@ -51,7 +51,7 @@ impl fmt::Debug for Filter {
 }
 
 impl Filter {
-    /// Reads a filter; the message reads after the setting's name.
+    /// Compiles a filter. The caller prefixes the error with the setting's name.
     pub fn parse(text: &str) -> Result<Self, String> {
         let definitions = jaq_core::defs()
             .chain(jaq_std::defs())
@@ -66,7 +66,7 @@ impl Filter {
         };
         let modules = Loader::new(definitions)
             .load(&arena, program)
-            .map_err(|_| format!("{text} is no filter of jq"))?;
+            .map_err(|_| format!("{text} is not a valid jq filter"))?;
         let filter = Compiler::default()
             .with_funs(functions)
             .compile(modules)
@@ -84,12 +84,12 @@ impl Filter {
         })
     }
 
-    /// Tells whether it holds for a payload: null and false say no, and so does nothing.
+    /// Evaluates the filter as a condition. `null`, `false` and no output count as false.
     pub fn holds(&self, body: &[u8]) -> Result<bool, String> {
         self.test(body).map_err(|error| error.to_string())
     }
 
-    /// Tells whether it chooses an event by its payload: one that it fails for is not what it describes.
+    /// Returns whether the filter selects a payload. A missing payload or a filter error counts as no match.
     pub fn chooses(&self, body: Option<&[u8]>) -> bool {
         self.try_choose(body).unwrap_or(false)
     }
@@ -103,7 +103,7 @@ impl Filter {
         once().or_else(|_| once())
     }
 
-    /// Writes what it makes of a payload.
+    /// Returns the filter's output for a payload, as JSON.
     pub fn write(&self, body: &[u8]) -> Result<Vec<u8>, String> {
         self.transform(body).map_err(|error| error.to_string())
     }
@@ -116,17 +116,17 @@ impl Filter {
         sandbox::run(self, FilterOutput::Json, body)
     }
 
-    /// Runs it in this process, without any bound.
+    /// Runs the filter in this process, without limits.
     fn evaluate(&self, wanted: FilterOutput, body: &[u8]) -> Result<Vec<u8>, String> {
         match (wanted, self.output(body)?) {
-            (FilterOutput::Truth, output) => Ok(vec![
-                1;
-                usize::from(
-                    output.is_some_and(|output| output.as_bool())
-                )
-            ]),
+            (FilterOutput::Truth, output) => {
+                let is_true = output.is_some_and(|output| output.as_bool());
+                Ok(if is_true { vec![1] } else { Vec::new() })
+            }
             (FilterOutput::Json, Some(output)) => Ok(output.to_string().into_bytes()),
-            (FilterOutput::Json, None) => Err(format!("{}: it has no output", self.text)),
+            (FilterOutput::Json, None) => {
+                Err(format!("{}: the filter produced no output", self.text))
+            }
         }
     }
 
@@ -135,10 +135,10 @@ impl Filter {
         let context = Ctx::<data::JustLut<Val>>::new(&self.filter.lut, Vars::new([]));
         match self.filter.id.run((context, input)).next() {
             Some(Ok(output)) => Ok(Some(output)),
-            // Ending the process is not the payload's to decide: `halt` only ends the filter.
+            // A payload must not be able to end the process, so `halt` ends only the filter.
             Some(Err(exception)) => Err(match exception.get_err() {
                 Ok(error) => format!("{}: {error}", self.text),
-                Err(_) => format!("{}: it halted", self.text),
+                Err(_) => format!("{}: the filter halted", self.text),
             }),
             None => Ok(None),
         }
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_made_of_a_payload_keeps_its_numbers() {
+    fn transforms_preserve_numbers() {
         let body = br#"{"id": 12345678901234567890123, "price": 0.10, "items": [1, 2], "name": "a\u0001b"}"#;
         for (text, expected) in [
             (

@@ -1,4 +1,4 @@
-//! Handing on: an event becomes a message to a destination, written in the transaction that applies it.
+//! The message effect, which turns an event into a message for a destination. The apply transaction stores the message.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::model::event::ClaimedEvent;
 use crate::model::limits::MAX_KEY_BYTES;
 use crate::sources::mapping::Lookup;
 
-/// Where an event is handed on to, and as what.
+/// The destination, transform and topic of a message effect.
 #[derive(Clone, Debug)]
 pub(crate) struct MessageEffect {
     pub(crate) to: Arc<str>,
@@ -18,17 +18,17 @@ pub(crate) struct MessageEffect {
     topic: Option<Topic>,
 }
 
-/// A message as far as the event alone says it.
+/// The parts of a message that are computed from its event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PlannedMessage {
     pub(crate) topic: Option<String>,
-    /// What is sent instead of the payload.
+    /// The transformed body, which replaces the payload.
     pub(crate) body: Option<Vec<u8>>,
-    /// Why it can never be sent. Its event is applied all the same.
+    /// Why the message can never be sent. Its event is still applied.
     pub(crate) problem: Option<String>,
 }
 
-/// A text with places for values.
+/// A topic template with placeholders.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Topic(Vec<TopicPart>);
 
@@ -40,14 +40,20 @@ enum TopicPart {
 
 impl MessageEffect {
     pub(super) fn build(config: &EffectSettings) -> Result<Self, String> {
-        let to = config.to.as_deref();
-        let to = to.ok_or("to is missing: the id of the destination")?;
-        let transform = config.transform.as_deref().map(Filter::parse);
-        let transform = transform
+        let to = config
+            .to
+            .as_deref()
+            .ok_or("to is missing; set it to the id of a destination")?;
+        let transform = config
+            .transform
+            .as_deref()
+            .map(Filter::parse)
             .transpose()
             .map_err(|problem| format!("transform: {problem}"))?;
-        let topic = config.topic.as_deref().map(Topic::parse);
-        let topic = topic
+        let topic = config
+            .topic
+            .as_deref()
+            .map(Topic::parse)
             .transpose()
             .map_err(|problem| format!("topic: {problem}"))?;
         Ok(Self {
@@ -57,14 +63,14 @@ impl MessageEffect {
         })
     }
 
-    /// Tells whether a message has something of the payload beside the body as it was received.
+    /// Returns whether payload values are copied into the topic or a transformed body.
     pub(super) fn copies_payload(&self) -> bool {
         let copies = |part: &TopicPart| matches!(part, TopicPart::Value(_, FieldRef::Place(_)));
         let topic = self.topic.as_ref();
         self.transform.is_some() || topic.is_some_and(|topic| topic.0.iter().any(copies))
     }
 
-    /// Fails only if the transform did not finish. Any other problem is the message's own.
+    /// Plans the message. Fails only if the transform did not finish. Other errors go into [`PlannedMessage::problem`].
     pub(super) fn plan(
         &self,
         event: &ClaimedEvent,
@@ -77,7 +83,7 @@ impl MessageEffect {
             .map(|filter| filter.transform(lookup.view.document()));
         Ok(match (topic.transpose(), body.transpose()) {
             (_, Ok(Some(body))) if body.len() > MAX_OUTPUT_BYTES => {
-                Self::problem("transform: what it makes is longer than 4 MiB".to_owned())
+                Self::problem("transform: the output is longer than 4 MiB".to_owned())
             }
             (Ok(topic), Ok(body)) => PlannedMessage {
                 topic,
@@ -93,7 +99,7 @@ impl MessageEffect {
         PlannedMessage {
             topic: None,
             body: None,
-            // It may quote the payload.
+            // The error may quote text from the payload that cannot be stored.
             problem: Some(storable(&problem)),
         }
     }
@@ -102,12 +108,12 @@ impl MessageEffect {
 impl Topic {
     fn parse(text: &str) -> Result<Self, String> {
         let (mut parts, mut rest) = (Vec::new(), text);
-        while let Some((before, place)) = rest.split_once('{') {
-            let (place, after) = place
+        while let Some((before, source)) = rest.split_once('{') {
+            let (source, after) = source
                 .split_once('}')
                 .ok_or_else(|| format!("{text} has a {{ without its }}"))?;
             parts.push(TopicPart::Text(before.to_owned()));
-            parts.push(TopicPart::Value(place.to_owned(), place.parse()?));
+            parts.push(TopicPart::Value(source.to_owned(), source.parse()?));
             rest = after;
         }
         parts.push(TopicPart::Text(rest.to_owned()));
@@ -119,9 +125,9 @@ impl Topic {
         for part in &self.0 {
             match part {
                 TopicPart::Text(text) => out.push_str(text),
-                TopicPart::Value(name, place) => {
+                TopicPart::Value(name, source) => {
                     let column = ColumnConfig {
-                        from: FieldRefs(vec![place.clone()]),
+                        from: FieldRefs(vec![source.clone()]),
                         optional: false,
                     };
                     let cell = value::read(event, lookup, name, &column)
@@ -130,13 +136,13 @@ impl Topic {
                 }
             }
         }
-        match out.len() {
-            _ if out.contains(char::is_control) => {
-                Err("topic: it has control characters".to_owned())
-            }
-            0..=MAX_KEY_BYTES => Ok(out),
-            _ => Err(format!("topic: it is longer than {MAX_KEY_BYTES} bytes")),
+        if out.contains(char::is_control) {
+            return Err("topic: it has control characters".to_owned());
         }
+        if out.len() > MAX_KEY_BYTES {
+            return Err(format!("topic: it is longer than {MAX_KEY_BYTES} bytes"));
+        }
+        Ok(out)
     }
 }
 
@@ -145,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_have_places_for_values() {
+    fn topics_have_placeholders() {
         let topic = Topic::parse("orders.{event:type}.{/data/region}").unwrap();
         let values = topic
             .0

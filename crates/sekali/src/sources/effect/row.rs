@@ -38,7 +38,8 @@ impl RowEffect {
             |name: &String| config.columns.contains_key(name) || config.key.contains_key(name);
         if version.as_ref().is_some_and(is_named) {
             return Err(
-                "version_column is written by itself and must not stand among the columns".into(),
+                "version_column is written automatically; remove that column from key and columns"
+                    .into(),
             );
         }
         let kind = match config.kind {
@@ -100,23 +101,23 @@ impl RowEffect {
         Ok(cells)
     }
 
-    /// Lists where its values come from.
+    /// Returns the value sources of each column.
     pub(super) fn columns(&self) -> impl Iterator<Item = &ColumnConfig> {
         self.columns.iter().map(|(_, column)| &column.value)
     }
 
-    /// Names the columns in the order of their values, those that identify the row first.
+    /// Returns the column names in bind order, key columns first.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.columns.iter().map(|(name, _)| name.as_str())
     }
 
-    /// Names where the value of each column comes from.
+    /// Describes the value sources of each column, for messages.
     pub(crate) fn places(&self) -> impl Iterator<Item = String> {
         self.columns().map(value::places)
     }
 
-    /// Returns whether these values of the row leave nothing of what a column had. A delete leaves nothing of any.
-    /// Values that could not be read count as present.
+    /// Returns whether writing `cells` overwrites a column. A delete overwrites every column. If the values could not
+    /// be read (`None`), they count as present.
     pub(crate) fn replaces(&self, cells: Option<&[Cell]>, column: &str) -> bool {
         let keys = self.write.key_len();
         self.write.kind() == WriteKind::Delete
@@ -125,7 +126,7 @@ impl RowEffect {
                 .is_ok_and(|index| cells.is_none_or(|cells| cells[keys + index] != Cell::Keep))
     }
 
-    /// Returns what a column gets from these values of the row. A delete gives every column its default.
+    /// Returns the value that `cells` assign to a column. A delete resets every column to its default.
     pub(crate) fn cell(&self, cells: &[Cell], column: &str) -> Cell {
         match self.write.kind() {
             WriteKind::Delete => Cell::Default,
@@ -138,7 +139,7 @@ impl RowEffect {
         }
     }
 
-    /// Returns the part of its values that identifies the row.
+    /// Returns the cells of the key columns.
     pub(crate) fn key<'c>(&self, cells: &'c [Cell]) -> &'c [Cell] {
         &cells[..self.write.key_len()]
     }

@@ -1,4 +1,4 @@
-//! What is known about a column's values before any event arrives. `check` compares it with the column's type.
+//! Sample values for a column, known before any event arrives. `check` compares them with the column's type.
 
 use sekali_verify::{FieldKind, Payloads, ValueSource};
 
@@ -7,24 +7,24 @@ use crate::db::{Cell, ExpectedValue};
 
 const TIME: &str = "2026-01-02T03:04:05Z";
 
-/// Returns a sample of each kind of value that the column may get, or none if one of its places may hold anything.
+/// Returns a sample of each kind of value that the column may get, or none if any of its sources has an unknown type.
 pub(super) fn samples(column: &ColumnConfig, payloads: Option<&Payloads>) -> Vec<ExpectedValue> {
-    let by_place: Vec<_> = column
+    let by_source: Vec<_> = column
         .from
         .0
         .iter()
-        .map(|place| of_place(place, payloads))
+        .map(|source| source_samples(source, payloads))
         .collect();
-    if by_place.iter().any(Vec::is_empty) {
+    if by_source.iter().any(Vec::is_empty) {
         Vec::new()
     } else {
-        by_place.concat()
+        by_source.concat()
     }
 }
 
-fn of_place(place: &FieldRef, payloads: Option<&Payloads>) -> Vec<ExpectedValue> {
-    let name = place.to_string();
-    let cells = match place {
+fn source_samples(source: &FieldRef, payloads: Option<&Payloads>) -> Vec<ExpectedValue> {
+    let name = source.to_string();
+    let cells = match source {
         FieldRef::Place(ValueSource::Literal(text)) => {
             return vec![ExpectedValue::Constant(Cell::Raw(text.clone()))];
         }
@@ -36,7 +36,7 @@ fn of_place(place: &FieldRef, payloads: Option<&Payloads>) -> Vec<ExpectedValue>
             vec![Cell::Text("word".into())]
         }
         FieldRef::Event(_) => Vec::new(),
-        FieldRef::Place(_) if name.is_empty() => of_field(&name, FieldKind::Json),
+        FieldRef::Place(_) if name.is_empty() => field_samples(&name, FieldKind::Json),
         FieldRef::Place(_) => payloads
             .iter()
             .flat_map(|payloads| payloads.objects.values())
@@ -45,13 +45,13 @@ fn of_place(place: &FieldRef, payloads: Option<&Payloads>) -> Vec<ExpectedValue>
                     .fields()
                     .find(|(field, _)| name.strip_prefix(&object.at) == Some(field))
             })
-            .flat_map(|(field, kind)| of_field(field, kind))
+            .flat_map(|(field, kind)| field_samples(field, kind))
             .collect(),
     };
     cells.into_iter().map(ExpectedValue::Like).collect()
 }
 
-fn of_field(name: &str, kind: FieldKind) -> Vec<Cell> {
+fn field_samples(name: &str, kind: FieldKind) -> Vec<Cell> {
     const WORDS: [&str; 6] = ["email", "name", "title", "description", "url", "currency"];
     match kind {
         FieldKind::Integer | FieldKind::Decimal => vec![Cell::Int(0)],

@@ -11,15 +11,15 @@ use crate::sources::mapping::Lookup;
 #[derive(Clone, Debug)]
 pub(crate) struct Statements {
     parameters: Vec<(String, ParameterConfig)>,
-    /// Where each stands in the configuration.
-    places: Vec<String>,
+    /// The configuration path of each statement.
+    paths: Vec<String>,
     pub(crate) statement_batch: StatementBatch,
 }
 
 impl Statements {
-    /// Reads statements that stand in a place of the configuration; they keep the parameters that they use.
+    /// Parses the statements at `path` in the configuration, with the effect's parameters.
     pub(super) fn build(
-        place: &str,
+        path: &str,
         texts: &[String],
         config: &EffectSettings,
     ) -> Result<Self, String> {
@@ -31,13 +31,13 @@ impl Statements {
             .iter()
             .map(|(name, parameter)| (name.clone(), parameter.kind))
             .collect();
-        let places: Vec<String> = (0..texts.len())
-            .map(|index| format!("{place}[{index}]"))
+        let paths: Vec<String> = (0..texts.len())
+            .map(|index| format!("{path}[{index}]"))
             .collect();
-        let parse = |(place, text): (&String, &String)| {
-            Sql::parse(text, &kinds).map_err(|problem| format!("{place}: {problem}"))
+        let parse = |(path, text): (&String, &String)| {
+            Sql::parse(text, &kinds).map_err(|problem| format!("{path}: {problem}"))
         };
-        let statements = places
+        let statements = paths
             .iter()
             .zip(texts)
             .map(parse)
@@ -48,12 +48,12 @@ impl Statements {
                 parameters.len(),
                 config.only_if_changed,
             ),
-            places,
+            paths,
             parameters,
         })
     }
 
-    /// Finds a parameter that none of these has a place for.
+    /// Returns a parameter that none of the statements uses.
     pub(super) fn unused<'s>(all: &[&'s Self]) -> Option<&'s str> {
         let parameters = &all.first()?.parameters;
         let is_used = |index: usize| {
@@ -79,21 +79,21 @@ impl Statements {
     }
 
     pub(super) fn checks(&self) -> Vec<(String, Checked)> {
-        self.places
+        self.paths
             .iter()
             .zip(self.statement_batch.statements())
-            .map(|(place, sql)| (format!(".{place}"), Checked::Sql(sql.clone())))
+            .map(|(path, sql)| (format!(".{path}"), Checked::Sql(sql.clone())))
             .collect()
     }
 
-    /// Takes the values of the parameters out of a payload.
+    /// Reads the parameter values from an event.
     pub(super) fn plan(
         &self,
         event: &ClaimedEvent,
         lookup: &Lookup<'_>,
     ) -> Result<Vec<Cell>, Failure> {
         let read = |(index, (name, parameter)): (usize, &(String, ParameterConfig))| {
-            // What no statement asks for need not be there.
+            // A parameter that these statements do not use may be missing from the event.
             if self.is_needed(index) {
                 read_parameter(event, lookup, name, parameter)
             } else {

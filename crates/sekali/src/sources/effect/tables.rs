@@ -1,4 +1,4 @@
-//! A source's effects, seen from the tables that they keep.
+//! A source's effects, grouped by the tables that they maintain.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +12,9 @@ pub(crate) struct KeptTable {
     pub(crate) name: String,
     /// The columns that any upsert maps, without keys and versions.
     pub(crate) columns: Vec<String>,
-    /// For each delete, by its index among the effects: the write that resets columns if it comes late.
+    /// The write that resets columns when a delete arrives late, by the index of the delete effect.
     pub(crate) resets: BTreeMap<usize, Write>,
-    /// The indexes of the effects that may change it in ways that Sekali cannot see: handlers, and statements that name it.
+    /// The indexes of effects whose changes Sekali cannot track: handlers, and statements that name the table.
     pub(crate) opaque: Vec<usize>,
 }
 
@@ -67,7 +67,8 @@ impl KeptTable {
         rows(&self.name, effects)
     }
 
-    /// Creates an upsert with a row's key that takes the values of all effects. Versions are columns like any other in it.
+    /// Creates an upsert with the key of `row` and the columns of all effects. It writes version columns without a
+    /// guard.
     pub(crate) fn upsert_of_all(&self, row: &RowEffect, effects: &[Effect]) -> Write {
         let names: BTreeSet<&String> = self
             .rows(effects)

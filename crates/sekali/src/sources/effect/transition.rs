@@ -1,4 +1,4 @@
-//! A step of a state machine: which state an event leads to, and where the state is kept.
+//! The transition effect, which advances an entity's state machine.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,31 +11,31 @@ use crate::model::event::ClaimedEvent;
 use crate::model::machine::Machine;
 use crate::sources::mapping::Lookup;
 
-/// For how long a step waits whose time has not come.
-const WAIT: Duration = Duration::from_secs(24 * 3600);
+/// How long an event that arrived early waits for its transition to become possible.
+const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 3600);
 
-/// Takes things from state to state.
+/// A validated transition effect.
 #[derive(Clone, Debug)]
 pub(crate) struct Transition {
     pub(crate) machine: Machine,
     state: ColumnConfig,
     values: BTreeMap<String, String>,
-    /// The column that is the truth, where the user has one.
+    /// The user's column that stores the authoritative state, if there is one.
     pub(crate) column: Option<StateColumn>,
     key: Vec<(String, ColumnConfig)>,
-    /// What is run where a step leads to a state.
+    /// The statements to run on entering each state.
     on: BTreeMap<String, Statements>,
     pub(crate) wait_ms: i64,
 }
 
-/// A step that an event asks for.
+/// The transition that an event requests.
 #[derive(Clone, Debug)]
 pub(crate) struct PlannedStep {
-    /// The state it leads to; `None` where the payload names none of the machine's.
+    /// The target state, or `None` if the payload names no known state.
     pub(crate) to: Option<String>,
     /// The key of the row that holds the state.
     pub(crate) key: Vec<Cell>,
-    /// The values for the statements that belong to the state.
+    /// The parameter values for the target state's `on` statements.
     pub(crate) on: Vec<Cell>,
 }
 
@@ -44,21 +44,26 @@ impl Transition {
         let from = config
             .state
             .clone()
-            .ok_or("state is missing: where the payload says which state is reached")?;
+            .ok_or("state is missing; set it to the field that contains the new state")?;
         let initial = config
             .initial
             .as_deref()
-            .ok_or("initial is missing: the first state")?;
+            .ok_or("initial is missing; set it to the state of a new entity")?;
         let machine = Machine::new(initial, &config.transitions)
             .map_err(|problem| format!("transitions: {problem}"))?;
         if let Some(state) = config.values.values().find(|state| !machine.knows(state)) {
-            return Err(format!("values: {state} is no state of the transitions"));
+            return Err(format!(
+                "values: {state} is not a state listed in transitions"
+            ));
         }
         let column = state_column(config)?;
         if column.is_none() && !machine.states().all(|state| state.is_ascii()) {
-            return Err("transitions: a state that no column of yours holds is plain ASCII".into());
+            return Err(
+                "transitions: state names must be ASCII unless table, key and column are set"
+                    .into(),
+            );
         }
-        let wait = config.wait.map_or(WAIT, Duration::from);
+        let wait = config.wait.map_or(DEFAULT_WAIT, Duration::from);
         let on = on_states(config, &machine)?;
         Ok(Self {
             machine,
@@ -92,14 +97,15 @@ impl Transition {
         checks
     }
 
-    /// Returns the statements that belong to states.
+    /// Returns the `on` statements of all states.
     pub(super) fn routines(&self) -> impl Iterator<Item = &StatementBatch> {
         self.on
             .values()
             .map(|statements| &statements.statement_batch)
     }
 
-    /// Takes a step that was judged under the lock of what holds the state; the guard stands in the write all the same.
+    /// Runs a transition that the caller validated while holding the lock on the state. The update checks the previous
+    /// state again as a safeguard.
     pub(crate) async fn run(&self, conn: &mut Conn<'_>, step: &PlannedStep) -> Result<(), DbError> {
         if let (Some(column), Some(to)) = (&self.column, &step.to) {
             let from: Vec<&str> = self.machine.before(to).collect();
@@ -123,13 +129,13 @@ impl Transition {
         event: &ClaimedEvent,
         lookup: &Lookup<'_>,
     ) -> Result<PlannedStep, Failure> {
-        let said = read(event, lookup, "state", &self.state)?.into_text();
+        let value = read(event, lookup, "state", &self.state)?.into_text();
         let to = if self.values.is_empty() {
-            said.filter(|state| self.machine.knows(state))
+            value.filter(|state| self.machine.knows(state))
         } else {
-            said.and_then(|said| self.values.get(&said).cloned())
+            value.and_then(|value| self.values.get(&value).cloned())
         };
-        // What belongs to a step need not be there where none is asked for.
+        // Without a target state, the key and parameters may be missing from the event.
         let Some(state) = &to else {
             return Ok(PlannedStep {
                 to,
@@ -154,14 +160,14 @@ impl Transition {
     }
 }
 
-/// Finds the column of the user that holds the state, where there is one.
+/// Returns the user's state column, if one is configured.
 fn state_column(config: &EffectSettings) -> Result<Option<StateColumn>, String> {
     let (table, column) = match (&config.table, &config.column, config.key.is_empty()) {
         (None, None, true) => return Ok(None),
         (Some(table), Some(column), false) => (table, column),
         _ => {
             return Err(
-                "table, key and column belong together: they name the column that holds the state"
+                "table, key and column must be set together; they name the column that stores the state"
                     .into(),
             );
         }
@@ -175,7 +181,7 @@ fn state_column(config: &EffectSettings) -> Result<Option<StateColumn>, String> 
     }))
 }
 
-/// Reads the statements that belong to states.
+/// Parses the `on` statements of each state.
 fn on_states(
     config: &EffectSettings,
     machine: &Machine,
@@ -183,13 +189,10 @@ fn on_states(
     let mut on = BTreeMap::new();
     for (state, statements) in &config.on {
         if !machine.knows(state) {
-            return Err(format!("on: {state} is no state of the transitions"));
+            return Err(format!("on: {state} is not a state listed in transitions"));
         }
-        let place = format!("on.{state}");
-        on.insert(
-            state.clone(),
-            Statements::build(&place, statements, config)?,
-        );
+        let path = format!("on.{state}");
+        on.insert(state.clone(), Statements::build(&path, statements, config)?);
     }
     let all: Vec<&Statements> = on.values().collect();
     let unused = if all.is_empty() {
@@ -198,7 +201,7 @@ fn on_states(
         Statements::unused(&all)
     };
     if let Some(name) = unused {
-        return Err(format!("parameters: no statement has a place for :{name}"));
+        return Err(format!("parameters: no statement uses :{name}"));
     }
     Ok(on)
 }

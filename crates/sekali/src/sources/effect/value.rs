@@ -1,4 +1,4 @@
-//! The value of one column or parameter: out of the payload, a header or what identification found.
+//! Reads the value of a column or parameter from the payload, a header or an event field.
 
 use sekali_verify::{Json, ValueSource};
 
@@ -10,7 +10,7 @@ use crate::model::reason::Reason;
 use crate::sources::mapping::Lookup;
 
 impl Cell {
-    /// Makes it what a parameter wants.
+    /// Converts the cell to a parameter's type.
     fn typed(self, kind: ParameterKind, time_offset: Option<&str>) -> Result<Self, Reason> {
         if self == Self::Null {
             return Ok(self);
@@ -37,7 +37,7 @@ impl Cell {
     }
 }
 
-/// Tells whether a text is a number without an exponent.
+/// Returns whether the text is a number without an exponent.
 fn is_decimal(text: &str) -> bool {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let (whole, part) = digits.split_once('.').unwrap_or((digits, "0"));
@@ -45,7 +45,7 @@ fn is_decimal(text: &str) -> bool {
     is_number(whole) && is_number(part)
 }
 
-/// Writes a time in UTC with six digits after the point, so that it also sorts as text.
+/// Formats a time in UTC with six fractional digits, so that it also sorts correctly as text.
 fn time(cell: &Cell, offset: Option<&str>) -> Option<String> {
     let at: jiff::Timestamp = match cell.to_time() {
         Some(time) => format!("{}Z", time.to_utc(offset)?).parse().ok()?,
@@ -55,7 +55,7 @@ fn time(cell: &Cell, offset: Option<&str>) -> Option<String> {
     Some(at.strftime("%Y-%m-%d %H:%M:%S%.6f").to_string())
 }
 
-/// Reads a column's value; the first place that holds one counts, and null only where no other place does.
+/// Reads a column's value from the first source that has one. A null is used only if no other source has a value.
 pub(super) fn read(
     event: &ClaimedEvent,
     lookup: &Lookup<'_>,
@@ -65,7 +65,7 @@ pub(super) fn read(
     read_as(event, lookup, column, cell).map_err(|reason| failure(reason, "column", name, column))
 }
 
-/// Reads a parameter's value as what it is said to be.
+/// Reads a parameter's value and converts it to the declared type.
 pub(super) fn read_parameter(
     event: &ClaimedEvent,
     lookup: &Lookup<'_>,
@@ -80,7 +80,7 @@ pub(super) fn read_parameter(
     };
     let found = read_as(event, lookup, &parameter.column, take)
         .map_err(|reason| failure(reason, "parameter", name, &parameter.column))?;
-    // Only if it is optional: a null amount would turn `balance + :amount` into null.
+    // Empty text becomes null only for optional parameters, since null would turn `balance + :amount` into null.
     if parameter.column.optional
         && !matches!(kind, ParameterKind::Text | ParameterKind::Json)
         && found.to_text().is_some_and(|text| text.is_empty())
@@ -90,7 +90,7 @@ pub(super) fn read_parameter(
     found
         .typed(kind, lookup.times.offset.as_deref())
         .map_err(|reason| Failure {
-            message: format!("parameter {name}: the value is no {}", kind.name()),
+            message: format!("parameter {name}: the value is not a valid {}", kind.name()),
             ..failure(reason, "parameter", name, &parameter.column)
         })
 }
@@ -102,8 +102,8 @@ fn read_as(
     take: impl Fn(&Json<'_>) -> Result<Cell, Reason>,
 ) -> Result<Cell, Reason> {
     let mut found = column.optional.then_some(Cell::Null);
-    for place in &column.from.0 {
-        match read_place(event, lookup, place, &take)? {
+    for source in &column.from.0 {
+        match read_source(event, lookup, source, &take)? {
             Some(Cell::Null) => found = Some(Cell::Null),
             Some(cell) => return Ok(cell),
             None => {}
@@ -112,30 +112,30 @@ fn read_as(
     found.ok_or(Reason::FieldMissing)
 }
 
-/// Returns whether the event says that a column has no value, and does not just leave it out.
+/// Returns whether the event explicitly clears a column's value, as opposed to omitting it.
 pub(super) fn is_cleared(lookup: &Lookup<'_>, column: &ColumnConfig) -> bool {
-    column.from.0.iter().any(|place| {
-        let FieldRef::Place(place) = place else {
+    column.from.0.iter().any(|source| {
+        let FieldRef::Place(source) = source else {
             return false;
         };
-        if let ValueSource::Body(path) = place
+        if let ValueSource::Body(path) = source
             && let Some((pointer, document)) = path.pointer().zip(lookup.view.json())
         {
             pointer.is_cleared_in(document)
         } else {
-            matches!(lookup.view.json_at(place), Ok(Some(Json::Null)))
+            matches!(lookup.view.json_at(source), Ok(Some(Json::Null)))
         }
     })
 }
 
-/// Tells whether the place that counts for a column holds a text that cannot be written.
+/// Returns whether the value that a column would get is text that cannot be stored.
 pub(super) fn is_unwritable(lookup: &Lookup<'_>, column: &ColumnConfig) -> bool {
-    let counts = |place: &FieldRef| match place {
+    let counts = |source: &FieldRef| match source {
         FieldRef::Event(_) => Some(false),
-        FieldRef::Place(place) => match lookup.view.json_at(place) {
+        FieldRef::Place(source) => match lookup.view.json_at(source) {
             Ok(Some(json)) if *json != Json::Null => Some(cell(json).is_err()),
             Ok(Some(_)) | Err(_) => None,
-            Ok(None) => lookup.scalar_at(place).ok().flatten().map(|_| false),
+            Ok(None) => lookup.scalar_at(source).ok().flatten().map(|_| false),
         },
     };
     column.from.0.iter().find_map(counts).unwrap_or(false)
@@ -159,13 +159,13 @@ pub(super) fn read_all(
     failed.map_or(Ok(cells), Err)
 }
 
-/// Names where a value comes from, for messages.
+/// Describes a column's value sources, for messages.
 pub(super) fn places(column: &ColumnConfig) -> String {
     let names: Vec<String> = column
         .from
         .0
         .iter()
-        .map(|place| match place.to_string() {
+        .map(|source| match source.to_string() {
             name if name.is_empty() => "the whole body".to_owned(),
             name => name,
         })
@@ -186,20 +186,20 @@ fn failure(reason: Reason, what: &str, name: &str, column: &ColumnConfig) -> Fai
     }
 }
 
-fn read_place(
+fn read_source(
     event: &ClaimedEvent,
     lookup: &Lookup<'_>,
-    place: &FieldRef,
+    source: &FieldRef,
     take: impl Fn(&Json<'_>) -> Result<Cell, Reason>,
 ) -> Result<Option<Cell>, Reason> {
-    match place {
+    match source {
         FieldRef::Event(field) => Ok(Some(event_field(event, *field))),
-        FieldRef::Place(place) => {
-            let json = lookup.view.json_at(place);
+        FieldRef::Place(source) => {
+            let json = lookup.view.json_at(source);
             match json.map_err(|_| Reason::DuplicateKey)? {
                 Some(json) => take(json).map(Some),
                 None => Ok(lookup
-                    .scalar_at(place)?
+                    .scalar_at(source)?
                     .map(|scalar| Cell::Raw(scalar.as_text().to_owned()))),
             }
         }
@@ -228,7 +228,7 @@ fn event_field(event: &ClaimedEvent, field: EventField) -> Cell {
     }
 }
 
-/// Writes an instant as RFC 3339 text in UTC.
+/// Formats an instant as RFC 3339 text in UTC.
 fn instant(nanoseconds: i128) -> String {
     jiff::Timestamp::from_nanosecond(nanoseconds)
         .map_or_else(|_| String::new(), |at| at.to_string())
@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parameters_are_what_they_are_said_to_be() {
+    fn parameters_are_converted_to_their_declared_type() {
         use ParameterKind::{Boolean, Decimal, Integer, Text, Timestamp};
         let text = |text: &str| Cell::Text(text.to_owned());
         for (kind, cell, expected) in [

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use super::ForwardSettings;
 use crate::model::event::ClaimedEvent;
 
-/// What the `Idempotency-Key` of a forward is made of.
+/// How the `Idempotency-Key` of a forwarded event is derived.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -20,7 +20,7 @@ pub enum IdempotencyKey {
     /// The event id, which another source or tenant may use too.
     #[default]
     EventId,
-    /// The SHA-256 of source, scope and event id, which fits a column of 64 characters however long they are.
+    /// The SHA-256 of source, tenant and event id. It always has 64 characters.
     Scoped,
 }
 
@@ -75,7 +75,7 @@ pub(super) fn of(event: &ClaimedEvent) -> Cow<'_, str> {
     let id = &event.position.event_id;
     match serde_json::from_str(&event.headers).ok() {
         Some(StoredForm::Scoped) => {
-            // Scopes and ids have no control characters, so the parts cannot run into each other.
+            // Tenants and ids have no control characters, so a newline separates them unambiguously.
             let parts = format!("{}\n{}\n{id}", event.source, event.scope);
             hex::encode(Sha256::digest(parts)).into()
         }

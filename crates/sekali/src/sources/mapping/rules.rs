@@ -1,4 +1,4 @@
-//! The rules of a source's preset, and which of them an event meets.
+//! Matches events against the mapping rules of a source's preset.
 
 use sekali_verify::{Map, MapRule, Preset, Repeats, Revision, ValueSource, ValueSources};
 
@@ -6,17 +6,17 @@ use super::Lookup;
 use crate::model::limits::MAX_KEY_BYTES;
 use crate::model::pattern::matches_pattern;
 
-/// A preset's rules, without what the source says itself.
+/// A preset's rules, without the parts that the source overrides.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rules {
     pub(crate) revision: Revision,
     pub(crate) types_have_actions: bool,
     pub(crate) all: Vec<MapRule>,
-    /// Where the type is that rules are matched with.
+    /// The value sources of the event type that rules are matched against.
     pub(super) type_places: Vec<ValueSource>,
 }
 
-/// The rules that an event meets.
+/// The rules that match an event.
 pub(crate) struct Matched<'r>(Vec<&'r MapRule>);
 
 impl Rules {
@@ -31,9 +31,9 @@ impl Rules {
             if own.event_type.is_some() {
                 rule.event_type = None;
             }
-            // The scope is part of an event's identity.
+            // The tenant is part of an event's identity, so a rule must not change how the source's own is read.
             rule.quoted_headers &= own.scope.is_none();
-            // A rule's time is that of its entity.
+            // A rule's version and time describe the rule's entity, so they are dropped with it.
             let loses_entity = own.entity_id.is_some() && rule.entity_id.take().is_some();
             if loses_entity || own.version.is_some() || own.occurred_at.is_some() {
                 (rule.version, rule.occurred_at) = (None, None);
@@ -65,9 +65,9 @@ impl Rules {
         revision: Revision,
     ) -> Matched<'_> {
         let has_value = |places: &ValueSources| {
-            places.0.iter().any(|place| matches!(lookup.scalar_at(place), Ok(Some(value)) if !value.as_text().is_empty()))
+            places.0.iter().any(|source| matches!(lookup.scalar_at(source), Ok(Some(value)) if !value.as_text().is_empty()))
         };
-        let is_met = |rule: &&MapRule| {
+        let is_match = |rule: &&MapRule| {
             rule.revision <= revision
                 && (rule.types.is_empty()
                     || rule
@@ -76,10 +76,10 @@ impl Rules {
                         .any(|pattern| matches_pattern(pattern, event_type)))
                 && rule.has.as_ref().is_none_or(has_value)
         };
-        Matched(self.all.iter().filter(is_met).collect())
+        Matched(self.all.iter().filter(is_match).collect())
     }
 
-    /// Lists every place that the rules read.
+    /// Returns every value source that the rules read.
     pub(super) fn places(&self) -> Vec<ValueSource> {
         self.all
             .iter()
@@ -100,8 +100,8 @@ impl Rules {
             .collect()
     }
 
-    /// Returns whether they give some events a version or a time.
-    pub(crate) fn give_order(&self) -> bool {
+    /// Returns whether any rule maps a version or a time.
+    pub(crate) fn provide_order(&self) -> bool {
         self.all
             .iter()
             .any(|rule| rule.version.is_some() || rule.occurred_at.is_some())
@@ -123,7 +123,7 @@ impl<'r> Matched<'r> {
         }
     }
 
-    /// Returns the places of the last rule that sets a key, or else those of the map.
+    /// Returns the value sources of the last rule that sets `key`, or else `map`.
     pub(crate) fn places(
         &self,
         key: fn(&MapRule) -> &Option<ValueSources>,

@@ -8,14 +8,14 @@ use crate::model::event::{ClaimedEvent, EntityKey};
 use crate::model::headers::is_credential;
 use crate::model::limits::MAX_KEY_BYTES;
 
-/// What the preset's rules say about a stored event.
+/// The result of applying the preset's rules to a stored event.
 #[derive(Debug, Default)]
 pub(crate) struct RemappedEvent {
-    /// The other entities under which earlier events about the same thing may be stored.
+    /// Other keys under which earlier events of the same entity may be stored.
     pub(crate) former_entities: Vec<EntityKey>,
-    /// The entity that the newest revision gives it, if that is not the stored one.
+    /// The entity key under the newest revision, if it differs from the stored one.
     pub(crate) new_entity: Option<EntityKey>,
-    /// Whether it has no place of its own in the order, and goes behind its entity's last event.
+    /// Whether the event has no position of its own and is ordered after its entity's last event.
     pub(crate) is_untimed: bool,
     pub(crate) restores: bool,
     /// Whether earlier events of its entity have versions that no longer count.
@@ -86,19 +86,19 @@ impl Mapping {
     }
 }
 
-/// Reads a value again, unless it may have come from a place that is not stored: the URL, the batch around an element, or a
-/// header that is named like a credential, such as `X-Event-Key`.
+/// Reads a value again. Returns `stored` if the value may have come from a part of the request that is not stored: the
+/// URL, the enclosing batch, or a header named like a credential, such as `X-Event-Key`.
 fn read_again(lookup: &Lookup<'_>, places: &[ValueSource], stored: &str) -> String {
-    fn is_lost(place: &ValueSource) -> bool {
-        match place {
+    fn is_lost(source: &ValueSource) -> bool {
+        match source {
             ValueSource::Query(_) | ValueSource::Tail(_) | ValueSource::Above(..) | ValueSource::Count(..) => true,
             ValueSource::Header(name) | ValueSource::DecodedHeader(name) => is_credential(name.as_str()),
-            ValueSource::Hash(place) => is_lost(place),
-            ValueSource::Join(pieces) => pieces.iter().any(|piece| matches!(piece, Piece::Needed(place) | Piece::Optional(place) if is_lost(place))),
+            ValueSource::Hash(source) => is_lost(source),
+            ValueSource::Join(pieces) => pieces.iter().any(|piece| matches!(piece, Piece::Needed(source) | Piece::Optional(source) if is_lost(source))),
             _ => false,
         }
     }
-    let readable = places.iter().take_while(|place| !is_lost(place)).count();
+    let readable = places.iter().take_while(|source| !is_lost(source)).count();
     lookup
         .text(&places[..readable], MAX_KEY_BYTES)
         .ok()

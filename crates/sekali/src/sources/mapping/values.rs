@@ -1,4 +1,4 @@
-//! Single values out of a delivery: text, versions, times and the headers that are kept.
+//! Reads single values from a delivery: ids, text, versions, times and the trace context.
 
 use http::HeaderMap;
 use sekali_verify::{
@@ -9,16 +9,14 @@ use sha2::{Digest as _, Sha256};
 use crate::model::limits::MAX_KEY_BYTES;
 use crate::model::reason::Reason;
 
-/// One event of a delivery, and how its times are written.
+/// Reads values from one event.
 #[derive(Clone, Copy)]
 pub(crate) struct Lookup<'a> {
-    /// The event.
     pub(crate) view: View<'a>,
-    /// How its times are written.
     pub(crate) times: &'a TimeFormats,
 }
 
-/// How a source's times are written, and what its versions are.
+/// The formats of a source's times and versions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TimeFormats {
     pub(crate) unit: NumberUnit,
@@ -33,29 +31,29 @@ impl TimeFormats {
 }
 
 impl<'a> Lookup<'a> {
-    /// Returns the first value that is there and not null.
-    pub(crate) fn scalar(&self, places: &[ValueSource]) -> Result<Option<Scalar<'a>>, Reason> {
-        for place in places {
-            if let Some(scalar) = self.scalar_at(place)? {
+    /// Returns the first value that is present and not null.
+    pub(crate) fn scalar(&self, sources: &[ValueSource]) -> Result<Option<Scalar<'a>>, Reason> {
+        for source in sources {
+            if let Some(scalar) = self.scalar_at(source)? {
                 return Ok(Some(scalar));
             }
         }
         Ok(None)
     }
 
-    /// Returns the value at one place; anything but a text or a number is no usable value.
-    pub(crate) fn scalar_at(&self, place: &ValueSource) -> Result<Option<Scalar<'a>>, Reason> {
-        self.view.scalar(place).map_err(|problem| match problem {
+    /// Returns the value of one source. Fails if it is not a scalar.
+    pub(crate) fn scalar_at(&self, source: &ValueSource) -> Result<Option<Scalar<'a>>, Reason> {
+        self.view.scalar(source).map_err(|problem| match problem {
             Unreadable::Repeated => Reason::DuplicateKey,
             Unreadable::NoScalar => Reason::FieldInvalid,
         })
     }
 
     /// Returns the event id: text or an integer, 1 to 255 bytes, without control characters.
-    pub(crate) fn id(&self, places: &[ValueSource]) -> Result<Option<String>, Reason> {
-        for place in places {
-            if let Some(scalar) = self.scalar_at(place).map_err(|_| Reason::EventIdInvalid)? {
-                return match (usable_id(&scalar), place) {
+    pub(crate) fn id(&self, sources: &[ValueSource]) -> Result<Option<String>, Reason> {
+        for source in sources {
+            if let Some(scalar) = self.scalar_at(source).map_err(|_| Reason::EventIdInvalid)? {
+                return match (usable_id(&scalar), source) {
                     (Err(Reason::EventIdTooLong), ValueSource::Join(pieces)) => {
                         self.joined_id(pieces).map(Some)
                     }
@@ -66,7 +64,7 @@ impl<'a> Lookup<'a> {
         Ok(None)
     }
 
-    /// Makes an id of fixed length out of joined parts that are too long, without mixing up where one ends.
+    /// Hashes a joined id that is too long. Length prefixes keep the boundaries between parts unambiguous.
     fn joined_id(&self, pieces: &[Piece]) -> Result<String, Reason> {
         let parts = self.view.join(pieces).ok().flatten();
         let mut digest = Sha256::new();
@@ -77,13 +75,13 @@ impl<'a> Lookup<'a> {
         Ok(format!("sha256:{}", hex::encode(digest.finalize())))
     }
 
-    /// Returns a text or number for a column of at most `max` bytes; blank counts as missing.
+    /// Returns a string or number as text of at most `max` bytes. Blank text counts as missing.
     pub(crate) fn text(
         &self,
-        places: &[ValueSource],
+        sources: &[ValueSource],
         max: usize,
     ) -> Result<Option<String>, Reason> {
-        let Some(scalar) = self.scalar(places)? else {
+        let Some(scalar) = self.scalar(sources)? else {
             return Ok(None);
         };
         let text = scalar.as_text();
@@ -100,8 +98,8 @@ impl<'a> Lookup<'a> {
     }
 
     /// Returns a version: an integer from 0 to 2^63 − 1, as a number or as decimal text, or a time.
-    pub(crate) fn version(&self, places: &[ValueSource]) -> Result<Option<i64>, Reason> {
-        let scalar = self.scalar(places).map_err(|reason| match reason {
+    pub(crate) fn version(&self, sources: &[ValueSource]) -> Result<Option<i64>, Reason> {
+        let scalar = self.scalar(sources).map_err(|reason| match reason {
             Reason::FieldInvalid => Reason::VersionInvalid,
             other => other,
         })?;
@@ -120,8 +118,8 @@ impl<'a> Lookup<'a> {
     }
 
     /// Returns a time in nanoseconds UTC.
-    pub(crate) fn time(&self, places: &[ValueSource]) -> Result<Option<i64>, Reason> {
-        let scalar = self.scalar(places).map_err(|reason| match reason {
+    pub(crate) fn time(&self, sources: &[ValueSource]) -> Result<Option<i64>, Reason> {
+        let scalar = self.scalar(sources).map_err(|reason| match reason {
             Reason::FieldInvalid => Reason::OccurredAtInvalid,
             other => other,
         })?;
@@ -156,11 +154,11 @@ fn usable_id(scalar: &Scalar<'_>) -> Result<String, Reason> {
     Ok(text.to_owned())
 }
 
-/// Makes ids for senders that have none.
+/// Generates event ids for senders that provide none.
 pub(crate) struct IdGenerator;
 
 impl IdGenerator {
-    /// Mints an id that no other delivery has.
+    /// Returns a random id.
     pub(crate) fn mint() -> String {
         format!(
             "minted_{:016x}{:016x}",
@@ -170,7 +168,7 @@ impl IdGenerator {
     }
 }
 
-/// Returns the W3C trace context, where it has the shape of version 00.
+/// Returns the W3C trace context, if it has the shape of version 00.
 pub(crate) fn traceparent(headers: &HeaderMap) -> Option<String> {
     let text = headers.get("traceparent")?.to_str().ok()?;
     let has_shape = text.len() == 55

@@ -1,4 +1,4 @@
-//! An application that gets messages over HTTP, signed after Standard Webhooks.
+//! Publishes messages over HTTP with Standard Webhooks signatures.
 
 use std::sync::Arc;
 
@@ -8,12 +8,12 @@ use crate::model::error::{Error, Result};
 use crate::model::event::StoredAnswer;
 use crate::sources::forward::{Forward, ForwardConfig, Forwarder, HeaderEncoding, retry_after};
 
-/// What an answer says about its message for good: it is gone, or too large.
-const NEVER: [u16; 2] = [410, 413];
-/// What an answer says about the application and not about the message.
+/// Statuses that refuse a message permanently: Gone and Content Too Large.
+const PERMANENT: [u16; 2] = [410, 413];
+/// Client errors that mean the application is busy, whatever the message.
 const BUSY: [u16; 2] = [408, 429];
 
-/// An application behind an address.
+/// The publisher of an HTTP destination.
 pub struct Endpoint {
     forward: Forward,
     forwarder: Arc<dyn Forwarder>,
@@ -21,7 +21,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Checks where messages go; requests are sent by the `forwarder`.
+    /// Validates the settings and creates an endpoint that sends its requests through `forwarder`.
     pub fn new(
         config: &ForwardConfig,
         secret: Vec<u8>,
@@ -48,7 +48,7 @@ impl Endpoint {
         let entity = (!message.entity_id.is_empty()).then_some(message.entity_id.as_str());
         let kind = (!message.entity_type.is_empty()).then_some(message.entity_type.as_str());
         let stale = message.is_stale.then_some("true");
-        let about = [
+        let metadata = [
             ("x-sekali-source", Some(message.source.as_str())),
             ("x-sekali-scope", Some(&message.scope)),
             ("x-sekali-event-id", Some(&message.event_id)),
@@ -59,16 +59,18 @@ impl Endpoint {
             ("x-sekali-stale", stale),
             ("x-sekali-topic", message.topic.as_deref()),
             ("traceparent", message.traceparent.as_deref()),
-        ];
-        let about = about
-            .into_iter()
-            .filter_map(|(name, value)| Some((name, value?)));
-        let payload = (&message.headers, message.body.clone());
-        let call = self
-            .forward
-            .request(&message.id, about, payload, self.clock.now_ms());
+        ]
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)));
+        let call = self.forward.request(
+            &message.id,
+            metadata,
+            &message.headers,
+            message.body.clone(),
+            self.clock.now_ms(),
+        );
         match call {
-            Ok(call) => judge(self.forwarder.call(call).await, self.clock.now_ms()),
+            Ok(call) => classify(self.forwarder.call(call).await, self.clock.now_ms()),
             Err(problem) => Answer::refused(problem),
         }
     }
@@ -80,23 +82,23 @@ impl Publisher for Endpoint {
     }
 }
 
-fn judge(answer: Result<StoredAnswer, String>, now_ms: i64) -> Answer {
+fn classify(answer: Result<StoredAnswer, String>, now_ms: i64) -> Answer {
     let answer = match answer {
         Ok(answer) => answer,
         Err(problem) => return Answer::unavailable(problem),
     };
     let status = answer.status;
-    let said = || format!("the application answered {status}");
-    let judged = match status {
+    let message = || format!("the application answered {status}");
+    let result = match status {
         200..=299 => Answer::taken(None),
-        _ if NEVER.contains(&status) => Answer::refused(said()),
-        500.. => Answer::unavailable(said()),
-        _ if BUSY.contains(&status) => Answer::unavailable(said()),
-        _ => Answer::not_now(said()),
+        _ if PERMANENT.contains(&status) => Answer::refused(message()),
+        500.. => Answer::unavailable(message()),
+        _ if BUSY.contains(&status) => Answer::unavailable(message()),
+        _ => Answer::not_now(message()),
     };
     Answer {
         http_status: Some(status),
-        ..judged.again_after(retry_after(&answer, now_ms))
+        ..result.again_after(retry_after(&answer, now_ms))
     }
 }
 
@@ -106,9 +108,9 @@ mod tests {
     use crate::model::reason::Reason;
 
     #[test]
-    fn answers_say_whether_the_message_is_taken_and_whose_fault_it_is() {
-        let judge = |status| {
-            let answer = judge(
+    fn statuses_map_to_delivery_results() {
+        let classify = |status| {
+            let answer = classify(
                 Ok(StoredAnswer {
                     status,
                     headers: vec![("retry-after".into(), "7".into())],
@@ -120,7 +122,7 @@ mod tests {
             answer.failure
         };
         for status in [200, 202, 204] {
-            assert_eq!(judge(status), None);
+            assert_eq!(classify(status), None);
         }
         for (status, reason, is_permanent) in [
             (301, Reason::MessageRefused, false),
@@ -132,7 +134,7 @@ mod tests {
             (500, Reason::DestinationUnavailable, false),
             (503, Reason::DestinationUnavailable, false),
         ] {
-            let failure = judge(status).unwrap();
+            let failure = classify(status).unwrap();
             assert_eq!(
                 (failure.reason, failure.is_permanent),
                 (reason, is_permanent)

@@ -1,7 +1,7 @@
 //! Lists of addresses as they are written in the config file: `["203.0.113.7", "10.0.0.0/8", "::1"]`.
 //!
-//! An IPv4 address that is written as an IPv6 one (`::ffff:10.0.0.1`, which is how a socket for both kinds reports it) is
-//! the IPv4 address. Names are not resolved.
+//! An IPv4-mapped address (`::ffff:10.0.0.1`), as a dual-stack socket reports it, counts as IPv4. Host names are not
+//! resolved.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -9,13 +9,13 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, de};
 
-/// Addresses and networks; the empty list contains nobody.
+/// A list of IP addresses and networks. An empty list matches nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Addresses(Vec<Network>);
 
 impl Addresses {
-    /// Tells whether an address is one of these.
+    /// Returns whether the list contains an address.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.iter().any(|network| network.contains(address))
     }
@@ -27,7 +27,7 @@ impl FromIterator<Network> for Addresses {
     }
 }
 
-/// All addresses that begin with the same bits.
+/// An IP network (CIDR block).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network {
     first: IpAddr,
@@ -46,8 +46,11 @@ impl FromStr for Network {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let problem =
-            || format!("{text} is no address; write 203.0.113.7, 203.0.113.0/24 or 2001:db8::/32");
+        let problem = || {
+            format!(
+                "{text} is not an IP address or network; write 203.0.113.7, 203.0.113.0/24 or 2001:db8::/32"
+            )
+        };
         let (first, prefix_len) = match text.split_once('/') {
             Some((first, len)) if len.bytes().all(|byte| byte.is_ascii_digit()) => {
                 (first, Some(len.parse::<u32>().map_err(|_| problem())?))
@@ -58,7 +61,7 @@ impl FromStr for Network {
         let written: IpAddr = first.parse().map_err(|_| problem())?;
         let first = written.to_canonical();
         if prefix_len.is_some() && first != written {
-            return Err(format!("{text}: write the network as one of IPv4"));
+            return Err(format!("{text}: write the network in IPv4 notation"));
         }
         let prefix_len = prefix_len.unwrap_or(width(first));
         if prefix_len > width(first) {
@@ -66,7 +69,7 @@ impl FromStr for Network {
         }
         if masked(first, prefix_len) != bits(first) {
             return Err(format!(
-                "{text}: the address goes on after its first {prefix_len} bits; one of the two is a typing error"
+                "{text}: the address has bits set beyond its /{prefix_len} prefix; correct the address or the prefix length"
             ));
         }
         Ok(Self { first, prefix_len })
@@ -114,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_ends_where_its_bits_say() {
+    fn a_network_matches_by_prefix() {
         for (network, inside, outside) in [
             ("203.0.113.7", "203.0.113.7", "203.0.113.8"),
             ("10.0.0.0/8", "10.255.255.255", "11.0.0.0"),
@@ -138,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_network_is_refused() {
+    fn invalid_networks_are_refused() {
         for text in [
             "",
             "localhost",

@@ -58,7 +58,7 @@ predecessor! {
 }
 
 impl Source {
-    /// Like [`Source::new`], for the predecessor of its settings.
+    /// Like [`Source::new`], but takes the older [`SourceConfig`].
     pub fn build(config: SourceConfig, resolve: Resolve<'_>) -> Result<Self> {
         Self::new(config.into(), resolve)
     }

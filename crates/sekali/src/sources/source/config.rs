@@ -1,4 +1,4 @@
-//! The settings of a source as they stand in the config file. Data and their checks; unknown keys are refused.
+//! The settings of a source, as written in the config file, and their validation. Unknown keys are refused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,88 +29,88 @@ use super::setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRe
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SourceSettings {
-    /// The stable id: the key of everything that is stored. It is never changed.
+    /// The stable id, under which all of the source's data is stored. Never change it.
     pub id: String,
-    /// Where it is received, `/hooks/{path}`; the id by default.
+    /// The path below `/hooks/`. Defaults to the id.
     pub path: Option<String>,
-    /// The provider, from which everything is taken that is not set here.
+    /// The provider preset, which supplies defaults for the other settings.
     pub preset: Option<String>,
-    /// Which corrections of the preset apply, of those that change types or entity ids (1).
+    /// The preset's revision (1). Later revisions have corrections that change event types or entity ids.
     pub revision: Option<Revision>,
     /// How the sender signs.
     pub scheme: Option<SchemeRef>,
-    /// The values that the preset or the scheme needs beside the secrets.
+    /// The values that the preset or scheme needs in addition to the secrets.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
-    /// What the sender asks beside sending events.
+    /// The handshakes that the provider may send.
     pub handshake: Option<Vec<Handshake>>,
-    /// Whether an address is called that a handshake asks to confirm.
+    /// Whether Sekali calls the confirmation URL of a handshake.
     #[serde(default)]
     pub confirm_handshakes: bool,
-    /// The URL as the sender knows it, where the server's own address and headers do not tell.
+    /// The URL that the sender calls, if it cannot be derived from the server's settings and the request.
     pub public_url: Option<String>,
-    /// The addresses that deliveries may come from; any where the list is missing.
+    /// The addresses that deliveries may come from. All by default.
     pub allow_from: Option<Addresses>,
-    /// How many requests with a wrong signature are kept to be looked at.
+    /// How many requests with a wrong signature are stored for inspection.
     #[serde(default)]
     pub keep_rejected: u32,
-    /// Must be true where the sender does not sign.
+    /// Must be true if the sender does not sign.
     #[serde(default)]
     pub unsigned: bool,
-    /// The sender's secrets; any of them may have signed.
+    /// The signing secrets. A signature by any of them is accepted.
     #[serde(default)]
     pub secrets: Vec<SecretRef>,
     /// How far a signed time may be from now, in both directions (5m).
     pub tolerance: Option<Span>,
-    /// How far it may be in the future, where that differs.
+    /// How far a signed time may be in the future. Defaults to `tolerance`.
     pub tolerance_future: Option<Span>,
-    /// Whether a late retry of a known event is refused like any other.
+    /// Whether an expired timestamp is refused even for a duplicate of a stored event.
     #[serde(default)]
     pub strict_expiry: bool,
-    /// What a signed delivery that cannot be used leads to.
+    /// How a verified but unusable delivery is handled.
     pub unusable: Option<Unusable>,
-    /// What decides whether two deliveries of one id have the same content.
+    /// How the bodies of two deliveries with the same event id are compared.
     #[serde(default)]
     pub fingerprint: FingerprintRule,
-    /// Places in the body that may differ between deliveries of one event.
+    /// The body fields that may differ between deliveries of one event.
     pub volatile: Option<Vec<Pointer>>,
     /// How the payload is read.
     #[serde(default)]
     pub map: Map,
-    /// The methods by which events come (POST); by GET, the query is the payload.
+    /// The HTTP methods allowed for events (POST). With GET, the query is the payload.
     pub methods: Option<Vec<Verb>>,
-    /// Where the elements stand of a delivery that carries several events.
+    /// The paths of the events in a delivery that carries several.
     pub batch: Option<Vec<Pattern>>,
-    /// What makes a delivery one that may be a batch.
+    /// The conditions under which a delivery may be a batch.
     pub batch_when: Option<Vec<Condition>>,
-    /// `false` switches the replay guard off, where equal bodies under different ids are normal.
+    /// Set to `false` to turn the replay guard off, if identical bodies with different ids are normal.
     pub replay_guard: Option<bool>,
-    /// What an event does whose version its entity already has.
+    /// How an event with the same version as its entity is handled.
     pub equal_version: Option<EqualVersion>,
-    /// Event types from the lowest to the highest rank at equal times; `*` stands for any text.
+    /// The order of event types with equal times, from lowest to highest rank. `*` matches any text.
     pub rank: Option<Vec<String>>,
-    /// What decides at equal times and ranks, where the sender says nothing.
+    /// The tie-breaker for events with equal times and ranks that the sender's data does not order.
     pub tie: Option<Tie>,
-    /// Whether an event without a version goes to the dead letter.
+    /// Whether an event without a version becomes a dead letter.
     #[serde(default)]
     pub require_version: bool,
-    /// How far ahead of the receiver an event may have happened (5m), where time decides the order.
+    /// How far in the future an event's time may be (5m), if events are ordered by time.
     pub max_future: Option<Span>,
-    /// How versions follow each other.
+    /// How gaps between versions are handled.
     #[serde(default)]
     pub order: Ordering,
-    /// What part of the workers' time it gets.
+    /// The source's fair share of the workers.
     #[serde(default)]
     pub worker: Work,
-    /// How failed attempts are repeated.
+    /// The retry policy.
     #[serde(default)]
     pub retry: RetryConfig,
     /// How long an event waits for its own row, or for one that a foreign key needs (24h). With zero it is a dead letter at once.
     pub wait_for_row: Option<Span>,
-    /// What the sender hears.
+    /// The statuses and bodies of the answers.
     #[serde(default)]
     pub answer: AnswerRules,
-    /// How many verified deliveries are taken in.
+    /// The rate limit on verified deliveries.
     pub rate_limit: Option<RateLimit>,
     /// Further headers of the first delivery to store.
     #[serde(default)]
@@ -118,7 +118,8 @@ pub struct SourceSettings {
     /// When a delivery is answered.
     #[serde(default)]
     pub mode: Mode,
-    /// After how long an event that a request applies is taken over, where its process died (5m); for `mode = "sync"`.
+    /// With `mode = "sync"`, how long a request's lease lasts (5m). If its process dies, the event is taken over after
+    /// that.
     pub lease: Option<Span>,
     /// The application that gets the event and answers it; for `mode = "sync"`.
     pub forward: Option<ForwardSettings>,
@@ -140,12 +141,12 @@ impl SourceSettings {
                     .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
         };
         if self.id.len() > MAX_KEY_BYTES || !is_plain(&self.id) {
-            return Err(self.error("id", "an id has letters, digits, - _ and ."));
+            return Err(self.error("id", "an id may contain only letters, digits, - _ and ."));
         }
         if self.path.as_ref().is_some_and(|path| !is_plain(path)) {
             return Err(self.error(
                 "path",
-                "a path has letters, digits, - _ and ., without a slash",
+                "a path may contain only letters, digits, - _ and . (no slash)",
             ));
         }
         let is_url = |url: &String| {
@@ -154,14 +155,14 @@ impl SourceSettings {
         };
         if self.public_url.as_ref().is_some_and(|url| !is_url(url)) {
             let problem = "write it like https://hooks.example.com/hooks/name: \
-                without a query, which is always the one of the request";
+                without a query, which is taken from each request";
             return Err(self.error("public_url", problem));
         }
         if self
             .rate_limit
             .is_some_and(|limit| limit.per_second == 0 || limit.burst == Some(0))
         {
-            return Err(self.error("rate_limit", "a limit of 0 would let nothing in"));
+            return Err(self.error("rate_limit", "per_second and burst must be greater than 0"));
         }
         if self.retry.max_attempts == Some(0) {
             return Err(self.error("retry.max_attempts", "at least one attempt is needed"));
@@ -169,7 +170,7 @@ impl SourceSettings {
         Ok(())
     }
 
-    /// Lists the methods by which events come.
+    /// Returns the HTTP methods allowed for events.
     pub(super) fn methods(&self, preset: Option<&Preset>) -> Result<Vec<Method>> {
         let usual = preset.map_or(&[Verb::Post][..], |preset| &preset.methods);
         let methods = self.methods.as_deref().unwrap_or(usual);
@@ -180,12 +181,12 @@ impl SourceSettings {
         }
     }
 
-    /// Refuses questions that could never be answered.
+    /// Refuses handshakes that lack a secret or setting that they need.
     pub(super) fn check_handshakes(&self, is_signed: bool) -> Result<()> {
         for handshake in self.handshake.iter().flatten() {
             if !is_signed && handshake.needs_secret() {
                 let problem = format!(
-                    "{} is answered with the secret, and there is none",
+                    "{} needs a secret, but the source is unsigned",
                     handshake.name
                 );
                 return Err(self.error("handshake", problem));
@@ -204,7 +205,8 @@ impl SourceSettings {
         Ok(())
     }
 
-    /// Says what decides between two events of one version: with times, which two changes can share, nothing is a conflict.
+    /// Returns the rule for equal versions. If versions are times, two changes can share one, so the default is to
+    /// break the tie instead of reporting a conflict.
     pub(super) fn equal_version(&self) -> EqualVersion {
         let default = match self.map.version_is {
             Some(VersionIs::Time) => EqualVersion::TieBreak,
@@ -213,7 +215,8 @@ impl SourceSettings {
         self.equal_version.unwrap_or(default)
     }
 
-    /// Says what decides where nothing else does: with a clock that ticks in seconds an id would be wrong half of the time.
+    /// Returns the tie-breaker. If the provider's clock ticks in seconds, the default is arrival order, since ordering
+    /// by id would be wrong half of the time.
     pub(super) fn tie(&self, preset: Option<&Preset>) -> Tie {
         let default = match preset {
             Some(preset) if preset.clock.is_coarse() => Tie::Arrival,
@@ -222,12 +225,12 @@ impl SourceSettings {
         self.tie.unwrap_or(default)
     }
 
-    /// Decides whether the replay guard is on; it can be switched off, but not on where it makes no sense.
+    /// Returns whether the replay guard is on. Turning it on is an error if the source cannot support it.
     pub(super) fn replay_guard(&self, can_be_on: bool) -> Result<bool> {
         match self.replay_guard {
             Some(true) if !can_be_on => Err(self.error(
                 "replay_guard",
-                "it needs a signature over the whole body, and an id outside of what is signed",
+                "requires a signature that covers the whole body but not the event id",
             )),
             wanted => Ok(wanted.unwrap_or(can_be_on)),
         }
@@ -248,8 +251,8 @@ impl SourceSettings {
         } else {
             Err(self.error(
                 "answer",
-                "status is 200, 201, 202 or 204; inconsistent that of success or 409; in_progress 200, 409 or 429; refused 401, 403, 404, 406 or \
-                 410; malformed 400, 403, 406, 410 or 422",
+                "status must be 200, 201, 202 or 204; inconsistent: the success status or 409; in_progress: 200, 409 or 429; refused: 401, 403, 404, 406 or \
+                 410; malformed: 400, 403, 406, 410 or 422",
             ))
         }
     }
@@ -272,11 +275,11 @@ impl SourceSettings {
         if needs_order
             && !is_mapped(&map.version)
             && !is_mapped(&map.occurred_at)
-            && !rules.give_order()
+            && !rules.provide_order()
         {
             return Err(self.error(
                 "map",
-                "order = \"latest_wins\" needs a version or an occurred_at to decide by",
+                "order = \"latest_wins\" needs a version or an occurred_at to order events by",
             ));
         }
         let keeps_state = |effect: &&Effect| effect.keeps_state();
@@ -284,11 +287,11 @@ impl SourceSettings {
         if machines > 0 && !has_entity {
             return Err(self.error(
                 "map.entity_id",
-                "a transition whose state no column of yours holds needs an entity",
+                "a transition without table, key and column needs an entity",
             ));
         }
         if machines > 1 {
-            let problem = "only one state machine can keep its state here; give the others table, key and column";
+            let problem = "only one state machine per source can store its state in Sekali's tables; set table, key and column on the others";
             return Err(self.error("effect", problem));
         }
         if (self.order.contiguous || self.require_version) && !is_mapped(&map.version) {
@@ -298,41 +301,40 @@ impl SourceSettings {
             ));
         }
         if self.order.first_version.is_some_and(|first| first < 0) {
-            return Err(self.error("order.first_version", "versions are integers from 0"));
+            return Err(self.error("order.first_version", "must be 0 or greater"));
         }
         Ok(())
     }
 
-    /// Checks where events are forwarded to.
+    /// Validates and builds the forward, if there is one.
     pub(super) fn forward(&self, resolve: super::Resolve<'_>) -> Result<Option<Forward>> {
         let Some(forward) = &self.forward else {
             return Ok(None);
         };
         if self.mode != Mode::Sync {
-            let problem = "its answer is that of the delivery, so the source needs mode = \"sync\"";
+            let problem = "the application's response is returned to the sender, so the source needs mode = \"sync\"";
             return Err(self.error("forward", problem));
         }
         let steps = |effect: &EffectSettings| effect.kind == EffectKind::Transition;
         if self.order.contiguous || self.effect.iter().any(steps) {
-            let problem = "an application is asked before the order of events is known, so neither contiguous versions nor \
-                transitions go with it";
+            let problem = "events are forwarded before their order is known, so neither order.contiguous nor \
+                transitions can be used with forward";
             return Err(self.error("forward", problem));
         }
         let secret =
             resolve(&forward.secret).map_err(|problem| self.error("forward.secret", problem))?;
-        let built = Forward::build(forward, secret);
-        built
+        Forward::build(forward, secret)
             .map(Some)
             .map_err(|problem| self.error("forward", problem))
     }
 
-    /// Returns how long a request holds the event that it applies; `None` where a worker does that.
+    /// Returns the duration of a synchronous request's lease, or `None` for an asynchronous source.
     pub(super) fn held_for(&self, has_batches: bool) -> Result<Option<Duration>> {
         match (self.mode, self.lease) {
             (Mode::Async, None) => Ok(None),
             (Mode::Async, Some(_)) => Err(self.error(
                 "lease",
-                "only a source with mode = \"sync\" has one; that of workers is worker.lease",
+                "applies only with mode = \"sync\"; for other sources, set worker.lease",
             )),
             (Mode::Sync, _) if has_batches => Err(self.error(
                 "mode",
@@ -371,9 +373,12 @@ impl SourceSettings {
         let mut names: Vec<HeaderName> = vec![http::header::CONTENT_TYPE, http::header::USER_AGENT];
         names.extend(mapping.headers());
         for name in &self.store_headers {
-            let name: HeaderName = name
-                .parse()
-                .map_err(|_| self.error("store_headers", format!("{name} is no header name")))?;
+            let name: HeaderName = name.parse().map_err(|_| {
+                self.error(
+                    "store_headers",
+                    format!("{name} is not a valid header name"),
+                )
+            })?;
             names.push(name);
         }
         let key_entry = self.forward.as_ref().and_then(ForwardSettings::key_entry);

@@ -1,4 +1,4 @@
-//! The mapping of a source, out of its settings.
+//! Builds a source's mapping from its settings.
 
 use sekali_verify::{Preset, ValueSources};
 
@@ -8,18 +8,19 @@ use crate::model::fingerprint::Fingerprinter;
 use crate::sources::mapping::{Mapping, Rules, TimeFormats};
 
 impl SourceSettings {
-    /// Returns the preset's rules. It has to be asked before the preset's map is merged into the source's.
+    /// Returns the preset's rules. Call this before the preset's map is merged into the source's.
     pub(super) fn rules(&self, preset: Option<&Preset>) -> Result<Rules> {
         match (preset, self.revision) {
             (Some(preset), revision) => {
                 Ok(Rules::new(preset, &self.map, revision.unwrap_or_default()))
             }
             (None, None) => Ok(Rules::default()),
-            (None, Some(_)) => Err(self.error("revision", "only a source with a preset has one")),
+            (None, Some(_)) => {
+                Err(self.error("revision", "applies only to a source with a preset"))
+            }
         }
     }
 
-    /// Makes what reads the payload.
     pub(super) fn mapping(&self, rules: Rules) -> Mapping {
         let map = self.map.clone();
         let places = |places: Option<ValueSources>| places.unwrap_or_default().0;
@@ -54,7 +55,6 @@ impl SourceSettings {
         }
     }
 
-    /// Makes what tells whether two deliveries carry the same content.
     pub(super) fn fingerprinter(&self) -> Fingerprinter {
         let volatile = self.volatile.clone().unwrap_or_default();
         Fingerprinter::new(self.fingerprint, volatile)

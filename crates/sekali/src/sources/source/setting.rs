@@ -1,4 +1,4 @@
-//! Single settings of a source: spans of time, secrets, choices.
+//! The types of individual source settings.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,12 +6,12 @@ use std::time::Duration;
 use sekali_verify::{Scheme, Span};
 use serde::{Deserialize, Deserializer, de};
 
-/// A secret's place, and the time after which it no longer counts.
+/// A reference to a secret, with an optional expiry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecretRef {
     /// `env:NAME` or `file:PATH`.
     pub from: String,
-    /// The end of its life, RFC 3339.
+    /// When the secret expires. Written as RFC 3339.
     pub until: Option<jiff::Timestamp>,
 }
 
@@ -44,16 +44,16 @@ impl<'de> Deserialize<'de> for SecretRef {
     }
 }
 
-/// Signature schemes: one by its name, or written out.
+/// A signature scheme given by name, or schemes defined inline.
 #[derive(Clone, Debug)]
 pub enum SchemeRef {
     /// The name of a generic scheme.
     Named(String),
-    /// Schemes of the user's own, of which one that fits is enough.
+    /// Inline schemes. A delivery has to pass only one of them.
     Own(Vec<Scheme>),
 }
 
-// By hand, because an untagged enum would hide what is wrong inside of a scheme.
+// Not derived, because an untagged enum would hide the errors inside a scheme.
 impl<'de> Deserialize<'de> for SchemeRef {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
         struct SchemeVisitor;
@@ -91,17 +91,17 @@ pub enum Mode {
     /// Once its event is stored; a worker applies it.
     #[default]
     Async,
-    /// Once its event is applied, with an answer that is kept for deliveries that repeat it.
+    /// Once its event is applied. The answer is stored for duplicates.
     Sync,
 }
 
-/// What part of the workers' time a source gets.
+/// A source's fair share of the workers.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
 #[serde(default, deny_unknown_fields)]
 pub struct Work {
-    /// How many workers of a process may apply its events at once; all of them where it is missing.
+    /// How many workers per process may apply the source's events at once. All by default.
     pub concurrency: Option<u32>,
-    /// How much of a worker's time it gets beside other sources that have work, from 1 to 100.
+    /// The source's share of worker time relative to other busy sources, from 1 to 100.
     pub weight: u32,
 }
 
@@ -114,15 +114,15 @@ impl Default for Work {
     }
 }
 
-/// How the versions of an entity follow each other.
+/// How gaps between an entity's versions are handled.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Ordering {
     /// Whether version n + 1 waits for version n.
     pub contiguous: bool,
-    /// For how long it waits.
+    /// How long an event waits for a missing version.
     pub gap_wait: Span,
-    /// The version that an entity starts with; without it, the lowest that arrived within `gap_wait`.
+    /// An entity's first version. Defaults to the lowest that arrives within `gap_wait`.
     pub first_version: Option<i64>,
 }
 
@@ -136,17 +136,17 @@ impl Default for Ordering {
     }
 }
 
-/// How many verified deliveries a source may bring.
+/// A token bucket rate limit.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RateLimit {
-    /// How many a second in the long run.
+    /// The sustained number of requests per second.
     pub per_second: u32,
-    /// How many at once; the same as `per_second` by default.
+    /// The burst size. Defaults to `per_second`.
     pub burst: Option<u32>,
 }
 
-/// How failed attempts are repeated.
+/// The retry settings of a source.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RetryConfig {

@@ -7,7 +7,7 @@ use super::Source;
 use crate::model::error::{Error, Result};
 use crate::sources::outbox::Destination;
 
-/// The sources of a configuration, found by path.
+/// The sources of a configuration, indexed by path and by id.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     by_path: BTreeMap<String, Arc<Source>>,
@@ -15,7 +15,7 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// Collects sources; ids and paths must differ.
+    /// Collects sources. Their ids and paths must be unique.
     pub fn new(sources: Vec<Source>) -> Result<Self> {
         let mut all = Self::default();
         for source in sources.into_iter().map(Arc::new) {
@@ -43,7 +43,7 @@ impl Sources {
         self.by_path.get(path)
     }
 
-    /// Lists those that are received over HTTP, by their paths.
+    /// Returns the sources that have a path below `/hooks/`, sorted by path.
     pub fn received(&self) -> impl Iterator<Item = &Arc<Source>> {
         self.by_path.values()
     }
@@ -53,20 +53,30 @@ impl Sources {
         self.by_id.get(id)
     }
 
-    /// Refuses effects that hand events on to nowhere.
+    /// Checks that the destination of each message effect exists and is compatible with the effect.
     pub fn check_destinations(&self, destinations: &[Destination]) -> Result<()> {
         for source in self.iter() {
             for (index, effect) in source.effects.iter().enumerate() {
-                let destination = |id: &str| destinations.iter().find(|of| *of.id == *id);
-                let problem = match effect.destination().map(|id| (id, destination(id))) {
-                    Some((id, None)) => format!("no destination is called {id}"),
-                    Some((id, Some(of))) if of.in_order && !source.mapping.has_entity() => format!(
-                        "{id} keeps the order of things, and without map.entity_id no event is about one"
-                    ),
-                    Some((id, Some(of))) if of.edit.is_some() && effect.copies_payload() => {
+                let find = |id: &str| {
+                    destinations
+                        .iter()
+                        .find(|destination| *destination.id == *id)
+                };
+                let problem = match effect.destination().map(|id| (id, find(id))) {
+                    Some((id, None)) => format!("there is no destination with the id {id}"),
+                    Some((id, Some(destination)))
+                        if destination.in_order && !source.mapping.has_entity() =>
+                    {
                         format!(
-                            "{id} gets no private values, and nobody knows whether a transform, or a topic with places of the payload, has any: \
-                         leave that out"
+                            "{id} delivers each entity's messages in order, so the source needs map.entity_id"
+                        )
+                    }
+                    Some((id, Some(destination)))
+                        if destination.edit.is_some() && effect.copies_payload() =>
+                    {
+                        format!(
+                            "{id} must not receive private values, but a transform or a topic with payload fields could contain them; \
+                         remove the transform or those fields"
                         )
                     }
                     _ => continue,

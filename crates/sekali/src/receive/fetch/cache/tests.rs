@@ -1,4 +1,4 @@
-//! What is kept, for how long, and how often the server is really asked.
+//! Tests of expiry, eviction and shared fetches.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,16 +12,16 @@ const START: i64 = 1_700_000_000_000;
 const SECOND: i64 = 1000;
 const HOUR: i64 = 3600 * SECOND;
 
-/// Answers with the number of the request, or with a failure, once it may.
+/// Waits for `gate`, then returns the request's number or the configured failure.
 struct Fake {
-    asked: AtomicUsize,
+    fetches: AtomicUsize,
     fails: Mutex<Option<FetchError>>,
     gate: Semaphore,
 }
 
 impl Fake {
-    fn asked(&self) -> usize {
-        self.asked.load(Ordering::SeqCst)
+    fn fetches(&self) -> usize {
+        self.fetches.load(Ordering::SeqCst)
     }
 
     fn fail(&self, error: impl Into<Option<FetchError>>) {
@@ -32,7 +32,7 @@ impl Fake {
 impl Fetch for Fake {
     fn fetch(&self, _request: FetchRequest) -> Fetching<'_> {
         Box::pin(async {
-            let number = self.asked.fetch_add(1, Ordering::SeqCst) + 1;
+            let number = self.fetches.fetch_add(1, Ordering::SeqCst) + 1;
             let _open = self.gate.acquire().await.unwrap();
             let failure = self.fails.lock().unwrap().clone();
             failure.map_or_else(|| Ok(Bytes::from(number.to_string())), Err)
@@ -42,7 +42,7 @@ impl Fetch for Fake {
 
 fn cache() -> (Arc<Fake>, KeyCache) {
     let fake = Arc::new(Fake {
-        asked: AtomicUsize::new(0),
+        fetches: AtomicUsize::new(0),
         fails: Mutex::default(),
         gate: Semaphore::new(100),
     });
@@ -50,12 +50,12 @@ fn cache() -> (Arc<Fake>, KeyCache) {
 }
 
 fn request(path: &str) -> FetchRequest {
-    let rule = FetchPolicy::hosts(["keys.example.com"]).unwrap();
-    FetchRequest::get(format!("https://keys.example.com/{path}"), Arc::new(rule))
+    let policy = FetchPolicy::hosts(["keys.example.com"]).unwrap();
+    FetchRequest::get(format!("https://keys.example.com/{path}"), Arc::new(policy))
 }
 
-/// Says what was answered.
-fn said(answer: Result<Bytes, FetchError>) -> String {
+/// Returns the body or the error code.
+fn text(answer: Result<Bytes, FetchError>) -> String {
     answer.map_or_else(
         |error| error.code().to_owned(),
         |bytes| String::from_utf8(bytes.to_vec()).unwrap(),
@@ -67,33 +67,39 @@ async fn a_document_is_kept_for_an_hour() {
     let (fake, cache) = cache();
     let key = request("a");
     assert_eq!(cache.cached(&key, START), None);
-    assert_eq!(said(cache.get(&key, START, || true).await), "1");
-    assert_eq!(said(cache.get(&key, START + HOUR - 1, || true).await), "1");
+    assert_eq!(text(cache.get(&key, START, || true).await), "1");
+    assert_eq!(text(cache.get(&key, START + HOUR - 1, || true).await), "1");
     assert_eq!(cache.cached(&key, START + HOUR - 1).unwrap(), "1");
     assert_eq!(cache.cached(&key, START + HOUR), None);
-    assert_eq!(said(cache.get(&key, START + HOUR, || true).await), "2");
-    assert_eq!(fake.asked(), 2);
-    // A clock that is set back makes nothing last longer.
+    assert_eq!(text(cache.get(&key, START + HOUR, || true).await), "2");
+    assert_eq!(fake.fetches(), 2);
+    // Setting the clock back does not extend the lifetime.
     assert_eq!(cache.cached(&key, START - HOUR), None);
 }
 
 #[tokio::test]
-async fn what_differs_in_any_part_is_another_document() {
+async fn cache_key_includes_url_body_and_policy() {
     let (fake, cache) = cache();
-    let rule = request("").rule;
+    let policy = request("").policy;
     let post = |body: &'static str| {
         let url = "https://keys.example.com/a";
-        FetchRequest::post(url, Bytes::from_static(body.as_bytes()), rule.clone())
+        FetchRequest::post(url, Bytes::from_static(body.as_bytes()), policy.clone())
     };
-    let other_rule = FetchRequest {
-        rule: Arc::new(FetchPolicy::hosts(["*.example.com"]).unwrap()),
+    let other_policy = FetchRequest {
+        policy: Arc::new(FetchPolicy::hosts(["*.example.com"]).unwrap()),
         ..request("a")
     };
-    for key in [request("a"), request("b"), post("1"), post("2"), other_rule] {
+    for key in [
+        request("a"),
+        request("b"),
+        post("1"),
+        post("2"),
+        other_policy,
+    ] {
         cache.get(&key, START, || true).await.unwrap();
     }
-    assert_eq!(fake.asked(), 5);
-    assert_eq!(said(cache.get(&request("a"), START, || true).await), "1");
+    assert_eq!(fake.fetches(), 5);
+    assert_eq!(text(cache.get(&request("a"), START, || true).await), "1");
 }
 
 #[tokio::test]
@@ -101,59 +107,59 @@ async fn a_failure_is_remembered_for_ten_seconds() {
     let (fake, cache) = cache();
     let key = request("a");
     fake.fail(FetchError::Status(500));
-    assert_eq!(said(cache.get(&key, START, || true).await), "status");
+    assert_eq!(text(cache.get(&key, START, || true).await), "status");
     fake.fail(None);
     assert_eq!(
-        said(cache.get(&key, START + 10 * SECOND - 1, || true).await),
+        text(cache.get(&key, START + 10 * SECOND - 1, || true).await),
         "status"
     );
     assert_eq!(
-        said(cache.refresh(&key, START + SECOND, || true).await),
+        text(cache.refresh(&key, START + SECOND, || true).await),
         "status"
     );
     assert_eq!(cache.cached(&key, START), None);
-    assert_eq!(fake.asked(), 1);
+    assert_eq!(fake.fetches(), 1);
     assert_eq!(
-        said(cache.get(&key, START + 10 * SECOND, || true).await),
+        text(cache.get(&key, START + 10 * SECOND, || true).await),
         "2"
     );
-    assert_eq!(said(cache.get(&key, START, || true).await), "2");
+    assert_eq!(text(cache.get(&key, START, || true).await), "2");
 }
 
 #[tokio::test]
-async fn what_was_never_asked_is_not_remembered() {
+async fn disallowed_hosts_are_not_cached() {
     let (fake, cache) = cache();
     fake.fail(FetchError::HostNotAllowed);
     assert_eq!(
-        said(cache.get(&request("a"), START, || true).await),
+        text(cache.get(&request("a"), START, || true).await),
         "host_not_allowed"
     );
     fake.fail(None);
-    assert_eq!(said(cache.get(&request("a"), START, || true).await), "2");
+    assert_eq!(text(cache.get(&request("a"), START, || true).await), "2");
 }
 
 #[tokio::test]
-async fn a_document_is_fetched_anew_once_a_minute_at_most() {
+async fn a_document_is_refreshed_at_most_once_a_minute() {
     let (fake, cache) = cache();
     let key = request("a");
-    assert_eq!(said(cache.refresh(&key, START, || true).await), "1");
+    assert_eq!(text(cache.refresh(&key, START, || true).await), "1");
     assert_eq!(
-        said(cache.refresh(&key, START + 59 * SECOND, || true).await),
+        text(cache.refresh(&key, START + 59 * SECOND, || true).await),
         "1"
     );
     assert_eq!(
-        said(cache.refresh(&key, START + 60 * SECOND, || true).await),
+        text(cache.refresh(&key, START + 60 * SECOND, || true).await),
         "2"
     );
     assert_eq!(
-        said(cache.get(&key, START + 61 * SECOND, || true).await),
+        text(cache.get(&key, START + 61 * SECOND, || true).await),
         "2"
     );
     assert_eq!(
-        said(cache.refresh(&key, START + 61 * SECOND, || true).await),
+        text(cache.refresh(&key, START + 61 * SECOND, || true).await),
         "2"
     );
-    assert_eq!(fake.asked(), 2);
+    assert_eq!(fake.fetches(), 2);
 }
 
 #[tokio::test]
@@ -162,17 +168,17 @@ async fn a_refresh_that_fails_leaves_the_document() {
     let (key, later) = (request("a"), START + 120 * SECOND);
     cache.get(&key, START, || true).await.unwrap();
     fake.fail(FetchError::Timeout);
-    assert_eq!(said(cache.refresh(&key, later, || true).await), "timeout");
+    assert_eq!(text(cache.refresh(&key, later, || true).await), "timeout");
     fake.fail(None);
-    assert_eq!(said(cache.get(&key, later, || true).await), "1");
-    // Neither was a new one fetched, nor may it be tried again yet.
+    assert_eq!(text(cache.get(&key, later, || true).await), "1");
+    // The refresh failed, and it is too early for another.
     assert_eq!(
-        said(cache.refresh(&key, later + 59 * SECOND, || true).await),
+        text(cache.refresh(&key, later + 59 * SECOND, || true).await),
         "timeout"
     );
-    assert_eq!(fake.asked(), 2);
+    assert_eq!(fake.fetches(), 2);
     assert_eq!(
-        said(cache.refresh(&key, later + 60 * SECOND, || true).await),
+        text(cache.refresh(&key, later + 60 * SECOND, || true).await),
         "3"
     );
 }
@@ -184,108 +190,107 @@ async fn an_expired_document_is_not_used_when_fetching_fails() {
     cache.get(&key, START, || true).await.unwrap();
     fake.fail(FetchError::Timeout);
     assert_eq!(
-        said(cache.get(&key, START + HOUR, || true).await),
+        text(cache.get(&key, START + HOUR, || true).await),
         "timeout"
     );
     assert_eq!(
-        said(cache.get(&key, START + HOUR + SECOND, || true).await),
+        text(cache.get(&key, START + HOUR + SECOND, || true).await),
         "timeout"
     );
-    assert_eq!(fake.asked(), 2);
+    assert_eq!(fake.fetches(), 2);
 }
 
 /// Starts many requests for one document while the server does not answer yet.
-async fn crowd(fake: &Arc<Fake>, cache: &Arc<KeyCache>) -> Vec<tokio::task::JoinHandle<String>> {
+async fn concurrent_requests(
+    fake: &Arc<Fake>,
+    cache: &Arc<KeyCache>,
+) -> Vec<tokio::task::JoinHandle<String>> {
     fake.gate.forget_permits(100);
     let ask = |number: usize| {
         let cache = cache.clone();
         tokio::spawn(async move {
             let key = request("a");
-            said(match number % 2 {
+            text(match number % 2 {
                 0 => cache.get(&key, START + number as i64, || true).await,
                 _ => cache.refresh(&key, START - number as i64, || true).await,
             })
         })
     };
-    let crowd = (0..50).map(ask).collect();
-    while passengers(cache) < 50 {
+    let concurrent_requests = (0..50).map(ask).collect();
+    while waiters(cache) < 50 {
         tokio::task::yield_now().await;
     }
-    crowd
+    concurrent_requests
 }
 
-fn passengers(cache: &KeyCache) -> usize {
-    let known = cache.lock();
-    known
-        .flights
-        .values()
-        .map(|(passengers, _)| passengers)
-        .sum()
+fn waiters(cache: &KeyCache) -> usize {
+    let state = cache.lock();
+    state.in_flight.values().map(|(waiters, _)| waiters).sum()
 }
 
 #[tokio::test]
-async fn those_who_want_one_document_share_a_fetch() {
+async fn concurrent_requests_share_a_fetch() {
     for failure in [None, Some(FetchError::Timeout)] {
         let (fake, cache) = cache();
         let cache = Arc::new(cache);
         fake.fail(failure.clone());
-        let crowd = crowd(&fake, &cache).await;
+        let concurrent_requests = concurrent_requests(&fake, &cache).await;
         fake.gate.add_permits(1);
-        for one in crowd {
+        for task in concurrent_requests {
             let expected = failure.as_ref().map_or("1", FetchError::code);
-            assert_eq!(one.await.unwrap(), expected);
+            assert_eq!(task.await.unwrap(), expected);
         }
-        assert_eq!(fake.asked(), 1);
-        assert!(cache.lock().flights.is_empty());
+        assert_eq!(fake.fetches(), 1);
+        assert!(cache.lock().in_flight.is_empty());
     }
 }
 
 #[tokio::test]
-async fn another_takes_over_where_the_one_who_fetches_gives_up() {
+async fn a_waiter_takes_over_a_cancelled_fetch() {
     let (fake, cache) = cache();
     let cache = Arc::new(cache);
-    let mut crowd = crowd(&fake, &cache).await;
-    while fake.asked() == 0 {
+    let mut concurrent_requests = concurrent_requests(&fake, &cache).await;
+    while fake.fetches() == 0 {
         tokio::task::yield_now().await;
     }
-    let first = crowd.remove(0);
+    let first = concurrent_requests.remove(0);
     first.abort();
     assert!(first.await.unwrap_err().is_cancelled());
     fake.gate.add_permits(1);
-    for one in crowd {
-        assert_eq!(one.await.unwrap(), "2");
+    for task in concurrent_requests {
+        assert_eq!(task.await.unwrap(), "2");
     }
-    assert_eq!(fake.asked(), 2);
-    assert!(cache.lock().flights.is_empty());
+    assert_eq!(fake.fetches(), 2);
+    assert!(cache.lock().in_flight.is_empty());
 }
 
 #[tokio::test]
-async fn who_comes_late_waits_with_the_last_one() {
+async fn a_late_request_joins_the_remaining_waiter() {
     let (fake, cache) = cache();
     let cache = Arc::new(cache);
-    let mut crowd = crowd(&fake, &cache).await;
-    let last = crowd.pop().unwrap();
-    for one in crowd {
-        one.abort();
-        let _ = one.await;
+    let mut concurrent_requests = concurrent_requests(&fake, &cache).await;
+    let last = concurrent_requests.pop().unwrap();
+    for task in concurrent_requests {
+        task.abort();
+        let _ = task.await;
     }
-    assert_eq!(passengers(&cache), 1);
+    assert_eq!(waiters(&cache), 1);
     let late = tokio::spawn({
         let cache = cache.clone();
-        async move { said(cache.get(&request("a"), START, || true).await) }
+        async move { text(cache.get(&request("a"), START, || true).await) }
     });
-    while passengers(&cache) < 2 {
+    while waiters(&cache) < 2 {
         tokio::task::yield_now().await;
     }
-    let asked = fake.asked();
+    let fetches = fake.fetches();
     fake.gate.add_permits(1);
     assert_eq!(last.await.unwrap(), late.await.unwrap());
-    assert!(fake.asked() <= asked + 1);
-    assert!(cache.lock().flights.is_empty());
+    assert!(fake.fetches() <= fetches + 1);
+    assert!(cache.lock().in_flight.is_empty());
 }
 
 #[tokio::test]
-async fn what_was_not_used_for_longest_makes_room() {
+async fn the_least_recently_used_entry_is_evicted() {
     let (fake, cache) = cache();
     for number in 0..MAX_DOCUMENTS {
         cache
@@ -300,7 +305,7 @@ async fn what_was_not_used_for_longest_makes_room() {
         .unwrap();
     assert!(cache.cached(&request("0"), START).is_some());
     assert!(cache.cached(&request("1"), START).is_none());
-    // Failures have a shelf of their own, so that they push no document out.
+    // Failures are cached separately, so they evict no documents.
     fake.fail(FetchError::Timeout);
     for number in 0..3 * MAX_DOCUMENTS {
         let _ = cache
@@ -309,7 +314,7 @@ async fn what_was_not_used_for_longest_makes_room() {
     }
     assert!(cache.cached(&request("0"), START).is_some());
     assert!(cache.cached(&request("one more"), START).is_some());
-    let asked = fake.asked();
+    let fetches = fake.fetches();
     let _ = cache.get(&request("bad-0"), START, || true).await;
-    assert_eq!(fake.asked(), asked + 1);
+    assert_eq!(fake.fetches(), fetches + 1);
 }

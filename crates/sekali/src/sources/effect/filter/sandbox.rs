@@ -1,7 +1,7 @@
 //! Runs filters in helper processes.
 //!
-//! The interpreter cannot be interrupted, and a failed allocation or a stack overflow ends its process. So only a process of its
-//! own bounds a filter. Helpers are reused, and a run costs one round trip over a socket.
+//! The interpreter cannot be interrupted, and a failed allocation or a stack overflow ends its process. So limits can
+//! only be enforced in a separate process. Helpers are reused, and a run costs one round trip over a socket.
 
 use std::collections::HashMap;
 use std::io::{self, BufReader, ErrorKind, Read, Write as _};
@@ -33,7 +33,8 @@ static POOL: Mutex<Pool> = Mutex::new(Pool {
 });
 static FREED: Condvar = Condvar::new();
 
-/// The limits of this process's jq filters. Without [`FilterSandbox::enable`], filters run in the process itself, and have none.
+/// Time and memory limits for jq filters. Until [`FilterSandbox::enable`] is called, filters run in this process
+/// without limits.
 ///
 /// ```no_run
 /// // The first line of `main`.
@@ -58,8 +59,8 @@ impl Default for FilterSandbox {
 }
 
 impl FilterSandbox {
-    /// Runs all further filters in copies of this program. In such a copy it never returns, so call it before anything else.
-    /// A later call changes the limits.
+    /// Runs all further filters in helper processes, which are copies of this program. In a helper this call never
+    /// returns, so make it first in `main`. A later call changes the limits.
     pub fn enable(self) {
         let mut arguments = std::env::args_os().skip(1);
         if arguments.next().is_some_and(|first| first == HELPER_FLAG) {
@@ -83,7 +84,7 @@ fn pool() -> MutexGuard<'static, Pool> {
     POOL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs a filter. It blocks, but hands the thread's other tasks on first.
+/// Runs a filter and blocks until it ends. A multi-threaded runtime first moves this thread's other tasks elsewhere.
 pub(super) fn run(
     filter: &Filter,
     wanted: FilterOutput,
@@ -168,12 +169,12 @@ impl Helper {
             std::env::current_exe()?
         })
         .args([HELPER_FLAG, &limits.memory.to_string()])
-        // Otherwise that allocator reserves a gigabyte before the limit is set.
+        // Otherwise mimalloc reserves a gigabyte before the limit is set.
         .env("MIMALLOC_ARENA_RESERVE", "32MiB")
         .stdin(OwnedFd::from(theirs))
         .stdout(Stdio::null())
         .stderr(Stdio::null())
-        // Ctrl-C is for the server, which still finishes its events.
+        // Ctrl-C must not reach the helper, since the server needs it to finish its events.
         .process_group(0)
         .spawn()?;
         Ok(Self {
@@ -198,12 +199,12 @@ impl Helper {
         })
     }
 
-    /// Says why it did not answer.
+    /// Determines why the helper did not answer.
     fn explain(mut self, text: &str, error: &io::Error) -> FilterError {
         let FilterSandbox { timeout, memory } = self.limits;
         if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) {
             return FilterError::Unfinished(format!(
-                "{text}: it ran longer than {timeout:?} (worker.filter_timeout)"
+                "{text}: the filter ran longer than {timeout:?} (worker.filter_timeout)"
             ));
         }
         let _ = self.process.kill();
@@ -214,10 +215,10 @@ impl Helper {
             .and_then(|status| Signal::from_named_raw(status.signal()?))
         {
             Some(Signal::ABORT | Signal::SEGV | Signal::BUS) => FilterError::Failed(format!(
-                "{text}: it needs more than {} MiB of memory (worker.filter_memory), or recurses too deeply",
+                "{text}: the filter needs more than {} MiB of memory (worker.filter_memory), or recurses too deeply",
                 memory >> 20
             )),
-            _ => FilterError::Unfinished(format!("{text}: its process was ended")),
+            _ => FilterError::Unfinished(format!("{text}: the filter's process was killed")),
         }
     }
 }
@@ -229,7 +230,7 @@ impl Drop for Helper {
     }
 }
 
-/// Is the `main` of a helper.
+/// The entry point of a helper process.
 fn serve(memory: Option<u64>) -> ! {
     for (resource, current) in [(Resource::Core, Some(0)), (Resource::Data, memory)] {
         // This fails only if a lower limit is in force.
@@ -241,7 +242,7 @@ fn serve(memory: Option<u64>) -> ! {
             },
         );
     }
-    // The interpreter panics if a size overflows, which is a lack of memory, too.
+    // The interpreter panics if a size overflows. Aborting reports that as out of memory too.
     std::panic::set_hook(Box::new(|_| std::process::abort()));
     let parent = parent_id();
     let started = std::thread::Builder::new()
@@ -284,7 +285,7 @@ fn answer_all() -> io::Result<()> {
     }
 }
 
-/// Sends a message of parts, each behind its length.
+/// Sends a message of length-prefixed parts.
 fn send<const N: usize>(socket: &BufReader<UnixStream>, parts: [&[u8]; N]) -> io::Result<()> {
     let mut message = Vec::new();
     for part in parts {

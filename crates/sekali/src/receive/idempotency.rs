@@ -1,9 +1,9 @@
-//! Idempotency for ordinary routes: a request with an `Idempotency-Key` is handled once, and whoever repeats it gets the
-//! answer that was given.
+//! Idempotency for ordinary routes. A request with an `Idempotency-Key` is handled once, and duplicates get the stored
+//! answer.
 //!
-//! The request that comes first is passed on as it is, with all of its headers, and its answer goes back as it is. What is
-//! kept of that is what [`crate::sources::forward`] keeps of any answer. Only the route itself can do its work: nobody repeats it
-//! behind the client's back, and after a failure or the end of the process the client's next try is the next attempt.
+//! The first request and its response pass through unchanged, with all headers. The response is stored by the rules of
+//! [`crate::sources::forward`]. Workers never retry a route. After a failure or a crash, the client's retry is the next
+//! attempt.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -23,7 +23,7 @@ use sha2::{Digest as _, Sha256};
 use tower::{Layer, Service};
 
 use super::Receiver;
-use super::answer::{HttpAnswer, OwnBody, request_id};
+use super::answer::{CustomBody, HttpAnswer, request_id};
 use super::body::{BodyLimits, receive};
 use crate::admit::identify::{Arrival, identify};
 use crate::apply::Held;
@@ -32,12 +32,11 @@ use crate::model::reason::{Outcome, Reason};
 use crate::sources::forward::{FinalAnswers, judge};
 use crate::sources::source::Source;
 
-/// The header that names a request.
-const KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// After how many seconds a client comes again.
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// The `Retry-After` value, in seconds.
 const RETRY_AFTER: u64 = 5;
 
-/// Gives a route idempotency; made by [`Receiver::idempotent`].
+/// A layer that makes a route idempotent. Created by [`Receiver::idempotent`].
 #[derive(Clone)]
 pub struct Idempotent {
     receiver: Receiver,
@@ -45,10 +44,10 @@ pub struct Idempotent {
     client: ClientId,
 }
 
-/// Names the client that sent a request.
+/// Returns the id of the client that sent a request.
 type ClientId = Arc<dyn Fn(&Parts) -> String + Send + Sync>;
 
-/// A route with idempotency.
+/// A service wrapped by [`Idempotent`].
 #[derive(Clone)]
 pub struct Once<S> {
     idempotent: Idempotent,
@@ -88,20 +87,20 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        // The one that was asked whether it is ready is the one that is called.
+        // Call the instance that `poll_ready` was called on. Its clone may not be ready.
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
-        if request.method().is_safe() || !request.headers().contains_key(KEY) {
+        if request.method().is_safe() || !request.headers().contains_key(IDEMPOTENCY_KEY) {
             return Box::pin(inner.call(request));
         }
         let idempotent = self.idempotent.clone();
         let run = move |request| inner.call(request);
-        Box::pin(async move { Ok(idempotent.once(request, run).await) })
+        Box::pin(async move { Ok(idempotent.run_once(request, run).await) })
     }
 }
 
 impl Idempotent {
-    async fn once<F>(
+    async fn run_once<F>(
         self,
         request: Request<Body>,
         run: impl FnOnce(Request<Body>) -> F + Send + 'static,
@@ -109,27 +108,27 @@ impl Idempotent {
     where
         F: Future<Output = Result<Response, Infallible>> + Send,
     {
-        let (app, started) = (self.receiver.app.clone(), Instant::now());
+        let (state, started) = (self.receiver.state.clone(), Instant::now());
         let (parts, body) = request.into_parts();
         let limits = BodyLimits {
-            max_bytes: app.config.max_body,
-            within: app.config.body_timeout,
-            budget: &app.budget,
+            max_bytes: state.config.max_body,
+            within: state.config.body_timeout,
+            budget: &state.budget,
         };
-        // It counts as in flight until its answer is there.
+        // The body counts against the memory budget until the request is answered.
         let received = match receive(&parts.headers, body, limits).await {
             Ok(received) => received,
-            Err((outcome, reason)) => return self.says(outcome, Some(reason), None),
+            Err((outcome, reason)) => return self.respond(outcome, Some(reason), None),
         };
         let body = received.bytes.clone();
-        let received_at = app.clock.now_ms();
+        let received_at = state.clock.now_ms();
         let admitted = self.admit(&parts, &body, received_at, started).await;
         let (receipt, event) = match admitted {
             Ok(admitted) => admitted,
-            Err((outcome, reason)) => return self.says(outcome, Some(reason), None),
+            Err((outcome, reason)) => return self.respond(outcome, Some(reason), None),
         };
         let (Some(lease), Some(seq)) = (receipt.lease, receipt.seq) else {
-            return self.says(receipt.outcome, None, receipt.stored);
+            return self.respond(receipt.outcome, None, receipt.stored);
         };
         let held = Held {
             seq,
@@ -137,34 +136,35 @@ impl Idempotent {
             event,
             received_at,
         };
-        // A client that goes away must not end what it began.
+        // The route runs in its own task, so that a client disconnect does not cancel it.
         let request = Request::from_parts(parts, Body::from(body));
         let source = self.source.id.clone();
         let running = tokio::spawn(async move {
             let mut response = None;
             let work = async {
                 let Ok(given) = run(request).await;
-                let (given, answer) = read(given).await;
+                let (given, answer) = buffer_response(given).await;
                 response = Some(given);
                 judge(
                     answer,
                     &FinalAnswers::ClientErrorsAndRedirects,
-                    app.clock.now_ms(),
+                    state.clock.now_ms(),
                 )
             };
-            app.applier
+            state
+                .applier
                 .answer(&source, held, work)
                 .await
                 .map(|()| response)
         });
         match running.await {
             Ok(Ok(Some(response))) => response,
-            // Its work may be done: what is not known must not be called a success.
-            _ => self.says(Outcome::Failed, Some(Reason::StoreUnavailable), None),
+            // The route may have done its work, but an unknown result must not be reported as success.
+            _ => self.respond(Outcome::Failed, Some(Reason::StoreUnavailable), None),
         }
     }
 
-    /// Stores a request, or finds it among those that came before.
+    /// Stores a request, or recognizes it as a duplicate.
     async fn admit(
         &self,
         parts: &Parts,
@@ -172,22 +172,22 @@ impl Idempotent {
         received_at: i64,
         started: Instant,
     ) -> Result<(Receipt, NewEvent), (Outcome, Reason)> {
-        let app = &self.receiver.app;
-        // Whatever the body is, the header names the request.
-        let (stand_in, none) = (Bytes::from_static(b"{}"), Reason::EventIdMissing);
+        let state = &self.receiver.state;
+        // Only the header identifies the request, so a placeholder is parsed instead of the real body.
+        let (placeholder, missing_id) = (Bytes::from_static(b"{}"), Reason::EventIdMissing);
         let arrival = Arrival {
             headers: &parts.headers,
             url: None,
             now_ms: received_at,
         };
-        let unsigned = sekali_verify::Request::post(&parts.headers, &stand_in);
+        let unsigned = sekali_verify::Request::post(&parts.headers, &placeholder);
         let verified = self
             .source
             .verify(&unsigned, received_at, &NoDocuments)
-            .map_err(|_| (Outcome::Malformed, none))?;
+            .map_err(|_| (Outcome::Malformed, missing_id))?;
         let mut events = identify(&self.source, &verified, arrival)
             .map_err(|refusal| (Outcome::Malformed, refusal.reason))?;
-        let mut event = events.pop().ok_or((Outcome::Malformed, none))?;
+        let mut event = events.pop().ok_or((Outcome::Malformed, missing_id))?;
         event.payload_hash = Sha256::digest(body).into();
         event.fingerprint = self
             .source
@@ -196,7 +196,7 @@ impl Idempotent {
             .of(None, event.payload_hash);
         event.body = body.clone();
         event.scope = scope(parts, &(self.client)(parts));
-        let admitted = app.admission.admit(Delivery {
+        let admitted = state.admission.admit(Delivery {
             source: self.source.sender.clone(),
             event: event.clone(),
             received_at,
@@ -204,13 +204,13 @@ impl Idempotent {
             remote_address: None,
             only_if_known: None,
         });
-        let admitted = tokio::time::timeout(app.config.answer_within, admitted).await;
+        let admitted = tokio::time::timeout(state.config.answer_within, admitted).await;
         let failed = (Outcome::Unavailable, Reason::StoreUnavailable);
         let receipt = admitted.map_err(|_| failed)?.map_err(|_| failed)?;
         Ok((receipt, event))
     }
 
-    fn says(
+    fn respond(
         &self,
         outcome: Outcome,
         reason: Option<Reason>,
@@ -227,14 +227,14 @@ impl Idempotent {
             event_id: None,
             request_id: request_id(),
             retry_after: matches!(status, 429 | 503).then_some(RETRY_AFTER),
-            closes: false,
-            body: stored.map(OwnBody::stored),
+            closes_connection: false,
+            body: stored.map(CustomBody::stored),
         };
         answer.into_response()
     }
 }
 
-/// Returns what a key is bound to: the same one may name other requests of other clients, and to other addresses.
+/// Returns the scope of an idempotency key. Under another client, method or URL, the same key is another request.
 fn scope(parts: &Parts, client: &str) -> String {
     let mut hash = Sha256::new();
     let address = parts
@@ -248,8 +248,8 @@ fn scope(parts: &Parts, client: &str) -> String {
     hex::encode(hash.finalize())
 }
 
-/// Reads an answer to its end, for the client and to be kept.
-async fn read(response: Response) -> (Response, Result<StoredAnswer, String>) {
+/// Buffers a response. Returns it together with a copy to store.
+async fn buffer_response(response: Response) -> (Response, Result<StoredAnswer, String>) {
     let (parts, body) = response.into_parts();
     let body = match body.collect().await {
         Ok(body) => body.to_bytes(),

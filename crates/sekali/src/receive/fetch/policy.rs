@@ -1,4 +1,4 @@
-//! Where a request may go: a list of hosts, and exceptions that only tests and closed networks need.
+//! The host allowlist for outgoing requests, with opt-ins for plain HTTP and private networks.
 
 use http::Uri;
 use http::uri::Scheme;
@@ -6,7 +6,7 @@ use sekali_verify::matches_label;
 
 use super::FetchError;
 
-/// The longest URL; the ones of providers have less than a tenth.
+/// The longest allowed URL. Providers' URLs are less than a tenth of this.
 const MAX_URL_LEN: usize = 2048;
 
 /// Where a request may go.
@@ -18,9 +18,10 @@ pub(crate) struct FetchPolicy {
 }
 
 impl FetchPolicy {
-    /// Allows hosts by patterns such as `sns.*.amazonaws.com` or `keys.example.com:8443`; the error says what is wrong.
+    /// Allows the hosts that match patterns such as `sns.*.amazonaws.com` or `keys.example.com:8443`.
     ///
-    /// A `*` stands for any characters of one label, a `?` for one letter. A port may be called only where the pattern has it.
+    /// `*` matches any characters within one label, and `?` matches one letter. A URL may have a port only if the
+    /// pattern has the same one.
     pub(crate) fn hosts<'a>(patterns: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
         let hosts = patterns.into_iter().map(HostPattern::parse);
         Ok(Self {
@@ -30,7 +31,7 @@ impl FetchPolicy {
         })
     }
 
-    /// Allows `http://` beside `https://`: whoever is on the way can then write the answer.
+    /// Also allows `http://`. An attacker on the network path can then forge the response.
     pub(crate) fn allow_http(self) -> Self {
         Self {
             allow_http: true,
@@ -38,7 +39,7 @@ impl FetchPolicy {
         }
     }
 
-    /// Allows addresses that are not of the public internet.
+    /// Also allows addresses outside of the public internet.
     pub(crate) fn allow_private(self) -> Self {
         Self {
             allow_private: true,
@@ -50,7 +51,7 @@ impl FetchPolicy {
         self.allow_private
     }
 
-    /// Reads a URL that this rule allows.
+    /// Parses a URL and checks that the policy allows it.
     pub(crate) fn target(&self, url: &str) -> Result<CheckedUrl, FetchError> {
         self.read(url).ok_or(FetchError::HostNotAllowed)
     }
@@ -66,7 +67,7 @@ impl FetchPolicy {
         let host = uri.host()?.to_ascii_lowercase();
         let port = uri.port_u16();
         let authority = port.map_or_else(|| host.clone(), |port| format!("{host}:{port}"));
-        // Whatever is not written like this has user info, an empty port or one with zeros in front.
+        // This refuses user info, an empty port and a port with leading zeros.
         if !uri.authority()?.as_str().eq_ignore_ascii_case(&authority) {
             return None;
         }
@@ -84,14 +85,14 @@ impl FetchPolicy {
     }
 }
 
-/// A URL that was checked, in its parts.
+/// The parts of an allowed URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CheckedUrl {
     pub(super) is_tls: bool,
     /// In lower case, without brackets.
     pub(super) host: String,
     pub(super) port: u16,
-    /// The host, and the port where the URL has one.
+    /// The host, with the port if the URL has one.
     pub(super) authority: String,
     /// With the query.
     pub(super) path: String,
@@ -106,7 +107,11 @@ struct HostPattern {
 
 impl HostPattern {
     fn parse(text: &str) -> Result<Self, String> {
-        let problem = || format!("{text} is no host; write sns.*.amazonaws.com, without https://");
+        let problem = || {
+            format!(
+                "{text} is not a valid host pattern; write sns.*.amazonaws.com, without https://"
+            )
+        };
         let (host, port) = match text.rsplit_once(':') {
             Some((host, port)) if !text.ends_with(']') => {
                 (host, Some(port.parse::<u16>().map_err(|_| problem())?))
@@ -121,7 +126,7 @@ impl HostPattern {
             .strip_prefix('[')
             .and_then(|host| host.strip_suffix(']'))
             .is_some_and(|host| host.parse::<std::net::Ipv6Addr>().is_ok());
-        // One that ends in a star would allow the hosts of anybody.
+        // A trailing `*` would match domains of other owners.
         if !(is_name || is_address) || host.ends_with('*') || port == Some(0) {
             return Err(problem());
         }
@@ -149,7 +154,7 @@ impl HostPattern {
 mod tests {
     use super::*;
 
-    fn rule() -> FetchPolicy {
+    fn policy() -> FetchPolicy {
         FetchPolicy::hosts([
             "sns.*.amazonaws.com",
             "Keys.example.com:8443",
@@ -174,7 +179,7 @@ mod tests {
             ),
             ("https://[2606:4700::1]/", "[2606:4700::1]", 443),
         ] {
-            let target = rule().target(url).unwrap();
+            let target = policy().target(url).unwrap();
             assert_eq!(
                 (target.authority.as_str(), target.port),
                 (authority, port),
@@ -182,7 +187,7 @@ mod tests {
             );
         }
         let url = "https://sns.x.amazonaws.com/a//b?c=%2f&d#e";
-        assert_eq!(rule().target(url).unwrap().path, "/a//b?c=%2f&d");
+        assert_eq!(policy().target(url).unwrap().path, "/a//b?c=%2f&d");
     }
 
     #[test]
@@ -217,11 +222,11 @@ mod tests {
             "https://sns.x.amazonaws.com/\r\nHost: x",
             "https://[2606:4700::2]/",
         ] {
-            let refused = rule().target(url).unwrap_err();
+            let refused = policy().target(url).unwrap_err();
             assert_eq!(refused.code(), "host_not_allowed", "{url}");
         }
         let long = format!("https://sns.x.amazonaws.com/{}", "a".repeat(MAX_URL_LEN));
-        assert!(rule().target(&long).is_err());
+        assert!(policy().target(&long).is_err());
         assert!(
             FetchPolicy::hosts([])
                 .unwrap()
@@ -231,15 +236,23 @@ mod tests {
     }
 
     #[test]
-    fn http_needs_a_rule_that_says_so() {
-        let rule = rule().allow_http();
-        assert_eq!(rule.target("http://sns.x.amazonaws.com/").unwrap().port, 80);
-        assert!(rule.target("https://sns.x.amazonaws.com/").unwrap().is_tls);
-        assert!(rule.target("ftp://sns.x.amazonaws.com/").is_err());
+    fn plain_http_must_be_allowed_explicitly() {
+        let policy = policy().allow_http();
+        assert_eq!(
+            policy.target("http://sns.x.amazonaws.com/").unwrap().port,
+            80
+        );
+        assert!(
+            policy
+                .target("https://sns.x.amazonaws.com/")
+                .unwrap()
+                .is_tls
+        );
+        assert!(policy.target("ftp://sns.x.amazonaws.com/").is_err());
     }
 
     #[test]
-    fn what_is_no_pattern_is_refused() {
+    fn invalid_patterns_are_refused() {
         for text in [
             "",
             "*",

@@ -1,8 +1,8 @@
-//! Requests with a wrong signature, kept to be looked at with `sekali verify`: never with what would be a credential.
+//! Stores requests with a wrong signature for inspection with `sekali verify`, with credentials redacted.
 //!
-//! A signature is kept as it came, since it is worth nothing for another text. Whatever a token stands in is kept as a
-//! digest: where the source's schemes say that one stands, where its name says so, and wherever a configured secret is
-//! found. A body in which a token stands is not kept at all.
+//! Signatures are stored unchanged, since they are useless for any other content. A header, query parameter or path
+//! suffix is replaced by its digest if a scheme reads a token from it, its name suggests a credential, or it contains a
+//! configured secret. A body that contains a token is not stored.
 
 use std::borrow::Cow;
 
@@ -15,69 +15,71 @@ use percent_encoding::percent_decode_str;
 use sekali_verify::{Request, RequestField, Scheme, Secret, Verifier};
 use sha2::{Digest as _, Sha256};
 
-use super::Hook;
+use super::HookRequest;
 
-/// Names of parameters that may hold a token and do not say so.
-const TOKENS: [&str; 4] = ["code", "k", "key", "sig"];
+/// Query parameters that may hold a token, in addition to those that `is_credential` recognizes.
+const TOKEN_PARAMETERS: [&str; 4] = ["code", "k", "key", "sig"];
 
-impl Hook<'_> {
-    /// Keeps a request with a wrong signature, where the source wants that.
-    pub(super) fn keep(&self, reason: Reason, request: &Request<'_>) {
+impl HookRequest<'_> {
+    /// Stores a request with a wrong signature, if the source sets `keep_rejected`.
+    pub(super) fn capture_rejected(&self, reason: Reason, request: &Request<'_>) {
         let keep = self.source.keep_rejected;
         if keep == 0 {
             return;
         }
-        let hidden = Hidden::of(self.source.verifier());
+        let redactor = Redactor::of(self.source.verifier());
         let pairs: Vec<(&str, String)> = request
             .headers
             .iter()
-            .map(|(name, value)| (name.as_str(), hidden.header(name, value)))
+            .map(|(name, value)| (name.as_str(), redactor.header(name, value)))
             .collect();
         let row = KeepRejected {
             source: self.source.id.clone(),
             at_ms: self.received_at,
             reason,
             method: request.method.to_string(),
-            url: hidden.url(request.url, request.tail),
-            // Pairs of texts have a JSON form.
+            url: redactor.url(request.url, request.tail),
+            // Serializing strings cannot fail.
             headers: serde_json::to_string(&pairs).unwrap_or_default(),
-            body: hidden.body(request.body),
+            body: redactor.body(request.body),
             keep,
         };
-        let store = self.app.store.clone();
+        let store = self.state.store.clone();
         tokio::spawn(async move {
             if let Err(error) = store.write(row).await {
                 tracing::debug!(
-                    target: "sekali::receiver::hooks::keep", error = crate::model::error::chain(&error),
-                    "a rejected request was not kept"
+                    target: "sekali::receiver::hooks::keep",
+                    event = "rejected_request.record_failed",
+                    error = crate::model::error::chain(&error),
+                    "could not store the rejected request for inspection"
                 );
             }
         });
     }
 }
 
-/// What of a request is not kept as it came.
+/// Removes a source's credentials from a request.
 #[derive(Default)]
-struct Hidden {
+struct Redactor {
     secrets: Vec<Secret>,
     signatures: Vec<HeaderName>,
     headers: Vec<HeaderName>,
     parameters: Vec<String>,
-    has_tail: bool,
-    has_body: bool,
+    redacts_tail: bool,
+    redacts_body: bool,
 }
 
-impl Hidden {
+impl Redactor {
     fn of(verifier: Option<&Verifier>) -> Self {
-        let mut hidden = Self::default();
+        let mut redactor = Self::default();
         let Some(verifier) = verifier else {
-            return hidden;
+            return redactor;
         };
-        hidden.secrets = verifier.secrets();
+        redactor.secrets = verifier.secrets();
         for scheme in verifier.schemes() {
-            hidden.add(&scheme, verifier);
+            redactor.add(&scheme, verifier);
         }
-        hidden
+        redactor
     }
 
     fn add(&mut self, scheme: &Scheme, verifier: &Verifier) {
@@ -88,8 +90,8 @@ impl Hidden {
             (RequestField::Query(name), false) => {
                 self.parameters.extend(verifier.settings().expand(name));
             }
-            (RequestField::Tail(_), false) => self.has_tail = true,
-            (RequestField::Json(_) | RequestField::Form(_), false) => self.has_body = true,
+            (RequestField::Tail(_), false) => self.redacts_tail = true,
+            (RequestField::Json(_) | RequestField::Form(_), false) => self.redacts_body = true,
             (_, false) => {}
         }
     }
@@ -97,7 +99,7 @@ impl Hidden {
     fn header(&self, name: &HeaderName, value: &HeaderValue) -> String {
         let is_signature = self.signatures.contains(name);
         let is_named = self.headers.contains(name) || is_credential(name.as_str());
-        if !is_signature && (is_named || self.is_in(value.as_bytes())) {
+        if !is_signature && (is_named || self.contains_secret(value.as_bytes())) {
             digest(value.as_bytes())
         } else {
             String::from_utf8_lossy(value.as_bytes()).into()
@@ -110,7 +112,10 @@ impl Hidden {
             None => (url, None),
         };
         let mut shown = match front.strip_suffix(tail) {
-            Some(path) if !tail.is_empty() && (self.has_tail || self.is_in(&decoded(tail))) => {
+            Some(path)
+                if !tail.is_empty()
+                    && (self.redacts_tail || self.contains_secret(&decoded(tail))) =>
+            {
                 path.to_owned() + &digest(tail.as_bytes())
             }
             _ => front.to_owned(),
@@ -128,14 +133,14 @@ impl Hidden {
 
     fn pair<'p>(&self, pair: &'p str) -> Cow<'p, str> {
         let (name, value) = pair.split_once('=').unwrap_or(("", pair));
-        let known = decoded(name);
-        let known = String::from_utf8_lossy(&known);
+        let bytes = decoded(name);
+        let decoded_name = String::from_utf8_lossy(&bytes);
         let is_token = |name: &str| {
             self.parameters.iter().any(|parameter| parameter == name)
-                || TOKENS.contains(&name)
+                || TOKEN_PARAMETERS.contains(&name)
                 || is_credential(&name.to_ascii_lowercase())
         };
-        if is_token(&known) || self.is_in(&decoded(value)) {
+        if is_token(&decoded_name) || self.contains_secret(&decoded(value)) {
             format!("{name}={}", digest(value.as_bytes())).into()
         } else {
             pair.into()
@@ -143,15 +148,14 @@ impl Hidden {
     }
 
     fn body(&self, body: &Bytes) -> Bytes {
-        if self.has_body || self.is_in(body) {
+        if self.redacts_body || self.contains_secret(body) {
             Bytes::new()
         } else {
             body.clone()
         }
     }
 
-    /// Tells whether one of the secrets stands in a text.
-    fn is_in(&self, text: &[u8]) -> bool {
+    fn contains_secret(&self, text: &[u8]) -> bool {
         self.secrets.iter().any(|secret| {
             let secret = secret.reveal();
             !secret.is_empty() && text.windows(secret.len()).any(|part| part == secret)
@@ -175,28 +179,28 @@ mod tests {
 
     const TOKEN: &str = "fake-token-of-a-test";
 
-    fn hidden(schemes: &str, settings: &[(&str, &str)]) -> Hidden {
+    fn redactor(schemes: &str, settings: &[(&str, &str)]) -> Redactor {
         #[derive(serde::Deserialize)]
         struct Schemes {
             scheme: Vec<Scheme>,
         }
         let schemes: Schemes = toml::from_str(schemes).unwrap();
-        let mut known = Settings::default();
+        let mut resolved = Settings::default();
         for (name, value) in settings {
-            known.insert(*name, *value);
+            resolved.insert(*name, *value);
         }
         let secrets = [Secret::new(TOKEN.as_bytes()).unwrap()];
         let verifier = Verifier::new(
             &schemes.scheme,
             &secrets,
-            known,
+            resolved,
             Window {
                 past_ms: 300_000,
                 future_ms: 300_000,
             },
         )
         .unwrap();
-        Hidden::of(Some(&verifier))
+        Redactor::of(Some(&verifier))
     }
 
     #[test]
@@ -205,44 +209,48 @@ mod tests {
             let rest = "encoding = \"text\"";
             format!("[[scheme]]\nalgorithm = \"equals\"\nsignature = {{ {place}, {rest} }}")
         };
-        let query = hidden(&scheme("query = \"{name}\""), &[("name", "geheim")]);
+        let query = redactor(&scheme("query = \"{name}\""), &[("name", "geheim")]);
         let shown = query.url("https://h/hooks/a?geheim=old-one&%67eheim=x&b=2", "");
         assert!(
             !shown.contains("old-one") && !shown.contains("=x"),
             "{shown}"
         );
         assert!(shown.ends_with("&b=2"), "{shown}");
-        let tail = hidden(&scheme("tail = 0"), &[]);
+        let tail = redactor(&scheme("tail = 0"), &[]);
         let shown = tail.url("https://h/in/a/old-one?b=2", "old-one");
         assert!(shown.starts_with("https://h/in/a/sha256:") && shown.ends_with("?b=2"));
-        let body = hidden(&scheme("json = \"/token\""), &[]);
+        let body = redactor(&scheme("json = \"/token\""), &[]);
         assert!(body.body(&Bytes::from_static(b"{}")).is_empty());
-        let header = hidden(&scheme("header = \"x-plain\""), &[]);
+        let header = redactor(&scheme("header = \"x-plain\""), &[]);
         let name = HeaderName::from_static("x-plain");
         let shown = header.header(&name, &HeaderValue::from_static("old-one"));
         assert!(shown.starts_with("sha256:"), "{shown}");
     }
 
     #[test]
-    fn a_configured_secret_is_hidden_wherever_it_stands() {
+    fn a_configured_secret_is_redacted_everywhere() {
         let scheme = "[[scheme]]\nsigned = [\"body\"]\nalgorithm = \"hmac_sha256\"\n\
             signature = { header = \"x-sign\", encoding = \"hex\" }";
-        let hidden = hidden(scheme, &[]);
+        let redactor = redactor(scheme, &[]);
         for url in [
             format!("https://h/hooks/a/{TOKEN}"),
             format!("https://h/hooks/a?b={TOKEN}"),
             format!("https://h/hooks/a?{}", TOKEN.replace('-', "%2d")),
         ] {
             let tail = url.split("/a/").nth(1).unwrap_or_default();
-            assert!(hidden.url(&url, tail).contains("sha256:"), "{url}");
+            assert!(redactor.url(&url, tail).contains("sha256:"), "{url}");
         }
         let other = HeaderName::from_static("x-other");
         let value = |text: &str| HeaderValue::from_str(text).unwrap();
-        assert!(hidden.header(&other, &value(TOKEN)).starts_with("sha256:"));
-        assert_eq!(hidden.header(&other, &value("plain")), "plain");
+        assert!(
+            redactor
+                .header(&other, &value(TOKEN))
+                .starts_with("sha256:")
+        );
+        assert_eq!(redactor.header(&other, &value("plain")), "plain");
         let signature = HeaderName::from_static("x-sign");
-        assert_eq!(hidden.header(&signature, &value("00ff")), "00ff");
-        assert!(hidden.body(&Bytes::from(format!("a{TOKEN}b"))).is_empty());
-        assert_eq!(hidden.body(&Bytes::from_static(b"plain")), "plain");
+        assert_eq!(redactor.header(&signature, &value("00ff")), "00ff");
+        assert!(redactor.body(&Bytes::from(format!("a{TOKEN}b"))).is_empty());
+        assert_eq!(redactor.body(&Bytes::from_static(b"plain")), "plain");
     }
 }

@@ -1,18 +1,18 @@
-//! A bounded map: what was not used for the longest time makes room.
+//! A bounded map that evicts the least recently used entry.
 
 use std::collections::HashMap;
 
 use super::FetchRequest;
 
-/// So few entries that looking through all of them for the oldest costs nothing beside a fetch.
-pub(super) struct Shelf<V> {
+/// Eviction scans all entries. There are so few that this is cheap compared with a fetch.
+pub(super) struct LruMap<V> {
     entries: HashMap<FetchRequest, (u64, V)>,
     max_len: usize,
-    /// Counts uses, since two may fall into one millisecond.
+    /// A logical clock, since two uses may fall into the same millisecond.
     uses: u64,
 }
 
-impl<V> Shelf<V> {
+impl<V> LruMap<V> {
     pub(super) fn new(max_len: usize) -> Self {
         Self {
             entries: HashMap::new(),
@@ -29,7 +29,7 @@ impl<V> Shelf<V> {
         Some(value)
     }
 
-    /// Puts an entry in, in place of an older one.
+    /// Inserts or replaces an entry.
     pub(super) fn put(&mut self, request: FetchRequest, value: V) {
         self.uses += 1;
         if self.entries.len() >= self.max_len && !self.entries.contains_key(&request) {

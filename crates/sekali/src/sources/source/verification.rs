@@ -1,4 +1,5 @@
-//! What proves the requests of a source: its preset, schemes, secrets and settings.
+//! Builds a source's verifier from its preset, schemes, secrets and settings.
+
 use std::time::Duration;
 
 use sekali_verify::{CannotVerify, Handshake, Preset, Scheme, Secret, Settings, Verifier, Window};
@@ -7,7 +8,7 @@ use super::setting::{SchemeRef, SecretRef};
 use super::{Resolve, SourceSettings};
 use crate::model::error::{Error, Result};
 
-/// Makes the schemes ready with their secrets; a source without any proves nothing, and may be asked questions all the same.
+/// Builds the verifier. An unsigned source gets one without keys, which only answers handshakes.
 pub(super) fn verifier(
     config: &SourceSettings,
     preset: Option<&Preset>,
@@ -20,8 +21,7 @@ pub(super) fn verifier(
     if schemes.is_empty() {
         return Ok(Verifier::keyless(settings, window));
     }
-    let verifier = Verifier::new(schemes, &secrets, settings, window);
-    verifier.map_err(|problem| match &problem {
+    Verifier::new(schemes, &secrets, settings, window).map_err(|problem| match &problem {
         CannotVerify::Secret(number) => {
             let from = &config.secrets[number - 1].from;
             config.error("secrets", format!("{from}: {problem}"))
@@ -47,7 +47,10 @@ fn secrets(
         return Err(Error::config(field, "at least one secret is needed"));
     }
     if schemes.is_empty() && !config.secrets.is_empty() {
-        return Err(Error::config(field, "an unsigned source has no secrets"));
+        return Err(Error::config(
+            field,
+            "an unsigned source cannot have secrets",
+        ));
     }
     let read = |reference: &SecretRef| {
         let bytes = resolve(&reference.from).map_err(|problem| Error::config(&field, problem))?;
@@ -81,7 +84,7 @@ impl SourceSettings {
         Err(self.error("preset", format!("{name} is unknown; {hint}")))
     }
 
-    /// Takes from the preset whatever is not set.
+    /// Fills in unset fields from the preset.
     pub(super) fn with_preset(mut self, preset: &Preset) -> Self {
         self.map = self.map.or(&preset.map);
         self.tolerance_future = self.tolerance_future.or(match self.tolerance {
@@ -108,7 +111,7 @@ impl SourceSettings {
         match (&self.scheme, self.unsigned) {
             (None, true) => Ok(Vec::new()),
             (Some(_), true) => {
-                Err(self.error("unsigned", "a source with a scheme is not unsigned"))
+                Err(self.error("unsigned", "cannot be combined with a preset or a scheme"))
             }
             (None, false) => Err(self.error(
                 "scheme",
@@ -119,7 +122,7 @@ impl SourceSettings {
                 let scheme = Scheme::generic(name).cloned().map(|scheme| vec![scheme]);
                 let hint = match Preset::find(name) {
                     Some(_) => format!("write preset = \"{name}\""),
-                    None => format!("there are {}", Scheme::generic_names().join(", ")),
+                    None => format!("use one of {}", Scheme::generic_names().join(", ")),
                 };
                 scheme.ok_or_else(|| self.error("scheme", format!("{name} is unknown; {hint}")))
             }
@@ -141,7 +144,7 @@ impl SourceSettings {
         })
     }
 
-    /// Resolves the settings: configured, or the preset's own.
+    /// Resolves the `settings` table, with defaults from the preset.
     pub(super) fn settings(
         &self,
         preset: Option<&Preset>,
@@ -165,7 +168,10 @@ impl SourceSettings {
             let rule = rules.and_then(|rules| rules.get(name));
             if let (Some(rules), None) = (rules, rule) {
                 let known: Vec<&str> = rules.keys().map(String::as_str).collect();
-                let problem = format!("is unknown to the preset; there are {}", known.join(", "));
+                let problem = format!(
+                    "is unknown to the preset; its settings are {}",
+                    known.join(", ")
+                );
                 return Err(self.error(&format!("settings.{name}"), problem));
             }
             let is_reference = text.starts_with("env:") || text.starts_with("file:");
@@ -177,7 +183,8 @@ impl SourceSettings {
             }
             let value = if is_reference {
                 resolve(text).and_then(|bytes| {
-                    let text = String::from_utf8(bytes).map_err(|_| "is no text".to_owned());
+                    let text =
+                        String::from_utf8(bytes).map_err(|_| "is not valid UTF-8".to_owned());
                     text.map(|text| text.trim().to_owned())
                 })
             } else {
