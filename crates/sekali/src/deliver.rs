@@ -1,18 +1,16 @@
-//! The relay: sends what the outbox holds, and keeps at it until each message is taken or given up.
+//! The relay sends messages from the outbox, and retries each until it is accepted or becomes a dead letter.
 //!
-//! Each destination is served by itself: one that hangs holds up no other. Messages about one entity go one after the other
-//! where that is asked for, each once the one before it is done in the database, so that a crash repeats the last one and
-//! never an earlier one behind it. A destination that cannot be reached is left alone for a while and then tried with single
-//! messages, so that an outage uses up the attempts of few.
+//! Destinations are served independently, so one that hangs delays no other. If a destination asks for order, a message
+//! is sent only after the result of its entity's previous message is committed. A crash can then repeat the latest
+//! message, but never an earlier one. An unreachable destination is paused and then probed with single messages, so
+//! that an outage uses up the attempts of only a few.
 
 use std::collections::{HashMap, HashSet};
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use futures_util::FutureExt as _;
 use tokio::sync::Semaphore;
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinSet;
 
 use crate::model::clock::Clock;
 use crate::queue::claims::{ERROR_BACKOFF, Job, QueueConsumer, SourceQueue, held};
@@ -20,8 +18,7 @@ use crate::queue::wake::Wake;
 use crate::sources::outbox::{Answer, Destination};
 use crate::sources::source::Sources;
 use crate::store::{
-    HeldMessage, LeaseDeadline, Leases, PausedDestinations, ReadMessages, SettleMessages,
-    SettledMessage,
+    HeldMessage, Leases, PausedDestinations, ReadMessages, SettleMessages, SettledMessage,
 };
 
 mod chains;
@@ -30,18 +27,17 @@ mod judge;
 mod outgoing;
 mod pull;
 mod rate;
+mod sends;
 
-use chains::{Successors, by_destination, chains};
+use chains::{by_destination, chains};
 use health::Health;
 use judge::retired;
-use outgoing::outgoing;
 pub use pull::{Ask, Lent, Pull};
 use rate::RateLimiter;
+use sends::InFlightSends;
 
-/// How often it is tried to write down what was sent: what is not, is sent again.
+/// How often the relay tries to record results. Messages without a recorded result are sent again.
 const SETTLE_TRIES: usize = 5;
-/// How long answers are gathered, so that one transaction writes many of them; a crash meanwhile has them sent again.
-const GATHER: Duration = Duration::from_millis(100);
 /// How many claims of one destination are worked on at once.
 const CLAIMS_AT_ONCE: u32 = 4;
 
@@ -51,45 +47,48 @@ pub(crate) struct Relay {
     claims: QueueConsumer,
     clock: Clock,
     sources: Sources,
-    places: Arc<HashMap<Arc<str>, Arc<DestinationState>>>,
-    /// The destinations at which a dead letter keeps those behind it waiting.
+    destinations: Arc<HashMap<Arc<str>, Arc<DestinationState>>>,
+    /// The destinations at which a dead letter blocks its entity's later messages.
     blocking: Arc<HashSet<Arc<str>>>,
 }
 
-/// A destination, and how it does.
+/// A destination with its limits and health.
 struct DestinationState {
     destination: Destination,
-    room: Semaphore,
-    pace: RateLimiter,
+    permits: Semaphore,
+    rate_limiter: RateLimiter,
     health: Health,
 }
 
-/// Returns the lines of messages that are sent: one for each destination, also for those that are configured no more.
-pub(crate) fn lines(destinations: &[Destination], retired: &[String]) -> Vec<SourceQueue> {
-    let line = |id: Arc<str>, at_once: usize| SourceQueue {
+/// Returns a queue for each destination that the relay sends to, and for each retired one.
+pub(crate) fn destination_queues(
+    destinations: &[Destination],
+    retired: &[String],
+) -> Vec<SourceQueue> {
+    let queue = |id: Arc<str>, concurrency: usize| SourceQueue {
         id,
         concurrency: Some(CLAIMS_AT_ONCE),
         weight: 1,
-        least: at_once.div_ceil(CLAIMS_AT_ONCE as usize),
+        least: concurrency.div_ceil(CLAIMS_AT_ONCE as usize),
         cost: None,
     };
-    let is_there = |id: &&String| !destinations.iter().any(|other| *other.id == ***id);
+    let is_removed = |id: &&String| !destinations.iter().any(|other| *other.id == ***id);
     let retired = retired
         .iter()
-        .filter(is_there)
-        .map(|id| line(id.as_str().into(), 1));
+        .filter(is_removed)
+        .map(|id| queue(id.as_str().into(), 1));
     destinations
         .iter()
-        .filter(|of| of.outlet.is_some())
-        .map(|of| line(of.id.clone(), of.concurrency))
+        .filter(|destination| destination.outlet.is_some())
+        .map(|destination| queue(destination.id.clone(), destination.concurrency))
         .chain(retired)
         .collect()
 }
 
-/// What was done about one message.
+/// The result of trying to send one message.
 struct SendResult {
     message: HeldMessage,
-    /// `None` where it was not sent after all.
+    /// `None` if the message was not sent.
     answer: Option<Answer>,
     took: Duration,
 }
@@ -98,46 +97,47 @@ impl Relay {
     pub(crate) fn new(
         claims: QueueConsumer,
         clock: Clock,
-        (sources, destinations): (Sources, Vec<Destination>),
+        sources: Sources,
+        destinations: Vec<Destination>,
     ) -> Self {
         let blocking = destinations
             .iter()
-            .filter(|of| of.blocks_on_dead)
-            .map(|of| of.id.clone())
+            .filter(|destination| destination.blocks_on_dead)
+            .map(|destination| destination.id.clone())
             .collect();
-        let place = |destination: Destination| {
-            let place = DestinationState {
-                room: Semaphore::new(destination.concurrency.max(1)),
-                pace: RateLimiter::new(destination.per_second),
+        let state = |destination: Destination| {
+            let state = DestinationState {
+                permits: Semaphore::new(destination.concurrency.max(1)),
+                rate_limiter: RateLimiter::new(destination.per_second),
                 health: Health::default(),
                 destination,
             };
-            (place.destination.id.clone(), Arc::new(place))
+            (state.destination.id.clone(), Arc::new(state))
         };
         Self {
             claims,
             clock,
             sources,
-            places: Arc::new(destinations.into_iter().map(place).collect()),
+            destinations: Arc::new(destinations.into_iter().map(state).collect()),
             blocking: Arc::new(blocking),
         }
     }
 
-    /// Works until it is told to stop; what is on its way then is finished, and the rest given back.
+    /// Runs until the engine stops. Messages in flight are then finished, and the others released.
     pub(crate) async fn run(self, paused: Wake) {
-        let (mut served, mut stop) = (JoinSet::new(), self.claims.stop.clone());
-        // What an operator paused is not tried even once.
-        while self.look_at_pauses().await.is_none() && !*stop.borrow() {
+        let (mut tasks, mut stop) = (JoinSet::new(), self.claims.stop.clone());
+        // Read the pauses first, so that a paused destination does not get even one message.
+        while self.refresh_pauses().await.is_none() && !*stop.borrow() {
             tokio::select! {
                 () = tokio::time::sleep(ERROR_BACKOFF) => {}
                 _ = stop.changed() => {}
             }
         }
         let relay = self.clone();
-        served.spawn(async move {
+        tasks.spawn(async move {
             let supervisor = relay.claims.store.supervisor().clone();
             supervisor
-                .keep("pauses", || relay.keep_looking_at_pauses(&paused))
+                .keep("pauses", || relay.watch_pauses(&paused))
                 .await;
         });
         self.claims.scheduler.mark_all_pending();
@@ -145,7 +145,7 @@ impl Relay {
             taken, mut holding, ..
         }) = self.claims.next().await
         {
-            while served.try_join_next().is_some() {}
+            while tasks.try_join_next().is_some() {}
             let (taken, blocking) = (Mutex::new(taken), &self.blocking);
             let read = |taken| ReadMessages {
                 taken,
@@ -160,13 +160,13 @@ impl Relay {
             };
             let mut taken = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
             for (destination, messages) in messages {
-                let is_of = |seq: i64| messages.iter().any(|message| message.seq == seq);
-                let (part, holding) = (taken.part(is_of), holding.part(&destination));
+                let belongs_here = |seq: i64| messages.iter().any(|message| message.seq == seq);
+                let (leases, holding) = (taken.part(belongs_here), holding.split_off(&destination));
                 let relay = self.clone();
-                served.spawn(async move {
-                    relay.serve(&destination, messages, part).await;
+                tasks.spawn(async move {
+                    relay.serve(&destination, messages, leases).await;
                     drop(holding);
-                    // There may be more for it.
+                    // The destination has a free slot now, and may have more messages.
                     relay.claims.wake.notify_one();
                 });
             }
@@ -175,11 +175,11 @@ impl Relay {
                 tokio::time::sleep(ERROR_BACKOFF).await;
             }
         }
-        while served.join_next().await.is_some() {}
+        while tasks.join_next().await.is_some() {}
     }
 
-    /// Leaves destinations alone for as long as an operator wants that.
-    async fn keep_looking_at_pauses(&self, paused: &Wake) {
+    /// Keeps the scheduler up to date with the destinations that operators have paused.
+    async fn watch_pauses(&self, paused: &Wake) {
         let mut stop = self.claims.stop.clone();
         // The poller reports that a destination is paused, but not that the last one was resumed.
         let mut may_be_paused = true;
@@ -189,12 +189,12 @@ impl Relay {
                 () = paused.wait(), if !may_be_paused => {}
                 _ = stop.wait_for(|stop| *stop) => return,
             }
-            may_be_paused = self.look_at_pauses().await != Some(0);
+            may_be_paused = self.refresh_pauses().await != Some(0);
         }
     }
 
     /// Applies the operators' pauses and counts them. If they cannot be read, nothing changes.
-    async fn look_at_pauses(&self) -> Option<usize> {
+    async fn refresh_pauses(&self) -> Option<usize> {
         let paused = match self.claims.store.read(PausedDestinations).await {
             Ok(paused) => paused,
             Err(error) => {
@@ -204,7 +204,7 @@ impl Relay {
             }
         };
         let is_paused = |id: &str| paused.iter().any(|row| row.id == id);
-        self.claims.scheduler.pause(is_paused);
+        self.claims.scheduler.set_paused(is_paused);
         Some(paused.len())
     }
 
@@ -219,123 +219,31 @@ impl Relay {
         self.claims.release(left).await;
     }
 
+    /// Sends one claim's messages. Chains run concurrently, and each chain in order.
     async fn send_all(&self, destination: &str, messages: Vec<HeldMessage>, taken: &Mutex<Leases>) {
         let (began, len) = (Instant::now(), messages.len());
-        let blocks = self.blocking.contains(destination);
-        let (chains, mut done) = chains(messages, blocks);
-        let Some(place) = self.places.get(destination) else {
-            done.extend(chains.iter().flatten().map(retired));
-            self.settle(done.into(), taken).await;
+        let blocks_on_dead = self.blocking.contains(destination);
+        let (chains, postponed) = chains(messages, blocks_on_dead);
+        let Some(state) = self.destinations.get(destination) else {
+            let dead = chains.iter().flatten().map(retired);
+            let settled = postponed.into_iter().chain(dead).collect();
+            self.settle(settled, taken).await;
             return;
         };
-        let (mut behind, mut sending) = (Successors::default(), JoinSet::new());
-        let deadline = held(taken).deadline.clone();
+        let mut sends = InFlightSends::new(self, state, taken, blocks_on_dead);
         for chain in chains {
-            if let Some(first) = behind.first(chain) {
-                self.send(&mut sending, place, first, &deadline);
-            }
+            sends.start_next(chain);
         }
-        loop {
-            if done.is_empty() {
-                let is_awaited = |settled: &SettledMessage| behind.has_next(settled.seq);
-                done = self.answers(place, &mut sending, is_awaited).await;
-            }
-            if done.is_empty() {
-                break;
-            }
-            for settled in &mut done {
-                // Whoever waits for it is woken by the last one that is here.
-                settled.order_key = settled.order_key.filter(|_| !behind.has_next(settled.seq));
-            }
-            let settled: Arc<[SettledMessage]> = std::mem::take(&mut done).into();
-            // What follows on a message goes only once that one is done for good.
-            if !self.settle(settled.clone(), taken).await {
-                continue;
-            }
-            for settled in &*settled {
-                match behind.after(settled, blocks) {
-                    Ok(Some(next)) => self.send(&mut sending, place, next, &deadline),
-                    Ok(None) => {}
-                    Err(waiting) => done.extend(waiting),
-                }
-            }
+        sends.settle_and_advance(postponed).await;
+        while let Some(results) = sends.wait_for_results().await {
+            sends.settle_and_advance(results).await;
         }
-        let names = std::iter::repeat_n(destination, len);
-        self.claims.scheduler.took(names, began.elapsed());
+        self.claims
+            .scheduler
+            .took(std::iter::repeat_n(destination, len), began.elapsed());
     }
 
-    /// Waits for the first answer, and for others that come soon after it, unless a message here waits for one of them. There is
-    /// none where nothing is on its way any more.
-    async fn answers(
-        &self,
-        place: &DestinationState,
-        sending: &mut JoinSet<SendResult>,
-        is_awaited: impl Fn(&SettledMessage) -> bool,
-    ) -> Vec<SettledMessage> {
-        let mut done = Vec::new();
-        let judge = |tried: Result<SendResult, JoinError>| self.judge(place, &tried.ok()?);
-        while done.is_empty() {
-            match sending.join_next().await {
-                Some(tried) => done.extend(judge(tried)),
-                None => return done,
-            }
-        }
-        let gather = async {
-            while !done.last().is_some_and(&is_awaited) {
-                match sending.join_next().await {
-                    Some(tried) => done.extend(judge(tried)),
-                    None => break,
-                }
-            }
-        };
-        // Those that take longer are written by themselves.
-        let _ = tokio::time::timeout(GATHER, gather).await;
-        done
-    }
-
-    /// Sends a message once there is room, unless by then the destination rests, the process stops or the lease is over.
-    fn send(
-        &self,
-        sending: &mut JoinSet<SendResult>,
-        place: &Arc<DestinationState>,
-        message: HeldMessage,
-        deadline: &LeaseDeadline,
-    ) {
-        let (place, deadline) = (place.clone(), deadline.clone());
-        let (shares, mut stop) = (self.claims.scheduler.clone(), self.claims.stop.clone());
-        sending.spawn(async move {
-            let _room = place.room.acquire().await;
-            let is_away = || place.health.rests() || shares.is_paused(&place.destination.id);
-            if !*stop.borrow() && !is_away() {
-                tokio::select! {
-                    () = place.pace.wait() => {}
-                    _ = stop.changed() => {}
-                }
-            }
-            let is_off = *stop.borrow() || is_away() || deadline.is_over();
-            let began = Instant::now();
-            let answer = match outgoing(&message, &place.destination) {
-                _ if is_off => None,
-                Ok(message) => match &place.destination.outlet {
-                    Some(outlet) => {
-                        let sent = AssertUnwindSafe(outlet.send(&message));
-                        let sent = sent.catch_unwind().await;
-                        Some(sent.unwrap_or_else(|_| Answer::not_now("the attempt panicked")))
-                    }
-                    // Workers fetch it.
-                    None => None,
-                },
-                Err(answer) => Some(answer),
-            };
-            SendResult {
-                message,
-                answer,
-                took: began.elapsed(),
-            }
-        });
-    }
-
-    /// Writes where messages went; tells whether all of them were still held.
+    /// Records the results of messages. Returns whether that succeeded with all of their leases still held.
     async fn settle(&self, settled: Arc<[SettledMessage]>, taken: &Mutex<Leases>) -> bool {
         let done: HashSet<i64> = settled.iter().map(|settled| settled.seq).collect();
         for _ in 0..SETTLE_TRIES {
@@ -345,18 +253,18 @@ impl Relay {
                 lease_ms: self.claims.lease_ms(),
             };
             match self.claims.store.write(settle).await {
-                Ok(is_sure) => {
+                Ok(were_all_held) => {
                     held(taken).finish(|seq| done.contains(&seq));
                     if settled.iter().any(|settled| settled.status.is_pending()) {
                         self.claims.wake.announce_scheduled();
                     }
-                    return is_sure;
+                    return were_all_held;
                 }
                 Err(error) => self.claims.store_failed("settle messages", &error),
             }
             tokio::time::sleep(ERROR_BACKOFF).await;
         }
-        // They are sent again once their leases ran out.
+        // They are sent again once their leases expire.
         done.iter().for_each(|seq| held(taken).forget(*seq));
         false
     }

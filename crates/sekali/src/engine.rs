@@ -31,30 +31,30 @@ mod emitter;
 
 pub use emitter::AlertEmitter;
 
-/// What an engine is made of.
+/// The configuration of an engine.
 pub struct EngineOptions {
     /// The sources.
     pub sources: Sources,
-    /// Sources that are not configured any more, although events of theirs may be pending.
+    /// Sources and destinations that are no longer configured, but may still have pending events or messages.
     pub retired: Vec<String>,
     /// The limits.
     pub limits: Limits,
     /// The clock.
     pub clock: Clock,
-    /// Who wants to know.
+    /// Receives reports from the engine, for metrics and logs.
     pub observer: Arc<dyn Observer>,
-    /// How many workers apply events; 0 only receives.
+    /// How many workers apply events. With 0, the engine only receives.
     pub workers: usize,
-    /// Sends events to applications, where a source forwards.
+    /// Sends events to applications, for sources that forward.
     pub forwarder: Option<Arc<dyn Forwarder>>,
-    /// Where messages go.
+    /// The destinations of messages.
     pub destinations: Vec<Destination>,
-    /// Whether this process sends messages, and does not only write them.
+    /// Whether this process delivers messages. Otherwise it only writes them to the outbox.
     pub relays: bool,
 }
 
 impl EngineOptions {
-    /// An engine with two workers that tells nobody, forwards nothing and has the default limits.
+    /// Creates options with two workers, the default limits, no observer and no forwarder.
     pub fn new(sources: Sources) -> Self {
         Self {
             sources,
@@ -79,42 +79,47 @@ pub struct Engine {
     admission: Admission,
     admission_tasks: AdmissionTasks,
     applier: Applier,
-    applying: Vec<JoinHandle<()>>,
+    applier_tasks: Vec<JoinHandle<()>>,
     workers: Vec<JoinHandle<()>>,
     pull: Option<Pull>,
-    /// Ends what looks for work.
-    rest: StopSignal,
-    /// Ends what works for requests that wait.
+    /// Stops the tasks that claim work.
+    pause: StopSignal,
+    /// Stops the tasks that serve synchronous requests.
     stop: StopSignal,
     wake: Wake,
-    /// They carry hints between processes.
-    hints: Vec<JoinHandle<()>>,
+    /// The tasks that exchange notifications with other nodes.
+    notification_tasks: Vec<JoinHandle<()>>,
 }
 
 impl Engine {
-    /// Checks the sources against the store and starts to work.
+    /// Checks the configuration against the store, and starts the engine's tasks.
     ///
-    /// An engine may be started while another one works on the same store, as where a process changes its configuration.
+    /// Another engine may still be running on the same store, for example during a configuration reload.
     pub async fn start(store: Store, options: EngineOptions) -> Result<Self> {
         for warning in store.warnings() {
-            tracing::warn!(target: "sekali::engine", "{warning}");
+            tracing::warn!(
+                target: "sekali::engine",
+                event = "database.warning",
+                "{warning}"
+            );
         }
         check(&store, &options).await?;
         if store.claim_first() && store.is_alone() {
             store.write(TakeOver).await?;
         }
-        let (wake, (stop, stopped), (rest, rested)) =
-            (Wake::new(), StopSignal::new(), StopSignal::new());
-        let handing = DeliverySetup::new(&options, &wake);
-        let works = (options.workers > 0).then(|| wake.clone());
-        let has_messages = handing.woken().into_iter().filter(|_| options.relays);
-        let woken = works.into_iter().chain(has_messages);
-        let hints = wake.start_hints(&store, woken.collect());
-        let worker = worker(&store, &options, &wake, &handing, stopped);
-        let (applier, applying) = Applier::start(&worker);
-        let worker = worker.until(rested);
+        let wake = Wake::new();
+        let (stop, stopped) = StopSignal::new();
+        let (pause, paused) = StopSignal::new();
+        let delivery = DeliverySetup::new(&options, &wake);
+        let event_wake = (options.workers > 0).then(|| wake.clone());
+        let message_wakes = delivery.wakes().into_iter().filter(|_| options.relays);
+        let wakes = event_wake.into_iter().chain(message_wakes);
+        let notification_tasks = wake.start_notifications(&store, wakes.collect());
+        let worker = worker(&store, &options, &wake, &delivery, stopped);
+        let (applier, applier_tasks) = Applier::start(&worker);
+        let worker = worker.until(paused);
         let (admission, admission_tasks) = Admission::start(worker.claims.clone());
-        let (workers, pull) = start_tasks(&worker, handing, &options);
+        let (workers, pull) = start_tasks(&worker, delivery, &options);
         let EngineOptions {
             sources,
             clock,
@@ -129,13 +134,13 @@ impl Engine {
             admission,
             admission_tasks,
             applier,
-            applying,
+            applier_tasks,
             workers,
             pull,
-            rest,
+            pause,
             stop,
             wake,
-            hints,
+            notification_tasks,
         })
     }
 
@@ -154,25 +159,25 @@ impl Engine {
         &self.clock
     }
 
-    /// Returns who wants to know.
+    /// Returns the observer.
     pub fn observer(&self) -> &Arc<dyn Observer> {
         &self.observer
     }
 
-    /// Returns the entrance to the inbox.
+    /// Returns the handle that stores deliveries in the inbox.
     pub fn admission(&self) -> &Admission {
         &self.admission
     }
 
-    /// Returns what applies events for requests that wait.
+    /// Returns the handle that applies events for synchronous requests.
     pub fn applier(&self) -> &Applier {
         &self.applier
     }
 
-    /// Returns what takes in the events that this process tells itself, for a source that is kept [`inside`](crate::Source::inside).
+    /// Returns the emitter of an internal source. See [`inside`](crate::Source::inside).
     pub fn emitter(&self, source: &str) -> Option<AlertEmitter> {
-        let source = self.sources.get(source);
-        source
+        self.sources
+            .get(source)
             .filter(|source| source.entrance == Entrance::Inside)
             .map(|source| AlertEmitter {
                 source: source.clone(),
@@ -181,44 +186,44 @@ impl Engine {
             })
     }
 
-    /// Returns what gives messages to workers that fetch them, where this process hands messages on.
+    /// Returns the handle for pull destinations, if this process delivers messages.
     pub fn pull(&self) -> Option<&Pull> {
         self.pull.as_ref()
     }
 
-    /// Has the workers look at once instead of at their next poll.
+    /// Wakes the workers now instead of at the next poll.
     pub fn wake(&self) {
         self.wake.notify_all();
     }
 
-    /// Looks for no more work: what is under way is finished, and whoever fetches messages gets none. Deliveries are taken as before;
-    /// another engine applies them.
+    /// Stops claiming work. Work in flight is finished, and pull workers get no more messages. Deliveries are still
+    /// admitted, for another engine to apply.
     pub fn pause(&self) {
-        self.rest.now();
+        self.pause.send();
     }
 
-    /// Stops: what is queued is admitted, what is being applied is finished, other leases are given back.
+    /// Stops the engine. It admits queued deliveries, finishes the events in flight, and releases its other leases.
     ///
-    /// All of it takes `drain` at most. Every clone of [`Admission`] and [`Applier`] must be gone by then, or admission takes all of that.
+    /// This takes at most `drain`. Drop every clone of [`Admission`] and [`Applier`] first, or it takes all of `drain`.
     pub async fn stop(self, drain: Duration) {
         drop(self.admission);
-        self.hints.iter().for_each(JoinHandle::abort);
-        self.rest.now();
-        self.stop.now();
+        self.notification_tasks.iter().for_each(JoinHandle::abort);
+        self.pause.send();
+        self.stop.send();
         let end = Instant::now() + drain;
         self.admission_tasks.finish(end).await;
         drop(self.applier);
-        for worker in self.workers.into_iter().chain(self.applying) {
+        for worker in self.workers.into_iter().chain(self.applier_tasks) {
             let _ = tokio::time::timeout_at(end, worker).await;
         }
         if self.store.has_notifications() {
-            // Idle nodes take over what was admitted last or given back.
-            let _ = tokio::time::timeout_at(end, self.wake.send_hint(&self.store)).await;
+            // Idle nodes take over the events that were just admitted or released.
+            let _ = tokio::time::timeout_at(end, self.wake.notify_nodes(&self.store)).await;
         }
     }
 }
 
-/// Tells tasks to end: at the latest when it is dropped, so that nobody works on for an engine that is gone.
+/// Signals tasks to stop. Dropping it does so too, so that no task keeps working for a dropped engine.
 struct StopSignal(watch::Sender<bool>);
 
 impl StopSignal {
@@ -227,68 +232,77 @@ impl StopSignal {
         (Self(end), ended)
     }
 
-    fn now(&self) {
+    fn send(&self) {
         self.0.send_replace(true);
     }
 }
 
 impl Drop for StopSignal {
     fn drop(&mut self) {
-        self.now();
+        self.send();
     }
 }
 
-/// Who hands messages on, as far as that is known before anything starts.
+/// The queues and wake-ups for destinations. Workers need them before the relay exists.
 struct DeliverySetup {
-    /// What is sent, by the destinations.
-    lines: Vec<SourceQueue>,
+    /// The queues that the relay serves.
+    queues: Vec<SourceQueue>,
     relay: Wake,
-    /// Those whose messages workers fetch.
-    fetched: Vec<(Arc<str>, Wake)>,
+    /// The pull destinations.
+    pulled: Vec<(Arc<str>, Wake)>,
 }
 
 impl DeliverySetup {
     fn new(options: &EngineOptions, wake: &Wake) -> Self {
-        let fetched = options.destinations.iter().filter(|of| of.outlet.is_none());
+        let pulled = options
+            .destinations
+            .iter()
+            .filter(|destination| destination.outlet.is_none());
         Self {
-            lines: deliver::lines(&options.destinations, &options.retired),
+            queues: deliver::destination_queues(&options.destinations, &options.retired),
             relay: wake.sibling(),
-            fetched: fetched.map(|of| (of.id.clone(), wake.sibling())).collect(),
+            pulled: pulled
+                .map(|destination| (destination.id.clone(), wake.sibling()))
+                .collect(),
         }
     }
 
-    /// Lists whom a message wakes, in this process or in another one.
-    fn woken(&self) -> Vec<Wake> {
-        let fetched = self.fetched.iter().map(|(_, wake)| wake.clone());
-        (!self.lines.is_empty())
+    /// Returns the wake-ups for a new message, whichever process wrote it.
+    fn wakes(&self) -> Vec<Wake> {
+        let pulled = self.pulled.iter().map(|(_, wake)| wake.clone());
+        (!self.queues.is_empty())
             .then(|| self.relay.clone())
             .into_iter()
-            .chain(fetched)
+            .chain(pulled)
             .collect()
     }
 
-    /// Makes the relay, and tells whether there is anything to send.
-    fn relay(&self, worker: &Worker, options: &EngineOptions) -> (Relay, bool) {
-        let lines = self.lines.clone();
-        let is_needed = !lines.is_empty();
+    fn relay(&self, worker: &Worker, options: &EngineOptions) -> Relay {
         let claims = QueueConsumer {
             queue: &MESSAGES,
-            scheduler: FairScheduler::new(lines, options.limits, options.limits.lease),
+            scheduler: FairScheduler::new(
+                self.queues.clone(),
+                options.limits,
+                options.limits.lease,
+            ),
             wake: self.relay.clone(),
             store_error: Arc::default(),
             idle: IdleWorkers::default(),
             ..worker.claims.clone()
         };
-        let ends = (options.sources.clone(), options.destinations.clone());
-        let relay = Relay::new(claims, options.clock.clone(), ends);
-        (relay, is_needed)
+        Relay::new(
+            claims,
+            options.clock.clone(),
+            options.sources.clone(),
+            options.destinations.clone(),
+        )
     }
 }
 
 /// Starts the tasks that look for work, and the poller that wakes them.
 fn start_tasks(
     worker: &Worker,
-    handing: DeliverySetup,
+    delivery: DeliverySetup,
     options: &EngineOptions,
 ) -> (Vec<JoinHandle<()>>, Option<Pull>) {
     let QueueConsumer {
@@ -332,10 +346,10 @@ fn start_tasks(
         );
     }
     let pull = options.relays.then(|| {
-        let (relay, is_needed) = handing.relay(worker, options);
-        let pull = Pull::new(&relay, handing.fetched);
-        if is_needed {
-            poller.subscribe(WorkKind::Messages, handing.relay, Duration::ZERO);
+        let relay = delivery.relay(worker, options);
+        let pull = Pull::new(&relay, delivery.pulled);
+        if !delivery.queues.is_empty() {
+            poller.subscribe(WorkKind::Messages, delivery.relay, Duration::ZERO);
             let paused = poller.subscribe(WorkKind::Pauses, wake.sibling(), Duration::MAX);
             tasks.push(
                 supervisor.spawn("relay", (relay, paused), |(relay, paused)| {
@@ -349,16 +363,19 @@ fn start_tasks(
     (tasks, pull)
 }
 
-/// Makes what all workers of a process share.
+/// Creates the worker that every worker task clones.
 fn worker(
     store: &Store,
     options: &EngineOptions,
     wake: &Wake,
-    handing: &DeliverySetup,
+    delivery: &DeliverySetup,
     stop: watch::Receiver<bool>,
 ) -> Worker {
     let (sources, limits) = (&options.sources, options.limits);
-    let in_order = options.destinations.iter().filter(|of| of.in_order);
+    let in_order = options
+        .destinations
+        .iter()
+        .filter(|destination| destination.in_order);
     Worker {
         claims: QueueConsumer {
             queue: &EVENTS,
@@ -367,7 +384,7 @@ fn worker(
                 limits,
                 longest_lease(sources, &limits),
             )
-            .by_time(),
+            .with_time_sharing(),
             store: store.clone(),
             limits,
             observer: options.observer.clone(),
@@ -381,16 +398,17 @@ fn worker(
         sources: sources.clone(),
         clock: options.clock.clone(),
         forwarder: options.forwarder.clone(),
-        in_order: Arc::new(in_order.map(|of| of.id.clone()).collect()),
-        handing: handing.woken().into(),
+        in_order: Arc::new(in_order.map(|destination| destination.id.clone()).collect()),
+        handing: delivery.wakes().into(),
     }
 }
 
-/// Checks what is configured against the store.
+/// Checks the configuration against the store.
 async fn check(store: &Store, options: &EngineOptions) -> Result<()> {
-    // A process that only receives runs no effect, and may not even see their tables, unless its senders wait for them.
-    let waits = options.sources.iter().any(|source| source.is_synchronous());
-    if options.workers > 0 || waits {
+    // A process that only receives may lack access to the effects' tables. It runs effects only for synchronous
+    // sources.
+    let has_synchronous = options.sources.iter().any(|source| source.is_synchronous());
+    if options.workers > 0 || has_synchronous {
         check_effects(store, &options.sources).await?;
     }
     options.sources.check_destinations(&options.destinations)?;
@@ -405,15 +423,18 @@ async fn check(store: &Store, options: &EngineOptions) -> Result<()> {
 
 async fn check_effects(store: &Store, sources: &Sources) -> Result<()> {
     for check in sources.iter().flat_map(|source| source.checks()) {
-        for doubt in store.write(check).await? {
-            tracing::warn!(target: "sekali::engine", "{doubt}");
+        for warning in store.write(check).await? {
+            tracing::warn!(
+                target: "sekali::engine",
+                event = "effect.warning",
+                "{warning}"
+            );
         }
     }
     Ok(())
 }
 
-/// Refuses a configuration that lacks a source or a destination for which something is pending, unless that is listed as
-/// retired.
+/// Fails if a source or destination has pending work, but is neither configured nor listed as retired.
 pub async fn check_retired(
     store: &Store,
     sources: &Sources,
@@ -423,16 +444,18 @@ pub async fn check_retired(
     for id in store.read(PendingSources).await? {
         if sources.get(&id).is_none() && !retired.contains(&id) {
             let problem = format!(
-                "{id} has pending events but is not configured; list it as retired to give them up"
+                "{id} has pending events but is not configured; add it again, or list it as retired to give up on them"
             );
             return Err(Error::config("source", problem));
         }
     }
     for id in store.read(PendingDestinations).await? {
-        let is_there = destinations.iter().any(|of| *of.id == *id);
-        if !is_there && !retired.contains(&id) {
+        let is_configured = destinations
+            .iter()
+            .any(|destination| *destination.id == *id);
+        if !is_configured && !retired.contains(&id) {
             let problem = format!(
-                "messages wait for {id}, which is not configured; list it as retired to give them up"
+                "{id} has pending messages but is not configured; add it again, or list it as retired to give up on them"
             );
             return Err(Error::config("destination", problem));
         }
@@ -440,7 +463,7 @@ pub async fn check_retired(
     Ok(())
 }
 
-/// Lets the leases of a process that died run out at once.
+/// Expires the leases of a dead process at once.
 struct TakeOver;
 
 impl Transaction for TakeOver {

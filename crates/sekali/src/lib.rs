@@ -1,7 +1,7 @@
 //! The engine of Sekali: every webhook, applied once.
 //!
-//! A verified delivery is identified, admitted into a durable inbox by a group commit, and applied once and in order, in
-//! the same transaction as its mark in the inbox. The modules stand in the order of that path.
+//! A verified delivery is identified, and stored in a durable inbox by a group commit. Its events are applied once and
+//! in order, in the transaction that marks them as done.
 //!
 //! ```
 //! # use sekali::{Database, Engine, EngineOptions, Source, SourceSettings, Sources, Store, StoreSettings};
@@ -22,7 +22,11 @@
 //!     }
 //! }
 //!
-//! # async fn start(secret: fn(&str) -> Result<Vec<u8>, String>) -> Result<(), Box<dyn std::error::Error>> {
+//! # fn secret(_: &str) -> Result<Vec<u8>, String> { Ok(b"fake-0f3a9c51d7e24b68a1c5e97d3b20".to_vec()) }
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let dir = tempfile::tempdir()?;
+//! # std::env::set_current_dir(&dir)?;
 //! let gateway: SourceSettings = serde_json::from_value(json!({
 //!     "id": "gateway", "mode": "sync", "scheme": "body-hmac", "secrets": ["env:SECRET"], "map": { "event_id": "/id" },
 //! }))?;

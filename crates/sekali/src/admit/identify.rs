@@ -1,7 +1,7 @@
-//! Identification: what a verified delivery is about, read out of its headers and its JSON.
+//! Reads the events of a verified delivery from its headers and body.
 //!
-//! Nothing here decides about duplicates or order; it finds the id, the entity and the position, and says with a
-//! [`Reason`] why a delivery cannot be used. Numbers are taken as written and never pass through a float.
+//! This module finds each event's id, entity and position, or the [`Reason`] why the delivery is unusable. It decides
+//! nothing about duplicates or order. Numbers are taken as written and never pass through a float.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,8 +9,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use http::HeaderMap;
 use sekali_verify::{
-    Element, EventIds, Json, JsonError, Repeats, Request, Revision, Stale, ValueSource, Verified,
-    View, all_hold, elements,
+    Element, EventIds, Json, JsonError, Opening, Repeats, Request, Revision, Stale, ValueSource,
+    Verified, View, all_hold, elements,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -31,9 +31,9 @@ use usable::entry;
 /// Why a verified delivery is not an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Why.
+    /// The reason code.
     pub reason: Reason,
-    /// The event's id, where it was found.
+    /// The event's id, if it was found.
     pub event_id: Option<String>,
 }
 
@@ -46,14 +46,14 @@ impl Refusal {
     }
 }
 
-/// What the receiver knows beside the delivery itself.
+/// The context in which a delivery arrived.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrival<'a> {
     /// The delivery's headers.
     pub headers: &'a HeaderMap,
-    /// The request with its URL, where that is still known.
+    /// The request with its URL, if that is still known.
     pub url: Option<Request<'a>>,
-    /// The present time in milliseconds UTC.
+    /// The current time in milliseconds UTC.
     pub now_ms: i64,
 }
 
@@ -91,20 +91,20 @@ pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Res
         url: None,
         now_ms: received_at,
     };
-    // What was kept is one event, also where it was an element of a batch.
+    // A stored variant is always one event, even if it came in a batch.
     let event = source.mapping.look(&headers, &body, |lookup| {
-        let known = IdentifiedEvent {
+        let raw = RawEvent {
             body: &body,
             replay_key: None,
             problem: None,
         };
-        one(source, lookup, arrival, known)
+        map_event(source, lookup, arrival, raw)
     });
     let mut event = event.map_err(|refusal| Error::Conflict {
         problem: refusal.reason.sentence().into(),
     })?;
     if matches!(event.entry, Entry::Held(_)) {
-        // Nobody waits for it.
+        // No request waits for it, so a worker applies it.
         event.entry = Entry::Due;
     }
     // If it has an id of its own by now, it keeps that, because the provider may have sent it again.
@@ -126,12 +126,22 @@ pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Res
     })
 }
 
-/// What is known of an event before it is read.
-struct IdentifiedEvent<'a> {
+/// One event's bytes, before the mapping is applied.
+struct RawEvent<'a> {
     body: &'a Bytes,
     replay_key: Option<Hash>,
     /// Why the body as a whole cannot be read.
     problem: Option<Reason>,
+}
+
+/// A delivery whose body is decoded and parsed.
+struct ParsedDelivery<'a> {
+    source: &'a Source,
+    arrival: Arrival<'a>,
+    body: &'a Bytes,
+    decoded: &'a Opening<'a>,
+    json: Result<&'a Json<'a>, &'a JsonError>,
+    view: View<'a>,
 }
 
 fn read(
@@ -140,70 +150,94 @@ fn read(
     replay_key: Option<Hash>,
     arrival: Arrival<'_>,
 ) -> Result<Vec<NewEvent>, Refusal> {
-    let mapping = &source.mapping;
-    let post = Request::post(arrival.headers, body);
-    let request = arrival.url.as_ref().unwrap_or(&post);
-    let opening = mapping.decode.open(request);
-    let json = opening.json();
-    let whole = View::whole(arrival.headers, arrival.url, &opening, body);
-    let found = match &json {
-        Ok(_) if mapping.has_batches() && all_hold(&mapping.batch_when, request) => {
-            elements(opening.document(), &mapping.batch)
-                .map_err(|_| Refusal::of(Reason::BatchTooLarge))?
+    let request = arrival
+        .url
+        .unwrap_or_else(|| Request::post(arrival.headers, body));
+    let decoded = source.mapping.decode.open(&request);
+    let json = decoded.json();
+    let delivery = ParsedDelivery {
+        source,
+        arrival,
+        body,
+        decoded: &decoded,
+        json: json.as_ref(),
+        view: View::whole(arrival.headers, arrival.url, &decoded, body),
+    };
+    match delivery.batch_elements(&request)? {
+        None => Ok(vec![delivery.read_single(replay_key)?]),
+        Some((document, elements)) => elements
+            .iter()
+            .map(|element| delivery.read_element(document, element))
+            .collect(),
+    }
+}
+
+impl ParsedDelivery<'_> {
+    /// Returns the JSON document and its elements if the delivery is a batch.
+    fn batch_elements(
+        &self,
+        request: &Request<'_>,
+    ) -> Result<Option<(&Json<'_>, Vec<Element>)>, Refusal> {
+        let mapping = &self.source.mapping;
+        let Ok(document) = self.json else {
+            return Ok(None);
+        };
+        if !mapping.has_batches() || !all_hold(&mapping.batch_when, request) {
+            return Ok(None);
         }
-        _ => None,
-    };
-    let (Some(found), Ok(document)) = (found, &json) else {
-        let lineage: Vec<&Json<'_>> = json.iter().collect();
-        let is_json_wanted =
-            !opening.is_no_json_by_right() && (mapping.reads_the_body() || !body.is_empty());
-        let problem = json
-            .as_ref()
-            .err()
-            .filter(|_| is_json_wanted)
-            .map(json_reason);
-        let known = IdentifiedEvent {
-            body,
+        let found = elements(self.decoded.document(), &mapping.batch)
+            .map_err(|_| Refusal::of(Reason::BatchTooLarge))?;
+        Ok(found.map(|elements| (document, elements)))
+    }
+
+    fn read_single(&self, replay_key: Option<Hash>) -> Result<NewEvent, Refusal> {
+        let mapping = &self.source.mapping;
+        let expects_json = !self.decoded.is_no_json_by_right()
+            && (mapping.reads_the_body() || !self.body.is_empty());
+        let raw = RawEvent {
+            body: self.body,
             replay_key,
-            problem,
+            problem: self.json.err().filter(|_| expects_json).map(json_reason),
         };
-        let event = mapping.with_inner(whole, &lineage, |lookup| {
-            one(source, lookup, arrival, known)
-        });
-        return Ok(vec![event?]);
-    };
-    let read = |element: &Element| {
+        mapping.with_inner(self.view, self.json.ok().as_slice(), |lookup| {
+            map_event(self.source, lookup, self.arrival, raw)
+        })
+    }
+
+    fn read_element(&self, document: &Json<'_>, element: &Element) -> Result<NewEvent, Refusal> {
+        let mapping = &self.source.mapping;
         let range = element.bytes.clone();
-        let bytes = match mapping.decode.document {
-            None => body.slice(range),
-            Some(_) => Bytes::copy_from_slice(&opening.document()[range]),
+        let body = match mapping.decode.document {
+            None => self.body.slice(range),
+            // The document was decoded from a form field, so it is not a slice of the body.
+            Some(_) => Bytes::copy_from_slice(&self.decoded.document()[range]),
         };
-        let lineage = element.lineage(document);
-        let known = IdentifiedEvent {
-            body: &bytes,
+        let raw = RawEvent {
+            body: &body,
             replay_key: None,
             problem: None,
         };
-        let view = whole.of_element(element, &bytes);
-        mapping.with_inner(view, &lineage, |lookup| one(source, lookup, arrival, known))
-    };
-    found.iter().map(read).collect()
+        let view = self.view.of_element(element, &body);
+        mapping.with_inner(view, &element.lineage(document), |lookup| {
+            map_event(self.source, lookup, self.arrival, raw)
+        })
+    }
 }
 
-fn one(
+fn map_event(
     source: &Source,
     lookup: Lookup<'_>,
     arrival: Arrival<'_>,
-    known: IdentifiedEvent<'_>,
+    raw: RawEvent<'_>,
 ) -> Result<NewEvent, Refusal> {
-    let (mapping, body) = (&source.mapping, known.body);
+    let (mapping, body) = (&source.mapping, raw.body);
     let rules = mapping.rules.matched(&lookup, mapping.rules.revision);
-    let event_id = event_id(mapping, &rules, &lookup, known.problem)?;
+    let event_id = event_id(mapping, &rules, &lookup, raw.problem)?;
     let refusal = |reason| Refusal {
         reason,
         event_id: Some(event_id.clone()),
     };
-    let (mut found, entry) = place(source, lookup, &rules, &known, arrival.now_ms);
+    let (mut found, entry) = map_fields(source, lookup, &rules, &raw, arrival.now_ms);
     let entry = match (entry.map_err(refusal)?, source.held_for) {
         (Entry::Due, Some(lease)) => {
             Entry::Held(i64::try_from(lease.as_millis()).unwrap_or(i64::MAX))
@@ -234,7 +268,7 @@ fn one(
             .sender
             .fingerprinter
             .of(lookup.view.json(), payload_hash),
-        replay_key: known.replay_key,
+        replay_key: raw.replay_key,
         signature_valid: source.is_signed().then_some(true),
         headers: source.kept_headers.write(arrival.headers),
         body: Bytes::clone(body),
@@ -243,20 +277,20 @@ fn one(
     })
 }
 
-/// Finds an event's entity and position, and decides where it goes first.
-fn place<'l>(
+/// Finds an event's entity and position, and decides its initial state.
+fn map_fields<'l>(
     source: &Source,
     lookup: Lookup<'l>,
     rules: &Matched<'_>,
-    known: &IdentifiedEvent<'_>,
+    raw: &RawEvent<'_>,
     now_ms: i64,
 ) -> (MappedFields<'l>, Result<Entry, Reason>) {
     let mapping = &source.mapping;
     let find = |rules: &Matched<'_>| {
         let found = mapping.find(lookup, rules);
         MappedFields {
-            problem: known.problem.or(found.problem),
-            has_escapes: known.body.windows(2).any(|pair| pair == b"\\u"),
+            problem: raw.problem.or(found.problem),
+            has_escapes: raw.body.windows(2).any(|pair| pair == b"\\u"),
             ..found
         }
     };
@@ -264,7 +298,7 @@ fn place<'l>(
         |entry: &Result<Entry, Reason>| !matches!(entry, Err(_) | Ok(Entry::Settled(..)));
     let found = find(rules);
     let first = entry(source, &found, now_ms);
-    // An event that the source's revision cannot apply has no key to protect, so the newest revision may place it.
+    // An event that the source's revision cannot apply has no key to protect, so the newest revision may map it.
     if !is_usable(&first) && mapping.rules.revision < Revision::NEWEST {
         let rescued = MappedFields {
             event_type: found.event_type.clone(),
@@ -287,18 +321,18 @@ fn event_id(
     let has_no_id = rules
         .iter()
         .any(|rule| rule.repeats == Some(Repeats::WithoutId));
-    let (EventIds::From(places), false) = (&mapping.event_id, has_no_id) else {
+    let (EventIds::From(id_sources), false) = (&mapping.event_id, has_no_id) else {
         return Ok(IdGenerator::mint());
     };
-    let reads_body = |place: &ValueSource| matches!(place, ValueSource::Body(_));
-    let Some(id) = lookup.id(&places.0).map_err(Refusal::of)? else {
-        // Without a body the id cannot be found: say so, instead of only "missing".
-        let reason = problem.filter(|_| places.all().any(reads_body));
+    let reads_body = |value_source: &ValueSource| matches!(value_source, ValueSource::Body(_));
+    let Some(id) = lookup.id(&id_sources.0).map_err(Refusal::of)? else {
+        // If the id is missing because the body is unreadable, report that cause.
+        let reason = problem.filter(|_| id_sources.all().any(reads_body));
         return Err(Refusal::of(reason.unwrap_or(Reason::EventIdMissing)));
     };
-    for place in &mapping.event_id_same_as {
+    for value_source in &mapping.event_id_same_as {
         let other = lookup
-            .scalar_at(place)
+            .scalar_at(value_source)
             .map_err(|_| Refusal::of(Reason::EventIdInvalid))?;
         if other.is_some_and(|other| other.as_text() != id) {
             return Err(Refusal::of(Reason::IdMismatch));

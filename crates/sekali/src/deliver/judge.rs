@@ -1,41 +1,53 @@
-//! Where a message goes: it is done, tried again, or given up.
+//! Decides whether a message is done, is retried, or becomes a dead letter.
 
 use std::time::Duration;
 
-use super::outgoing::said;
+use super::outgoing::redacted_error;
 use super::{DestinationState, Relay, SendResult};
 use crate::model::observer::DeliveryAttempt;
 use crate::model::reason::{Reason, Status};
 use crate::store::{HeldMessage, NextAttempt, SettledMessage};
 
 impl Relay {
-    /// Says where a message goes after an attempt; `None` where there was none, so that it is given back.
+    /// Returns a message's settlement, and reports the attempt to the circuit breaker and the observer. Returns `None`
+    /// if the message was not sent, so that its lease is released.
     pub(super) fn judge(
         &self,
-        place: &DestinationState,
-        tried: &SendResult,
+        state: &DestinationState,
+        result: &SendResult,
     ) -> Option<SettledMessage> {
-        let (message, answer) = (&tried.message, tried.answer.as_ref()?);
-        let (shares, id) = (&self.claims.scheduler, &place.destination.id);
-        place.health.note(answer, |rest| match rest {
-            Some(rest) => {
-                tracing::warn!(target: "sekali::relay::judge", destination = &**id, ?rest, "the destination is left alone");
-                shares.rest(id, rest);
+        let (message, answer) = (&result.message, result.answer.as_ref()?);
+        let (scheduler, id) = (&self.claims.scheduler, &state.destination.id);
+        state.health.record(answer, |pause| match pause {
+            Some(pause) => {
+                tracing::warn!(
+                    target: "sekali::relay::judge",
+                    event = "destination.paused",
+                    destination = &**id,
+                    rest = ?pause,
+                    "destination paused after repeated failures; it will be retried automatically"
+                );
+                scheduler.rest(id, pause);
             }
             None => {
-                tracing::info!(target: "sekali::relay::judge", destination = &**id, "the destination takes messages again");
-                shares.recover(id);
+                tracing::info!(
+                    target: "sekali::relay::judge",
+                    event = "destination.recovered",
+                    destination = &**id,
+                    "destination recovered"
+                );
+                scheduler.recover(id);
             }
         });
         let attempt = u32::try_from(message.attempt).unwrap_or(u32::MAX);
         let failure = answer.failure.as_ref();
-        let again_in = failure
+        let retry_in = failure
             .filter(|failure| !failure.is_permanent)
             .and_then(|failure| {
-                let after = place.destination.retry.after(attempt, fastrand::f64());
+                let after = state.destination.retry.after(attempt, fastrand::f64());
                 after.map(|after| failure.retry_after.unwrap_or(after))
             });
-        let status = match (failure, again_in) {
+        let status = match (failure, retry_in) {
             (None, _) => Status::Processed,
             // Its event was erased.
             (Some(failure), _) if failure.reason == Reason::PayloadMissing => Status::Discarded,
@@ -45,17 +57,17 @@ impl Relay {
         let sent = SettledMessage {
             status,
             reason: failure.map(|failure| failure.reason),
-            message: failure.map(|failure| said(failure, message, &self.sources)),
+            message: failure.map(|failure| redacted_error(failure, message, &self.sources)),
             http_status: answer.http_status,
-            again: again_in.map(ms).map(NextAttempt::In),
+            again: retry_in.map(ms).map(NextAttempt::In),
             attempt: Some(message.attempt),
             attempts: message.attempt,
-            duration_us: i64::try_from(tried.took.as_micros()).unwrap_or(i64::MAX),
-            ..stands(message)
+            duration_us: i64::try_from(result.took.as_micros()).unwrap_or(i64::MAX),
+            ..unattempted(message)
         };
         let since_ms = self.clock.now_ms().saturating_sub(message.received_at);
         self.claims.observer.handed_on(DeliveryAttempt {
-            destination: &place.destination.id,
+            destination: &state.destination.id,
             message_id: &message.id,
             source: &message.source,
             event_id: &message.event_id,
@@ -65,7 +77,7 @@ impl Relay {
             status,
             reason: sent.reason,
             message: sent.message.as_deref(),
-            seconds: tried.took.as_secs_f64(),
+            seconds: result.took.as_secs_f64(),
             since_received_seconds: since_ms.max(0) as f64 / 1000.0,
             traceparent: message.traceparent.as_deref(),
         });
@@ -73,8 +85,8 @@ impl Relay {
     }
 }
 
-/// Returns a message as it stands, with no attempt.
-pub(super) fn stands(message: &HeldMessage) -> SettledMessage {
+/// Returns a settlement that leaves a message pending and counts no attempt.
+pub(super) fn unattempted(message: &HeldMessage) -> SettledMessage {
     SettledMessage {
         seq: message.seq,
         token: message.token.clone(),
@@ -91,14 +103,14 @@ pub(super) fn stands(message: &HeldMessage) -> SettledMessage {
     }
 }
 
-/// Gives up a message whose destination is configured no more.
+/// Returns the dead-letter settlement for a message whose destination is no longer configured.
 pub(super) fn retired(message: &HeldMessage) -> SettledMessage {
     let reason = Reason::DestinationRetired;
     SettledMessage {
         status: Status::DeadLetter,
         reason: Some(reason),
         message: Some(reason.sentence().to_owned()),
-        ..stands(message)
+        ..unattempted(message)
     }
 }
 

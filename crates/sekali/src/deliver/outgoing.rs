@@ -1,4 +1,4 @@
-//! A message as its destination gets it.
+//! Builds the message that a destination receives.
 
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
@@ -11,21 +11,25 @@ use crate::sources::outbox::{Answer, Destination, Message};
 use crate::sources::source::Sources;
 use crate::store::HeldMessage;
 
-/// Says why a destination does not have a message, without the private values that it may quote.
-pub(super) fn said(failure: &Failure, message: &HeldMessage, sources: &Sources) -> String {
-    let places = sources.get(&message.source).map(|source| &source.private);
-    let private = match (&message.body, places) {
-        // In what was made of a body nobody knows them.
-        (Some(body), Some(places)) if !message.is_made => Private::of(body, places),
-        (Some(_), Some(places)) => Private::of(b"", places),
+/// Returns a failure's text without the private values that it may quote.
+pub(super) fn redacted_error(
+    failure: &Failure,
+    message: &HeldMessage,
+    sources: &Sources,
+) -> String {
+    let paths = sources.get(&message.source).map(|source| &source.private);
+    let private = match (&message.body, paths) {
+        // The paths of private values do not apply to a transformed body.
+        (Some(body), Some(paths)) if !message.is_made => Private::of(body, paths),
+        (Some(_), Some(paths)) => Private::of(b"", paths),
         _ => Private::default(),
     };
     storable(&private.left_out_of(&failure.message))
 }
 
-/// Makes what the destination gets.
+/// Builds the message to send, or returns the permanent failure that prevents it.
 pub(super) fn outgoing(message: &HeldMessage, to: &Destination) -> Result<Message, Answer> {
-    let never = |reason: Reason| Answer {
+    let permanent = |reason: Reason| Answer {
         http_status: None,
         failure: Some(Failure {
             reason,
@@ -34,18 +38,18 @@ pub(super) fn outgoing(message: &HeldMessage, to: &Destination) -> Result<Messag
             retry_after: None,
         }),
     };
-    // Only one whose process died at every attempt comes here again.
+    // The last attempt ended without a result, for example because its process died.
     if message.attempt > i64::from(to.retry.max_attempts) {
-        return Err(never(Reason::AttemptsExhausted));
+        return Err(permanent(Reason::AttemptsExhausted));
     }
     let body = message
         .body
         .clone()
-        .ok_or_else(|| never(Reason::PayloadMissing))?;
+        .ok_or_else(|| permanent(Reason::PayloadMissing))?;
     if message.is_made && to.edit.is_some() {
-        // It was made before the destination was one without private values.
+        // The transform ran before the destination was configured to omit private values.
         return Err(Answer::refused(
-            "a transform made this, and nobody knows which of its values are private: replay its event",
+            "cannot remove private values from a message that a transform created; replay its event",
         ));
     }
     let mut headers = headers::read(&message.headers);

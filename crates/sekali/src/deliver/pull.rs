@@ -1,18 +1,18 @@
-//! Messages that workers fetch, instead of getting them sent: they take some under leases, and say of each what became of it.
+//! Pull destinations: external workers lease messages and report the result of each.
 //!
-//! Such messages stand in the same queue as all others, with the same order, attempts and dead letter. Each has a lease in the
-//! database, so that a worker may fetch it from one process and answer another one. A lease that nobody answers runs out, and
-//! the next one who asks gets the message again.
+//! These messages use the same queue, order, attempts and dead letters as all others. Leases are stored in the
+//! database, so a worker may fetch from one node and answer to another. An unanswered lease expires, and the next fetch
+//! gets the message again.
 
 use std::collections::HashMap;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex as Held, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::Mutex;
+use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::chains::{chains, first};
+use super::chains::{chains, split_first};
 use super::judge::ms;
 use super::outgoing::outgoing;
 use super::{DestinationState, Relay, SendResult};
@@ -26,46 +26,46 @@ use crate::store::{
     ReadMessages, SettleMessages, SettledMessage,
 };
 
-/// What a worker asks for.
+/// The parameters of a fetch.
 #[derive(Clone, Copy, Debug)]
 pub struct Ask {
-    /// How many messages at most.
+    /// The maximum number of messages.
     pub most: usize,
-    /// How long the worker may take for them before somebody else gets them.
+    /// How long the worker holds the messages before another worker can fetch them.
     pub lease: Duration,
-    /// How long to wait where there is none.
+    /// How long to wait if no message is due.
     pub wait: Duration,
 }
 
-/// A message in the hands of a worker.
+/// A message that is leased to a worker.
 #[derive(Clone, Debug)]
 pub struct Lent {
-    /// What the worker shows to answer or to keep it.
+    /// The token that the worker passes to answer, or to extend the lease.
     pub lease: String,
-    /// Rises with each lease of this message, and of those behind it about the same thing: whatever keeps the highest one that
-    /// it has seen can refuse a worker that is late.
+    /// The fencing token. It rises with each lease of this message and of its entity's later messages. A system that
+    /// remembers the highest one can refuse a worker that is late.
     pub fence: i64,
-    /// Until when nobody else gets it, in milliseconds UTC.
+    /// When the lease expires, in milliseconds UTC.
     pub until: i64,
     /// The message.
     pub message: Message,
 }
 
-/// Gives messages to the workers that ask for them; clones share it.
+/// Leases messages to the workers that fetch them. Clones share it.
 #[derive(Clone)]
 pub struct Pull {
     relay: Relay,
-    counters: Arc<HashMap<Arc<str>, PullQueue>>,
+    queues: Arc<HashMap<Arc<str>, PullQueue>>,
 }
 
-/// Where the messages of one destination are fetched.
+/// The queue of one pull destination.
 struct PullQueue {
     claims: QueueConsumer,
-    /// One looks for all who wait.
-    turn: Mutex<()>,
+    /// Lets only one of the waiting requests query the database.
+    turn: AsyncMutex<()>,
 }
 
-/// What a worker shows: which message, the row of its attempt, since when, and the token.
+/// A parsed [`Lent::lease`]: the message, the row of its attempt, the start of the lease, and the claim's token.
 struct PullLease {
     seq: i64,
     fence: i64,
@@ -74,11 +74,11 @@ struct PullLease {
 }
 
 impl Pull {
-    /// Makes what serves the destinations without an outlet; each comes with what wakes those who wait for its messages.
+    /// Creates the queues of the pull destinations. Each `Wake` wakes the requests that wait for that destination.
     pub(crate) fn new(relay: &Relay, fetched: Vec<(Arc<str>, Wake)>) -> Self {
         let claims = &relay.claims;
-        let counter = |(id, wake): (Arc<str>, Wake)| {
-            let line = SourceQueue {
+        let queue = |(id, wake): (Arc<str>, Wake)| {
+            let settings = SourceQueue {
                 id: id.clone(),
                 concurrency: None,
                 weight: 1,
@@ -86,31 +86,31 @@ impl Pull {
                 cost: None,
             };
             let claims = QueueConsumer {
-                scheduler: FairScheduler::new(vec![line], claims.limits, claims.limits.lease),
+                scheduler: FairScheduler::new(vec![settings], claims.limits, claims.limits.lease),
                 wake,
                 ..claims.clone()
             };
-            let turn = Mutex::default();
+            let turn = AsyncMutex::default();
             (id, PullQueue { claims, turn })
         };
         Self {
-            counters: Arc::new(fetched.into_iter().map(counter).collect()),
+            queues: Arc::new(fetched.into_iter().map(queue).collect()),
             relay: relay.clone(),
         }
     }
 
-    /// Tells whether workers fetch the messages of a destination.
+    /// Returns whether this is a pull destination.
     pub fn serves(&self, destination: &str) -> bool {
-        self.counters.contains_key(destination)
+        self.queues.contains_key(destination)
     }
 
-    /// Takes messages for a worker. Where nothing comes within the time that he waits, and where the process stops, there is none.
+    /// Leases messages to a worker. Returns none if nothing comes due within `ask.wait`, or if the engine stops.
     pub async fn fetch(&self, destination: &str, ask: Ask) -> Result<Vec<Lent>> {
-        let counter = self.counter(destination)?;
-        let claims = &counter.claims;
+        let queue = self.queue(destination)?;
+        let claims = &queue.claims;
         let (end, mut stop) = (Instant::now() + ask.wait, claims.stop.clone());
         while !*stop.borrow() {
-            let Ok(turn) = timeout_at(end, counter.turn.lock()).await else {
+            let Ok(turn) = timeout_at(end, queue.turn.lock()).await else {
                 break;
             };
             if let Some(taken) = self.take(destination, claims, ask.most).await? {
@@ -119,7 +119,7 @@ impl Pull {
                 if !lent.is_empty() {
                     return Ok(lent);
                 }
-                // All of them have to wait for others.
+                // Every claimed message waits for a predecessor or cannot be sent.
                 continue;
             }
             let now = Instant::now();
@@ -135,9 +135,9 @@ impl Pull {
         Ok(Vec::new())
     }
 
-    /// Has a lease go on for some time from now; returns until when, in milliseconds UTC.
+    /// Extends a lease to `by` from now. Returns its new end, in milliseconds UTC.
     pub async fn extend(&self, destination: &str, lease: &str, by: Duration) -> Result<i64> {
-        let counter = self.counter(destination)?;
+        let queue = self.queue(destination)?;
         let PullLease { seq, token, .. } = lease.parse()?;
         let lease_ms = ms(by);
         let extend = ExtendLease {
@@ -145,12 +145,17 @@ impl Pull {
             token,
             lease_ms,
         };
-        counter.claims.store.write(extend).await?.ok_or_else(lost)
+        queue
+            .claims
+            .store
+            .write(extend)
+            .await?
+            .ok_or_else(lease_lost)
     }
 
-    /// Writes what became of a message. Who says the same again, since the answer was lost, is right again.
+    /// Records a worker's result for a message. Repeating the same result succeeds, in case the response was lost.
     pub async fn answer(&self, destination: &str, lease: &str, answer: Answer) -> Result<()> {
-        let claims = &self.counter(destination)?.claims;
+        let claims = &self.queue(destination)?.claims;
         let lease: PullLease = lease.parse()?;
         let read = ReadMessages {
             taken: Leases {
@@ -161,28 +166,30 @@ impl Pull {
             blocking: self.relay.blocking.clone(),
         };
         let mut seen = claims.store.read(read).await?;
-        let is_of = |message: &HeldMessage| message.destination == destination;
-        let Some(message) = seen.held.pop().filter(is_of) else {
+        let belongs_here = |message: &HeldMessage| message.destination == destination;
+        let Some(message) = seen.held.pop().filter(belongs_here) else {
             let (seq, fence) = (lease.seq, lease.fence);
             let ended = claims.store.read(ReadEnd { seq, fence }).await?;
             let is_same = |status| (status == Status::Processed) == answer.failure.is_none();
             return ended
                 .filter(|status| is_same(*status))
                 .map(drop)
-                .ok_or_else(lost);
+                .ok_or_else(lease_lost);
         };
         let since = self.relay.clock.now_ms().saturating_sub(lease.since);
-        let tried = SendResult {
+        let result = SendResult {
             message,
             answer: Some(answer),
             took: Duration::from_millis(since.try_into().unwrap_or_default()),
         };
-        let place = self.place(destination)?;
-        let settled = self.relay.judge(place, &tried);
-        let settled = settled.map(|settled| SettledMessage {
-            fence: Some(lease.fence),
-            ..settled
-        });
+        let state = self.state(destination)?;
+        let settled = self
+            .relay
+            .judge(state, &result)
+            .map(|settled| SettledMessage {
+                fence: Some(lease.fence),
+                ..settled
+            });
         let settle = SettleMessages {
             settled: settled.into_iter().collect(),
             left: Vec::new(),
@@ -191,7 +198,7 @@ impl Pull {
         if claims.store.write(settle).await? {
             Ok(())
         } else {
-            Err(lost())
+            Err(lease_lost())
         }
     }
 
@@ -208,7 +215,7 @@ impl Pull {
         }
         claims.update_low_water_marks().await;
         loop {
-            let (mut shares, _holding) = claims.scheduler.next();
+            let (mut shares, _slots) = claims.scheduler.next();
             shares.iter_mut().for_each(|share| share.max_len = most);
             let taken = claims.claim(shares).await?;
             if !taken.is_empty() {
@@ -220,7 +227,7 @@ impl Pull {
         }
     }
 
-    /// Leases to a worker what a claim took, but for what has to wait or can never be sent.
+    /// Leases the claimed messages to a worker, except those that must wait or can never be sent.
     async fn lend(
         &self,
         destination: &str,
@@ -228,34 +235,34 @@ impl Pull {
         taken: Leases,
         lease: Duration,
     ) -> Result<Vec<Lent>> {
-        let place = self.place(destination)?;
-        let taken = Held::new(taken);
+        let state = self.state(destination)?;
+        let taken = Mutex::new(taken);
         let read = |taken| ReadMessages {
             taken,
             blocking: self.relay.blocking.clone(),
         };
         let seen = claims.read(&taken, read).await?;
-        let (chains, mut done) = chains(seen.held, place.destination.blocks_on_dead);
+        let (chains, mut done) = chains(seen.held, state.destination.blocks_on_dead);
         let mut ready = Vec::new();
         for chain in chains {
-            let (first, others) = first(chain);
+            let (first, others) = split_first(chain);
             done.extend(others);
             let Some(message) = first else { continue };
-            match outgoing(&message, &place.destination) {
+            match outgoing(&message, &state.destination) {
                 Ok(outgoing) => ready.push((message, outgoing)),
                 Err(answer) => {
                     let took = Duration::ZERO;
                     let answer = Some(answer);
-                    let tried = SendResult {
+                    let result = SendResult {
                         message,
                         answer,
                         took,
                     };
-                    done.extend(self.relay.judge(place, &tried));
+                    done.extend(self.relay.judge(state, &result));
                 }
             }
         }
-        // Before any of them is lent: its end wakes those that wait for it.
+        // Schedule the waiting messages first, so that the answer for their predecessor can wake them.
         if !done.is_empty() && !self.relay.settle(done.into(), &taken).await {
             ready.clear();
         }
@@ -269,24 +276,25 @@ impl Pull {
         Ok(lent)
     }
 
-    fn counter(&self, destination: &str) -> Result<&PullQueue> {
-        self.counters
-            .get(destination)
-            .ok_or_else(|| Error::NotFound {
-                what: "destination to fetch messages of",
-                name: destination.to_owned(),
-            })
+    fn queue(&self, destination: &str) -> Result<&PullQueue> {
+        self.queues.get(destination).ok_or_else(|| Error::NotFound {
+            what: "pull destination",
+            name: destination.to_owned(),
+        })
     }
 
-    fn place(&self, destination: &str) -> Result<&DestinationState> {
-        let place = self.relay.places.get(destination);
-        place.map(|place| &**place).ok_or(Error::Closed)
+    fn state(&self, destination: &str) -> Result<&DestinationState> {
+        self.relay
+            .destinations
+            .get(destination)
+            .map(|state| &**state)
+            .ok_or(Error::Closed)
     }
 }
 
 async fn lend(
     claims: &QueueConsumer,
-    taken: &Held<Leases>,
+    taken: &Mutex<Leases>,
     ready: Vec<(HeldMessage, Message)>,
     lease: Duration,
 ) -> Result<Vec<Lent>> {
@@ -295,13 +303,13 @@ async fn lend(
         let taken = held(taken);
         (taken.left_after(is_lent), taken.token.clone())
     };
-    let of = |(message, _): &(HeldMessage, Message)| Lend {
+    let to_lend = |(message, _): &(HeldMessage, Message)| Lend {
         seq: message.seq,
         attempt: message.attempt,
         is_scheduled: message.token.is_some(),
     };
     let lending = LendMessages {
-        lend: ready.iter().map(of).collect(),
+        lend: ready.iter().map(to_lend).collect(),
         token: token.clone(),
         left,
         lease_ms: ms(lease),
@@ -320,9 +328,9 @@ async fn lend(
     Ok(lent.collect())
 }
 
-fn lost() -> Error {
+fn lease_lost() -> Error {
     Error::Conflict {
-        problem: "the lease is over, and somebody else may have the message".into(),
+        problem: "the lease is no longer valid; another worker may have the message".into(),
     }
 }
 
@@ -336,7 +344,7 @@ impl FromStr for PullLease {
             .zip(number())
             .zip(number())
             .zip(parts.next())
-            .ok_or_else(lost)?;
+            .ok_or_else(lease_lost)?;
         Ok(Self {
             seq,
             fence,

@@ -1,4 +1,4 @@
-//! Events that this process tells itself: they go the way of every other one, from the inbox on.
+//! Emits internal events, such as alerts. From the inbox on, they are treated like any other event.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,7 +14,7 @@ use crate::model::error::{Error, Result};
 use crate::model::event::{Delivery, Receipt};
 use crate::sources::source::Source;
 
-/// Takes in the events of a source that is kept inside. Like every [`Admission`] it has to be gone before an engine stops.
+/// Admits the events of an internal source. Like an [`Admission`], it must be dropped before the engine stops.
 #[derive(Clone)]
 pub struct AlertEmitter {
     pub(super) source: Arc<Source>,
@@ -23,7 +23,7 @@ pub struct AlertEmitter {
 }
 
 impl AlertEmitter {
-    /// Stores an event, a body of JSON that is read as the source maps it, and returns what became of it.
+    /// Stores a JSON body as one event, identified by the source's mapping, and returns its receipt.
     pub async fn emit(&self, body: &Bytes) -> Result<Receipt> {
         let (source, headers, received_at) = (&self.source, HeaderMap::new(), self.clock.now_ms());
         let unusable = |problem: String| Error::Conflict { problem };
@@ -39,7 +39,9 @@ impl AlertEmitter {
         let events = identify(source, &verified, arrival)
             .map_err(|refusal| unusable(refusal.reason.sentence().into()))?;
         let Ok([event]) = <[_; 1]>::try_from(events) else {
-            return Err(unusable("a body has one event".to_owned()));
+            return Err(unusable(
+                "the body must contain exactly one event".to_owned(),
+            ));
         };
         let delivery = Delivery {
             source: source.sender.clone(),

@@ -1,7 +1,7 @@
-//! Claims: whoever works on a queue takes what is due, of each line its share, and holds it for as long as he is at it.
+//! Workers lease due work, a fair share per source, and renew the leases while they work.
 //!
-//! A worker of events and the relay of messages are the same here. While one of them works, its leases are renewed, so that
-//! nobody who lives is ever taken over; what he leaves undone he gives back.
+//! Event workers and the message relay both use this. Renewal ensures that a live worker is never taken over. A worker
+//! releases the leases of any work that it leaves unfinished.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,6 +21,7 @@ use crate::store::{
 
 mod handover;
 mod low_water_mark;
+mod policy;
 mod scheduler;
 mod slots;
 mod source_queue;
@@ -30,11 +31,12 @@ pub(crate) use scheduler::FairScheduler;
 pub(crate) use slots::SlotGuard;
 pub(crate) use source_queue::SourceQueue;
 
-/// How long one rests after the store failed.
+/// The pause after a database error.
 pub(crate) const ERROR_BACKOFF: Duration = Duration::from_secs(1);
-/// How often what must be there is read again before it is left for later, and how long it rests between.
-const READS: u32 = 8;
-const READ_AGAIN: Duration = Duration::from_millis(5);
+/// How often leased rows that are not visible yet are read before they are left for later. The pause between reads
+/// grows by `READ_BACKOFF` each time.
+const MAX_READS: u32 = 8;
+const READ_BACKOFF: Duration = Duration::from_millis(5);
 
 /// Leased work for one worker.
 pub(crate) struct Job {
@@ -44,7 +46,7 @@ pub(crate) struct Job {
     pub(crate) events: Option<Vec<ClaimedEvent>>,
 }
 
-/// What those share who work on a queue; clones share it.
+/// The state that all workers of one queue share. Clones share it.
 #[derive(Clone)]
 pub(crate) struct QueueConsumer {
     pub(crate) queue: &'static Queue,
@@ -55,7 +57,7 @@ pub(crate) struct QueueConsumer {
     pub(crate) stop: watch::Receiver<bool>,
     pub(crate) scheduler: FairScheduler,
     pub(crate) idle: IdleWorkers,
-    /// Makes the tokens of this process's leases differ from those of every other.
+    /// A random number that keeps this process's lease tokens distinct from those of other processes.
     pub(crate) node: u64,
     pub(crate) count: Arc<AtomicU64>,
     /// The latest failure of the store, until the watchdog takes it.
@@ -112,10 +114,10 @@ impl QueueConsumer {
         )
     }
 
-    /// Takes what is due of some lines.
+    /// Leases due work, up to each source's fair share.
     pub(crate) async fn claim(&self, shares: Vec<FairShare>) -> Result<Leases> {
         if shares.is_empty() {
-            // Everything there is rests, or has as many at work as it may.
+            // No source is eligible.
             return Ok(Leases::default());
         }
         let asked: Vec<_> = shares.iter().map(|share| share.source.clone()).collect();
@@ -130,25 +132,25 @@ impl QueueConsumer {
         let began = Instant::now();
         let taken = self.store.write(claim).await?;
         taken.deadline.holds(began, self.limits.lease);
-        self.scheduler.left_waiting(&asked, &taken.waiting);
+        self.scheduler.record_backlog(&asked, &taken.waiting);
         self.scheduler
             .count_claimed(taken.chunks.len() + taken.scheduled.len());
         Ok(taken)
     }
 
-    /// Looks where the queue begins, where it is time for that.
+    /// Refreshes the low-water marks if a refresh is due.
     pub(crate) async fn update_low_water_marks(&self) {
-        let Some(from) = self.scheduler.is_to_look() else {
+        let Some(from) = self.scheduler.begin_refresh() else {
             return;
         };
         let began = Instant::now();
-        let look = ReadQueueBounds {
+        let query = ReadQueueBounds {
             queue: self.queue,
             from: from.clone(),
         };
-        // Where it fails, the next look knows more.
-        if let Ok(ends) = self.store.read(look).await {
-            self.scheduler.looked(&from, &ends, began);
+        // After an error the old marks are still valid, and the next refresh catches up.
+        if let Ok(bounds) = self.store.read(query).await {
+            self.scheduler.finish_refresh(&from, &bounds, began);
         }
     }
 
@@ -156,7 +158,7 @@ impl QueueConsumer {
         i64::try_from(self.limits.lease.as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Reads what was taken; again where something is not seen that must be there.
+    /// Reads the leased rows, and retries if some are not visible yet.
     pub(crate) async fn read<E, T>(
         &self,
         taken: &Mutex<Leases>,
@@ -167,18 +169,18 @@ impl QueueConsumer {
     {
         let mut tries = 0;
         loop {
-            let now = held(taken).clone();
-            let seen = self.store.read(read(now)).await?;
+            let leases = held(taken).clone();
+            let seen = self.store.read(read(leases)).await?;
             tries += 1;
-            if seen.is_whole() || tries == READS {
+            if seen.is_whole() || tries == MAX_READS {
                 held(taken).remove(|seq| seen.gone.contains(&seq));
                 return Ok(seen);
             }
-            tokio::time::sleep(READ_AGAIN * tries).await;
+            tokio::time::sleep(READ_BACKOFF * tries).await;
         }
     }
 
-    /// Renews what is held for as long as it is asked to.
+    /// Renews the leases until this future is dropped.
     pub(crate) async fn renew(&self, taken: &Mutex<Leases>) {
         loop {
             tokio::time::sleep(self.limits.lease / 3).await;
@@ -195,7 +197,7 @@ impl QueueConsumer {
         }
     }
 
-    /// Gives back what was not worked on, where anything is left.
+    /// Releases the leases of unfinished work.
     pub(crate) async fn release(&self, taken: Leases) {
         if taken.is_empty() {
             return;
@@ -203,8 +205,10 @@ impl QueueConsumer {
         let queue = self.queue;
         if let Err(error) = self.store.write(ReleaseLeases { queue, taken }).await {
             tracing::warn!(
-                target: "sekali::claims", error = chain(&error),
-                "leases could not be given back; they run out by themselves"
+                target: "sekali::claims",
+                event = "lease.release_failed",
+                error = chain(&error),
+                "could not release leases; the work continues when they expire"
             );
         }
         self.wake.announce();
@@ -225,14 +229,16 @@ impl QueueConsumer {
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = Some(chain(error));
         tracing::error!(
-            target: "sekali::claims", error = chain(error),
+            target: "sekali::claims",
+            event = "store.failed",
+            error = chain(error),
             "the {} could not {step}",
             self.queue.works
         );
     }
 }
 
-/// Looks at what is held.
+/// Locks a worker's leases.
 pub(crate) fn held(taken: &Mutex<Leases>) -> MutexGuard<'_, Leases> {
     taken.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,12 +1,12 @@
-//! A short lock in Redis, which saves nodes from doing the same work at once.
+//! A short-lived lock in Redis, which saves nodes from doing the same work at once.
 //!
-//! It decides nothing: that an event is applied once is the work of the unique key, the lease and the transaction. Redis may
-//! therefore be down, slow, flushed, full or behind; whoever asks is told so at once and goes on without the lock. No
-//! request ever waits for Redis longer than [`LockOptions::timeout`], and once it has failed none waits at all until it was
-//! seen to work again.
+//! Correctness never depends on it. The unique key, the lease and the transaction ensure that an event is applied once.
+//! Redis may therefore be down, slow, flushed, full or lagging, and the caller continues without the lock. No request
+//! waits for Redis longer than [`LockOptions::timeout`]. After a failure none waits at all, until a health check
+//! passes.
 //!
-//! A lock is a key with a token of its own and an end (`SET key token NX PX ttl`). Its holder renews it, and takes it away
-//! only where the token is still its own, so that a late release never removes the lock of the next holder.
+//! A lock is a key with a unique token and an expiry (`SET key token NX PX ttl`). Its holder renews or deletes it only
+//! if the token still matches, so a late release never removes the next holder's lock.
 
 use std::fmt;
 use std::sync::Arc;
@@ -27,23 +27,23 @@ use keeper::Keeper;
 pub const TTL: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_secs(30);
 
-/// How a lock is reached and how long it lasts.
+/// Connection settings and time limits of the lock.
 #[derive(Clone)]
 pub struct LockOptions {
     /// The URL of the server: `redis://[:PASSWORD@]HOST[:PORT][/DATABASE]`.
     pub url: String,
-    /// What every key starts with.
+    /// The prefix of every key.
     pub prefix: String,
     /// How long a lock lasts without being renewed, within [`TTL`].
     pub ttl: Duration,
-    /// For how long it is renewed at most.
+    /// Renewal stops after this time.
     pub max_run: Duration,
-    /// How long a command may take before Redis counts as away.
+    /// How long a command may take before Redis counts as unavailable.
     pub timeout: Duration,
 }
 
 impl LockOptions {
-    /// Reaches a server with everything else as usual.
+    /// Creates the default options for a server.
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             url: url.into(),
@@ -67,19 +67,19 @@ impl fmt::Debug for LockOptions {
     }
 }
 
-/// What is locked: one event.
+/// Identifies the event to lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LockKey<'k> {
     /// The source.
     pub source: &'k str,
-    /// The scope.
+    /// The tenant.
     pub scope: &'k str,
     /// The event's id.
     pub event_id: &'k str,
 }
 
 impl LockKey<'_> {
-    /// Returns the key in Redis; its length is bounded, and no two events have one.
+    /// Returns the Redis key, which has a fixed length and is unique to the event.
     fn name(&self, prefix: &str) -> String {
         let mut hash = Sha256::new();
         for part in [self.source, self.scope, self.event_id] {
@@ -90,52 +90,52 @@ impl LockKey<'_> {
     }
 }
 
-/// What came of asking for a lock.
+/// The result of trying to acquire a lock.
 #[derive(Debug)]
 pub enum Acquired {
-    /// It is held until the guard is dropped.
+    /// The lock is held until the guard is dropped.
     Held(LockGuard),
-    /// Somebody else holds it.
+    /// Another request holds the lock.
     Busy,
-    /// Redis cannot say; whoever asked goes on without it.
+    /// Redis is unavailable. The caller continues without the lock.
     Unavailable,
 }
 
-/// How often what happened since the start, and whether Redis works.
+/// Counters since startup, and the health of Redis.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LockStats {
-    /// Locks that were taken.
+    /// Locks that were acquired.
     pub held: u64,
-    /// Locks that somebody else held.
+    /// Attempts that found the lock already held.
     pub busy: u64,
-    /// Locks that were asked for while Redis could not say.
+    /// Attempts while Redis was unavailable.
     pub unavailable: u64,
     /// Locks that were lost while they were held.
     pub lost: u64,
-    /// Whether Redis answered when it was last asked.
+    /// Whether the last command succeeded.
     pub is_up: bool,
 }
 
-/// The lock; clones share it.
+/// A client for locks in Redis. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Lock {
     keeper: Arc<Keeper>,
 }
 
 impl Lock {
-    /// Starts to connect in the background; that Redis is away is no error.
+    /// Starts to connect in the background. An unreachable Redis is not an error.
     pub fn start(options: LockOptions) -> Result<Self> {
         if !TTL.contains(&options.ttl) {
-            let problem = "must lie from 10s to 30s: longer than a pause of the process, and short enough to be waited for";
+            let problem = "must be between 10s and 30s: long enough to outlast a stalled process, and short enough to wait for";
             return Err(Error::config("lock.ttl", problem));
         }
         if options.timeout.is_zero() || options.timeout > options.ttl / 5 {
-            let problem = "must be more than nothing and at most a fifth of lock.ttl";
+            let problem = "must be greater than zero and at most a fifth of lock.ttl";
             return Err(Error::config("lock.timeout", problem));
         }
-        // What the client says may hold the URL, and with it a password.
+        // The client's error may quote the URL, including its password.
         let client = redis::Client::open(&*options.url).map_err(|_| {
-            let problem = "write it like redis://host:6379, with :PASSWORD@ before the host and /DATABASE behind it as needed";
+            let problem = "expected a URL like redis://host:6379, optionally with :PASSWORD@ before the host and /DATABASE at the end";
             Error::config("lock.url", problem)
         })?;
         let keeper = Arc::new(Keeper::new(client, options));
@@ -143,7 +143,7 @@ impl Lock {
         Ok(Self { keeper })
     }
 
-    /// Asks for the lock of an event.
+    /// Tries to acquire an event's lock.
     pub async fn acquire(&self, key: LockKey<'_>) -> Acquired {
         let name = key.name(&self.keeper.options.prefix);
         let token = format!("{:032x}", fastrand::u128(..));
@@ -154,7 +154,7 @@ impl Lock {
         }
     }
 
-    /// Returns what happened so far.
+    /// Returns the counters.
     pub fn stats(&self) -> LockStats {
         self.keeper.stats()
     }
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_events_have_one_key() {
+    fn different_events_have_different_keys() {
         let name = |source, scope, event_id| {
             LockKey {
                 source,

@@ -1,7 +1,7 @@
-//! Finds work that nobody announces: retries that come due, expired leases, and what other processes queued.
+//! Finds unannounced work: retries that come due, expired leases, and work that other processes queued.
 //!
-//! One task asks for all of it with one statement, every [`Limits::poll`](crate::Limits), and wakes the tasks concerned.
-//! While hints arrive from other processes, it asks less and less often. It never sleeps past a due time that it knows, or
+//! One task queries all of it with one statement, every [`Limits::poll`](crate::Limits), and wakes the tasks concerned.
+//! While it is idle and notifications can reach it, it backs off. It never sleeps past a due time that it knows, or
 //! longer than a lease, so it sees every other node's lease before that ends.
 
 use std::time::{Duration, Instant};
@@ -19,9 +19,9 @@ use crate::store::{ReadNextDue, WorkKind};
 const MAX_BACKOFF: u32 = 30;
 /// The shortest sleep before a due time. Retries that are due close together are then claimed together.
 const MIN_SLEEP: Duration = Duration::from_millis(50);
-/// A poll is slow after this time. Beside an old snapshot it reads dead rows that a claim skips.
+/// A poll counts as slow after this time. While an old snapshot is open, a poll reads dead rows that a claim skips.
 const SLOW_POLL: Duration = Duration::from_millis(250);
-/// After a poll that was slow or failed, all tasks are woken without asking for this many intervals.
+/// After a slow or failed poll, polling stops for this many intervals, and all tasks are woken at each.
 const BLIND_ROUNDS: u32 = 10;
 
 /// A task that the poller wakes.
@@ -46,7 +46,7 @@ pub(crate) struct Poller {
 }
 
 impl Poller {
-    /// Has `wake` woken whenever work of a kind is due within `lead`, and returns it.
+    /// Registers `wake` to be notified whenever work of a kind is due within `lead`, and returns it.
     pub(crate) fn subscribe(&mut self, kind: WorkKind, wake: Wake, lead: Duration) -> Wake {
         self.subscribers.push(Subscriber {
             kind,
@@ -72,30 +72,16 @@ impl Poller {
             .map(|subscriber| subscriber.kind)
             .collect();
         kinds.dedup();
-        let longest = self
-            .interval
-            .saturating_mul(MAX_BACKOFF)
-            .min(self.shortest_lease)
-            .max(self.interval);
         // A test's clock jumps, so its due times say nothing about how long to sleep.
         let is_real_time = matches!(self.clock, Clock::System);
-        let (mut backoff, mut next_due) = (self.interval, Duration::MAX);
+        let mut timer = PollTimer::new(self.interval, self.shortest_lease);
         loop {
-            let is_announced = self.sleep(backoff.min(next_due.max(MIN_SLEEP))).await;
+            let is_announced = self.sleep(timer.next_sleep()).await;
             let due = self.poll(&kinds).await;
             let is_busy = self.wake_subscribers(&due) || is_announced;
             if is_real_time {
-                next_due = due
-                    .iter()
-                    .map(|(_, after)| *after)
-                    .filter(|after| !after.is_zero())
-                    .min()
-                    .unwrap_or(Duration::MAX);
-                backoff = if is_busy || !self.wake.is_listening() {
-                    self.interval
-                } else {
-                    backoff.saturating_mul(2).min(longest)
-                };
+                let may_back_off = !is_busy && self.wake.is_listening();
+                timer.record(&due, may_back_off);
             }
         }
     }
@@ -111,7 +97,7 @@ impl Poller {
         .is_ok()
     }
 
-    /// Asks until the database answers quickly. Meanwhile the tasks look for themselves, and report their own errors.
+    /// Polls until the database answers quickly. Meanwhile the tasks query it themselves, and report their own errors.
     async fn poll(&self, kinds: &[WorkKind]) -> Vec<(WorkKind, Duration)> {
         let ask = async {
             loop {
@@ -120,7 +106,12 @@ impl Poller {
                     Ok(due) if began.elapsed() < SLOW_POLL => return due,
                     Ok(_) => {}
                     Err(error) => {
-                        tracing::debug!(target: "sekali::poller", error = chain(&error), "could not look for due work")
+                        tracing::debug!(
+                            target: "sekali::poller",
+                            event = "poll.failed",
+                            error = chain(&error),
+                            "could not poll for due work"
+                        );
                     }
                 }
                 sleep(self.interval.saturating_mul(BLIND_ROUNDS)).await;
@@ -154,5 +145,74 @@ impl Poller {
             }
         }
         is_any_woken
+    }
+}
+
+/// Decides how long the poller sleeps.
+struct PollTimer {
+    interval: Duration,
+    max_backoff: Duration,
+    backoff: Duration,
+    next_due: Duration,
+}
+
+impl PollTimer {
+    fn new(interval: Duration, shortest_lease: Duration) -> Self {
+        Self {
+            interval,
+            max_backoff: interval
+                .saturating_mul(MAX_BACKOFF)
+                .min(shortest_lease)
+                .max(interval),
+            backoff: interval,
+            next_due: Duration::MAX,
+        }
+    }
+
+    fn record(&mut self, due: &[(WorkKind, Duration)], may_back_off: bool) {
+        self.next_due = due
+            .iter()
+            .map(|(_, after)| *after)
+            .filter(|after| !after.is_zero())
+            .min()
+            .unwrap_or(Duration::MAX);
+        self.backoff = if may_back_off {
+            self.backoff.saturating_mul(2).min(self.max_backoff)
+        } else {
+            self.interval
+        };
+    }
+
+    fn next_sleep(&self) -> Duration {
+        self.backoff.min(self.next_due.max(MIN_SLEEP))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn an_idle_poller_backs_off_up_to_a_lease() {
+        for (lease, sleeps) in [(60, [2, 4, 8, 16, 30]), (10, [2, 4, 8, 10, 10])] {
+            let mut timer = PollTimer::new(SECOND, SECOND * lease);
+            for expected in sleeps {
+                timer.record(&[], true);
+                assert_eq!(timer.next_sleep(), SECOND * expected);
+            }
+            timer.record(&[], false);
+            assert_eq!(timer.next_sleep(), SECOND);
+        }
+    }
+
+    #[test]
+    fn the_poller_wakes_at_the_next_due_time() {
+        let mut timer = PollTimer::new(SECOND, SECOND * 30);
+        for (due_ms, sleep_ms) in [(300, 300), (1, 50), (0, 1000)] {
+            timer.record(&[(WorkKind::Events, Duration::from_millis(due_ms))], false);
+            assert_eq!(timer.next_sleep().as_millis(), sleep_ms);
+        }
     }
 }

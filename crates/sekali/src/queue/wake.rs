@@ -1,6 +1,6 @@
-//! Wakes idle tasks: those of this process directly, those of other nodes with a hint through PostgreSQL.
+//! Wakes idle tasks: those of this process directly, those of other nodes with a PostgreSQL notification.
 //!
-//! A lost hint only delays work, because the [poller](crate::queue::poller) finds it later.
+//! A lost notification only delays work, because the [poller](crate::queue::poller) finds it later.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,8 +13,8 @@ use tokio::task::JoinHandle;
 use crate::db::{ListenerEvent, Store};
 use crate::model::error::chain;
 
-/// The minimum time between two hints of one engine.
-const HINT_INTERVAL: Duration = Duration::from_millis(50);
+/// The minimum time between two notifications from one engine.
+const NOTIFY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Wakes the tasks that wait for one kind of work. Clones share it.
 #[derive(Clone, Debug)]
@@ -25,11 +25,11 @@ pub(crate) struct Wake {
 
 #[derive(Debug, Default)]
 struct EngineSignals {
-    /// Marks this engine's hints, so that it can ignore them.
+    /// Marks this engine's notifications, so that it can ignore them.
     id: String,
-    hint: Notify,
+    other_nodes: Notify,
     poller: Notify,
-    /// Whether hints that concern this engine reach it.
+    /// Whether notifications that concern this engine reach it.
     is_listening: AtomicBool,
 }
 
@@ -62,7 +62,7 @@ impl Wake {
     /// Announces work that is due later, so that no poller sleeps past its time.
     pub(crate) fn announce_scheduled(&self) {
         self.engine.poller.notify_one();
-        self.engine.hint.notify_one();
+        self.engine.other_nodes.notify_one();
     }
 
     /// Wakes one task of this process, or the next one that waits.
@@ -86,7 +86,7 @@ impl Wake {
         self.wait().now_or_never().is_some()
     }
 
-    /// Waits until work of any kind is announced, or until hints stop arriving.
+    /// Waits until work of any kind is announced, or the listening connection is lost.
     pub(crate) async fn any_announced(&self) {
         self.engine.poller.notified().await;
     }
@@ -96,8 +96,12 @@ impl Wake {
         self.engine.is_listening.load(Ordering::Relaxed)
     }
 
-    /// Starts the tasks that send and receive hints, if the database has them. Each hint wakes `receivers`.
-    pub(crate) fn start_hints(&self, store: &Store, receivers: Vec<Self>) -> Vec<JoinHandle<()>> {
+    /// Starts the tasks that send and receive notifications, if the database has them. Each one wakes `receivers`.
+    pub(crate) fn start_notifications(
+        &self,
+        store: &Store,
+        receivers: Vec<Self>,
+    ) -> Vec<JoinHandle<()>> {
         if !store.has_notifications() {
             return Vec::new();
         }
@@ -107,9 +111,9 @@ impl Wake {
             (self.clone(), store.clone()),
             |(wake, store)| async move {
                 loop {
-                    wake.engine.hint.notified().await;
-                    wake.send_hint(&store).await;
-                    tokio::time::sleep(HINT_INTERVAL).await;
+                    wake.engine.other_nodes.notified().await;
+                    wake.notify_nodes(&store).await;
+                    tokio::time::sleep(NOTIFY_INTERVAL).await;
                 }
             },
         )];
@@ -120,22 +124,27 @@ impl Wake {
                 "receiving hints",
                 (self.clone(), store.clone(), receivers),
                 |(wake, store, receivers)| async move {
-                    store.listen(|heard| wake.receive(heard, &receivers)).await;
+                    store.listen(|event| wake.receive(event, &receivers)).await;
                 },
             ));
         }
         tasks
     }
 
-    /// Sends a hint now.
-    pub(crate) async fn send_hint(&self, store: &Store) {
+    /// Notifies the other nodes now.
+    pub(crate) async fn notify_nodes(&self, store: &Store) {
         if let Err(error) = store.notify_nodes(&self.engine.id).await {
-            tracing::debug!(target: "sekali::wake", error = chain(&error), "could not notify other nodes");
+            tracing::debug!(
+                target: "sekali::wake",
+                event = "notification.send_failed",
+                error = chain(&error),
+                "could not notify other nodes"
+            );
         }
     }
 
-    fn receive(&self, heard: ListenerEvent<'_>, receivers: &[Self]) {
-        match heard {
+    fn receive(&self, event: ListenerEvent<'_>, receivers: &[Self]) {
+        match event {
             ListenerEvent::Hint { sender } if sender == self.engine.id => return,
             ListenerEvent::Hint { .. } | ListenerEvent::Connected => {
                 receivers.iter().for_each(Self::notify_one)
@@ -144,7 +153,7 @@ impl Wake {
         }
         self.engine
             .is_listening
-            .store(heard != ListenerEvent::Disconnected, Ordering::Relaxed);
+            .store(event != ListenerEvent::Disconnected, Ordering::Relaxed);
         self.engine.poller.notify_one();
     }
 }

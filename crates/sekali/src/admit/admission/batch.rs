@@ -1,9 +1,9 @@
-//! The tasks that form batches: what queued while the last one committed, within the limits on rows and bytes.
+//! Forms and commits batches of queued requests, within the limits on rows and bytes.
 //!
-//! A batch is made of whole groups, so that the events of one request commit together. A group that is larger than the
-//! limits is a batch of its own. Where transactions commit beside each other, one batch is filled while another commits,
-//! and goes once that is on disk, or once it is as large itself: full batches cost an event less than small ones, and with
-//! little to do nobody waits. Only one task at a time takes from the queue.
+//! A request is never split, so its events commit together. One that exceeds the limits is a batch of its own. If the
+//! database allows concurrent writes, one batch fills while another commits. It starts once the other is on disk, or
+//! once it is just as large. Full batches cost less per event, and at low load no request waits. Only one task at a
+//! time reads the queue.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,17 +20,17 @@ use crate::model::reason::Outcome;
 use crate::queue::claims::{QueueConsumer, Reservation};
 use crate::store::{Admit, AdmitAtOnce, Admitted, Leases};
 
-/// The place of a request's deliveries in a batch, and who waits for their receipts.
+/// The range of a request's deliveries in a batch, and the channel for their receipts.
 type BatchSlot = (Range<usize>, ReceiptSender);
 type ReceiptSender = oneshot::Sender<Result<Vec<Receipt>>>;
 
-/// Takes back what nobody waits for any more.
+/// Releases the leases of synchronous requests that were cancelled.
 #[derive(Clone)]
-pub(super) struct LeaseReturner(pub(super) Arc<QueueConsumer>);
+pub(super) struct LeaseReleaser(pub(super) Arc<QueueConsumer>);
 
-impl LeaseReturner {
-    /// Gives the workers what a request would have applied itself.
-    pub(super) fn take(&self, receipts: Vec<Receipt>) {
+impl LeaseReleaser {
+    /// Lets the workers apply the events that the request would have applied itself.
+    pub(super) fn release(&self, receipts: Vec<Receipt>) {
         let Ok(runtime) = Handle::try_current() else {
             return;
         };
@@ -52,27 +52,32 @@ impl LeaseReturner {
 #[derive(Clone)]
 pub(super) struct BatchWriter {
     pub(super) claims: QueueConsumer,
-    pub(super) returns: LeaseReturner,
+    pub(super) releaser: LeaseReleaser,
     pub(super) in_flight: InFlight,
 }
 
-/// What waits for admission.
+/// The requests that wait for admission.
 pub(super) struct AdmissionQueue {
     waiting: mpsc::Receiver<QueuedRequest>,
-    /// The request that would have burst the last batch.
-    held: Option<QueuedRequest>,
+    /// The request that did not fit into the last batch.
+    carried_over: Option<QueuedRequest>,
 }
 
 impl AdmissionQueue {
     pub(super) fn new(waiting: mpsc::Receiver<QueuedRequest>) -> Self {
-        let held = None;
-        Self { waiting, held }
+        Self {
+            waiting,
+            carried_over: None,
+        }
     }
 
-    /// Waits for a request and takes with it what waits already, or comes until it is time to go; `None` once nobody can
-    /// send any more.
-    async fn take(&mut self, limits: &Limits, in_flight: &InFlight) -> Option<Vec<QueuedRequest>> {
-        let first = match self.held.take() {
+    /// Waits for a request, and adds more until the batch should commit. Returns `None` once the channel is closed.
+    async fn next_batch(
+        &mut self,
+        limits: &Limits,
+        in_flight: &InFlight,
+    ) -> Option<Vec<QueuedRequest>> {
+        let first = match self.carried_over.take() {
             Some(pending) => pending,
             None => self.waiting.recv().await?,
         };
@@ -85,7 +90,7 @@ impl AdmissionQueue {
                 Err(_) if rows >= *others.borrow_and_update() => None,
                 Err(_) => tokio::select! {
                     next = self.waiting.recv() => next,
-                    // The sender is this process's own.
+                    // This cannot fail, because `in_flight` owns the channel's sender.
                     _ = others.changed() => continue,
                 },
             };
@@ -93,7 +98,7 @@ impl AdmissionQueue {
             rows += next.deliveries.len();
             bytes += next.bytes();
             if bytes > limits.admission_batch_bytes || rows > limits.admission_batch_len {
-                self.held = Some(next);
+                self.carried_over = Some(next);
                 break;
             }
             batch.push(next);
@@ -106,11 +111,11 @@ impl BatchWriter {
     pub(super) async fn run(self, queue: Arc<Mutex<AdmissionQueue>>) {
         loop {
             let mut turn = queue.lock().await;
-            let Some(batch) = turn.take(&self.claims.limits, &self.in_flight).await else {
+            let Some(batch) = turn.next_batch(&self.claims.limits, &self.in_flight).await else {
                 return;
             };
             let events = batch.iter().map(|pending| pending.deliveries.len()).sum();
-            let _going = self.in_flight.enter(events);
+            let _guard = self.in_flight.enter(events);
             drop(turn);
             self.commit(batch).await;
         }
@@ -124,9 +129,10 @@ impl BatchWriter {
             deliveries.extend(pending.deliveries);
             waiting.push((start..deliveries.len(), pending.answer));
         }
-        // The events of one request commit together, and what one statement leaves commits later.
-        let are_apart = waiting.len() == deliveries.len();
-        if are_apart
+        // The single statement may leave deliveries for a later commit, which would split a request with several
+        // events.
+        let has_one_event_each = waiting.len() == deliveries.len();
+        if has_one_event_each
             && self.claims.store.has_native_statements()
             && deliveries.iter().any(AdmitAtOnce::takes)
         {
@@ -142,7 +148,7 @@ impl BatchWriter {
                     self.answer(answer, receipts.split_off(range.start));
                 }
             }
-            // A request can only fail itself: the others get their own transaction.
+            // Retry each request alone, so that only the faulty one fails.
             Err(error) if waiting.len() > 1 && !fails_all(&error) => {
                 self.write_each(&deliveries, waiting).await;
             }
@@ -150,7 +156,7 @@ impl BatchWriter {
         }
     }
 
-    /// Admits in one statement what can be, answers that, and returns what is left.
+    /// The fast path: admits and answers the deliveries that a single statement can store. Returns the others.
     async fn commit_at_once(
         &self,
         deliveries: Arc<[Delivery]>,
@@ -175,9 +181,9 @@ impl BatchWriter {
                     match receipt {
                         Some(receipt) => self.answer(answer, vec![receipt]),
                         None => {
-                            let place = left.0.len();
+                            let index = left.0.len();
                             left.0.push(delivery.clone());
-                            left.1.push((place..place + 1, answer));
+                            left.1.push((index..index + 1, answer));
                         }
                     }
                 }
@@ -188,19 +194,19 @@ impl BatchWriter {
                 fail(error, waiting.into_iter().map(|(_, answer)| answer));
                 (Vec::new(), Vec::new())
             }
-            // Whose failure it is shows on the long way.
+            // The slow path finds the faulty request.
             Err(_) => (deliveries.to_vec(), waiting),
         }
     }
 
-    /// Hands receipts out. Whoever went away in the meantime will send again, and get the duplicate's answer.
+    /// Sends a request its receipts. A sender that has disconnected will retry, and be answered as a duplicate.
     fn answer(&self, answer: ReceiptSender, receipts: Vec<Receipt>) {
         if let Err(Ok(receipts)) = answer.send(Ok(receipts)) {
-            self.returns.take(receipts);
+            self.releaser.release(receipts);
         }
     }
 
-    /// Gives each request a transaction of its own, as long as the store can have any.
+    /// Writes each request in its own transaction. Fails the rest if the database becomes unavailable.
     async fn write_each(&self, deliveries: &[Delivery], waiting: Vec<BatchSlot>) {
         let mut waiting = waiting.into_iter();
         while let Some((range, answer)) = waiting.next() {
@@ -232,7 +238,7 @@ impl BatchWriter {
         Ok(receipts)
     }
 
-    /// Hands the new events to the worker that holds their parcel, or wakes one.
+    /// Hands the new events to the worker that holds their chunk, or wakes one.
     fn admitted<'r>(
         &self,
         stored: impl Iterator<Item = (&'r Delivery, &'r Receipt)> + Clone,
@@ -269,14 +275,16 @@ impl BatchWriter {
     fn failed(&self, len: usize, error: &Error) {
         self.claims.observer.store_failed("admit deliveries");
         tracing::error!(
-            target: "sekali::admission::batch", deliveries = len,
+            target: "sekali::admission::batch",
+            event = "store.failed",
+            deliveries = len,
             error = chain(error),
-            "an admission transaction failed"
+            "could not store deliveries"
         );
     }
 }
 
-/// Tells whether a failure is the store's, so that every other transaction would meet it too.
+/// Returns whether the database itself failed, so that any other transaction would fail too.
 fn fails_all(error: &Error) -> bool {
     match error {
         Error::Closed | Error::Busy { .. } => true,

@@ -1,4 +1,4 @@
-//! The rows of rejected deliveries, written behind: bounded by source and minute, and counted past the bound.
+//! Records rejected deliveries in the background. Above a limit per source and minute, they are only counted.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,14 +14,14 @@ use crate::store::{ReadWrongSignatures, WriteRejected, WrongSignatures};
 
 /// How many rows one transaction writes.
 const BATCH_LEN: usize = 128;
-/// How long rows gather; nobody waits for them.
+/// The pause between writes, in which rows accumulate. No request waits for them.
 const GATHER: Duration = Duration::from_millis(200);
-/// How often a minute a source is looked at for a wrong secret. Anyone can send wrong signatures, so this bounds the log.
+/// Checks for a wrong secret, per source and minute. Anyone can send wrong signatures, so this bounds the log.
 const SECRET_CHECKS: u32 = 5;
 
 type RejectionKey = (i64, Arc<str>, Outcome);
 
-/// What is only counted: by minute, source and outcome, which bounds it by the number of sources.
+/// Counts the rejections that get no row, by minute, source and outcome. The number of sources bounds its size.
 #[derive(Default)]
 pub(super) struct Overflow {
     counts: Mutex<HashMap<RejectionKey, i64>>,
@@ -107,7 +107,9 @@ impl RejectionWriter {
         {
             if sources.contains(&*suspect.source) {
                 tracing::warn!(
-                    target: "sekali::admission::rejected", source = suspect.source,
+                    target: "sekali::admission::rejected",
+                    event = "source.secret_suspected",
+                    source = suspect.source,
                     "{suspect}; {}",
                     WrongSignatures::ADVICE
                 );
@@ -115,7 +117,8 @@ impl RejectionWriter {
         }
     }
 
-    /// Takes one row out of the minute's budget of its source, or counts it.
+    /// Charges a row to its source's budget for this minute. If that is used up, counts the rejection and returns
+    /// `false`.
     fn has_room(&mut self, rejected: &Rejected) -> bool {
         let minute = rejected.received_at / 60_000;
         if minute != self.minute {
@@ -145,11 +148,13 @@ impl RejectionWriter {
         }
         let len = rows.len();
         if let Err(error) = self.store.write(WriteRejected { rows, counted }).await {
-            // They were rejected: nothing that counts is lost, and the metrics have them.
+            // No accepted event is lost, and the metrics still count these rejections.
             tracing::warn!(
-                target: "sekali::admission::rejected", rows = len,
+                target: "sekali::admission::rejected",
+                event = "rejection.record_failed",
+                rows = len,
                 error = chain(&error),
-                "rows of rejected deliveries were not written"
+                "could not record rejected deliveries"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Whether an identified event can be used, and where it goes first.
+//! Checks whether an identified event is usable.
 
 use crate::model::event::Entry;
 use crate::model::limits::MAX_HOLD_MS;
@@ -8,7 +8,7 @@ use crate::sources::mapping::MappedFields;
 use crate::sources::source::Source;
 use sekali_verify::Unusable;
 
-/// Decides where the event goes first, or that it is refused.
+/// Returns the state in which an event enters the inbox, or the reason to refuse it.
 pub(super) fn entry(
     source: &Source,
     found: &MappedFields<'_>,
@@ -18,7 +18,7 @@ pub(super) fn entry(
     let needs_order = source
         .effects_for(event_type)
         .any(|effect| effect.order() == EffectOrder::LatestWins);
-    // A preset may learn of another time, which must not stop the events whose effects never needed one.
+    // A preset may gain a time field. An invalid value there must not stop events whose effects never needed a time.
     let matters = |reason: &Reason| {
         *reason != Reason::OccurredAtInvalid || needs_order || source.preset.is_none()
     };
@@ -27,7 +27,7 @@ pub(super) fn entry(
         .filter(matters)
         .or_else(|| missing(source, found, needs_order))
         .or_else(|| unwritable(source, found, event_type));
-    // Where nothing is to be done with it, nothing is missing: the worker will say `no_effect`.
+    // If no effect matches, missing fields do not matter. The worker records `no_effect`.
     let is_unmatched = source.effects_for(event_type).next().is_none();
     match (problem, source.unusable) {
         (Some(reason), Unusable::Refuse) => return Err(reason),
@@ -75,7 +75,7 @@ fn unreadable(source: &Source, found: &MappedFields<'_>) -> Option<Reason> {
     }
 }
 
-/// Finds text that no column can hold, so that the sender hears of it and not only the worker.
+/// Finds text that no column can hold, so that the sender gets the error too, and not only the worker.
 fn unwritable(source: &Source, found: &MappedFields<'_>, event_type: &str) -> Option<Reason> {
     let is_unwritable = found.has_escapes
         && source

@@ -1,7 +1,8 @@
 //! Hands new events from admission straight to an idle worker of the same process.
 //!
-//! Admission reserves the worker, writes the parcel already leased, and passes the events in memory after the commit. The
-//! database then looks exactly as it does after a claim, so renewals, failures and takeovers need no rule of their own.
+//! Admission reserves the worker, writes the chunk already leased, and passes the events in memory after the commit.
+//! The database then looks exactly as it does after a claim, so renewals, failures and takeovers need no rule of their
+//! own.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -31,7 +32,7 @@ impl IdleWorkers {
 pub(crate) struct Reservation {
     pub(crate) lease: WorkerLease,
     began: Instant,
-    span: Duration,
+    lease_duration: Duration,
     // Dropped before the worker wakes, which may then claim from this source.
     holding: SlotGuard,
     worker: oneshot::Sender<Job>,
@@ -49,14 +50,14 @@ impl QueueConsumer {
             return None;
         }
         Some(Reservation {
-            holding: self.scheduler.hold_if_drained(source, batch.len())?,
+            holding: self.scheduler.reserve_handover(source, batch.len())?,
             worker: idle.pop()?.job,
             lease: WorkerLease {
                 token: self.new_token(),
                 ms: self.lease_ms(),
             },
             began: Instant::now(),
-            span: self.limits.lease,
+            lease_duration: self.limits.lease,
         })
     }
 
@@ -86,14 +87,14 @@ impl QueueConsumer {
 }
 
 impl Reservation {
-    /// Gives the worker the events of a committed parcel.
+    /// Sends the events of a committed chunk to the worker.
     pub(crate) fn hand_over(self, chunk: i64, events: Vec<ClaimedEvent>) {
         let taken = Leases {
             token: self.lease.token,
             chunks: vec![(chunk, events.iter().map(|event| event.seq).collect())],
             ..Leases::default()
         };
-        taken.deadline.holds(self.began, self.span);
+        taken.deadline.holds(self.began, self.lease_duration);
         // If the worker is gone, the lease expires.
         let _ = self.worker.send(Job {
             taken,

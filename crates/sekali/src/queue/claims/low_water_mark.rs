@@ -1,62 +1,69 @@
-//! Where a queue begins, as far as that is known: behind whatever no open transaction can add any more.
+//! The low-water mark of a queue: no row is below it, and no open transaction can still insert one there.
 
 use std::time::{Duration, Instant};
 
-/// Things in their order, which are added at the end, but for what transactions add that began earlier.
+/// Tracks the mark of a sequence that grows at its end, although an older transaction may commit a lower position late.
 #[derive(Default)]
 pub(super) struct LowWaterMark {
-    /// Where it begins.
+    /// The position at which claims start to scan.
     pub(super) from: i64,
-    /// Where it ended, some times ago.
+    /// Earlier ends of the queue, oldest first.
     ends: Vec<EndMark>,
 }
 
-/// Where a queue ended at a time.
+/// The end of a queue at one time.
 pub(super) struct EndMark {
     at: Instant,
-    place: i64,
-    /// Every transaction that could still add something lower is below this number.
+    position: i64,
+    /// Every transaction that could still insert a lower position has an id below this.
     before: Option<i64>,
 }
 
-/// When somebody looked, and which transactions were at work.
+/// When the queue's bounds were read, and which transactions were open.
 pub(super) struct Observation {
     pub(super) began: Instant,
     pub(super) open: Option<(i64, i64)>,
-    /// After how long a transaction is over, whatever is known.
-    pub(super) over_after: Duration,
+    /// After this time a transaction is assumed to have ended.
+    pub(super) max_transaction_age: Duration,
 }
 
 impl LowWaterMark {
-    /// Tells whether it ended behind a place before.
-    pub(super) fn ends_behind(&self, place: i64) -> bool {
-        self.ends.last().is_some_and(|last| last.place > place)
+    /// Returns whether the last recorded end is above `position`.
+    pub(super) fn ended_above(&self, position: i64) -> bool {
+        self.ends
+            .last()
+            .is_some_and(|last| last.position > position)
     }
 
-    /// Notes the first that is there, and behind what everything will stand that is added from now on.
-    pub(super) fn looked(&mut self, first: Option<i64>, end: Option<i64>, look: Observation) {
+    /// Updates the mark. `first` is the lowest row that exists. Transactions that begin from now on insert above `end`.
+    pub(super) fn update(
+        &mut self,
+        first: Option<i64>,
+        end: Option<i64>,
+        observation: Observation,
+    ) {
         let Observation {
             began,
             open,
-            over_after,
-        } = look;
-        if let Some(place) = end
-            && self.ends.last().is_none_or(|last| last.place < place)
+            max_transaction_age,
+        } = observation;
+        if let Some(position) = end
+            && self.ends.last().is_none_or(|last| last.position < position)
         {
             self.ends.push(EndMark {
                 at: began,
-                place,
+                position,
                 before: open.map(|(_, next)| next),
             });
         }
-        // No transaction that is open now began before the queue ended there.
+        // An end is safe once all transactions that were open at its time have ended.
         let is_over = |end: &EndMark| {
             let oldest = open.map(|(oldest, _)| oldest);
-            began.duration_since(end.at) >= over_after
+            began.duration_since(end.at) >= max_transaction_age
                 || end.before.is_some_and(|before| oldest >= Some(before))
         };
         let over = self.ends.partition_point(is_over);
-        let Some(safe) = over.checked_sub(1).map(|last| self.ends[last].place) else {
+        let Some(safe) = over.checked_sub(1).map(|last| self.ends[last].position) else {
             return;
         };
         self.ends.drain(..over - 1);
@@ -68,43 +75,43 @@ impl LowWaterMark {
 mod tests {
     use super::*;
 
-    const ADMITTED_AFTER: Duration = Duration::from_secs(30);
+    const MAX_AGE: Duration = Duration::from_secs(30);
 
-    fn look(open: Option<(i64, i64)>, began: Instant) -> Observation {
+    fn observation(open: Option<(i64, i64)>, began: Instant) -> Observation {
         Observation {
             began,
             open,
-            over_after: ADMITTED_AFTER,
+            max_transaction_age: MAX_AGE,
         }
     }
 
     #[test]
-    fn a_queue_begins_where_no_open_admission_can_still_add() {
-        let mut line = LowWaterMark::default();
+    fn the_mark_waits_for_late_commits() {
+        let mut mark = LowWaterMark::default();
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        line.looked(Some(5), Some(10), look(None, at(0)));
-        assert_eq!(line.from, 0, "a lower one may still come");
-        line.looked(Some(90), Some(100), look(None, at(15)));
-        assert_eq!(line.from, 0);
-        line.looked(Some(190), Some(200), look(None, at(30)));
-        assert_eq!(line.from, 10, "those up to 10 are all there");
-        line.looked(Some(90), Some(200), look(None, at(45)));
-        assert_eq!(line.from, 90, "the lowest that is there");
-        line.looked(None, None, look(None, at(90)));
-        assert_eq!(line.from, 200);
+        mark.update(Some(5), Some(10), observation(None, at(0)));
+        assert_eq!(mark.from, 0, "a lower one may still come");
+        mark.update(Some(90), Some(100), observation(None, at(15)));
+        assert_eq!(mark.from, 0);
+        mark.update(Some(190), Some(200), observation(None, at(30)));
+        assert_eq!(mark.from, 10, "those up to 10 are all there");
+        mark.update(Some(90), Some(200), observation(None, at(45)));
+        assert_eq!(mark.from, 90, "the lowest existing row");
+        mark.update(None, None, observation(None, at(90)));
+        assert_eq!(mark.from, 200);
     }
 
     #[test]
-    fn a_queue_begins_behind_its_last_end_once_all_transactions_of_that_time_are_over() {
-        let mut line = LowWaterMark::default();
+    fn the_mark_advances_once_older_transactions_end() {
+        let mut mark = LowWaterMark::default();
         let now = Instant::now();
-        line.looked(Some(5), Some(10), look(Some((70, 80)), now));
-        line.looked(Some(90), Some(100), look(Some((79, 90)), now));
-        assert_eq!(line.from, 0, "one of those that were open is still at it");
-        line.looked(Some(190), Some(200), look(Some((80, 99)), now));
-        assert_eq!(line.from, 10);
-        line.looked(None, None, look(Some((99, 99)), now));
-        assert_eq!(line.from, 200);
+        mark.update(Some(5), Some(10), observation(Some((70, 80)), now));
+        mark.update(Some(90), Some(100), observation(Some((79, 90)), now));
+        assert_eq!(mark.from, 0, "transaction 79 is still open");
+        mark.update(Some(190), Some(200), observation(Some((80, 99)), now));
+        assert_eq!(mark.from, 10);
+        mark.update(None, None, observation(Some((99, 99)), now));
+        assert_eq!(mark.from, 200);
     }
 }

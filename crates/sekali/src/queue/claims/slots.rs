@@ -1,45 +1,45 @@
-//! What a worker holds: he counts as one of each line's workers until he lets go of it.
+//! Counts a worker against the concurrency limit of each source that it works on.
 
 use std::sync::Arc;
 
 use super::scheduler::FairScheduler;
 
-/// Events of some sources in the hands of a worker.
+/// A worker's slots, one per source. Dropping the guard releases them.
 pub(crate) struct SlotGuard {
     pub(super) scheduler: FairScheduler,
     pub(super) sources: Vec<Arc<str>>,
 }
 
 impl SlotGuard {
-    /// Lets go of all sources but some. Returns whether another worker has something to claim now.
+    /// Releases all slots but those to keep. Returns whether another worker has something to claim now.
     pub(crate) fn keep(&mut self, is_kept: impl Fn(&str) -> bool) -> bool {
         let (kept, others) = std::mem::take(&mut self.sources)
             .into_iter()
             .partition(|source| is_kept(source));
         self.sources = others;
-        self.let_go();
+        self.release();
         self.sources = kept;
         self.scheduler.is_any_claimable()
     }
 
-    /// Takes one line out, to be held by itself.
-    pub(crate) fn part(&mut self, line: &str) -> Self {
+    /// Moves one source's slot into a guard of its own.
+    pub(crate) fn split_off(&mut self, id: &str) -> Self {
         let sources = std::mem::take(&mut self.sources);
-        let (part, others) = sources.into_iter().partition(|source| **source == *line);
+        let (moved, others) = sources.into_iter().partition(|source| **source == *id);
         self.sources = others;
         Self {
             scheduler: self.scheduler.clone(),
-            sources: part,
+            sources: moved,
         }
     }
 
-    fn let_go(&mut self) {
-        self.scheduler.let_go(self.sources.drain(..));
+    fn release(&mut self) {
+        self.scheduler.release(self.sources.drain(..));
     }
 }
 
 impl Drop for SlotGuard {
     fn drop(&mut self) {
-        self.let_go();
+        self.release();
     }
 }

@@ -1,4 +1,4 @@
-//! What stands in a queue one behind the other, and how it goes with that.
+//! The scheduler's settings and state for one source. For the relay, each destination counts as a source.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -6,93 +6,105 @@ use std::time::{Duration, Instant};
 use super::low_water_mark::LowWaterMark;
 use crate::store::QueueHead;
 
-/// What a source had of the workers' time counts less and less, over so many seconds.
-const TIME_COUNTS_FOR: f64 = 2.0;
-/// For how long a line is kept apart from others after one of it failed.
-const APART_FOR: Duration = Duration::from_secs(60);
+/// The time constant with which a source's used worker time decays.
+const USAGE_DECAY_SECONDS: f64 = 2.0;
+/// How long a source gets transactions of its own after one of its events failed.
+const ISOLATE_FOR: Duration = Duration::from_secs(60);
 
-/// What stands one behind the other in a queue: the events of a source, or the messages to a destination.
+/// The settings for one source's events, or for one destination's messages.
 #[derive(Clone, Debug)]
 pub(crate) struct SourceQueue {
     pub(crate) id: Arc<str>,
-    /// How many workers of a process may have some of it at once; all of them where it is missing.
+    /// How many workers of a process may work on it at once. `None` means all.
     pub(crate) concurrency: Option<u32>,
-    /// How much of a worker's time it gets beside other lines that have work.
+    /// Its share of worker time, relative to other sources that have a backlog.
     pub(crate) weight: u32,
-    /// How much of it a claim may take at least, however long one takes: what is done at once.
+    /// The lower bound of the claim size, whatever the cost: the number of items that are processed concurrently.
     pub(crate) least: usize,
-    /// How long one of it is expected to take, where that is known before the first.
+    /// The expected time per item, until one has been measured.
     pub(crate) cost: Option<Duration>,
 }
 
-/// What the workers of a process know about a line.
+/// What this process has learned about one source.
 pub(super) struct SourceState {
-    /// How long the effects of an event take, in seconds.
+    /// The estimated time for one event's effects, in seconds.
     pub(super) cost: f64,
     pub(super) weight: f64,
     pub(super) concurrency: usize,
     pub(super) least: usize,
-    /// How many workers hold events of it.
+    /// How many workers hold a slot.
     pub(super) workers: usize,
-    /// Whether the last claim left some of it waiting.
-    pub(super) is_behind: bool,
+    /// Whether the last claim left due work in the queue.
+    pub(super) has_backlog: bool,
     /// Whether it may have due work that no claim has asked for yet.
     pub(super) is_pending: bool,
-    /// What it had of the workers' time until then, in seconds.
-    pub(super) had: (f64, Instant),
+    /// The worker time that it had used at `used_at`, in seconds.
+    used: f64,
+    used_at: Instant,
     pub(super) chunks: LowWaterMark,
     pub(super) scheduled: LowWaterMark,
-    /// When one of it last failed a transaction.
+    /// When one of its events last failed a transaction.
     pub(super) failed_at: Option<Instant>,
-    /// Until when nothing of it is taken. After that it is tried with one at a time, until it recovers.
-    pub(super) rests_until: Option<Instant>,
-    /// Whether an operator has it rest.
+    /// Nothing is claimed until then. Afterwards one item is claimed at a time, until it recovers.
+    pub(super) backoff_until: Option<Instant>,
+    /// Whether an operator paused it.
     pub(super) is_paused: bool,
 }
 
 impl SourceState {
-    /// Begins with a cost of so many seconds where none is expected.
-    pub(super) fn new(line: &SourceQueue, first: f64, now: Instant) -> Self {
+    pub(super) fn new(queue: &SourceQueue, default_cost: f64, now: Instant) -> Self {
         Self {
-            cost: line.cost.map_or(first, |cost| cost.as_secs_f64()),
-            weight: f64::from(line.weight),
-            least: line.least,
-            concurrency: line.concurrency.map_or(usize::MAX, |most| {
-                usize::try_from(most).unwrap_or(usize::MAX)
+            cost: queue.cost.map_or(default_cost, |cost| cost.as_secs_f64()),
+            weight: f64::from(queue.weight),
+            least: queue.least,
+            concurrency: queue.concurrency.map_or(usize::MAX, |limit| {
+                usize::try_from(limit).unwrap_or(usize::MAX)
             }),
             workers: 0,
-            is_behind: false,
+            has_backlog: false,
             is_pending: true,
-            had: (0.0, now),
+            used: 0.0,
+            used_at: now,
             chunks: LowWaterMark::default(),
             scheduled: LowWaterMark::default(),
             failed_at: None,
-            rests_until: None,
+            backoff_until: None,
             is_paused: false,
         }
     }
 
-    /// Returns what it lately had of the workers' time, in seconds by its weight, with what they are at.
-    pub(super) fn time(&self, now: Instant) -> f64 {
-        (self.lately_had(now) + self.workers as f64 * self.cost) / self.weight
+    /// Returns the seconds of recent worker time, plus an estimate for work in flight, divided by the weight.
+    pub(super) fn usage(&self, now: Instant) -> f64 {
+        (self.recently_used(now) + self.workers as f64 * self.cost) / self.weight
     }
 
-    pub(super) fn lately_had(&self, now: Instant) -> f64 {
-        let (had, until) = self.had;
-        let since = now.duration_since(until).as_secs_f64();
-        had * (-since / TIME_COUNTS_FOR).exp()
+    pub(super) fn charge(&mut self, seconds: f64, now: Instant) {
+        self.used = self.recently_used(now) + seconds;
+        self.used_at = now;
     }
 
-    /// Tells whether it lately failed what was done together with others.
-    pub(super) fn is_apart(&self, now: Instant) -> bool {
+    fn recently_used(&self, now: Instant) -> f64 {
+        let elapsed = now.duration_since(self.used_at).as_secs_f64();
+        self.used * (-elapsed / USAGE_DECAY_SECONDS).exp()
+    }
+
+    /// Returns whether its events need transactions of their own, because one failed recently.
+    pub(super) fn is_isolated(&self, now: Instant) -> bool {
         self.failed_at
-            .is_some_and(|at| now.duration_since(at) < APART_FOR)
+            .is_some_and(|at| now.duration_since(at) < ISOLATE_FOR)
     }
 
-    /// Returns how many workers may have some of it.
-    pub(super) fn allowed(&self, now: Instant) -> usize {
-        match self.rests_until {
-            _ if self.is_paused => 0,
+    /// Returns whether another worker may work on it.
+    pub(super) fn has_free_slot(&self, now: Instant) -> bool {
+        self.workers < self.max_workers(now)
+    }
+
+    /// Returns how many workers it may have now, which is 0 during a pause or a backoff.
+    pub(super) fn max_workers(&self, now: Instant) -> usize {
+        if self.is_paused {
+            return 0;
+        }
+        match self.backoff_until {
             Some(until) if now < until => 0,
             Some(_) => 1,
             None => self.concurrency,

@@ -1,4 +1,4 @@
-//! A lock that is held: renewed until it is dropped, and then taken away.
+//! Renews a lock while it is held, and releases it on drop.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,13 +38,14 @@ impl LockGuard {
         }
     }
 
-    /// Tells whether the lock ended before it was dropped: Redis forgot it, or could not be reached for as long as it lasts.
+    /// Returns whether the lock ended early: Redis lost it, was unreachable for a whole TTL, or `max_run` passed.
     pub fn is_lost(&self) -> bool {
-        let held = self.held.as_ref();
-        held.is_none_or(|held| held.is_lost.load(Ordering::SeqCst))
+        self.held
+            .as_ref()
+            .is_none_or(|held| held.is_lost.load(Ordering::SeqCst))
     }
 
-    /// Takes the lock away, and waits until it is.
+    /// Releases the lock, and waits for the reply from Redis.
     pub async fn release(mut self) {
         self.renewal.abort();
         if let Some(held) = self.held.take() {
@@ -77,7 +78,7 @@ impl HeldKey {
                 Ok(false) | Err(RedisUnavailable) => return self.lose(),
             }
         }
-        // It runs out by itself: whoever works for so long has to reckon with others.
+        // After `max_run` the lock is left to expire, so another request may acquire it.
         sleep(lasts_until.saturating_duration_since(Instant::now())).await;
         self.lose();
     }
@@ -85,7 +86,12 @@ impl HeldKey {
     fn lose(&self) {
         self.is_lost.store(true, Ordering::SeqCst);
         self.keeper.count_lost();
-        tracing::debug!(target: "sekali::lock::guard", key = self.name, "a lock ended while it was held");
+        tracing::debug!(
+            target: "sekali::lock::guard",
+            event = "lock.lost",
+            key = self.name,
+            "Redis lock lost while it was held"
+        );
     }
 
     async fn release(&self) {
@@ -93,7 +99,7 @@ impl HeldKey {
         for _ in 0..TRIES {
             match self.keeper.release(&self.name, &self.token).await {
                 Ok(_) => return,
-                // It runs out by itself at the latest.
+                // If every try fails, the lock expires.
                 Err(RedisUnavailable) => sleep(Duration::from_millis(100)).await,
             }
         }

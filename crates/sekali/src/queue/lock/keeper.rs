@@ -1,4 +1,4 @@
-//! The connection: made in the background, given up at the first command that fails, and used by nobody in between.
+//! Maintains the Redis connection. The first failed command drops it, and only a background task reconnects.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,20 +11,20 @@ use tokio::time::sleep;
 
 use super::{LockOptions, LockStats};
 
-/// How often Redis is asked whether it works.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The time between health checks.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Renews a lock that is still the caller's.
+/// Renews a lock if the token matches.
 const RENEW: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('pexpire', KEYS[1], ARGV[2]) end return 0";
-/// Takes a lock away that is still the caller's.
+/// Deletes a lock if the token matches.
 const RELEASE: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
 
-/// Says that Redis cannot say.
+/// There is no connection, or the command failed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RedisUnavailable;
 
-/// The way to Redis.
+/// The Redis connection and its counters.
 pub(super) struct Keeper {
     client: Client,
     pub(super) options: LockOptions,
@@ -38,8 +38,8 @@ pub(super) struct Keeper {
 #[derive(Default)]
 struct KeeperState {
     connection: Option<MultiplexedConnection>,
-    /// What was last said in the log, so that it is said once.
-    said: Option<bool>,
+    /// The state that was last reported, so that each change is logged once.
+    reported_up: Option<bool>,
 }
 
 impl fmt::Debug for Keeper {
@@ -63,23 +63,23 @@ impl Keeper {
         }
     }
 
-    /// Looks after the connection for as long as somebody has the lock.
+    /// Checks the connection until the last `Lock` and guard are dropped.
     pub(super) async fn run(keeper: Weak<Self>) {
         while let Some(keeper) = keeper.upgrade() {
-            keeper.look().await;
+            keeper.check_health().await;
             drop(keeper);
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
-    /// Connects where that is needed, and sees whether Redis would take a lock: one that is full or only reads does not.
-    async fn look(&self) {
+    /// Connects if needed, and tries a write. A full or read-only Redis would answer a ping, but cannot store a lock.
+    async fn check_health(&self) {
         let connection = match self.connection() {
             Some(connection) => Ok(connection),
             None => self.connect().await,
         };
         let checked = match connection {
-            Ok(connection) => self.try_out(connection.clone()).await.map(|()| connection),
+            Ok(connection) => self.probe(connection.clone()).await.map(|()| connection),
             Err(error) => Err(error),
         };
         match checked {
@@ -96,14 +96,14 @@ impl Keeper {
         let connecting = self
             .client
             .get_multiplexed_async_connection_with_config(&config);
-        // The limits of the client do not cover what it says to a server that took the connection and is silent.
+        // The client's timeouts do not cover its handshake with a server that accepts the connection and stays silent.
         match tokio::time::timeout(self.options.timeout * 2, connecting).await {
             Ok(connected) => connected,
             Err(_) => Err(RedisError::from((ErrorKind::Io, "no answer in time"))),
         }
     }
 
-    async fn try_out(&self, mut connection: MultiplexedConnection) -> Result<(), RedisError> {
+    async fn probe(&self, mut connection: MultiplexedConnection) -> Result<(), RedisError> {
         let mut set = Cmd::new();
         set.arg("SET").arg(format!("{}up", self.options.prefix));
         set.arg(1).arg("PX").arg(1000);
@@ -117,45 +117,54 @@ impl Keeper {
     fn came_up(&self, connection: MultiplexedConnection) {
         let mut state = self.state();
         state.connection = Some(connection);
-        if state.said.replace(true) == Some(false) {
-            tracing::info!(target: "sekali::lock::keeper", "Redis is back; the lock is used again");
+        if state.reported_up.replace(true) == Some(false) {
+            tracing::info!(
+                target: "sekali::lock::keeper",
+                event = "lock.recovered",
+                "Redis is back; the lock is used again"
+            );
         }
     }
 
     fn went_down(&self, error: &RedisError) {
         let mut state = self.state();
         state.connection = None;
-        if state.said.replace(false) != Some(false) {
-            tracing::warn!(target: "sekali::lock::keeper", %error, "Redis cannot be used; events are applied without the lock, once as always");
+        if state.reported_up.replace(false) != Some(false) {
+            tracing::warn!(
+                target: "sekali::lock::keeper",
+                event = "lock.unavailable",
+                %error,
+                "Redis is unavailable; continuing without the lock, and each event is still applied once"
+            );
         }
     }
 
-    /// Takes a lock unless somebody has it.
+    /// Acquires a lock. Returns `false` if it is already held.
     pub(super) async fn set(&self, name: &str, token: &str) -> Result<bool, RedisUnavailable> {
         let mut set = Cmd::new();
         set.arg("SET").arg(name).arg(token).arg("NX");
         set.arg("PX").arg(self.ttl_ms());
-        let taken = self.ask::<Option<String>>(&set).await;
-        let counter = match &taken {
+        let reply = self.query::<Option<String>>(&set).await;
+        let counter = match &reply {
             Ok(Some(_)) => &self.held,
             Ok(None) => &self.busy,
             Err(RedisUnavailable) => &self.unavailable,
         };
         counter.fetch_add(1, Ordering::Relaxed);
-        taken.map(|taken| taken.is_some())
+        reply.map(|reply| reply.is_some())
     }
 
-    /// Has a lock last its whole time from now; tells whether it was still the caller's.
+    /// Restarts a lock's TTL. Returns whether the caller still held it.
     pub(super) async fn renew(&self, name: &str, token: &str) -> Result<bool, RedisUnavailable> {
         let mut renew = script(RENEW, name, token);
         renew.arg(self.ttl_ms());
-        self.ask::<i64>(&renew).await.map(|renewed| renewed == 1)
+        self.query::<i64>(&renew).await.map(|renewed| renewed == 1)
     }
 
-    /// Takes a lock away; tells whether it was still the caller's.
+    /// Deletes a lock. Returns whether the caller still held it.
     pub(super) async fn release(&self, name: &str, token: &str) -> Result<bool, RedisUnavailable> {
         let release = script(RELEASE, name, token);
-        self.ask::<i64>(&release).await.map(|taken| taken == 1)
+        self.query::<i64>(&release).await.map(|reply| reply == 1)
     }
 
     /// Counts a lock that was lost while it was held.
@@ -163,7 +172,7 @@ impl Keeper {
         self.lost.fetch_add(1, Ordering::Relaxed);
     }
 
-    async fn ask<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, RedisUnavailable> {
+    async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, RedisUnavailable> {
         let mut connection = self.connection().ok_or(RedisUnavailable)?;
         command.query_async(&mut connection).await.map_err(|error| {
             self.went_down(&error);

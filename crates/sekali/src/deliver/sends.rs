@@ -1,0 +1,158 @@
+//! Sends one claim's messages to a destination, and collects the results.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt as _;
+use tokio::task::JoinSet;
+
+use super::chains::{Chain, ChainState, Successors};
+use super::outgoing::outgoing;
+use super::{DestinationState, Relay, SendResult};
+use crate::queue::claims::held;
+use crate::sources::outbox::Answer;
+use crate::store::{HeldMessage, LeaseDeadline, Leases, SettledMessage};
+
+/// How long results accumulate, so that one transaction records many. After a crash, those messages are sent again.
+const GATHER: Duration = Duration::from_millis(100);
+
+/// The messages in flight, at most one per chain, and the messages that wait for them.
+pub(super) struct InFlightSends<'a> {
+    relay: &'a Relay,
+    state: &'a Arc<DestinationState>,
+    leases: &'a Mutex<Leases>,
+    deadline: LeaseDeadline,
+    blocks_on_dead: bool,
+    successors: Successors,
+    tasks: JoinSet<SendResult>,
+}
+
+impl<'a> InFlightSends<'a> {
+    pub(super) fn new(
+        relay: &'a Relay,
+        state: &'a Arc<DestinationState>,
+        leases: &'a Mutex<Leases>,
+        blocks_on_dead: bool,
+    ) -> Self {
+        Self {
+            relay,
+            state,
+            leases,
+            deadline: held(leases).deadline.clone(),
+            blocks_on_dead,
+            successors: Successors::default(),
+            tasks: JoinSet::new(),
+        }
+    }
+
+    /// Starts to send the first message of a chain.
+    pub(super) fn start_next(&mut self, chain: Chain) {
+        if let Some(message) = self.successors.take_first(chain) {
+            self.spawn_send(message);
+        }
+    }
+
+    /// Waits for one result, and then for up to [`GATHER`] for more. A result that a successor waits for ends that
+    /// wait at once. Returns `None` if nothing is in flight.
+    pub(super) async fn wait_for_results(&mut self) -> Option<Vec<SettledMessage>> {
+        let first = self.next_result().await?;
+        let mut latest = first.seq;
+        let mut results = vec![first];
+        let gather = async {
+            while !self.successors.has_next(latest)
+                && let Some(result) = self.next_result().await
+            {
+                latest = result.seq;
+                results.push(result);
+            }
+        };
+        // Slower sends are left for the next call.
+        let _ = tokio::time::timeout(GATHER, gather).await;
+        Some(results)
+    }
+
+    /// Records results. Then starts the successors that they unblock, and postpones those that they block.
+    pub(super) async fn settle_and_advance(&mut self, mut results: Vec<SettledMessage>) {
+        while !results.is_empty() {
+            for result in &mut results {
+                if self.successors.has_next(result.seq) {
+                    // Only the last message of a chain has to wake a successor in the database.
+                    result.order_key = None;
+                }
+            }
+            let settled: Arc<[SettledMessage]> = results.into();
+            // A successor may be sent only after its predecessor's result is committed.
+            if !self.relay.settle(settled.clone(), self.leases).await {
+                return;
+            }
+            results = self.advance_chains(&settled);
+        }
+    }
+
+    /// Continues the chains that are ready, and returns the settlements of the blocked messages.
+    fn advance_chains(&mut self, settled: &[SettledMessage]) -> Vec<SettledMessage> {
+        let mut blocked = Vec::new();
+        for message in settled {
+            match self.successors.after(message, self.blocks_on_dead) {
+                ChainState::Finished => {}
+                ChainState::Ready(chain) => self.start_next(chain),
+                ChainState::Blocked(messages) => blocked.extend(messages),
+            }
+        }
+        blocked
+    }
+
+    /// Waits for the next attempt to end. Skips unsent messages, whose leases the relay releases afterwards.
+    async fn next_result(&mut self) -> Option<SettledMessage> {
+        loop {
+            if let Ok(result) = self.tasks.join_next().await?
+                && let Some(settled) = self.relay.judge(self.state, &result)
+            {
+                return Some(settled);
+            }
+        }
+    }
+
+    /// Sends a message once the concurrency and rate limits allow it. Skips it if by then the destination is paused,
+    /// the engine is stopping or the lease has expired.
+    fn spawn_send(&mut self, message: HeldMessage) {
+        let state = self.state.clone();
+        let deadline = self.deadline.clone();
+        let scheduler = self.relay.claims.scheduler.clone();
+        let mut stop = self.relay.claims.stop.clone();
+        self.tasks.spawn(async move {
+            let _permit = state.permits.acquire().await;
+            let is_paused =
+                || state.health.is_paused() || scheduler.is_paused(&state.destination.id);
+            if !*stop.borrow() && !is_paused() {
+                tokio::select! {
+                    () = state.rate_limiter.wait() => {}
+                    _ = stop.changed() => {}
+                }
+            }
+            let is_skipped = *stop.borrow() || is_paused() || deadline.is_over();
+            let began = Instant::now();
+            let answer = match (
+                outgoing(&message, &state.destination),
+                &state.destination.outlet,
+            ) {
+                _ if is_skipped => None,
+                (Ok(message), Some(publisher)) => Some(
+                    AssertUnwindSafe(publisher.send(&message))
+                        .catch_unwind()
+                        .await
+                        .unwrap_or_else(|_| Answer::not_now("the attempt panicked")),
+                ),
+                // A pull destination has no publisher.
+                (Ok(_), None) => None,
+                (Err(answer), _) => Some(answer),
+            };
+            SendResult {
+                message,
+                answer,
+                took: began.elapsed(),
+            }
+        });
+    }
+}
