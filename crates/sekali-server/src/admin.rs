@@ -1,80 +1,41 @@
-//! People and scripts: the console, and the API under `/api/v1`, on a listener of their own.
+//! The console and the API under `/api/v1`, served on their own listener.
 //!
-//! Both read the same store and change it by the same [`acts`], each in one transaction with the line that tells of it. A script
-//! shows its token with every request ([`api`]); a person shows it once and gets a session ([`pages`]). Neither can be mistaken
-//! for the other: a cookie counts for no request of the API, so that no other site can have a browser send one.
+//! Both read the store through [`queries`] and change it through [`actions`]. A script sends its token with every
+//! request ([`api`]). A user enters it once and gets a session cookie ([`pages`]). The API ignores cookies, so another
+//! site cannot make a browser call it.
 
-use std::collections::HashSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::middleware::map_response;
 use axum::response::Response;
 use http::{HeaderName, HeaderValue, header};
-use sekali::{Destination, Sources, Store};
-use tokio::sync::Semaphore;
 
-use crate::config::{AdminConfig, Config};
-use crate::http::ServerState;
-use crate::telemetry::Metrics;
-
-mod acts;
+mod actions;
+mod actor;
 mod api;
+mod auth;
 mod input;
 mod pages;
-mod people;
 mod problem;
+mod queries;
+mod replays;
 mod search;
+mod state;
 
-pub(crate) use people::make_token;
+pub(crate) use auth::make_token;
+pub(crate) use state::Admin;
 
-/// How many log-ins that fail are answered at once; each of them takes a second.
-const GUESSES: usize = 4;
-
-/// What pages and API share.
-pub(crate) struct Admin {
-    store: Store,
-    sources: Sources,
-    metrics: Arc<Metrics>,
-    destinations: Vec<Destination>,
-    config: Config,
-    settings: AdminConfig,
-    guesses: Semaphore,
-    /// Requests that may be repeated and are being done.
-    under_way: Mutex<HashSet<String>>,
-}
-
-impl Admin {
-    /// Collects what pages and API share.
-    pub(crate) fn new(
-        app: &ServerState,
-        destinations: Vec<Destination>,
-        config: &Config,
-        settings: AdminConfig,
-    ) -> Self {
-        Self {
-            destinations,
-            store: app.store.clone(),
-            sources: app.sources.clone(),
-            metrics: app.metrics.clone(),
-            config: config.clone(),
-            settings,
-            guesses: Semaphore::new(GUESSES),
-            under_way: Mutex::default(),
-        }
-    }
-}
-
-/// Makes the routes of the console and of the API.
+/// Returns the routes of the console and the API.
 pub(crate) fn router(admin: Arc<Admin>) -> Router {
     pages::routes()
         .merge(api::routes())
-        .layer(map_response(protected))
+        .layer(map_response(add_security_headers))
         .with_state(admin)
 }
 
-/// Says to browsers what an answer may do: nothing but what it came with, and not in the frame of another site.
-async fn protected(mut response: Response) -> Response {
+/// Adds headers that forbid resources from other origins, framing and, by default, caching.
+async fn add_security_headers(mut response: Response) -> Response {
     const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
         form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
     let headers = response.headers_mut();

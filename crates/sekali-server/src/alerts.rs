@@ -1,9 +1,9 @@
-//! Alerts: what a person should hear of, told as events of a source of the process's own.
+//! Checks alert conditions, and emits alerts as events of the built-in source `sekali`.
 //!
-//! A condition, such as events of a source in the dead letter, is an entity. That it began, goes on or ended is its next
-//! version, whose number is part of the event's id: so however many nodes see it, it is told once, and none of them has to
-//! remember anything. From there an alert goes the way of every event: it is stored, applied by whatever effects
-//! `[[alerts.effect]]` has, handed on until somebody took it, and can be looked up.
+//! Each condition, such as one source having dead letters, is an entity. An alert that it began, continues or ended is
+//! the entity's next version. The version is part of the event id, so nodes that see the same condition emit only one
+//! alert, and need no state of their own. An alert is then handled like any event: it is stored, applied by the effects
+//! in `[[alerts.effect]]`, and delivered with retries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{ALERTS, AlertsConfig, Config};
 
-/// What people hear of.
+/// The conditions that raise an alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum AlertKind {
@@ -35,67 +35,66 @@ enum AlertKind {
 }
 
 impl AlertKind {
-    /// Says it in a sentence.
+    /// Returns the alert's human-readable text.
     fn sentence(self, subject: &str, count: i64) -> String {
-        let (things, stand, wait) = match count {
-            1 => ("", "stands", "waits"),
-            _ => ("s", "stand", "wait"),
-        };
+        let plural = if count == 1 { "" } else { "s" };
         match self {
             Self::EventDeadLetter => {
-                format!("{count} event{things} of source {subject} {stand} in the dead letter")
+                format!("source {subject} has {count} dead letter{plural}")
             }
             Self::EventBacklog => {
-                format!("{count} event{things} of source {subject} {wait}, the oldest for too long")
+                format!("source {subject} has a backlog of {count} event{plural}")
             }
             Self::InconsistentDuplicate => format!(
-                "source {subject} sent other content under {count} known id{things}, and nobody decided about it yet"
+                "source {subject} sent different content under {count} known event id{plural}; review the variant{plural}"
             ),
-            Self::MessageDeadLetter => format!(
-                "{count} message{things} for destination {subject} {stand} in the dead letter"
-            ),
-            Self::MessageBacklog => format!(
-                "{count} message{things} for destination {subject} {wait}, the oldest for too long"
-            ),
-            Self::DestinationUnavailable => format!(
-                "destination {subject} cannot be reached, and {count} message{things} {wait} for it"
-            ),
-            Self::SecretEnding => format!("a secret of source {subject} ends soon"),
+            Self::MessageDeadLetter => {
+                format!("destination {subject} has {count} dead letter{plural}")
+            }
+            Self::MessageBacklog => {
+                format!("destination {subject} has a backlog of {count} message{plural}")
+            }
+            Self::DestinationUnavailable => {
+                format!("destination {subject} cannot be reached; {count} message{plural} waiting")
+            }
+            Self::SecretEnding => format!("a secret of source {subject} expires soon"),
             Self::SecretEnded => {
-                format!("every secret of source {subject} has ended, and what it sends is refused")
+                format!(
+                    "all secrets of source {subject} have expired, so its webhooks are rejected"
+                )
             }
         }
     }
 }
 
-/// Whether a condition holds.
+/// The change in a condition that an alert reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum AlertState {
-    /// It holds since now.
+    /// The condition became active.
     Raised,
-    /// It still holds, and there is something new about it.
+    /// The condition is still active, and has grown.
     Continued,
-    /// It holds no more.
+    /// The condition has ended.
     Resolved,
 }
 
-/// What an alert says about its condition.
+/// The `data` member of an alert.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct About {
+struct AlertData {
     kind: AlertKind,
-    /// The source or destination that has it.
+    /// The affected source or destination.
     subject: String,
-    /// How often this condition was told of before, and once more.
+    /// The alert's sequence number for this condition, from 1.
     number: i64,
     state: AlertState,
-    /// How many events or messages it is about.
+    /// The number of affected events or messages.
     count: i64,
-    /// When the last of them came to it; for a backlog since when the oldest waits, for a secret its end.
+    /// When the latest of them was affected. For a backlog, when the oldest arrived. For a secret, when it expires.
     at: Timestamp,
 }
 
-/// An alert as it is stored and handed on. Chat rooms show `text`.
+/// An alert as it is stored and delivered. Chat services display `text`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Alert {
     id: String,
@@ -103,19 +102,19 @@ struct Alert {
     event_type: String,
     timestamp: Timestamp,
     text: String,
-    data: About,
+    data: AlertData,
 }
 
-/// Something that comes and goes is told of after so long at the earliest.
-const RESTS: Duration = Duration::from_secs(300);
+/// The minimum time before a resolved condition is raised again, unless `alerts.again` is shorter.
+const RAISE_COOLDOWN: Duration = Duration::from_secs(300);
 
-/// Conditions that hold, by what they are and who has them: how much there is, and the time that belongs to it.
+/// The active conditions, by kind and subject.
 type ActiveConditions = BTreeMap<(AlertKind, String), AlertCondition>;
 
-/// Alerts that were told last, by what they are about.
+/// The number and content of the latest alert, by kind and subject.
 type SentAlerts = BTreeMap<(AlertKind, String), (i64, Option<Alert>)>;
 
-/// Looks for what people should hear of, and tells it, until it is dropped.
+/// Checks the conditions periodically and emits alerts, until the future is dropped.
 pub(crate) async fn watch(
     store: Store,
     emitter: AlertEmitter,
@@ -124,14 +123,18 @@ pub(crate) async fn watch(
 ) {
     loop {
         tokio::time::sleep(settings.every.into()).await;
-        if let Err(error) = look(&store, &emitter, &config, &settings).await {
+        if let Err(error) = check(&store, &emitter, &config, &settings).await {
             let error = chain(&error);
-            tracing::warn!(error, "could not look for what people should hear of");
+            tracing::warn!(
+                event = "alert.check_failed",
+                error,
+                "could not check alert conditions"
+            );
         }
     }
 }
 
-async fn look(
+async fn check(
     store: &Store,
     emitter: &AlertEmitter,
     config: &Config,
@@ -139,41 +142,47 @@ async fn look(
 ) -> sekali::Result<()> {
     let now_ms = store.read(ReadClock).await?;
     let source = ALERTS.to_owned();
-    let told = told(store.read(ReadLatest { source }).await?);
-    let found = find(store, config, settings, now_ms, &told).await?;
+    let sent = parse_sent(store.read(ReadLatest { source }).await?);
+    let active = active_conditions(store, config, settings, now_ms, &sent).await?;
     let again_ms = ms(settings.again.into());
-    for alert in due(&found, &told, now_ms, again_ms) {
-        // Numbers, words and texts have a JSON form.
+    for alert in due(&active, &sent, now_ms, again_ms) {
+        // Serializing an alert cannot fail.
         let body = Bytes::from(serde_json::to_vec(&alert).unwrap_or_default());
-        // Another node may have been there first.
+        // Another node may have emitted it first.
         if emitter.emit(&body).await?.outcome == Outcome::Accepted {
-            tracing::info!(alert = alert.id, text = alert.text, "told people");
+            tracing::info!(
+                event = "alert.sent",
+                alert = alert.id,
+                text = alert.text,
+                "alert sent"
+            );
         }
     }
     Ok(())
 }
 
-/// Finds which conditions hold.
-async fn find(
+async fn active_conditions(
     store: &Store,
     config: &Config,
     settings: &AlertsConfig,
     now_ms: i64,
-    told: &SentAlerts,
+    sent: &SentAlerts,
 ) -> sekali::Result<ActiveConditions> {
-    let (concerns, depth) = (
-        store.read(ReadAlertConditions).await?,
-        store.read(ReadDepth).await?,
-    );
+    let conditions = store.read(ReadAlertConditions).await?;
+    let depth = store.read(ReadDepth).await?;
     let paused = store.read(PausedDestinations).await?;
-    let is_left_alone = |id: &String| paused.iter().any(|row| row.id == *id);
+    let is_paused = |id: &String| paused.iter().any(|row| row.id == *id);
     let counted = [
-        (AlertKind::DestinationUnavailable, concerns.unreachable),
-        (AlertKind::InconsistentDuplicate, concerns.variants),
+        (AlertKind::DestinationUnavailable, conditions.unreachable),
+        (AlertKind::InconsistentDuplicate, conditions.variants),
     ];
-    let mut found = ActiveConditions::new();
+    let mut active = ActiveConditions::new();
     for (kind, subjects) in counted {
-        found.extend(subjects.into_iter().map(|(id, of)| ((kind, id), of)));
+        active.extend(
+            subjects
+                .into_iter()
+                .map(|(id, condition)| ((kind, id), condition)),
+        );
     }
     let waiting = [
         (
@@ -187,21 +196,21 @@ async fn find(
             depth.destinations,
         ),
     ];
-    for (kind, dead, lines) in waiting {
-        for (id, line) in lines {
-            found.extend(dead_letters(&line).map(|of| ((dead, id.clone()), of)));
+    for (kind, dead, queues) in waiting {
+        for (id, queue) in queues {
+            active.extend(dead_letters(&queue).map(|condition| ((dead, id.clone()), condition)));
             let key = (kind, id);
             let longest = ms(settings.backlog.into());
-            // It has ended once it is clearly below, so that one at the limit is not told of all the time.
-            let longest = if is_on(told, &key) {
+            // An active alert ends at half the threshold, so that a backlog near the threshold does not flap.
+            let longest = if is_active(sent, &key) {
                 longest / 2
             } else {
                 longest
             };
-            found.extend(backlog(&line, now_ms - longest).map(|waits| (key, waits)));
+            active.extend(backlog(&queue, now_ms - longest).map(|waits| (key, waits)));
         }
     }
-    found.retain(|(kind, id), _| *kind != AlertKind::MessageBacklog || !is_left_alone(id));
+    active.retain(|(kind, id), _| *kind != AlertKind::MessageBacklog || !is_paused(id));
     for source in &config.source {
         let ends: Vec<_> = source
             .secrets
@@ -209,29 +218,30 @@ async fn find(
             .map(|secret| secret.until)
             .map(|end| end.map(Timestamp::as_millisecond))
             .collect();
-        let ending = secrets(&ends, now_ms, ms(settings.secret_ends.into()));
-        found.extend(ending.map(|(kind, of)| ((kind, source.id.clone()), of)));
+        let ending = secret_expiry(&ends, now_ms, ms(settings.secret_ends.into()));
+        active.extend(ending.map(|(kind, condition)| ((kind, source.id.clone()), condition)));
     }
-    Ok(found)
+    Ok(active)
 }
 
-fn backlog(line: &QueueDepth, since: i64) -> Option<AlertCondition> {
-    let oldest = line.oldest_received_at.filter(|oldest| *oldest < since)?;
+fn backlog(queue: &QueueDepth, since: i64) -> Option<AlertCondition> {
+    let oldest = queue.oldest_received_at.filter(|oldest| *oldest < since)?;
     Some(AlertCondition {
-        count: line.pending,
+        count: queue.pending,
         latest_at: oldest,
     })
 }
 
-fn dead_letters(line: &QueueDepth) -> Option<AlertCondition> {
-    (line.dead_letters > 0).then(|| AlertCondition {
-        count: line.dead_letters,
-        latest_at: line.last_dead_at.unwrap_or_default(),
+fn dead_letters(queue: &QueueDepth) -> Option<AlertCondition> {
+    (queue.dead_letters > 0).then(|| AlertCondition {
+        count: queue.dead_letters,
+        latest_at: queue.last_dead_at.unwrap_or_default(),
     })
 }
 
-/// Says whether one of a source's secrets ends within some time, or all have ended; each comes with its end, if it has any.
-fn secrets(
+/// Returns a condition if a secret expires within `within_ms`, or if all have expired. `ends` has each secret's expiry
+/// time, if any.
+fn secret_expiry(
     ends: &[Option<i64>],
     now_ms: i64,
     within_ms: i64,
@@ -256,8 +266,8 @@ fn secrets(
     ))
 }
 
-/// Reads which alerts were told last; of one whose body is gone only its number is known.
-fn told(latest: BTreeMap<(String, String), Latest>) -> SentAlerts {
+/// Parses the latest alerts. If an alert's body was pruned, only its number is known.
+fn parse_sent(latest: BTreeMap<(String, String), Latest>) -> SentAlerts {
     let read = |((kind, subject), latest): ((String, String), Latest)| {
         let kind = serde_json::from_value(kind.into()).ok()?;
         let alert = latest
@@ -268,79 +278,81 @@ fn told(latest: BTreeMap<(String, String), Latest>) -> SentAlerts {
     latest.into_iter().filter_map(read).collect()
 }
 
-/// Tells whether the last word about a condition was that it holds.
-fn is_on(told: &SentAlerts, key: &(AlertKind, String)) -> bool {
-    let alert = told.get(key).and_then(|(_, alert)| alert.as_ref());
+/// Returns whether the latest alert reported the condition as active.
+fn is_active(sent: &SentAlerts, key: &(AlertKind, String)) -> bool {
+    let alert = sent.get(key).and_then(|(_, alert)| alert.as_ref());
     alert.is_some_and(|alert| alert.data.state != AlertState::Resolved)
 }
 
-/// Says what is to be told now.
-fn due(found: &ActiveConditions, told: &SentAlerts, now_ms: i64, again_ms: i64) -> Vec<Alert> {
+/// Returns the alerts to emit now.
+fn due(active: &ActiveConditions, sent: &SentAlerts, now_ms: i64, again_ms: i64) -> Vec<Alert> {
     let mut alerts = Vec::new();
-    // What is over comes first: that a secret ends soon is, once it has ended.
-    let is_over = |key: &&(AlertKind, String)| is_on(told, key) && !found.contains_key(key);
-    for key in told.keys().filter(is_over) {
+    // Resolutions go first, so that the last alert about an expired secret says that it has expired.
+    let is_resolved =
+        |key: &&(AlertKind, String)| is_active(sent, key) && !active.contains_key(key);
+    for key in sent.keys().filter(is_resolved) {
         let nothing = AlertCondition {
             count: 0,
             latest_at: now_ms,
         };
-        alerts.push(alert(key, (AlertState::Resolved, nothing), told, now_ms));
+        alerts.push(alert(key, AlertState::Resolved, nothing, sent, now_ms));
     }
-    for (key, concern) in found {
-        let last = told.get(key).and_then(|(_, alert)| alert.as_ref());
-        let rests = |last: &Alert, rests_ms: i64| {
-            now_ms < last.timestamp.as_millisecond().saturating_add(rests_ms)
+    for (key, condition) in active {
+        let last = sent.get(key).and_then(|(_, alert)| alert.as_ref());
+        let is_too_soon = |last: &Alert, cooldown_ms: i64| {
+            now_ms < last.timestamp.as_millisecond().saturating_add(cooldown_ms)
         };
         let state = match last {
-            Some(last) if is_on(told, key) => {
-                if !is_more(key.0, concern, &last.data) || rests(last, again_ms) {
+            Some(last) if is_active(sent, key) => {
+                if !has_grown(key.0, condition, &last.data) || is_too_soon(last, again_ms) {
                     continue;
                 }
                 AlertState::Continued
             }
-            Some(last) if rests(last, ms(RESTS).min(again_ms)) => continue,
+            Some(last) if is_too_soon(last, ms(RAISE_COOLDOWN).min(again_ms)) => continue,
             _ => AlertState::Raised,
         };
-        alerts.push(alert(key, (state, *concern), told, now_ms));
+        alerts.push(alert(key, state, *condition, sent, now_ms));
     }
     alerts
 }
 
-/// Tells whether there is more of something than when it was told of last.
-fn is_more(kind: AlertKind, now: &AlertCondition, then: &About) -> bool {
-    // The time of a backlog is that of its oldest, which moves on where there is less of it.
+/// Returns whether a condition has grown since its latest alert.
+fn has_grown(kind: AlertKind, now: &AlertCondition, then: &AlertData) -> bool {
+    // A backlog's time is that of its oldest item, which also advances when the backlog shrinks.
     let is_backlog = matches!(kind, AlertKind::EventBacklog | AlertKind::MessageBacklog);
     now.count > then.count || (!is_backlog && time(now.latest_at) > then.at)
 }
 
 fn alert(
     key: &(AlertKind, String),
-    (state, concern): (AlertState, AlertCondition),
-    told: &SentAlerts,
+    state: AlertState,
+    condition: AlertCondition,
+    sent: &SentAlerts,
     now_ms: i64,
 ) -> Alert {
     let (kind, subject) = (key.0, key.1.clone());
-    let number = told.get(key).map_or(1, |(number, _)| number + 1);
+    let number = sent.get(key).map_or(1, |(number, _)| number + 1);
     let word = |value: serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-    // Both are plain words.
+    // Both enums serialize as strings.
     let name = word(serde_json::json!(kind));
     let becomes = word(serde_json::json!(state));
-    let text = match (state, told.get(key)) {
-        (AlertState::Resolved, Some((_, Some(last)))) => format!("over: {}", last.text),
-        _ => kind.sentence(&subject, concern.count),
+    let text = match (state, sent.get(key)) {
+        (AlertState::Resolved, Some((_, Some(last)))) => format!("resolved: {}", last.text),
+        _ => kind.sentence(&subject, condition.count),
     };
     Alert {
         id: format!("{name}:{subject}:{number}"),
         event_type: format!("{name}.{becomes}"),
         timestamp: time(now_ms),
         text,
-        data: About {
+        data: AlertData {
             kind,
             subject,
             number,
             state,
-            count: concern.count,
-            at: time(concern.latest_at),
+            count: condition.count,
+            at: time(condition.latest_at),
         },
     }
 }
@@ -359,77 +371,77 @@ mod tests {
 
     const HOUR: i64 = 3_600_000;
 
-    fn found(count: i64, latest_at: i64) -> ActiveConditions {
+    fn active(count: i64, latest_at: i64) -> ActiveConditions {
         let key = (AlertKind::EventDeadLetter, "orders".to_owned());
         ActiveConditions::from([(key, AlertCondition { count, latest_at })])
     }
 
-    /// Tells what is due, as an inbox would keep it.
-    fn tell(told: &mut SentAlerts, found: &ActiveConditions, now_ms: i64) -> Vec<String> {
-        let alerts = due(found, told, now_ms, HOUR);
+    /// Records the due alerts as the inbox would, and returns their types.
+    fn emit(sent: &mut SentAlerts, active: &ActiveConditions, now_ms: i64) -> Vec<String> {
+        let alerts = due(active, sent, now_ms, HOUR);
         let types = alerts
             .iter()
             .map(|alert| alert.event_type.clone())
             .collect();
         for alert in alerts {
             let key = (alert.data.kind, alert.data.subject.clone());
-            let number = told.get(&key).map_or(1, |(number, _)| number + 1);
+            let number = sent.get(&key).map_or(1, |(number, _)| number + 1);
             assert_eq!(alert.id, format!("event_dead_letter:orders:{number}"));
-            told.insert(key, (number, Some(alert)));
+            sent.insert(key, (number, Some(alert)));
         }
         types
     }
 
     #[test]
-    fn a_condition_is_told_when_it_begins_gets_worse_and_ends() {
-        let mut told = SentAlerts::new();
+    fn a_condition_alerts_when_it_begins_grows_and_ends() {
+        let mut sent = SentAlerts::new();
         assert_eq!(
-            tell(&mut told, &found(1, 5), 10),
+            emit(&mut sent, &active(1, 5), 10),
             ["event_dead_letter.raised"]
         );
         assert_eq!(
-            tell(&mut told, &found(1, 5), HOUR * 9),
+            emit(&mut sent, &active(1, 5), HOUR * 9),
             [""; 0],
             "nothing is new"
         );
-        let worse = found(7, 20);
+        let worse = active(7, 20);
         assert_eq!(
-            tell(&mut told, &worse, 30),
+            emit(&mut sent, &worse, 30),
             [""; 0],
-            "people heard of it just now"
+            "too soon for a reminder"
         );
         assert_eq!(
-            tell(&mut told, &worse, HOUR * 2),
+            emit(&mut sent, &worse, HOUR * 2),
             ["event_dead_letter.continued"]
         );
-        assert_eq!(tell(&mut told, &worse, HOUR * 4), [""; 0]);
+        assert_eq!(emit(&mut sent, &worse, HOUR * 4), [""; 0]);
         let over = "event_dead_letter.resolved";
-        assert_eq!(tell(&mut told, &ActiveConditions::new(), HOUR * 4), [over]);
-        assert_eq!(tell(&mut told, &ActiveConditions::new(), HOUR * 4), [""; 0]);
+        assert_eq!(emit(&mut sent, &ActiveConditions::new(), HOUR * 4), [over]);
+        assert_eq!(emit(&mut sent, &ActiveConditions::new(), HOUR * 4), [""; 0]);
         assert_eq!(
-            tell(&mut told, &found(1, HOUR), HOUR * 5),
+            emit(&mut sent, &active(1, HOUR), HOUR * 5),
             ["event_dead_letter.raised"]
         );
     }
 
     #[test]
-    fn what_comes_and_goes_is_not_told_all_the_time() {
-        let mut told = SentAlerts::new();
+    fn a_flapping_condition_alerts_once() {
+        let mut sent = SentAlerts::new();
         let mut types = Vec::new();
         for second in 0..300 {
             let now = match second % 2 {
-                0 => found(1, second),
+                0 => active(1, second),
                 _ => ActiveConditions::new(),
             };
-            types.extend(tell(&mut told, &now, second * 1000));
+            types.extend(emit(&mut sent, &now, second * 1000));
         }
         let once = ["event_dead_letter.raised", "event_dead_letter.resolved"];
         assert_eq!(types, once);
     }
 
     #[test]
-    fn a_secret_without_another_one_is_told_of_until_there_is() {
-        let kind = |ends: &[Option<i64>], now| secrets(ends, now, HOUR).map(|(kind, _)| kind);
+    fn an_expiring_secret_alerts_until_it_is_replaced() {
+        let kind = |ends: &[Option<i64>], now| secret_expiry(ends, now, HOUR).map(|(kind, _)| kind);
         assert_eq!(kind(&[None], 5), None);
         assert_eq!(kind(&[Some(HOUR * 2)], 5), None);
         assert_eq!(
@@ -445,22 +457,22 @@ mod tests {
     }
 
     #[test]
-    fn the_last_word_about_a_secret_is_that_it_has_ended() {
+    fn the_last_alert_for_an_expired_secret_reports_the_expiry() {
         let ends = |kind| {
-            let concern = AlertCondition {
+            let condition = AlertCondition {
                 count: 1,
                 latest_at: 5,
             };
-            ActiveConditions::from([((kind, "orders".to_owned()), concern)])
+            ActiveConditions::from([((kind, "orders".to_owned()), condition)])
         };
-        let mut told = SentAlerts::new();
-        for alert in due(&ends(AlertKind::SecretEnding), &told, 0, HOUR) {
-            told.insert(
+        let mut sent = SentAlerts::new();
+        for alert in due(&ends(AlertKind::SecretEnding), &sent, 0, HOUR) {
+            sent.insert(
                 (AlertKind::SecretEnding, "orders".to_owned()),
                 (1, Some(alert)),
             );
         }
-        let types: Vec<_> = due(&ends(AlertKind::SecretEnded), &told, HOUR, HOUR)
+        let types: Vec<_> = due(&ends(AlertKind::SecretEnded), &sent, HOUR, HOUR)
             .into_iter()
             .map(|alert| alert.event_type)
             .collect();
@@ -468,12 +480,12 @@ mod tests {
     }
 
     #[test]
-    fn one_whose_words_are_gone_is_told_anew_under_the_next_number() {
+    fn a_pruned_alert_is_raised_again_with_the_next_number() {
         let key = (AlertKind::EventDeadLetter, "orders".to_owned());
-        let mut told = SentAlerts::from([(key, (7, None))]);
-        assert_eq!(tell(&mut told, &ActiveConditions::new(), 10), [""; 0]);
+        let mut sent = SentAlerts::from([(key, (7, None))]);
+        assert_eq!(emit(&mut sent, &ActiveConditions::new(), 10), [""; 0]);
         assert_eq!(
-            tell(&mut told, &found(1, 5), 10),
+            emit(&mut sent, &active(1, 5), 10),
             ["event_dead_letter.raised"]
         );
     }

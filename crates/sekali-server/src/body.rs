@@ -1,4 +1,4 @@
-//! Bodies as people see them: digit by digit as they came, with the values of private places left out.
+//! Formats and compares bodies for display. Numbers keep their exact digits, and private values are hidden.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use sekali::private::{HIDDEN, at_each};
 use sekali_verify::{Json, Pointer, Text};
 
-/// Writes a body for people; one that is no JSON is only shown where nothing in it could be private.
-pub(crate) fn shown(body: &[u8], private: &[Pointer]) -> String {
+/// Pretty-prints a body. A body that is not JSON is shown only if no private paths are configured.
+pub(crate) fn pretty(body: &[u8], private: &[Pointer]) -> String {
     match Json::parse(body) {
         Ok(mut json) => {
             hide(&mut json, private);
@@ -17,12 +17,13 @@ pub(crate) fn shown(body: &[u8], private: &[Pointer]) -> String {
         }
         Err(_) if private.is_empty() => String::from_utf8_lossy(body).into_owned(),
         Err(_) => format!(
-            "{HIDDEN} (it is no JSON, so that its private values cannot be told from the others)"
+            "{HIDDEN} (the body is not JSON, so private values cannot be hidden individually)"
         ),
     }
 }
 
-/// Leaves private values out of a body that is written for others; one that is no JSON is left out whole then.
+/// Removes private values from a body for export or delivery. If there are private paths, a body that is not JSON is
+/// hidden entirely.
 pub(crate) fn without_private<'b>(body: &'b [u8], private: &[Pointer]) -> Cow<'b, [u8]> {
     if private.is_empty() {
         return Cow::Borrowed(body);
@@ -36,11 +37,12 @@ pub(crate) fn without_private<'b>(body: &'b [u8], private: &[Pointer]) -> Cow<'b
     }
 }
 
-/// Lists the first values that differ between two bodies, each with its place.
+/// Lists the first differences between two bodies, each as a path and two values.
 pub(crate) fn differences(
-    [one, other]: [&[u8]; 2],
+    one: &[u8],
+    other: &[u8],
     private: &[Pointer],
-    most: usize,
+    limit: usize,
 ) -> Vec<[String; 3]> {
     let leaves = |body| {
         let mut found = Vec::new();
@@ -51,24 +53,22 @@ pub(crate) fn differences(
         found
     };
     let (one, other) = (leaves(one), leaves(other));
-    let there = |all: &[(String, String)]| all.iter().cloned().collect::<HashMap<_, _>>();
-    let (in_one, in_other) = (there(&one), there(&other));
+    let by_path = |all: &[(String, String)]| all.iter().cloned().collect::<HashMap<_, _>>();
+    let (in_one, in_other) = (by_path(&one), by_path(&other));
     let value =
-        |all: &HashMap<String, String>, place: &str| all.get(place).cloned().unwrap_or_default();
-    let only_there = other
-        .iter()
-        .filter(|(place, _)| !in_one.contains_key(place));
+        |all: &HashMap<String, String>, path: &str| all.get(path).cloned().unwrap_or_default();
+    let added = other.iter().filter(|(path, _)| !in_one.contains_key(path));
     let differing = one
         .iter()
-        .chain(only_there)
-        .map(|(place, _)| place)
-        .map(|place| {
-            let values = [value(&in_one, place), value(&in_other, place)];
-            (place, values)
+        .chain(added)
+        .map(|(path, _)| path)
+        .map(|path| {
+            let values = [value(&in_one, path), value(&in_other, path)];
+            (path, values)
         })
         .filter(|(_, [one, other])| one != other)
-        .take(most);
-    let row = |(place, [one, other]): (&String, [String; 2])| [place.clone(), one, other];
+        .take(limit);
+    let row = |(path, [one, other]): (&String, [String; 2])| [path.clone(), one, other];
     differing.map(row).collect()
 }
 
@@ -78,24 +78,24 @@ fn hide(json: &mut Json<'_>, private: &[Pointer]) {
     });
 }
 
-fn collect(found: &mut Vec<(String, String)>, json: &Json<'_>, place: String) {
+fn collect(found: &mut Vec<(String, String)>, json: &Json<'_>, path: String) {
     match json {
         Json::Object(members) if !members.is_empty() => {
             for (name, value) in members {
                 let name = String::from_utf8_lossy(name.as_bytes());
-                collect(found, value, format!("{place}/{name}"));
+                collect(found, value, format!("{path}/{name}"));
             }
         }
         Json::Array(items) if !items.is_empty() => {
             for (index, item) in items.iter().enumerate() {
-                collect(found, item, format!("{place}/{index}"));
+                collect(found, item, format!("{path}/{index}"));
             }
         }
-        value => found.push((place, value.to_string())),
+        value => found.push((path, value.to_string())),
     }
 }
 
-/// Writes a value with a line for each of its members.
+/// Writes indented JSON, one member per line.
 fn write(text: &mut String, json: &Json<'_>, depth: usize) {
     let line = |text: &mut String, depth: usize| {
         text.push('\n');
@@ -130,44 +130,44 @@ fn write(text: &mut String, json: &Json<'_>, depth: usize) {
 mod tests {
     use super::*;
 
-    fn private(places: &[&str]) -> Vec<Pointer> {
-        places
+    fn private(paths: &[&str]) -> Vec<Pointer> {
+        paths
             .iter()
-            .map(|place| Pointer::try_from((*place).to_owned()))
+            .map(|path| Pointer::try_from((*path).to_owned()))
             .collect::<Result<_, _>>()
             .unwrap()
     }
 
     #[test]
-    fn private_values_are_hidden_wherever_they_stand() {
+    fn private_values_are_hidden_at_any_depth() {
         let body = br#"{"id":12345678901234567890.10,"email":"a@b","all":[{"card":"4242"},{"card":null}]}"#;
-        let text = shown(body, &private(&["/email", "/all/*/card"]));
+        let text = pretty(body, &private(&["/email", "/all/*/card"]));
         assert!(text.contains("12345678901234567890.10"), "{text}");
         assert!(!text.contains("a@b") && !text.contains("4242"), "{text}");
         assert_eq!(text.matches(HIDDEN).count(), 3);
-        assert!(!shown(b"email=a@b", &private(&["/email"])).contains("a@b"));
-        assert_eq!(shown(b"email=a@b", &[]), "email=a@b");
+        assert!(!pretty(b"email=a@b", &private(&["/email"])).contains("a@b"));
+        assert_eq!(pretty(b"email=a@b", &[]), "email=a@b");
     }
 
     #[test]
-    fn long_bodies_are_compared_in_one_go() {
+    fn large_bodies_are_compared_up_to_the_limit() {
         let body = |from: usize| {
             let numbers: Vec<String> = (from..from + 100_000).map(|n| n.to_string()).collect();
             format!("[{}]", numbers.join(",")).into_bytes()
         };
-        let told = differences([&body(0), &body(1_000_000)], &[], 200);
-        assert_eq!(told.len(), 200);
+        let rows = differences(&body(0), &body(1_000_000), &[], 200);
+        assert_eq!(rows.len(), 200);
     }
 
     #[test]
-    fn only_what_differs_is_told() {
+    fn only_differences_are_listed() {
         let bodies: [&[u8]; 2] = [
             br#"{"a":1,"b":[1,2],"c":{}}"#,
             br#"{"a":1.0,"b":[1],"d":"x"}"#,
         ];
-        let told = differences(bodies, &[], 10);
-        assert_eq!(differences(bodies, &[], 2), told[..2]);
-        let told: Vec<String> = told.iter().map(|row| row.join(" ")).collect();
-        assert_eq!(told, ["/a 1 1.0", "/b/1 2 ", "/c {} ", "/d  \"x\""]);
+        let rows = differences(bodies[0], bodies[1], &[], 10);
+        assert_eq!(differences(bodies[0], bodies[1], &[], 2), rows[..2]);
+        let rows: Vec<String> = rows.iter().map(|row| row.join(" ")).collect();
+        assert_eq!(rows, ["/a 1 1.0", "/b/1 2 ", "/c {} ", "/d  \"x\""]);
     }
 }

@@ -1,7 +1,7 @@
-//! The configuration: a TOML file, secrets from the environment or from files, checked once at the start.
+//! Loads and validates the configuration: a TOML file, with secrets from the environment or from files.
 //!
-//! The only file that reads the environment. A key that is not known is refused with its line and the nearest key that
-//! is, so that a typing error never switches a protection off in silence.
+//! This is the only module that reads the environment. An unknown key is an error that names its line and the closest
+//! known key, so a typo never silently disables a protection.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -22,9 +22,9 @@ mod destination;
 mod explain;
 pub(crate) mod files;
 mod keys;
+mod location;
 mod lock;
 mod metrics;
-mod place;
 mod reload;
 mod retention;
 mod store;
@@ -38,9 +38,9 @@ pub(crate) use alerts::{ALERTS, AlertsConfig};
 pub(crate) use destination::DestinationConfig;
 use explain::explain;
 pub(crate) use keys::KeysConfig;
+use location::line_of;
 pub(crate) use lock::LockConfig;
 use metrics::MetricsConfig;
-use place::line_of;
 pub(crate) use retention::RetentionConfig;
 pub(crate) use store::StoreConfig;
 pub(crate) use tls::TlsConfig;
@@ -51,22 +51,22 @@ use warnings::CheckConfig;
 /// The file that is read unless another is named.
 pub(crate) const DEFAULT_FILE: &str = "sekali.toml";
 
-/// What `sekali init` writes.
+/// The commented file that `sekali init` writes.
 pub(crate) const TEMPLATE: &str = include_str!("config.default.toml");
 
-/// How requests are taken in.
+/// The `[server]` table.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ServerConfig {
-    /// Where webhooks are received.
+    /// The address that receives webhooks.
     pub(crate) listen: SocketAddr,
-    /// Where metrics are shown; not for the public.
+    /// The address that serves metrics. It must not be public.
     pub(crate) internal_listen: Option<SocketAddr>,
-    /// Under which address senders know the receiver, where that is fixed.
+    /// The URL that senders call, if it is fixed.
     pub(crate) public_url: Option<PublicUrl>,
-    /// Whose word counts about who sent a request, and where to.
+    /// The proxies whose `Forwarded` and `X-Forwarded-*` headers are trusted.
     pub(crate) trusted_proxies: Addresses,
-    /// The largest body. Without it, 5 MiB or what a source's provider sends at most.
+    /// The largest body. Defaults to 5 MiB, or to the largest body that a source's provider sends.
     pub(crate) max_body: Option<Size>,
     /// How long a body may take to arrive.
     pub(crate) body_timeout: Span,
@@ -74,15 +74,15 @@ pub(crate) struct ServerConfig {
     pub(crate) header_timeout: Span,
     /// The largest head of a request: its first line and all headers.
     pub(crate) max_head: Size,
-    /// How many connections are open at once; one more waits.
+    /// The most open connections. Further ones wait.
     pub(crate) max_connections: usize,
     /// How many bytes of bodies and large heads are held at once.
     pub(crate) max_in_flight: Size,
     /// How long a delivery may wait for the store before it is answered 503.
     pub(crate) answer_within: Span,
-    /// How long the end may take.
+    /// How long a shutdown may take.
     pub(crate) drain: Span,
-    /// How many deliveries with a wrong signature an address may send before they are only answered 429.
+    /// The rate of wrong signatures allowed per address. Further ones are answered 429.
     pub(crate) unverified_rate: RateLimit,
 }
 
@@ -109,21 +109,21 @@ impl Default for ServerConfig {
     }
 }
 
-/// How events are applied.
+/// The `[worker]` table.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct WorkerConfig {
     /// How many workers apply events (2); with 0 the process only receives.
     pub(crate) count: Option<usize>,
-    /// How long a claim holds without being renewed (30s).
+    /// How long a lease lasts without renewal (30s).
     pub(crate) lease: Option<Span>,
-    /// After how long an apply transaction gives way to waiting deliveries (20ms).
+    /// How long an apply transaction runs before it yields to waiting deliveries (20ms).
     pub(crate) apply_budget: Option<Span>,
-    /// After how long the statements of one event are interrupted (1s).
+    /// The time limit for the statements of one event (1s).
     pub(crate) effect_timeout: Option<Span>,
     /// How long one jq filter may take for one event (2s).
     filter_timeout: Option<Span>,
-    /// How much memory it may take (512MiB).
+    /// The memory limit for a jq filter (512MiB).
     filter_memory: Option<Size>,
 }
 
@@ -136,22 +136,21 @@ impl WorkerConfig {
     }
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum LogFormat {
-    /// For a person.
+    /// Plain text.
     #[default]
     Human,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// What is logged.
+/// The `[log]` table.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct LogConfig {
-    /// How lines look.
     pub(crate) format: LogFormat,
     /// `error`, `warn`, `info`, `debug`, or directives such as `info,sekali=debug`.
     pub(crate) level: Option<String>,
@@ -161,58 +160,48 @@ pub(crate) struct LogConfig {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Config {
-    /// How requests are taken in.
     pub(crate) server: ServerConfig,
-    /// Where events are stored.
     pub(crate) store: StoreConfig,
-    /// How events are applied.
     pub(crate) worker: WorkerConfig,
-    /// How long things are kept.
     pub(crate) retention: RetentionConfig,
-    /// How keys of senders are fetched.
     pub(crate) keys: KeysConfig,
-    /// The lock in Redis, where there is one.
+    /// The optional Redis lock.
     pub(crate) lock: Option<LockConfig>,
-    /// What proves this receiver to those who connect; without it a proxy does.
+    /// If absent, the listeners speak plain HTTP.
     pub(crate) tls: Option<TlsConfig>,
-    /// The console and the API; without it there are none.
+    /// If absent, the console and the API are disabled.
     pub(crate) admin: Option<AdminConfig>,
-    /// What people hear of by themselves; without it nothing is told.
+    /// If absent, no alerts are emitted.
     pub(crate) alerts: Option<AlertsConfig>,
-    /// Which warnings are accepted.
     pub(crate) check: CheckConfig,
-    /// What is logged.
     pub(crate) log: LogConfig,
-    /// What `/metrics` shows.
     pub(crate) metrics: MetricsConfig,
-    /// Where traces are sent; without it there are none.
+    /// If absent, no traces are sent.
     pub(crate) trace: Option<TraceConfig>,
-    /// Sources that are not configured any more, although events of theirs may be pending.
+    /// Sources and destinations that were removed on purpose, and may still have pending work.
     pub(crate) retired: Vec<String>,
-    /// The senders.
     pub(crate) source: Vec<SourceSettings>,
-    /// Where events are handed on to.
     pub(crate) destination: Vec<DestinationConfig>,
-    /// Where the file stands; paths in it are relative to this.
+    /// The config file's folder. Paths in the file are relative to it.
     #[serde(skip)]
     pub(crate) folder: PathBuf,
-    /// Its name and its text, to tell where a setting stands.
+    /// The file's name and text, for line numbers in errors.
     #[serde(skip)]
     file: (String, String),
-    /// The text by which the process began, where that is another one.
+    /// After a reload, the text that the process started with.
     #[serde(skip)]
-    begun: Option<String>,
+    startup_text: Option<String>,
 }
 
 impl Config {
-    /// Reads a config file; without one it says how to get one.
+    /// Reads a config file. If it is missing, the error says how to create one.
     pub(crate) fn load(path: Option<&Path>) -> anyhow::Result<Self> {
         let path = path.unwrap_or(Path::new(DEFAULT_FILE));
         let text = match files::read_to_string(path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => bail!(
                 "there is no config file {}\n  `sekali init` writes one with comments, `--config FILE` names another, \
-                 `sekali demo` shows everything without one",
+                 `sekali demo` runs without one",
                 path.display()
             ),
             Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
@@ -230,7 +219,7 @@ impl Config {
         Ok(config)
     }
 
-    /// Reads the text of a config file.
+    /// Parses and validates the text of a config file.
     pub(crate) fn parse(text: &str, name: &str) -> anyhow::Result<Self> {
         let mut config: Self =
             toml::from_str(text).map_err(|error| anyhow::anyhow!(explain(&error, text, name)))?;
@@ -244,19 +233,20 @@ impl Config {
         self.file.1.is_empty()
     }
 
-    /// Makes this the configuration of a process that has another one, and lists what can only change with its next start.
-    pub(crate) fn after(mut self, former: &Self) -> (Self, Vec<&'static str>) {
-        let begun = former.begun.as_ref().unwrap_or(&former.file.1);
-        let left = reload::left(&self.file.1, begun);
-        self.begun = Some(begun.clone());
-        // Its sessions at the database were opened for that, and its listeners for these.
+    /// Prepares this configuration to replace `former` in a reload. Also returns the changed settings that need a
+    /// restart.
+    pub(crate) fn replacing(mut self, former: &Self) -> (Self, Vec<&'static str>) {
+        let startup_text = former.startup_text.as_ref().unwrap_or(&former.file.1);
+        let needs_restart = reload::needs_restart(&self.file.1, startup_text);
+        self.startup_text = Some(startup_text.clone());
+        // The database sessions and the listeners were opened with these values.
         self.worker.lease = former.worker.lease;
         self.server.drain = former.server.drain;
         self.tls.clone_from(&former.tls);
-        (self, left)
+        (self, needs_restart)
     }
 
-    /// Has an error about a setting say the line in which that stands.
+    /// Adds the file name and line number to an error about a setting.
     pub(crate) fn placed(&self, error: Error) -> Error {
         let (name, text) = &self.file;
         match error {
@@ -266,8 +256,8 @@ impl Config {
                     .filter(|_| self.alerts.is_some())
                     .map_or(field.clone(), |rest| format!("alerts.{rest}"));
                 let line = line_of(text, &field);
-                let place = line.map_or_else(String::new, |line| format!("{name}:{line}: "));
-                Error::config(format!("{place}{field}"), problem)
+                let location = line.map_or_else(String::new, |line| format!("{name}:{line}: "));
+                Error::config(format!("{location}{field}"), problem)
             }
             other => other,
         }
@@ -276,14 +266,14 @@ impl Config {
     fn check(&self) -> anyhow::Result<()> {
         self.check_retention()?;
         if self.server.max_head.0 < 8 << 10 {
-            bail!("server.max_head: write 8KiB or more");
+            bail!("server.max_head: must be at least 8KiB");
         }
         let sandbox = self.worker.filter_sandbox();
         if sandbox.timeout.is_zero() {
-            bail!("worker.filter_timeout: 0 would end every filter");
+            bail!("worker.filter_timeout: must be greater than 0");
         }
         if sandbox.memory < 128 << 20 {
-            bail!("worker.filter_memory: write 128MiB or more");
+            bail!("worker.filter_memory: must be at least 128MiB");
         }
         if self.server.max_connections == 0 {
             bail!("server.max_connections: at least one connection is needed");
@@ -291,7 +281,7 @@ impl Config {
         Ok(())
     }
 
-    /// Checks the sources and makes them, secrets included.
+    /// Validates and builds the sources, and reads their secrets.
     pub(crate) fn sources(&self) -> anyhow::Result<Sources> {
         let resolve = |reference: &str| resolve_secret(reference, &self.folder);
         let sources = self.source.iter().map(|source| {
@@ -309,7 +299,7 @@ impl Config {
             .map_err(|error| self.placed(error).into())
     }
 
-    /// Lists the places in bodies whose values nobody sees.
+    /// Returns the paths of the body values that must be hidden.
     pub(crate) fn private(&self) -> &[Pointer] {
         self.admin.as_ref().map_or(&[], |admin| &admin.private)
     }
@@ -321,7 +311,7 @@ impl Config {
             .map_or(ReceiverOptions::default().max_body, |size| size.0)
     }
 
-    /// Returns what is taken from whom.
+    /// Returns the receiver's options.
     pub(crate) fn receiver(&self, lock: Option<Lock>) -> anyhow::Result<ReceiverOptions> {
         let (server, keys) = (&self.server, &self.keys);
         Ok(ReceiverOptions {
@@ -343,7 +333,7 @@ impl Config {
         })
     }
 
-    /// Reads the further root certificates, where there are any.
+    /// Reads the additional root certificates, if any.
     fn further_roots(&self) -> anyhow::Result<Option<Vec<u8>>> {
         let Some(path) = &self.keys.ca_file else {
             return Ok(None);
@@ -368,7 +358,7 @@ impl Config {
     }
 }
 
-/// Turns `env:NAME` or `file:PATH` into the secret it stands for.
+/// Reads the secret that `env:NAME` or `file:PATH` refers to.
 pub(crate) fn resolve_secret(reference: &str, folder: &Path) -> Result<Vec<u8>, String> {
     if let Some(name) = reference.strip_prefix("env:") {
         return environment(name)
@@ -379,16 +369,16 @@ pub(crate) fn resolve_secret(reference: &str, folder: &Path) -> Result<Vec<u8>, 
         let path = folder.join(path);
         let mut secret = files::read(&path)
             .map_err(|error| format!("could not read {}: {error}", path.display()))?;
-        // Editors and most commands end a file with a line end, which is no part of what it holds.
+        // Editors and most commands add a trailing newline, which is not part of the secret.
         if let Some(last) = secret.iter().rposition(|byte| !b"\r\n".contains(byte)) {
             secret.truncate(last + 1);
         }
         return Ok(secret);
     }
-    Err("a secret stands in the environment (\"env:NAME\") or in a file (\"file:PATH\"), never in the config file".into())
+    Err("put the secret in an environment variable (\"env:NAME\") or in a file (\"file:PATH\"), never in the config file".into())
 }
 
-/// Reads a variable of the environment.
+/// Reads an environment variable.
 #[expect(
     clippy::disallowed_methods,
     reason = "this is the file that reads the environment"
@@ -425,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_never_stand_in_the_file() {
+    fn inline_secrets_are_rejected() {
         let config = "[[source]]\nid = \"a\"\nscheme = \"timestamped\"\nsecrets = [\"not-a-real-secret\"]\n[source.map]\nevent_id = \"/id\"\n";
         let error = Config::parse(config, "x").unwrap().sources().unwrap_err();
         assert!(sekali::chain(&*error).contains("env:NAME"), "{error}");
@@ -433,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lines_of_the_template_are_valid_without_their_marks() {
+    fn the_uncommented_template_is_valid() {
         assert_every_key_is_read(TEMPLATE);
     }
 

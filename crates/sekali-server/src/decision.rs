@@ -1,8 +1,8 @@
-//! What an attempt decided about an effect, in words that the command line and the console share.
+//! Formats effect decisions for the command line and the console.
 
 use serde_json::Value;
 
-/// Names the columns that a late event wrote. Empty if it wrote all that it has, or nothing.
+/// Names the columns that a late event wrote. Empty if it wrote all of its columns or none.
 pub(crate) fn columns_note(decision: &Value) -> String {
     decision["columns"]
         .as_array()

@@ -1,4 +1,4 @@
-//! What sends messages to places that are no application behind an address.
+//! The publishers for brokers, files and standard output. The HTTP publisher is in the `sekali` crate.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -49,15 +49,14 @@ fn decoded(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
-/// Gives an attempt an end, whatever it waits for.
-async fn within(timeout: Duration, sending: impl Future<Output = Answer>) -> Answer {
+async fn with_timeout(timeout: Duration, sending: impl Future<Output = Answer>) -> Answer {
     tokio::time::timeout(timeout, sending)
         .await
-        .unwrap_or_else(|_| Answer::unavailable(format!("nothing was heard within {timeout:?}")))
+        .unwrap_or_else(|_| Answer::unavailable(format!("no response within {timeout:?}")))
 }
 
-/// Lists what a broker is told about a message beside its id and body, by the names that an application gets, too.
-fn about(message: &Message) -> impl Iterator<Item = (&'static str, &str)> {
+/// Lists the headers that brokers get with a message. HTTP destinations get the same names.
+fn metadata(message: &Message) -> impl Iterator<Item = (&'static str, &str)> {
     let stale = message.is_stale.then_some("true");
     let facts = [
         ("x-sekali-source", Some(message.source.as_str())),

@@ -1,21 +1,23 @@
-//! What is left out of rows for people: whoever knows the hash of a body and the rest of it can guess a short value, and errors and
-//! topics may quote one.
+//! Redacts stored rows before users see them.
+//!
+//! Errors and topics may quote a private value. Hashes are hidden too, because a short value can be guessed from a
+//! body's hash and the rest of the body.
 
 use sekali::Store;
 use sekali::private::{HIDDEN, Private};
 use sekali::store::{EventRow, ReadEvents, Story};
 use sekali_verify::Pointer;
 
-/// Leaves out of a story what tells of private values.
+/// Removes private values and hashes from an event's history.
 pub(crate) async fn hide_in(
     story: &mut Story,
     store: &Store,
-    places: &[Pointer],
+    paths: &[Pointer],
 ) -> sekali::Result<()> {
-    if places.is_empty() {
+    if paths.is_empty() {
         return Ok(());
     }
-    let private = private(story.body.as_deref(), places);
+    let private = private(story.body.as_deref(), paths);
     let hidden = |text: &mut Option<String>| {
         *text = text.as_deref().map(|text| private.left_out_of(text));
     };
@@ -34,18 +36,18 @@ pub(crate) async fn hide_in(
     }
     hide_hashes(&mut story.event);
     match &mut story.entity {
-        Some(entity) => hide_in_rows(&mut entity.events, store, places).await,
+        Some(entity) => hide_in_rows(&mut entity.events, store, paths).await,
         None => Ok(()),
     }
 }
 
-/// Leaves the same out of the rows of a list.
+/// Removes private values and hashes from a list of events.
 pub(crate) async fn hide_in_rows(
     rows: &mut [EventRow],
     store: &Store,
-    places: &[Pointer],
+    paths: &[Pointer],
 ) -> sekali::Result<()> {
-    if places.is_empty() {
+    if paths.is_empty() {
         return Ok(());
     }
     rows.iter_mut().for_each(hide_hashes);
@@ -55,12 +57,12 @@ pub(crate) async fn hide_in_rows(
         .map(|row| row.seq)
         .collect();
     while !seqs.is_empty() {
-        // Bodies that are long take more than one turn.
-        let part = ReadEvents { seqs: seqs.clone() };
-        let (events, looked_at) = store.read(part).await?;
-        seqs.drain(..looked_at);
+        // If the bodies are large, the store returns only some of them.
+        let batch = ReadEvents { seqs: seqs.clone() };
+        let (events, read_len) = store.read(batch).await?;
+        seqs.drain(..read_len);
         for event in events {
-            let private = private(event.body.as_deref(), places);
+            let private = private(event.body.as_deref(), paths);
             let row = rows.iter_mut().find(|row| row.seq == event.row.seq);
             if let Some(message) = row.and_then(|row| row.error_message.as_mut()) {
                 *message = private.left_out_of(message);
@@ -70,9 +72,9 @@ pub(crate) async fn hide_in_rows(
     Ok(())
 }
 
-/// Finds what is private in a body; where that is gone, what was written about it has to do without it already.
-fn private(body: Option<&[u8]>, places: &[Pointer]) -> Private {
-    body.map(|body| Private::of(body, places))
+/// Collects a body's private values. If the body was pruned, only the redaction done when the text was stored applies.
+fn private(body: Option<&[u8]>, paths: &[Pointer]) -> Private {
+    body.map(|body| Private::of(body, paths))
         .unwrap_or_default()
 }
 

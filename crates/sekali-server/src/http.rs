@@ -1,5 +1,6 @@
-//! The HTTP side: connections, which are bounded in number and in the time that the head of a request may take, and the
-//! routes beside those of [`sekali::receiver`].
+//! The HTTP listeners, and the routes that the server adds to those of [`sekali::receive`].
+//!
+//! A listener limits the number of connections, and the time that a request's head may take.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,30 +25,29 @@ pub(crate) use listener::{Listener, Routes};
 pub(crate) use pull::PullApi;
 pub(crate) use tls::Tls;
 
-/// How long the body of a request may take that people, scripts and workers send.
-const BODY_WITHIN: Duration = Duration::from_secs(10);
+/// The time limit for reading the body of a console, API or pull request.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What all requests share.
+/// The state shared by all requests.
 pub(crate) struct ServerState {
     pub(crate) receiver: Receiver,
     pub(crate) sources: sekali::Sources,
     pub(crate) store: sekali::Store,
     pub(crate) clock: sekali::Clock,
     pub(crate) metrics: Arc<Metrics>,
-    /// Where workers fetch messages.
-    pub(crate) counter: PullApi,
+    pub(crate) pull_api: PullApi,
 }
 
 impl ServerState {
-    /// Collects what requests share.
+    /// Creates the state for one engine.
     pub(crate) fn new(
         engine: &Engine,
         metrics: Arc<Metrics>,
         receiver: Receiver,
-        counter: PullApi,
+        pull_api: PullApi,
     ) -> Self {
         Self {
-            counter,
+            pull_api,
             receiver,
             sources: engine.sources().clone(),
             store: engine.store().clone(),
@@ -57,7 +57,7 @@ impl ServerState {
     }
 }
 
-/// What the public sees.
+/// Returns the public routes: webhooks and health checks.
 pub(crate) fn public(app: Arc<ServerState>) -> Router {
     let receiver = app.receiver.clone();
     let health = Router::new()
@@ -71,7 +71,7 @@ pub(crate) fn public(app: Arc<ServerState>) -> Router {
         .fallback(move || std::future::ready(unknown.unknown()))
 }
 
-/// What operators see.
+/// Returns the internal routes: metrics, health checks and the pull API.
 pub(crate) fn internal(app: Arc<ServerState>) -> Router {
     Router::new()
         .route("/metrics", get(health::metrics))
@@ -81,10 +81,10 @@ pub(crate) fn internal(app: Arc<ServerState>) -> Router {
         .with_state(app)
 }
 
-/// Reads a small body whole.
-pub(crate) async fn whole(body: Body, most: usize) -> Result<Bytes, String> {
-    match tokio::time::timeout(BODY_WITHIN, to_bytes(body, most)).await {
+/// Reads a small body, with limits on size and time.
+pub(crate) async fn read_body(body: Body, max_bytes: usize) -> Result<Bytes, String> {
+    match tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, max_bytes)).await {
         Ok(read) => read.map_err(|error| error.to_string()),
-        Err(_) => Err("the body did not come in time".to_owned()),
+        Err(_) => Err("timed out reading the request body".to_owned()),
     }
 }

@@ -1,7 +1,7 @@
 //! The `sekali` binary: receives webhooks over HTTP and applies each of them once.
 //!
-//! `run` starts and stops the server, `http` is the way of a delivery, `admin` is for people, `cli` has a module per
-//! command. What a delivery means is not decided here but in the crate `sekali`.
+//! `run` starts and stops the server, `http` has the listeners, `admin` has the console and the API, and `cli` has a
+//! module per command. The `sekali` crate processes the deliveries.
 
 mod admin;
 mod alerts;
@@ -18,7 +18,7 @@ mod run;
 mod telemetry;
 mod unsafe_text;
 
-/// A tenth of the time of a delivery went into the system's allocator.
+/// The system allocator took a tenth of the time of a delivery.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,13 +1,13 @@
-//! Another try for all events that a filter chooses, page by page: for the command line and for the console.
+//! Retries all events that match a filter, page by page. The command line and the console share this.
 
 use sekali::db::Transaction;
 use sekali::store::{EventFilter, ListEvents};
 use sekali::{Error, Reason, Result, Status, Store};
 
-/// How many events one transaction arms.
-const AT_ONCE: i64 = 200;
+/// The most events that one transaction redrives.
+const BATCH_LEN: i64 = 200;
 
-/// Chooses the dead letter unless the filter says otherwise; the message says which events need no other try.
+/// Defaults the filter's status to `dead_letter`. Fails if it selects a status that cannot be redriven.
 pub(crate) fn expect_unfinished(filter: &mut EventFilter) -> Result<(), String> {
     if filter.reason == Some(Reason::MessageRefused) {
         // An application's final refusal leaves its event `processed`.
@@ -16,31 +16,31 @@ pub(crate) fn expect_unfinished(filter: &mut EventFilter) -> Result<(), String> 
     match *filter.status.get_or_insert(Status::DeadLetter) {
         Status::DeadLetter | Status::Failed => Ok(()),
         status => Err(format!(
-            "events that are {status} need no other try; `sekali events replay` applies one again"
+            "events with status {status} cannot be redriven; use `sekali events replay` to apply an event again"
         )),
     }
 }
 
-/// Gives page by page another try with the change that `arm` makes for it, and returns how many events got one; without `arm`
-/// it only counts them.
+/// Redrives each page with the transaction that `transaction` builds, and returns the number of events. If that is
+/// `None`, only counts them.
 ///
-/// A page of which none can have one is passed over: older events may well.
+/// A page without any event that can be redriven is skipped, because older pages may have some.
 pub(crate) async fn redrive_all<T: Transaction<Output = usize>>(
     store: &Store,
     mut page: ListEvents,
-    arm: Option<impl Fn(Vec<i64>) -> T>,
+    transaction: Option<impl Fn(Vec<i64>) -> T>,
 ) -> Result<usize> {
-    page.limit = AT_ONCE;
+    page.limit = BATCH_LEN;
     let (mut count, mut refused) = (0, None);
     loop {
         let found = store.read(page.clone()).await?;
         let seqs: Vec<i64> = found.events.iter().map(|event| event.seq).collect();
-        let armed = match &arm {
-            Some(arm) if !seqs.is_empty() => store.write(arm(seqs)).await,
+        let redriven = match &transaction {
+            Some(transaction) if !seqs.is_empty() => store.write(transaction(seqs)).await,
             _ => Ok(seqs.len()),
         };
-        match armed {
-            Ok(armed) => count += armed,
+        match redriven {
+            Ok(redriven) => count += redriven,
             Err(error @ Error::Conflict { .. }) => refused = refused.or(Some(error)),
             Err(error) => return Err(error),
         }

@@ -1,4 +1,4 @@
-//! What a process does of the work; a fleet may have processes for each part.
+//! Roles, which split receiving and applying between the processes of a cluster.
 
 use anyhow::bail;
 use clap::ValueEnum;
@@ -6,37 +6,37 @@ use sekali::Database;
 
 use crate::config::Config;
 
-/// A part of the work.
+/// The work that a process does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Role {
-    /// Everything
+    /// Receive webhooks and apply events
     #[default]
     All,
-    /// Receive webhooks and store them, for workers of other processes
+    /// Receive and store webhooks; other processes apply them
     Ingest,
-    /// Apply what is stored and remove what is old; no webhook is received
+    /// Apply stored events and prune old data; receive no webhooks
     Worker,
 }
 
 impl Role {
-    /// Tells whether webhooks are received.
+    /// Returns whether the process receives webhooks.
     pub(crate) fn receives(self) -> bool {
         self != Self::Worker
     }
 
-    /// Tells whether events are applied.
+    /// Returns whether the process applies events.
     pub(crate) fn applies(self) -> bool {
         self != Self::Ingest
     }
 
-    /// Refuses a part where there can be no other process for the rest.
+    /// Fails if the role would do nothing, or if the database cannot be shared with other processes.
     pub(crate) fn check(self, config: &Config) -> anyhow::Result<()> {
         if self == Self::Worker && config.worker.count == Some(0) {
-            bail!("worker.count: a worker process without workers does nothing");
+            bail!("worker.count: must be at least 1 with --role worker");
         }
         if self != Self::All && matches!(config.database()?, Database::Sqlite(_)) {
             bail!(
-                "--role: one process serves a file of SQLite and does everything; roles need PostgreSQL or MySQL"
+                "--role: only one process can serve a SQLite database; roles need PostgreSQL or MySQL"
             );
         }
         Ok(())

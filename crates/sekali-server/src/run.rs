@@ -1,4 +1,4 @@
-//! Serving: everything started in order, and stopped in reverse once it is told to.
+//! Starts the server's components in order, and stops them in reverse order.
 
 use std::future::Future;
 use std::io::ErrorKind;
@@ -27,14 +27,14 @@ mod serving;
 pub(crate) use prune::prune_all;
 pub(crate) use reload::Reload;
 use reload::next;
-use serving::{Base, Serving};
+use serving::{ProcessState, Serving};
 
-/// How long new connections still get a 503 instead of none at all, so that a load balancer sees the end coming.
+/// How long a shutdown keeps accepting connections and answering 503, so that a load balancer notices it.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// Where a server listens.
+/// The server's listening sockets.
 pub(crate) struct Listeners {
-    /// For webhooks, where they are received.
+    /// For webhooks, if the role receives them.
     pub(crate) public: Option<TcpListener>,
     /// For metrics.
     pub(crate) internal: Option<TcpListener>,
@@ -60,8 +60,8 @@ impl Listeners {
         })
     }
 
-    /// Tells which of the configured addresses are in use, which they are while the same configuration is served; one that
-    /// cannot be had at all is an error.
+    /// Returns the configured addresses that are in use, as they are if the server is already running. Any other
+    /// failure to bind is an error.
     pub(crate) async fn in_use(config: &Config) -> anyhow::Result<Vec<SocketAddr>> {
         let inside = [
             config.admin.as_ref().map(|admin| admin.listen),
@@ -69,7 +69,7 @@ impl Listeners {
         ];
         let (mut in_use, mut held) = (Vec::new(), Vec::<(SocketAddr, TcpListener)>::new());
         for address in inside.into_iter().flatten().chain([config.server.listen]) {
-            // Held until the end: two listeners cannot share an address.
+            // The sockets stay open, to detect two listeners configured with the same address.
             let is_ours = held.iter().any(|(other, _)| other.port() == address.port());
             match TcpListener::bind(address).await {
                 Ok(listener) => held.push((address, listener)),
@@ -84,7 +84,7 @@ impl Listeners {
         Ok(in_use)
     }
 
-    /// Tells where they really listen, which differs from the configuration where that asks for any free port.
+    /// Returns the bound addresses. They differ from the configured ones for port 0.
     fn addresses(&self) -> [String; 3] {
         let text = |listener: &TcpListener| {
             let address = listener.local_addr();
@@ -97,7 +97,7 @@ impl Listeners {
     }
 }
 
-/// Opens the store of a configuration for a command; a database that is not there yet is not made.
+/// Opens the store for a command. Does not create a missing database.
 pub(crate) async fn open_store(config: &Config) -> anyhow::Result<Store> {
     let database = config.database()?;
     if let Database::Sqlite(path) = &database
@@ -105,19 +105,21 @@ pub(crate) async fn open_store(config: &Config) -> anyhow::Result<Store> {
     {
         let (what, name) = ("database", path.display().to_string());
         let missing = anyhow::Error::new(sekali::Error::NotFound { what, name });
-        return Err(missing.context("`sekali serve` or `sekali migrate` makes the database"));
+        return Err(
+            missing.context("run `sekali serve` or `sekali migrate` to create the database")
+        );
     }
     Ok(Store::open(config.store_settings(StoreSettings::beside)?).await?)
 }
 
-/// Opens the store of a configuration as it is, to try the configuration out.
+/// Opens the store without requiring or changing its schema, to check a configuration.
 pub(crate) async fn try_store(config: &Config) -> anyhow::Result<Store> {
     let mut settings = config.store_settings(StoreSettings::beside)?;
     settings.schema = Schema::Any;
     Ok(Store::open(settings).await?)
 }
 
-/// Opens the store of a configuration, makes what is missing and runs the set-up statements.
+/// Opens the store, creates or migrates its schema, and runs the setup statements.
 pub(crate) async fn make_store(config: &Config, exclusive: bool) -> anyhow::Result<Store> {
     let mut settings = config.store_settings(StoreSettings::serving)?;
     settings.exclusive = exclusive;
@@ -127,10 +129,11 @@ pub(crate) async fn make_store(config: &Config, exclusive: bool) -> anyhow::Resu
     let store = Store::open(settings).await?;
     if let Some(sql) = config.setup()? {
         match store.write(Setup { sql }).await {
-            // A role that serves need not have the right; what is missing then is told by the check of the effects.
+            // The serving database role may lack this privilege. The check of the effects reports any missing table.
             Err(error) if exclusive && is_forbidden(&error) => tracing::warn!(
+                event = "store.setup_skipped",
                 error = chain(&error),
-                "this role may not run store.setup; `sekali migrate` does it with one that may"
+                "this database role may not run store.setup; run `sekali migrate` with a role that may"
             ),
             ran => ran.map_err(|error| config.setup_failed(error))?,
         }
@@ -138,25 +141,25 @@ pub(crate) async fn make_store(config: &Config, exclusive: bool) -> anyhow::Resu
     Ok(store)
 }
 
-/// Tells whether the role lacks a right.
+/// Returns whether the database role lacks a privilege.
 pub(crate) fn is_forbidden(error: &sekali::Error) -> bool {
     matches!(error, sekali::Error::Store { source, .. } if source.kind() == DbErrorKind::Forbidden)
 }
 
-/// Tells whether something took longer than it may.
+/// Returns whether a statement was interrupted at its time limit.
 pub(crate) fn is_interrupted(error: &sekali::Error) -> bool {
     matches!(error, sekali::Error::Store { source, .. } if source.kind() == DbErrorKind::Interrupted)
 }
 
-/// What a process is asked for while it serves.
+/// The signals that control a running server.
 pub(crate) struct Orders<S> {
-    /// Ready once it is asked to stop.
+    /// Completes when the server should stop.
     pub(crate) stop: S,
-    /// How it changes its configuration, where that was read from a file.
+    /// Reloads the configuration, if it came from a file.
     pub(crate) reload: Option<Reload>,
 }
 
-/// Serves until it is asked to stop, then finishes what was begun.
+/// Serves until asked to stop, then finishes the work in flight.
 pub(crate) async fn run(
     mut config: Config,
     role: Role,
@@ -165,14 +168,13 @@ pub(crate) async fn run(
     orders: Orders<impl Future<Output = ()>>,
 ) -> anyhow::Result<()> {
     let tls = config.tls()?.map(Arc::new);
-    let base = Base::new((&config, role), store)?;
-    let [public, internal, admin] = base.routes.clone();
-    let mut serving = Serving::start(&base, &config).await?;
-    let ((close, closing), (end, ended)) = (watch::channel(false), watch::channel(false));
-    let (limits, supervisor) = (
-        ConnectionLimits::of_process(config.server.max_connections),
-        base.store.supervisor(),
-    );
+    let process = ProcessState::new(&config, role, store)?;
+    let [public, internal, admin] = process.routes.clone();
+    let mut serving = Serving::start(&process, &config).await?;
+    let (close, closing) = watch::channel(false);
+    let (end, ended) = watch::channel(false);
+    let limits = ConnectionLimits::of_process(config.server.max_connections);
+    let supervisor = process.store.supervisor();
     serving.announce(listeners.addresses(), role);
     let listen = |socket: Option<TcpListener>, routes, tls, max_connections, stop| {
         let listener = Listener {
@@ -189,16 +191,16 @@ pub(crate) async fn run(
             listeners.internal,
             internal,
             None,
-            limits.inside,
+            limits.internal,
             ended.clone(),
         ),
-        listen(listeners.admin, admin, tls.clone(), limits.inside, ended),
+        listen(listeners.admin, admin, tls.clone(), limits.internal, ended),
     ];
     let public = listen(listeners.public, public, tls, limits.public, closing);
     let floods = tokio::spawn(
         supervisor
             .clone()
-            .keep("log summaries", telemetry::tell_of_floods),
+            .keep("log summaries", telemetry::report_suppressed_periodically),
     );
     let Orders { stop, mut reload } = orders;
     tokio::pin!(stop);
@@ -206,14 +208,17 @@ pub(crate) async fn run(
     loop {
         let change = async {
             let read = next(&mut reload).await;
-            serving.change(&base, &mut config, read).await
+            serving.change(&process, &mut config, read).await
         };
         tokio::select! {
             () = &mut stop => break,
             ending = change => former.extend(ending),
         }
     }
-    tracing::info!("stopping: new deliveries are answered 503, what was begun is finished");
+    tracing::info!(
+        event = "server.stopping",
+        "stopping: answering new deliveries with 503 and finishing work in progress"
+    );
     serving.refuse();
     tokio::time::sleep(GRACE).await;
     let _ = close.send(true);
@@ -226,24 +231,24 @@ pub(crate) async fn run(
         let _ = tokio::time::timeout(Duration::from_secs(1), listener).await;
     }
     floods.abort();
-    telemetry::end_minute();
-    // Nobody asks any more.
-    base.routes.iter().for_each(Routes::lead_nowhere);
+    telemetry::report_suppressed();
+    // The routers hold the receiver, and the engine waits for it to be dropped.
+    process.routes.iter().for_each(Routes::clear);
     former.spawn(serving.end());
     former.join_all().await;
-    base.end().await;
+    process.end().await;
     Ok(())
 }
 
-/// Returns what waits for the signal that asks a process to end.
+/// Returns a future that completes on SIGINT or SIGTERM.
 ///
-/// Signals are listened for from the call on and not only from the first wait: one that comes while a process starts
-/// must not end it in the middle.
+/// The handlers are installed by this call, not by the first poll, so that a signal cannot kill the process halfway
+/// through startup.
 pub(crate) fn asked_to_stop() -> anyhow::Result<impl Future<Output = ()>> {
     let listen = |kind| signal(kind).context("could not listen for signals");
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut terminate = listen(SignalKind::terminate())?;
-    // At a limit on the size of files, a write should fail as on a full disk. The signal would end the process.
+    // SIGXFSZ would kill the process at the file size limit. With a handler, the write fails as on a full disk.
     drop(listen(SignalKind::from_raw(
         rustix::process::Signal::XFSZ.as_raw(),
     ))?);

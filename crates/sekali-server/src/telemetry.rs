@@ -1,16 +1,16 @@
-//! Logs, metrics and traces: what the engine reports, turned into lines, numbers and spans.
+//! Turns the engine's reports into logs, metrics and traces.
 
 mod floods;
+mod labels;
 mod lock;
 mod logs;
 mod metrics;
+mod queues;
 mod recent;
 mod stderr;
 mod traces;
-mod types;
-mod waiting;
 
-pub(crate) use floods::{end_minute, tell_of_floods};
+pub(crate) use floods::{report_suppressed, report_suppressed_periodically};
 pub(crate) use logs::{log_filter, start_logs};
 pub(crate) use metrics::Metrics;
 pub(crate) use recent::{MinuteTally, Tally};

@@ -1,4 +1,4 @@
-//! What is asked for: fields of a query, of a path or of a form, read into what an endpoint takes.
+//! Parses the query, path and form fields that the console and the API share.
 
 use axum::extract::Query;
 use http::Uri;
@@ -11,12 +11,12 @@ use serde::de::DeserializeOwned;
 use super::problem::Problem;
 use crate::cli::parse_time;
 
-/// How many rows an answer has unless it is asked for others.
-const ROWS: i64 = 50;
-/// How many rows an answer has at most.
-const MOST_ROWS: i64 = 500;
+/// The default page size.
+const DEFAULT_ROWS: i64 = 50;
+/// The largest page size.
+const MAX_ROWS: i64 = 500;
 
-/// Reads fields by their names; an empty one counts as left out, as browsers send those that nobody filled in.
+/// Deserializes named fields. An empty field counts as missing, because browsers also send blank inputs.
 pub(super) fn read<T: DeserializeOwned>(
     fields: impl IntoIterator<Item = (String, String)>,
 ) -> Result<T, Problem> {
@@ -30,59 +30,58 @@ pub(super) fn read<T: DeserializeOwned>(
     Ok(read.0)
 }
 
-/// Reads the fields of a query or a form as they were sent.
+/// Decodes a query string or form body.
 pub(super) fn fields(text: &[u8]) -> Vec<(String, String)> {
     form_urlencoded::parse(text).into_owned().collect()
 }
 
-/// Which events are asked for.
+/// A filter for events.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Which {
+pub(super) struct EventQuery {
     /// Only events of this source.
     pub(super) source: Option<String>,
-    /// Only events that stand there, such as `dead_letter`.
+    /// Only events with this status, such as `dead_letter`.
     pub(super) status: Option<String>,
-    /// Only events that stand there for this reason, such as `constraint`.
+    /// Only events with this reason code, such as `constraint`.
     pub(super) reason: Option<String>,
-    /// Only events whose id starts so.
+    /// Only events whose id starts with this text.
     pub(super) id: Option<String>,
     /// Only events of the entity with this id.
     pub(super) entity: Option<String>,
     /// Only events of this type.
     #[serde(rename = "type")]
     pub(super) event_type: Option<String>,
-    /// Only events received since then: a time with its offset, or a span back such as `2h`.
+    /// Only events received since this time: a timestamp with an offset, or an age such as `2h`.
     pub(super) since: Option<String>,
-    /// Only events received before then.
+    /// Only events received before this time.
     pub(super) until: Option<String>,
-    /// Only events whose bodies have this text, capitals or not; of private values nothing is found. The newest 1000 are looked at.
+    /// Only events whose body contains this text, ignoring case. Private values never match. Each page searches up to
+    /// 1000 events, newest first.
     #[schemars(length(max = 200))]
     pub(super) text: Option<String>,
-    /// Only events below this number: the next page.
+    /// Only events below this number. Use it to get the next page.
     pub(super) before: Option<i64>,
-    /// How many at most, 1 to 500.
+    /// The maximum number of rows, 1 to 500.
     #[schemars(range(min = 1, max = 500))]
     pub(super) limit: Option<i64>,
 }
 
-impl Which {
-    /// Says which events are meant.
+impl EventQuery {
+    /// Converts the query to the store's filter.
     pub(super) fn filter(&self) -> Result<EventFilter, Problem> {
         if self.text.is_some() {
-            return Err(Problem::invalid(
-                "text: only a list of events can be searched",
-            ));
+            return Err(Problem::invalid("text: only supported when listing events"));
         }
         let time = |text: &Option<String>| text.as_deref().map(parse_time).transpose();
         let invalid = |problem: String| Problem::invalid(problem);
         let status = self.status.as_deref().map(|code| {
             Status::from_code(code)
-                .ok_or_else(|| Problem::invalid(format!("no status is called {code}")))
+                .ok_or_else(|| Problem::invalid(format!("unknown status {code}")))
         });
         let reason = self.reason.as_deref().map(|code| {
             Reason::from_code(code)
-                .ok_or_else(|| Problem::invalid(format!("no reason is called {code}")))
+                .ok_or_else(|| Problem::invalid(format!("unknown reason {code}")))
         });
         Ok(EventFilter {
             source: self.source.clone(),
@@ -96,7 +95,7 @@ impl Which {
         })
     }
 
-    /// Asks for a page of them.
+    /// Builds the store's query for one page.
     pub(super) fn page(&self) -> Result<ListEvents, Problem> {
         Ok(ListEvents {
             filter: self.filter()?,
@@ -106,10 +105,12 @@ impl Which {
     }
 }
 
-/// Checks how many rows are asked for.
+/// Validates the requested page size, or returns the default.
 pub(super) fn rows(limit: Option<i64>) -> Result<i64, Problem> {
-    match limit.unwrap_or(ROWS) {
-        limit @ 1..=MOST_ROWS => Ok(limit),
-        _ => Err(Problem::invalid(format!("limit: write 1 to {MOST_ROWS}"))),
+    match limit.unwrap_or(DEFAULT_ROWS) {
+        limit @ 1..=MAX_ROWS => Ok(limit),
+        _ => Err(Problem::invalid(format!(
+            "limit: must be between 1 and {MAX_ROWS}"
+        ))),
     }
 }

@@ -1,23 +1,23 @@
-//! What went wrong with a request, after RFC 9457 for scripts.
+//! Errors of the console and the API. The API returns them as problem details (RFC 9457).
 
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use sekali::{Error, chain};
 use serde::Serialize;
 
-/// What went wrong.
+/// The reason a request failed.
 #[derive(Debug)]
 pub(super) struct Problem {
     pub(super) status: StatusCode,
-    /// A stable word.
+    /// A stable, machine-readable code.
     pub(super) code: &'static str,
-    /// A sentence for a person.
+    /// A human-readable explanation.
     pub(super) detail: String,
 }
 
-/// How a problem is written.
+/// The JSON form of a problem.
 #[derive(Serialize)]
-struct Written<'p> {
+struct ProblemJson<'p> {
     title: &'static str,
     status: u16,
     code: &'static str,
@@ -33,18 +33,18 @@ impl Problem {
         }
     }
 
-    pub(super) fn unknown_person() -> Self {
-        let detail = "show a token of `sekali token create` as Authorization: Bearer …";
+    pub(super) fn unauthenticated() -> Self {
+        let detail = "missing or invalid token; create one with `sekali token create` and send it as Authorization: Bearer TOKEN";
         Self::new(StatusCode::UNAUTHORIZED, "token_unknown", detail)
     }
 
     pub(super) fn not_allowed() -> Self {
-        let detail = "this needs the role operator";
+        let detail = "this action requires the operator role";
         Self::new(StatusCode::FORBIDDEN, "role_insufficient", detail)
     }
 
     pub(super) fn too_many_guesses() -> Self {
-        let detail = "too many try at once; try again in a moment";
+        let detail = "too many failed logins; try again in a moment";
         Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_guesses", detail)
     }
 
@@ -53,7 +53,7 @@ impl Problem {
     }
 
     pub(super) fn not_found(what: &str, name: &str) -> Self {
-        let detail = format!("no {what} is known as {name}");
+        let detail = format!("{what} not found: {name}");
         Self::new(StatusCode::NOT_FOUND, "not_found", detail)
     }
 
@@ -75,14 +75,14 @@ impl From<Error> for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let written = Written {
+        let json = ProblemJson {
             title: self.status.canonical_reason().unwrap_or_default(),
             status: self.status.as_u16(),
             code: self.code,
             detail: &self.detail,
         };
-        // Texts and a number have a JSON form.
-        let body = serde_json::to_vec(&written).unwrap_or_default();
+        // Serializing strings and a number cannot fail.
+        let body = serde_json::to_vec(&json).unwrap_or_default();
         let kind = HeaderValue::from_static("application/problem+json");
         let mut response = (self.status, [(header::CONTENT_TYPE, kind)], body).into_response();
         if self.status == StatusCode::UNAUTHORIZED {

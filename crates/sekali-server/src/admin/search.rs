@@ -1,68 +1,72 @@
-//! Looking for events by what their bodies say.
+//! Lists events, and searches their bodies for text.
 //!
-//! No index knows that. So the newest events that match otherwise are read one part after the other, up to a bound, and the
-//! page says where it goes on. A search sees what a person sees: nobody can find out a private value by asking for it.
+//! Bodies have no index. A search reads the newest events that match the other filters, in batches and up to a limit,
+//! and returns a cursor for the next page. It searches the redacted bodies, so it cannot be used to guess private
+//! values.
 
 use sekali::store::{EventPage, ReadEvents, StoredEvent};
 
-use super::Admin;
-use super::acts::Actor;
-use super::input::Which;
+use super::actor::Actor;
+use super::input::EventQuery;
 use super::problem::Problem;
-use crate::body::shown;
+use super::state::Admin;
+use crate::body::pretty;
 use crate::hidden::hide_in_rows;
 
-/// How many events are looked at for one page.
-const MOST: usize = 1_000;
-/// How many are read at once.
-const AT_ONCE: i64 = 200;
-/// The longest text.
-const LONGEST: usize = 200;
+/// The most events that are searched for one page.
+const MAX_SCANNED: usize = 1_000;
+/// The number of events read at once.
+const BATCH_LEN: i64 = 200;
+const MAX_TEXT_BYTES: usize = 200;
 
 impl Admin {
-    /// Lists events, newest first; to search bodies is to look at them, and is recorded.
-    pub(super) async fn events(&self, by: &Actor, which: &Which) -> Result<EventPage, Problem> {
+    /// Lists events, newest first. A text search reads bodies, so it is recorded in the audit log.
+    pub(super) async fn events(
+        &self,
+        actor: &Actor,
+        query: &EventQuery,
+    ) -> Result<EventPage, Problem> {
         let private = &self.settings.private;
-        let Some(text) = &which.text else {
-            let mut page = self.store.read(which.page()?).await?;
+        let Some(text) = &query.text else {
+            let mut page = self.store.read(query.page()?).await?;
             hide_in_rows(&mut page.events, &self.store, private).await?;
             return Ok(page);
         };
-        let others = Which {
+        let others = EventQuery {
             text: None,
-            ..which.clone()
+            ..query.clone()
         };
         let mut list = others.page()?;
-        if text.len() > LONGEST {
+        if text.len() > MAX_TEXT_BYTES {
             return Err(Problem::invalid(format!(
-                "text: write {LONGEST} bytes at most"
+                "text: must be at most {MAX_TEXT_BYTES} bytes"
             )));
         }
-        self.note_search(by, &list.filter).await?;
+        self.audit_search(actor, &list.filter).await?;
         let (wanted, text) = (list.limit as usize, text.to_lowercase());
-        let (mut found, mut looked_at) = (EventPage::default(), 0);
-        list.limit = AT_ONCE;
-        while looked_at < MOST {
-            let part = self.store.read(list.clone()).await?;
-            let seqs = part.events.iter().map(|event| event.seq).collect();
+        let (mut found, mut scanned) = (EventPage::default(), 0);
+        list.limit = BATCH_LEN;
+        while scanned < MAX_SCANNED {
+            let batch = self.store.read(list.clone()).await?;
+            let seqs = batch.events.iter().map(|event| event.seq).collect();
             let (events, read) = self.store.read(ReadEvents { seqs }).await?;
-            looked_at += AT_ONCE as usize;
-            // Bodies that are long take more than one turn.
-            let is_whole = read == part.events.len();
-            found.next = match part.events.get(read.saturating_sub(1)) {
+            scanned += BATCH_LEN as usize;
+            // If the bodies are large, the store returns only some of them.
+            let is_whole = read == batch.events.len();
+            found.next = match batch.events.get(read.saturating_sub(1)) {
                 Some(last) if !is_whole => Some(last.seq),
-                _ => part.next,
+                _ => batch.next,
             };
-            let says = |event: &StoredEvent| {
+            let matches = |event: &StoredEvent| {
                 let body = event.body.as_deref().unwrap_or_default();
-                let body = shown(body, private);
+                let body = pretty(body, private);
                 body.to_lowercase().contains(&text)
             };
-            // Long bodies take a moment, in which deliveries are answered as well.
+            // Searching large bodies is slow, and must not block deliveries on this thread.
             let rows = tokio::task::block_in_place(|| {
                 events
                     .into_iter()
-                    .filter(says)
+                    .filter(matches)
                     .map(|event| event.row)
                     .collect::<Vec<_>>()
             });

@@ -1,19 +1,19 @@
-//! The console and the API for people and scripts.
+//! The `[admin]` table.
 
 use std::net::SocketAddr;
 
 use sekali_verify::Pointer;
 use serde::Deserialize;
 
-/// The console and the API for people and scripts.
+/// The settings of the console and the API.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct AdminConfig {
-    /// Where they are; not for the public.
+    /// The address that serves them. It must not be public.
     pub(crate) listen: SocketAddr,
-    /// Whether people reach it over https, by way of a proxy: the cookie goes over nothing else then.
+    /// Whether a proxy serves the console over HTTPS. If so, cookies are marked `Secure`.
     pub(crate) https: bool,
-    /// Places in bodies whose values nobody sees; `*` stands for any name or number.
+    /// The paths of the body values to hide. `*` matches any name or index.
     pub(crate) private: Vec<Pointer>,
 }
 

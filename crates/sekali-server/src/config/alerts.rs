@@ -1,4 +1,4 @@
-//! What people hear of by themselves.
+//! The `[alerts]` table.
 
 use std::time::Duration;
 
@@ -10,22 +10,22 @@ use serde_json::json;
 
 use super::Config;
 
-/// The source whose events are alerts.
+/// The id of the built-in source whose events are alerts.
 pub(crate) const ALERTS: &str = "sekali";
 
-/// What people hear of by themselves: it is looked for now and then, and told as an event of a source of its own.
+/// The thresholds and effects of alerts.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct AlertsConfig {
-    /// How often it is looked for (30s).
+    /// How often conditions are checked (30s).
     pub(crate) every: Span,
-    /// After how long something is told again that goes on (1h).
+    /// The minimum time between reminders for an active alert that has grown (1h).
     pub(crate) again: Span,
-    /// For how long an event or a message may wait (5m).
+    /// How long an event or message may wait before it raises an alert (5m).
     pub(crate) backlog: Span,
-    /// How long before its end a secret is told of (14d).
+    /// How long before its expiry a secret raises an alert (14d).
     pub(crate) secret_ends: Span,
-    /// What is done with an alert, as with any event.
+    /// The effects that are applied to each alert.
     pub(crate) effect: Vec<EffectSettings>,
 }
 
@@ -43,20 +43,23 @@ impl Default for AlertsConfig {
 }
 
 impl Config {
-    /// Makes the source whose events are alerts, where people want them.
+    /// Builds the source of alerts, if they are enabled.
     pub(super) fn alerts_source(&self) -> Result<Option<Source>> {
         let Some(alerts) = &self.alerts else {
             return Ok(None);
         };
         for (name, span) in [("every", alerts.every), ("again", alerts.again)] {
             if span.0 < Duration::from_secs(1) {
-                return Err(Error::config(format!("alerts.{name}"), "write 1s or more"));
+                return Err(Error::config(
+                    format!("alerts.{name}"),
+                    "must be at least 1s",
+                ));
             }
         }
         let config = json!({
             "id": ALERTS,
             "unsigned": true,
-            // Two nodes that tell of one thing may have counted it at different moments.
+            // Two nodes that emit the same alert may have different times and counts.
             "volatile": ["/timestamp", "/text", "/data"],
             "map": {
                 "event_id": "/id",
@@ -67,9 +70,8 @@ impl Config {
                 "occurred_at": "/timestamp",
             },
         });
-        let config = serde_json::from_value::<SourceSettings>(config);
-        let config = config.map_err(|error| Error::config("alerts", error.to_string()))?;
-        let mut config: SourceSettings = config;
+        let mut config = serde_json::from_value::<SourceSettings>(config)
+            .map_err(|error| Error::config("alerts", error.to_string()))?;
         config.effect = alerts.effect.clone();
         let no_secret = |_: &str| Err("alerts have no secrets".to_owned());
         Ok(Some(Source::new(config, &no_secret)?.inside()))

@@ -1,4 +1,4 @@
-//! Destinations as they stand in the config file, and what sends to them.
+//! The `[[destination]]` tables, and the publishers built from them.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -17,50 +17,50 @@ use super::{Config, environment, resolve_secret};
 use crate::body::without_private;
 use crate::destination::{CaFile, JsonLines, Nats, RabbitMq, Redis};
 
-/// The shortest secret that workers may show.
+/// The shortest secret of a pull destination.
 const MIN_TOKEN_BYTES: usize = 16;
 
-/// What a destination is.
+/// The kind of system that receives the messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum DestinationKind {
-    /// An application behind an address.
+    /// An HTTP endpoint.
     Http,
-    /// An exchange of RabbitMQ.
+    /// A RabbitMQ exchange.
     Rabbitmq,
-    /// Streams of NATS JetStream.
+    /// NATS JetStream.
     Nats,
-    /// Streams of Redis.
+    /// Redis Streams.
     Redis,
     /// A file that gets a line of JSON for each message.
     File,
-    /// The same on standard output.
+    /// Standard output, with a line of JSON for each message.
     Stdout,
-    /// A queue of Amazon SQS.
+    /// An Amazon SQS queue.
     Sqs,
     /// Workers that fetch their messages over HTTP.
     Pull,
 }
 
-/// Whether messages about one entity go one after the other.
+/// Whether the messages of one entity are delivered in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum MessageOrder {
-    /// They go as they come.
+    /// Messages are independent of each other.
     #[default]
     None,
-    /// Each waits for the one before it.
+    /// Each message waits for the entity's previous one.
     Entity,
 }
 
-/// What becomes of the messages behind one that was given up.
+/// How a dead letter affects the later messages of its entity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum OnDead {
-    /// They go.
+    /// They are delivered.
     #[default]
     Continue,
-    /// They wait until a person turned to it.
+    /// They wait until an operator redrives or discards the dead letter.
     Block,
 }
 
@@ -68,19 +68,18 @@ pub(crate) enum OnDead {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct DestinationConfig {
-    /// The stable id: the key of the messages that wait for it.
+    /// The stable id, under which its messages are stored.
     pub(crate) id: String,
-    /// What it is.
     pub(crate) kind: DestinationKind,
-    /// The address of an application or a broker; that of a broker may stand in a variable, `env:NAME`.
+    /// The URL of an application or a broker. A broker's URL may be given as `env:NAME`.
     url: Option<String>,
-    /// The secret that requests are signed with, or that workers show: `env:NAME` or `file:PATH`.
+    /// The secret that signs requests, or authenticates pull workers: `env:NAME` or `file:PATH`.
     secret: Option<String>,
-    /// The exchange of RabbitMQ that messages are published to; without it the topic names a queue.
+    /// The RabbitMQ exchange to publish to. If unset, the topic names a queue.
     exchange: Option<String>,
-    /// How many entries a stream of Redis keeps, about; all of them without.
+    /// The approximate maximum length of a Redis stream. Unlimited if unset.
     keep: Option<u64>,
-    /// How many replicas of Redis must have an entry before its message is done (0).
+    /// How many Redis replicas must confirm an entry before its message counts as delivered (0).
     replicas: Option<u16>,
     /// The certificates of a private authority, in PEM; relative to the config file.
     ca_file: Option<PathBuf>,
@@ -88,34 +87,31 @@ pub(crate) struct DestinationConfig {
     pub(super) header_encoding: Option<HeaderEncoding>,
     /// How long an attempt may take (10s).
     timeout: Option<Span>,
-    /// Whether the name in the address may lead to a private network.
+    /// Whether the URL's host may resolve to a private address.
     #[serde(default)]
     allow_private: bool,
-    /// Whether the values of private places (`admin.private`) are left out of what it gets.
+    /// Whether the values at the paths in `admin.private` are removed from messages.
     #[serde(default)]
     hide_private: bool,
-    /// The file; relative to the config file.
+    /// The output file, relative to the config file.
     path: Option<PathBuf>,
-    /// Whether messages about one entity go one after the other.
     #[serde(default)]
     order: MessageOrder,
-    /// What becomes of the messages behind one that was given up.
     #[serde(default)]
     on_dead: OnDead,
-    /// How failed attempts are repeated.
     #[serde(default)]
     retry: RetryConfig,
-    /// How many messages are on their way at once (16).
+    /// The most messages in flight (16, or 256 for a broker).
     concurrency: Option<usize>,
-    /// How many are sent in a second at most.
+    /// The most messages sent per second.
     per_second: Option<u32>,
 }
 
 impl DestinationConfig {
-    /// Returns the host and port that it is reached at, where it has any.
+    /// Returns the destination's host and port, if it has a URL.
     pub(crate) fn address(&self) -> Option<String> {
         let url: http::Uri = self.url().ok()?.parse().ok()?;
-        let usual_port = match url.scheme_str()? {
+        let default_port = match url.scheme_str()? {
             "https" => 443,
             "amqp" => 5672,
             "amqps" => 5671,
@@ -123,7 +119,7 @@ impl DestinationConfig {
             "redis" | "rediss" => 6379,
             _ => 80,
         };
-        let port = url.port_u16().unwrap_or(usual_port);
+        let port = url.port_u16().unwrap_or(default_port);
         Some(format!("{}:{port}", url.host()?))
     }
 
@@ -131,7 +127,7 @@ impl DestinationConfig {
         let url = self
             .url
             .as_deref()
-            .ok_or_else(|| self.error("url", "the address is missing"))?;
+            .ok_or_else(|| self.error("url", "a URL is required"))?;
         match url.strip_prefix("env:") {
             Some(name) => environment(name)
                 .ok_or_else(|| self.error("url", format!("the variable {name} is not set"))),
@@ -147,8 +143,7 @@ impl DestinationConfig {
             self.url()?.split_once("://"),
             Some(("https" | "amqps" | "tls" | "rediss", _))
         ) {
-            let problem =
-                "the url does not ask for TLS; use https://, amqps://, tls:// or rediss://";
+            let problem = "the url does not use TLS; use https://, amqps://, tls:// or rediss://";
             return Err(self.error("ca_file", problem));
         }
         CaFile::read(config.folder.join(path))
@@ -163,7 +158,7 @@ impl DestinationConfig {
     fn build(&self, config: &Config, forwarder: &Arc<dyn Forwarder>) -> Result<Destination> {
         self.check()?;
         let ca = self.ca_file(config)?;
-        let outlet: Arc<dyn Publisher> = match self.kind {
+        let publisher: Arc<dyn Publisher> = match self.kind {
             DestinationKind::Pull => {
                 self.token(config)?;
                 return self.with_settings(Destination::fetched(&self.id), config);
@@ -191,10 +186,12 @@ impl DestinationConfig {
             DestinationKind::Sqs => self.sqs(ca)?,
             DestinationKind::Stdout => Arc::new(JsonLines::to_stdout()),
             DestinationKind::File => {
-                let path = self.path.as_ref();
-                let path = path.ok_or_else(|| self.error("path", "write the name of the file"))?;
+                let path = self
+                    .path
+                    .as_ref()
+                    .ok_or_else(|| self.error("path", "a file name is required"))?;
                 let path = config.folder.join(path);
-                // A bare name is a file of the present folder.
+                // A bare file name refers to the current folder.
                 let folder = path.parent().filter(|folder| *folder != Path::new(""));
                 if let Some(folder) = folder.filter(|folder| !folder.is_dir()) {
                     let folder = folder.display();
@@ -203,53 +200,56 @@ impl DestinationConfig {
                 Arc::new(JsonLines::to_file(path))
             }
         };
-        self.with_settings(Destination::new(&self.id, outlet), config)
+        self.with_settings(Destination::new(&self.id, publisher), config)
     }
 
-    fn with_settings(&self, usual: Destination, config: &Config) -> Result<Destination> {
+    fn with_settings(&self, defaults: Destination, config: &Config) -> Result<Destination> {
         let retry = &self.retry;
         Ok(Destination {
             edit: self.edit(config)?,
             in_order: self.order == MessageOrder::Entity,
             blocks_on_dead: self.on_dead == OnDead::Block,
             retry: Retry {
-                base: retry.base.map_or(usual.retry.base, Duration::from),
-                cap: retry.cap.map_or(usual.retry.cap, Duration::from),
-                max_attempts: retry.max_attempts.unwrap_or(usual.retry.max_attempts),
+                base: retry.base.map_or(defaults.retry.base, Duration::from),
+                cap: retry.cap.map_or(defaults.retry.cap, Duration::from),
+                max_attempts: retry.max_attempts.unwrap_or(defaults.retry.max_attempts),
             },
             concurrency: self.concurrency.unwrap_or(if self.is_broker() {
-                // What is under way together is confirmed together.
+                // Brokers confirm the messages in flight together.
                 256
             } else {
-                usual.concurrency
+                defaults.concurrency
             }),
             per_second: self.per_second,
-            ..usual
+            ..defaults
         })
     }
 
-    /// Returns what leaves private values out, where that is wanted.
+    /// Returns the function that removes private values, if `hide_private` is set.
     fn edit(&self, config: &Config) -> Result<Option<Edit>> {
         let private = config.private().to_vec();
-        match self.hide_private {
-            false => Ok(None),
-            true if private.is_empty() => {
-                Err(self.error("hide_private", "admin.private names no place"))
-            }
-            true => Ok(Some(Arc::new(move |body| {
-                without_private(&body, &private).into_owned().into()
-            }))),
+        if !self.hide_private {
+            return Ok(None);
         }
+        if private.is_empty() {
+            return Err(self.error(
+                "hide_private",
+                "admin.private is empty; list the paths to hide there",
+            ));
+        }
+        Ok(Some(Arc::new(move |body| {
+            without_private(&body, &private).into_owned().into()
+        })))
     }
 
     fn check(&self) -> Result<()> {
         let is_http = self.kind == DestinationKind::Http;
-        let is_fetched = self.kind == DestinationKind::Pull;
-        let foreign = [
+        let is_pull = self.kind == DestinationKind::Pull;
+        let misplaced = [
             ("url", self.url.is_some(), is_http || self.is_broker()),
-            ("secret", self.secret.is_some(), is_http || is_fetched),
-            ("concurrency", self.concurrency.is_some(), !is_fetched),
-            ("per_second", self.per_second.is_some(), !is_fetched),
+            ("secret", self.secret.is_some(), is_http || is_pull),
+            ("concurrency", self.concurrency.is_some(), !is_pull),
+            ("per_second", self.per_second.is_some(), !is_pull),
             (
                 "timeout",
                 self.timeout.is_some(),
@@ -283,24 +283,24 @@ impl DestinationConfig {
                 self.kind == DestinationKind::File,
             ),
         ];
-        let foreign = foreign
+        let misplaced = misplaced
             .iter()
             .find(|(_, is_set, belongs)| *is_set && !belongs);
-        if let Some((name, ..)) = foreign {
+        if let Some((name, ..)) = misplaced {
             return Err(self.error(name, "a destination of this kind has no such setting"));
         }
         if self.on_dead == OnDead::Block && self.order == MessageOrder::None {
-            return Err(self.error("on_dead", "without order = \"entity\" nothing is behind it"));
+            return Err(self.error("on_dead", "\"block\" requires order = \"entity\""));
         }
         if self.timeout.is_some_and(|timeout| timeout.0.is_zero()) {
-            return Err(self.error("timeout", "0 would end every attempt"));
+            return Err(self.error("timeout", "must be greater than 0"));
         }
         for (name, number) in [
             ("concurrency", self.concurrency),
             ("per_second", self.per_second.map(|most| most as usize)),
         ] {
             if number == Some(0) {
-                return Err(self.error(name, "write 1 or more"));
+                return Err(self.error(name, "must be at least 1"));
             }
         }
         Ok(())
@@ -322,21 +322,21 @@ impl DestinationConfig {
         Err(self.error("kind", problem))
     }
 
-    /// Makes what sends to a broker, whose address may hold a password and is in no message.
+    /// Builds a broker's publisher. The URL may contain a password, so errors must not quote it.
     fn broker<O: Publisher + 'static>(
         &self,
         make: impl FnOnce(&str, Duration) -> Result<O, String>,
     ) -> Result<Arc<dyn Publisher>> {
         let url = self.url()?;
         let timeout = self.timeout.map_or(Duration::from_secs(10), Duration::from);
-        let made = make(&url, timeout).map_err(|problem| self.error("url", problem))?;
-        Ok(Arc::new(made))
+        let publisher = make(&url, timeout).map_err(|problem| self.error("url", problem))?;
+        Ok(Arc::new(publisher))
     }
 
-    /// Reads what workers show to fetch messages.
+    /// Reads the bearer token of a pull destination.
     fn token(&self, config: &Config) -> Result<Vec<u8>> {
         let reference = self.secret.as_deref().ok_or_else(|| {
-            let problem = "it is missing; whoever fetches messages shows it, write env:NAME";
+            let problem = "required to authenticate workers that fetch messages; write env:NAME";
             self.error("secret", problem)
         })?;
         let token = resolve_secret(reference, &config.folder)
@@ -345,22 +345,22 @@ impl DestinationConfig {
             MIN_TOKEN_BYTES.. => Ok(token),
             _ => Err(self.error(
                 "secret",
-                "it is short enough to be guessed; make one by: openssl rand -hex 32",
+                "too short and could be guessed; generate one with: openssl rand -hex 32",
             )),
         }
     }
 
     fn endpoint(&self, config: &Config, forwarder: &Arc<dyn Forwarder>) -> Result<Endpoint> {
-        let url = self.url.clone();
-        let url = url.ok_or_else(|| self.error("url", "the address is missing"))?;
-        let reference = self.secret.clone().ok_or_else(|| {
-            self.error(
-                "secret",
-                "it is missing; requests are signed, write env:NAME",
-            )
-        })?;
-        let secret = resolve_secret(&reference, &config.folder);
-        let secret = secret.map_err(|problem| self.error("secret", problem))?;
+        let url = self
+            .url
+            .clone()
+            .ok_or_else(|| self.error("url", "a URL is required"))?;
+        let reference = self
+            .secret
+            .clone()
+            .ok_or_else(|| self.error("secret", "required to sign requests; write env:NAME"))?;
+        let secret = resolve_secret(&reference, &config.folder)
+            .map_err(|problem| self.error("secret", problem))?;
         let forward = ForwardConfig {
             url,
             secret: reference,
@@ -380,17 +380,19 @@ impl DestinationConfig {
 }
 
 impl Config {
-    /// Returns what workers show to fetch the messages of destinations, by the ids of these.
+    /// Returns the bearer tokens of the pull destinations, by id.
     pub(crate) fn pull_tokens(&self) -> Result<HashMap<String, Vec<u8>>> {
         let fetched = self
             .destination
             .iter()
-            .filter(|of| of.kind == DestinationKind::Pull);
-        let token = |of: &DestinationConfig| Ok((of.id.clone(), of.token(self)?));
+            .filter(|destination| destination.kind == DestinationKind::Pull);
+        let token = |destination: &DestinationConfig| {
+            Ok((destination.id.clone(), destination.token(self)?))
+        };
         fetched.map(token).collect()
     }
 
-    /// Checks the destinations and makes them, secrets included.
+    /// Validates and builds the destinations, and reads their secrets.
     pub(crate) fn destinations(
         &self,
         forwarder: &Arc<dyn Forwarder>,
@@ -403,13 +405,13 @@ impl Config {
             let problem = match id.len() {
                 _ if is_known => format!("{id} is used twice"),
                 1..=255 => continue,
-                _ => "write 1 to 255 bytes".to_owned(),
+                _ => "must be 1 to 255 bytes long".to_owned(),
             };
             return Err(self.placed(destination.error("id", problem)).into());
         }
         self.destination
             .iter()
-            .map(|of| of.build(self, forwarder))
+            .map(|destination| destination.build(self, forwarder))
             .collect::<Result<Vec<_>>>()
             .map_err(|error| self.placed(error).into())
     }

@@ -1,4 +1,4 @@
-//! What is said about a config file that cannot be read.
+//! Turns TOML parse errors into messages that say how to fix the file.
 
 /// Describes a character that comes with text from a web page or a word processor.
 pub(super) fn pasted(character: char) -> Option<&'static str> {
@@ -28,7 +28,7 @@ fn pasting_mistake(line: &str) -> Option<String> {
         .find_map(|(character, column)| Some(format!("column {column} has {}", pasted(character)?)))
 }
 
-/// Finds a table that is named in the plural. The parser stumbles later, over the tables below it.
+/// Finds a table name written in the plural. The parser would only fail later, at one of its subtables.
 fn plural_table(text: &str) -> Option<(usize, String)> {
     text.lines().zip(1..).find_map(|(line, number)| {
         let tables = ["source", "destination", "source.effect", "alerts.effect"];
@@ -42,7 +42,7 @@ fn plural_table(text: &str) -> Option<(usize, String)> {
     })
 }
 
-/// Says how to write what the parser expected. `line` is the user's own.
+/// Returns advice on writing what the parser expected. `line` is the faulty line of the file.
 fn remedy(message: &str, line: &str) -> String {
     let (key, value) = line.split_once('=').unwrap_or_default();
     let (key, value) = (
@@ -74,7 +74,7 @@ fn remedy(message: &str, line: &str) -> String {
     }
 }
 
-/// Says what is wrong with a config file: the line, and for an unknown key the nearest one that is known.
+/// Describes a parse error with its line number. For an unknown key, suggests the closest known one.
 pub(super) fn explain(error: &toml::de::Error, text: &str, name: &str) -> String {
     if let Some((line, problem)) = plural_table(text) {
         return format!("{name}:{line}: {problem}");
@@ -82,12 +82,12 @@ pub(super) fn explain(error: &toml::de::Error, text: &str, name: &str) -> String
     let line = error
         .span()
         .map(|span| text[..span.start.min(text.len())].matches('\n').count() + 1);
-    let place = line.map_or_else(|| name.to_owned(), |line| format!("{name}:{line}"));
+    let location = line.map_or_else(|| name.to_owned(), |line| format!("{name}:{line}"));
     let line = line
         .and_then(|line| text.lines().nth(line - 1))
         .unwrap_or_default();
     if let Some(problem) = pasting_mistake(line) {
-        return format!("{place}: {problem}");
+        return format!("{location}: {problem}");
     }
     let message = error.message();
     let words: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
@@ -108,10 +108,10 @@ pub(super) fn explain(error: &toml::de::Error, text: &str, name: &str) -> String
                 Some((distance, key)) if distance <= 1 + unknown.len() / 3 => {
                     format!("did you mean `{key}`?")
                 }
-                _ => format!("there are {}", known.join(", ")),
+                _ => format!("expected one of: {}", known.join(", ")),
             };
-            format!("{place}: the {what} `{unknown}` is unknown; {hint}")
+            format!("{location}: the {what} `{unknown}` is unknown; {hint}")
         }
-        _ => format!("{place}: {message}{}", remedy(message, line)),
+        _ => format!("{location}: {message}{}", remedy(message, line)),
     }
 }

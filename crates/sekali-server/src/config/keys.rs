@@ -1,4 +1,4 @@
-//! How keys of senders are fetched that are not configured.
+//! The `[keys]` table.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,17 +6,17 @@ use std::time::Duration;
 use sekali::source::Span;
 use serde::Deserialize;
 
-/// How keys of senders are fetched that are not configured.
+/// The settings for fetching senders' public keys.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct KeysConfig {
-    /// How long a fetched document is used.
+    /// How long a fetched key document is cached.
     pub(crate) keep: Span,
-    /// How long one is not fetched anew, although a key is missing in it.
+    /// The minimum time before a document is fetched again because it lacks a key.
     pub(crate) refresh: Span,
-    /// How long fetching one may take.
+    /// The time limit for one fetch.
     pub(crate) timeout: Span,
-    /// A file of further root certificates, in PEM.
+    /// A PEM file of additional root certificates.
     pub(crate) ca_file: Option<PathBuf>,
     /// Whether documents may come from private addresses, as in a test.
     pub(crate) allow_private: bool,

@@ -1,4 +1,4 @@
-//! The lock in Redis.
+//! The `[lock]` table.
 
 use sekali::lock::{Lock, LockOptions};
 use sekali::source::Span;
@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::environment;
 
-/// The lock in Redis; without it nothing is locked.
+/// The settings of the optional Redis lock.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LockConfig {
@@ -14,11 +14,11 @@ pub(crate) struct LockConfig {
     pub(crate) url: String,
     /// How long a lock lasts without being renewed (15s).
     pub(crate) ttl: Option<Span>,
-    /// For how long it is renewed at most (5m).
+    /// How long a lock may keep being renewed (5m).
     pub(crate) max_run: Option<Span>,
-    /// How long a command may take before Redis counts as away (200ms).
+    /// How long a command may take before Redis counts as unavailable (200ms).
     pub(crate) timeout: Option<Span>,
-    /// What every key starts with (sekali:lock:).
+    /// The prefix of every key (sekali:lock:).
     pub(crate) prefix: Option<String>,
 }
 
@@ -30,13 +30,13 @@ impl LockConfig {
                 .ok_or_else(|| anyhow::anyhow!("lock.url: the variable {name} is not set"))?,
             None => self.url.clone(),
         };
-        let usual = LockOptions::new(url);
+        let defaults = LockOptions::new(url);
         let options = LockOptions {
-            ttl: self.ttl.map_or(usual.ttl, Into::into),
-            max_run: self.max_run.map_or(usual.max_run, Into::into),
-            timeout: self.timeout.map_or(usual.timeout, Into::into),
-            prefix: self.prefix.clone().unwrap_or(usual.prefix.clone()),
-            ..usual
+            ttl: self.ttl.map_or(defaults.ttl, Into::into),
+            max_run: self.max_run.map_or(defaults.max_run, Into::into),
+            timeout: self.timeout.map_or(defaults.timeout, Into::into),
+            prefix: self.prefix.clone().unwrap_or(defaults.prefix.clone()),
+            ..defaults
         };
         Ok(Lock::start(options)?)
     }

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-/// What `/metrics` shows.
+/// The settings of `/metrics`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct MetricsConfig {

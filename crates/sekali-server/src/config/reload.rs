@@ -1,9 +1,9 @@
-//! Which settings a process that serves cannot change.
+//! The settings that a reload cannot change.
 
 use toml::{Table, Value};
 
-/// What is opened or begun once, at the start.
-const AT_START: &[&str] = &[
+/// The settings that are read only at startup.
+const STARTUP_ONLY: &[&str] = &[
     "server.listen",
     "server.internal_listen",
     "server.header_timeout",
@@ -20,8 +20,8 @@ const AT_START: &[&str] = &[
     "trace",
 ];
 
-/// Lists what differs between two files and can only change with the next start.
-pub(super) fn left(new: &str, former: &str) -> Vec<&'static str> {
+/// Lists the settings that differ between two files and need a restart.
+pub(super) fn needs_restart(new: &str, former: &str) -> Vec<&'static str> {
     let read = |text: &str| text.parse::<Table>().unwrap_or_default();
     let (new, former) = (read(new), read(former));
     let has_console = |table: &Table| table.contains_key("admin");
@@ -29,7 +29,7 @@ pub(super) fn left(new: &str, former: &str) -> Vec<&'static str> {
         find(&new, setting) != find(&former, setting)
             || (**setting == "admin.listen" && has_console(&new) != has_console(&former))
     };
-    AT_START.iter().filter(differs).copied().collect()
+    STARTUP_ONLY.iter().filter(differs).copied().collect()
 }
 
 fn find<'t>(table: &'t Table, setting: &str) -> Option<&'t Value> {
@@ -44,12 +44,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_begun_at_the_start_is_left_for_the_next_one() {
+    fn only_startup_settings_need_a_restart() {
         let former = "[server]\nlisten = \"127.0.0.1:1\"\n[store]\nurl = \"sqlite:a.db\"\n";
-        assert_eq!(left(former, former), [""; 0]);
+        assert_eq!(needs_restart(former, former), [""; 0]);
         let new = "[server]\nlisten = \"127.0.0.1:2\"\nmax_body = \"1MiB\"\n[store]\n[log]\nformat = \"json\"\n";
-        assert_eq!(left(new, former), ["server.listen", "store", "log"]);
+        assert_eq!(
+            needs_restart(new, former),
+            ["server.listen", "store", "log"]
+        );
         let with_console = format!("{former}[admin]\n");
-        assert_eq!(left(&with_console, former), ["admin.listen"]);
+        assert_eq!(needs_restart(&with_console, former), ["admin.listen"]);
     }
 }

@@ -1,4 +1,4 @@
-//! How long things are kept: usually, and of some sources.
+//! The `[retention]` table.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::{ALERTS, Config, Keep};
 
-/// How long things are kept; `"forever"` keeps them.
+/// How long stored data is kept. `"forever"` disables pruning.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RetentionConfig {
@@ -19,14 +19,14 @@ pub(crate) struct RetentionConfig {
     pub(crate) audit: Keep,
     /// Keys of finished events.
     pub(crate) keys: Keep,
-    /// What differs for some sources, by their ids.
-    pub(crate) source: BTreeMap<String, RetentionOfSource>,
+    /// Overrides, by source id.
+    pub(crate) source: BTreeMap<String, SourceRetention>,
 }
 
-/// How long things of one source are kept, where that differs.
+/// The retention periods that one source overrides.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct RetentionOfSource {
+pub(crate) struct SourceRetention {
     payloads: Option<Keep>,
     audit: Option<Keep>,
     keys: Option<Keep>,
@@ -45,22 +45,22 @@ impl Default for RetentionConfig {
 }
 
 impl Config {
-    /// Refuses to forget what makes a resend a duplicate while it can still come.
+    /// Fails if event keys would be pruned while they are still needed to detect duplicates.
     pub(super) fn check_retention(&self) -> anyhow::Result<()> {
         let own = &self.retention.source;
-        let is_told = |id: &String| self.alerts.is_some() && id == ALERTS;
+        let is_alerts = |id: &String| self.alerts.is_some() && id == ALERTS;
         let is_source =
-            |id: &String| is_told(id) || self.source.iter().any(|source| source.id == *id);
+            |id: &String| is_alerts(id) || self.source.iter().any(|source| source.id == *id);
         if let Some(id) = own.keys().find(|id| !is_source(id)) {
             bail!("retention.source.{id}: no source has this id");
         }
-        let usual = [(String::new(), self.retention())];
+        let defaults = [(String::new(), self.retention())];
         let of = |id: &String| (format!("source.{id}."), self.retention_of(id));
-        for (place, kept) in own.keys().map(of).chain(usual) {
+        for (prefix, kept) in own.keys().map(of).chain(defaults) {
             let outlives = |keys| kept.payloads_ms.is_some_and(|payloads| keys >= payloads);
             if !kept.keys_ms.is_none_or(outlives) {
                 bail!(
-                    "retention.{place}keys: keys must outlive payloads, or an old event would become new"
+                    "retention.{prefix}keys: keys must outlive payloads, or a resent event would be treated as new"
                 );
             }
         }
@@ -78,19 +78,19 @@ impl Config {
         Ok(())
     }
 
-    /// Returns how long things of a source are kept.
+    /// Returns a source's retention periods.
     pub(crate) fn retention_of(&self, source: &str) -> Retention {
         let own = self.retention.source.get(source).copied();
-        let (own, usual) = (own.unwrap_or_default(), self.retention());
-        let ms = |own: Option<Keep>, usual| own.map_or(usual, Keep::ms);
+        let (own, defaults) = (own.unwrap_or_default(), self.retention());
+        let ms = |own: Option<Keep>, defaults| own.map_or(defaults, Keep::ms);
         Retention {
-            payloads_ms: ms(own.payloads, usual.payloads_ms),
-            audit_ms: ms(own.audit, usual.audit_ms),
-            keys_ms: ms(own.keys, usual.keys_ms),
+            payloads_ms: ms(own.payloads, defaults.payloads_ms),
+            audit_ms: ms(own.audit, defaults.audit_ms),
+            keys_ms: ms(own.keys, defaults.keys_ms),
         }
     }
 
-    /// Returns how long things are kept.
+    /// Returns the default retention periods.
     pub(crate) fn retention(&self) -> Retention {
         Retention {
             payloads_ms: self.retention.payloads.ms(),

@@ -10,17 +10,17 @@ use serde::Deserialize;
 
 use super::{Config, environment, files};
 
-/// Where events are stored.
+/// The settings of the database that stores events.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct StoreConfig {
-    /// `sqlite:PATH`; relative to the config file.
+    /// The database URL. The path in `sqlite:PATH` is relative to the config file.
     pub(crate) url: Option<String>,
     /// A file of statements that are run at start, such as `create table if not exists`.
     pub(crate) setup: Option<PathBuf>,
     /// How long `serve` and `migrate` wait for a database that cannot be reached yet (30s).
     pub(crate) connect_within: Option<Span>,
-    /// Whether a server is used that may lose what it committed when its machine crashes (false).
+    /// Whether to accept a server that may lose commits when its machine crashes (false).
     pub(crate) allow_unsafe_durability: bool,
     /// Safeguards that the server does not need, because its storage protects commits in another way.
     pub(crate) durable_without: Vec<Safeguard>,
@@ -70,7 +70,7 @@ impl Config {
         Ok(settings)
     }
 
-    /// Names the file in an error of the set-up statements, and the line if the database tells it.
+    /// Adds `store.setup` to an error, with the file and line if the database reports a position.
     pub(crate) fn setup_failed(&self, error: Error) -> anyhow::Error {
         let line = match (&error, self.setup()) {
             (Error::Store { source, .. }, Ok(Some(sql))) => source.line_in(&sql),
@@ -82,7 +82,7 @@ impl Config {
         })
     }
 
-    /// Reads the set-up statements, where there are any.
+    /// Reads the setup statements, if any.
     pub(crate) fn setup(&self) -> anyhow::Result<Option<String>> {
         let Some(path) = &self.store.setup else {
             return Ok(None);

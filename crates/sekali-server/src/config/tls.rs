@@ -1,4 +1,4 @@
-//! TLS of the listeners by themselves.
+//! The `[tls]` table.
 
 use std::path::PathBuf;
 
@@ -7,18 +7,18 @@ use serde::Deserialize;
 use super::Config;
 use crate::http::Tls;
 
-/// What proves this receiver to those who connect; without it a proxy does.
+/// The certificate and key for serving HTTPS without a proxy.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TlsConfig {
-    /// The chain of certificates, in PEM.
+    /// The certificate chain, in PEM.
     certificate: PathBuf,
     /// The key, in PEM.
     pub(super) key: PathBuf,
 }
 
 impl Config {
-    /// Reads the certificate and its key, where there are any.
+    /// Reads the certificate and its key, if TLS is configured.
     pub(crate) fn tls(&self) -> anyhow::Result<Option<Tls>> {
         let open = |tls: &TlsConfig| {
             let [certificate, key] =

@@ -1,4 +1,4 @@
-//! Where traces are sent.
+//! The `[trace]` table.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::{Config, resolve_secret};
 
-/// The form in which traces are sent.
+/// The encoding of exported traces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum TraceFormat {
@@ -16,21 +16,21 @@ pub(crate) enum TraceFormat {
     Json,
 }
 
-/// The settings of traces; without the table there are none.
+/// The settings for exporting traces.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TraceConfig {
-    /// Where a collector takes them over HTTP, such as `http://127.0.0.1:4318/v1/traces`.
+    /// The collector's OTLP/HTTP endpoint, such as `http://127.0.0.1:4318/v1/traces`.
     pub(crate) endpoint: String,
     #[serde(default)]
     pub(crate) format: TraceFormat,
-    /// Headers that the collector asks for; their values stand in variables or files, `env:NAME` or `file:PATH`.
+    /// Headers for the collector. Each value is given as `env:NAME` or `file:PATH`.
     #[serde(default)]
     headers: BTreeMap<String, String>,
-    /// Which part of the deliveries is traced that nobody else began to trace.
+    /// The fraction of deliveries to trace, among those that arrive without a trace context.
     #[serde(default = "all")]
     pub(crate) sample: f64,
-    /// What this service is called there.
+    /// The service name in traces.
     #[serde(default = "name")]
     pub(crate) service: String,
 }
@@ -50,11 +50,11 @@ impl TraceConfig {
         let uri = self.endpoint.parse::<http::Uri>().ok();
         let is_http = |uri: &http::Uri| matches!(uri.scheme_str(), Some("http" | "https"));
         if !uri.is_some_and(|uri| is_http(&uri)) {
-            let problem = "write it like http://127.0.0.1:4318/v1/traces";
+            let problem = "expected a URL like http://127.0.0.1:4318/v1/traces";
             return Err(error("endpoint", problem.to_owned()));
         }
         if !(0.0..=1.0).contains(&self.sample) {
-            return Err(error("sample", "write a part between 0 and 1".to_owned()));
+            return Err(error("sample", "must be between 0 and 1".to_owned()));
         }
         self.headers
             .iter()
@@ -62,7 +62,7 @@ impl TraceConfig {
                 let value = resolve_secret(reference, &config.folder)
                     .map_err(|problem| error("headers", problem))?;
                 let value = String::from_utf8(value)
-                    .map_err(|_| error("headers", format!("{reference} is no text")))?;
+                    .map_err(|_| error("headers", format!("{reference} is not valid UTF-8")))?;
                 Ok((name.clone(), value))
             })
             .collect()

@@ -1,4 +1,4 @@
-//! Sizes and spans as they are written in the config file.
+//! Sizes and durations as they are written in the config file.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,7 +15,7 @@ impl FromStr for Size {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let problem = || format!("{text} is no size; write 1048576, 512KiB or 5MiB");
+        let problem = || format!("{text} is not a valid size; write 1048576, 512KiB or 5MiB");
         let digits = text.trim_end_matches(|character: char| !character.is_ascii_digit());
         let factor: usize = match &text[digits.len()..] {
             "" | "B" => 1,
@@ -49,14 +49,14 @@ impl<'de> Deserialize<'de> for Size {
                     .ok()
                     .filter(|size| *size > 0)
                     .map(Size)
-                    .ok_or_else(|| E::custom("a size is above 0"))
+                    .ok_or_else(|| E::custom("a size must be greater than 0"))
             }
         }
         deserializer.deserialize_any(SizeVisitor)
     }
 }
 
-/// A span of time, or for ever.
+/// A retention period. `None` means forever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Keep(pub(crate) Option<Duration>);
 

@@ -1,4 +1,4 @@
-//! What `check` warns of: settings that can be used, and are probably not meant.
+//! The warnings of `sekali check`, for settings that are valid but probably unintended.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(crate) struct CheckConfig {
 }
 
 impl Config {
-    /// Lists what is probably not meant.
+    /// Lists the warnings for this configuration.
     pub(crate) fn warnings(&self, sources: &Sources) -> Vec<Warning> {
         let limits = self.limits();
         let workers = self.worker.count.unwrap_or(2);
@@ -52,11 +52,11 @@ impl Config {
                 .max()
                 .unwrap_or_default()
                 .max(limits.effect_timeout);
-            // A lease is renewed after a third of it, and once more if that fails.
+            // A lease is renewed after a third of its duration, and once more if that fails.
             if !source.effects.is_empty() && longest > limits.lease / 2 {
                 let message = format!(
-                    "source {}: an effect may take {longest:?}, and a lease lasts {:?}: where a renewal fails, a living \
-                     worker is taken over; set worker.lease to {:?} at least",
+                    "source {}: an effect may take {longest:?}, but a lease lasts {:?}, so one failed renewal can make a \
+                     running worker lose it; set worker.lease to at least {:?}",
                     source.id,
                     limits.lease,
                     longest.saturating_mul(2)
@@ -71,7 +71,7 @@ impl Config {
                 let is_late = effect.order() == EffectOrder::LatestWins;
                 if is_late && matches!(effect.kind(), EffectKind::Sql | EffectKind::Transition) {
                     let message = format!(
-                        "source {}: {} has order = \"latest_wins\": an event that comes late never has this effect",
+                        "source {}: {} has order = \"latest_wins\", so late events skip this effect",
                         source.id,
                         effect.name()
                     );
@@ -84,7 +84,7 @@ impl Config {
                 .is_some_and(|most| most as usize > workers)
             {
                 let message = format!(
-                    "source {}: worker.concurrency is higher than the workers of a process ({workers})",
+                    "source {}: worker.concurrency is higher than the number of workers per process ({workers})",
                     source.id
                 );
                 warnings.push(Warning::new(WarningCode::UnusedConcurrency, message));
@@ -92,7 +92,7 @@ impl Config {
         }
         if limits.apply_budget > Duration::from_secs(1) {
             let message = format!(
-                "worker.apply_budget: on SQLite deliveries wait for up to {:?} for their answers",
+                "worker.apply_budget: on SQLite, deliveries may wait up to {:?} for an answer",
                 limits.apply_budget
             );
             warnings.push(Warning::new(WarningCode::LongApplyBudget, message));
@@ -102,10 +102,11 @@ impl Config {
 
     /// Warns of sources that cannot recognise a resend. Every preset names an event id.
     pub(crate) fn missing_event_ids(&self) -> impl Iterator<Item = Warning> {
-        self
+        let without_id = self
             .source
             .iter()
-            .filter(|source| source.preset.is_none() && source.map.event_id.is_none()).map(|source| {
+            .filter(|source| source.preset.is_none() && source.map.event_id.is_none());
+        without_id.map(|source| {
             let message = format!(
                 "source {}: map.event_id is not set, so an event that is sent twice is applied twice; write where the id is, \
                  such as event_id = \"/id\", or event_id = \"none\" if the sender has no ids",
@@ -124,8 +125,8 @@ impl Config {
         });
         without_list.map(|source| {
             let message = format!(
-                "source {}: forward.final is not set, so a 400 caused by a bug in the application is kept for good, and \
-                 resends never reach it; write final = [], or list the refusals that you mean, such as final = [422]",
+                "source {}: forward.final is not set, so a 400 caused by a bug in the application is stored permanently, and \
+                 resends never reach it; write final = [], or list the statuses that are permanent, such as final = [422]",
                 source.id
             );
             Warning::new(WarningCode::ImplicitFinal, message)
@@ -147,7 +148,7 @@ impl Config {
                 .scope
                 .as_ref()
                 .or_else(|| preset?.map.scope.as_ref());
-            let rival = if scope.is_some_and(|places| !places.0.is_empty()) {
+            let rival = if scope.is_some_and(|paths| !paths.0.is_empty()) {
                 "another tenant".to_owned()
             } else {
                 let (other, _) = unscoped
@@ -276,7 +277,7 @@ impl Config {
         oversized.collect()
     }
 
-    /// Says which sources there are, where this is none of them and none that is retired.
+    /// Returns a note that lists the configured sources, if `id` is neither configured nor retired.
     pub(crate) fn doubt_source(&self, id: &str) -> Option<String> {
         let ids = self.source.iter().map(|source| source.id.as_str());
         let retired = self.retired.iter().map(String::as_str);
@@ -284,15 +285,15 @@ impl Config {
         if known.any(|known| known == id) {
             return None;
         }
-        let there_are = match ids.collect::<Vec<_>>() {
-            ids if ids.is_empty() => "there are none".to_owned(),
-            ids => format!("there are {}", ids.join(", ")),
+        let configured = match ids.collect::<Vec<_>>() {
+            ids if ids.is_empty() => "the config file has no sources".to_owned(),
+            ids => format!("configured sources: {}", ids.join(", ")),
         };
-        Some(format!("note: no source {id} is configured; {there_are}"))
+        Some(format!("note: no source {id} is configured; {configured}"))
     }
 }
 
-/// Warns of what a replayed delivery would do a second time. Writing a row or reaching a state again changes nothing.
+/// Warns of effects that a replayed delivery would repeat. Writing a row or reaching a state again is harmless.
 fn repeating_types(source: &Source) -> impl Iterator<Item = Warning> {
     source
         .effects
@@ -311,7 +312,7 @@ fn repeating_types(source: &Source) -> impl Iterator<Item = Warning> {
         })
 }
 
-/// Tells of each pair of steps whose order of arrival decides how a thing ends.
+/// Describes each pair of transitions whose arrival order decides the entity's final state.
 fn races(source: &str, effect: &Effect) -> impl Iterator<Item = String> {
     effect.machine().map(Machine::races).unwrap_or_default().into_iter().map(move |race| {
         let ([one, other], [first, second]) = (race.to, race.ends);

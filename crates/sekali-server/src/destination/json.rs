@@ -7,7 +7,7 @@ use sekali_verify::Json;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-/// What a message says. The body stands in it as it is where it is JSON, and as base64 otherwise.
+/// The JSON form of a message. A JSON body is embedded, and any other body is base64-encoded.
 #[derive(Serialize)]
 pub(crate) struct MessageJson<'m> {
     id: &'m str,
@@ -52,7 +52,7 @@ impl<'m> From<&'m Message> for MessageJson<'m> {
 }
 
 impl<'m> MessageJson<'m> {
-    /// Makes it with the body as base64, whatever that is: so it can be verified and hashed.
+    /// Always encodes the body as base64, so that the consumer can verify or hash the exact bytes.
     pub(crate) fn raw(message: &'m Message) -> Self {
         Self {
             body: None,
@@ -62,11 +62,12 @@ impl<'m> MessageJson<'m> {
     }
 }
 
-/// Returns a body as it stands inside of JSON: as it is, or else as base64.
+/// Returns a body either as embeddable JSON or, if it is not JSON, as base64.
 pub(crate) fn embed(body: &[u8]) -> (Option<Box<RawValue>>, Option<String>) {
-    // Without the ends of lines that may stand between its values.
-    let json = Json::parse(body).ok();
-    let json = json.and_then(|json| RawValue::from_string(json.to_string()).ok());
+    // Serializing again removes the line breaks between values.
+    let json = Json::parse(body)
+        .ok()
+        .and_then(|json| RawValue::from_string(json.to_string()).ok());
     let encoded = json.is_none().then(|| STANDARD.encode(body));
     (json, encoded)
 }

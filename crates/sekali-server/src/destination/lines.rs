@@ -9,40 +9,39 @@ use std::time::Duration;
 use sekali::outbox::{Answer, Message, Publisher, Sending};
 use tokio::sync::Mutex;
 
-use super::{MessageJson, within};
+use super::{MessageJson, with_timeout};
 
-/// How long a line may take: a disk may hang, and a reader may read no more.
-const WITHIN: Duration = Duration::from_secs(10);
+/// The time limit for writing a line. A disk may hang, or a reader may stop reading.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where lines go.
 #[derive(Clone)]
-enum To {
+enum Output {
     File(PathBuf),
     Stdout,
 }
 
 /// Writes a line for each message.
 pub(crate) struct JsonLines {
-    to: To,
-    /// One line at a time, whole.
-    turn: Arc<Mutex<()>>,
+    to: Output,
+    /// Keeps lines from interleaving.
+    write_lock: Arc<Mutex<()>>,
 }
 
 impl JsonLines {
-    /// Appends to a file, which is made where it is missing.
+    /// Appends to a file, creating it if needed.
     pub(crate) fn to_file(path: PathBuf) -> Self {
-        Self::new(To::File(path))
+        Self::new(Output::File(path))
     }
 
     /// Writes to standard output.
     pub(crate) fn to_stdout() -> Self {
-        Self::new(To::Stdout)
+        Self::new(Output::Stdout)
     }
 
-    fn new(to: To) -> Self {
+    fn new(to: Output) -> Self {
         Self {
             to,
-            turn: Arc::default(),
+            write_lock: Arc::default(),
         }
     }
 
@@ -51,13 +50,13 @@ impl JsonLines {
             Ok(line) => line,
             Err(error) => return Answer::refused(error.to_string()),
         };
-        // Waited for here: where a disk hangs, one thread does, and not one for each message.
-        let (to, turn) = (self.to.clone(), self.turn.clone().lock_owned().await);
+        // Locking before the spawn means that a hung disk blocks one thread, not one per message.
+        let (to, write_lock) = (self.to.clone(), self.write_lock.clone().lock_owned().await);
         let written = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _guard = write_lock;
             match to {
-                To::Stdout => std::io::stdout().write_all(&line),
-                To::File(path) => append(&path, &line)
+                Output::Stdout => std::io::stdout().write_all(&line),
+                Output::File(path) => append(&path, &line)
                     .map_err(|error| std::io::Error::other(format!("{}: {error}", path.display()))),
             }
         });
@@ -71,11 +70,11 @@ impl JsonLines {
 
 impl Publisher for JsonLines {
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a> {
-        Box::pin(within(WITHIN, self.write(message)))
+        Box::pin(with_timeout(WRITE_TIMEOUT, self.write(message)))
     }
 }
 
-/// Appends a line to a file: whole, or not at all.
+/// Appends a line to a file. A failed write is rolled back.
 fn append(path: &Path, line: &[u8]) -> std::io::Result<()> {
     let mut options = OpenOptions::new();
     let mut file = options.read(true).append(true).create(true).open(path)?;
@@ -88,7 +87,7 @@ fn append(path: &Path, line: &[u8]) -> std::io::Result<()> {
     // The process may have died in the middle of the line before.
     let begin: &[u8] = if last == [b'\n'] { b"" } else { b"\n" };
     let written = file.write_all(&[begin, line].concat());
-    // A message counts as taken once it is on the disk.
+    // A message counts as delivered only once it is on disk.
     let written = written.and_then(|()| file.sync_data());
     if written.is_err() {
         file.set_len(len)?;
@@ -107,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_was_torn_spoils_no_other() {
+    fn a_torn_line_does_not_corrupt_the_next() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("lines");
         append(&path, b"one\n").unwrap();

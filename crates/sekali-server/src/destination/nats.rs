@@ -1,5 +1,5 @@
-//! NATS JetStream: a message counts as taken once a stream stored it. One that comes twice inside the stream's window is stored
-//! once, since its id is the stream's key.
+//! Publishes to NATS JetStream. A message is delivered once a stream has stored it. Within its duplicate window, the
+//! stream drops repeats by message id.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use sekali::chain;
 use sekali::outbox::{Answer, Message, Publisher, Sending};
 use tokio::sync::OnceCell;
 
-use super::{CaFile, about, decoded, within};
+use super::{CaFile, decoded, metadata, with_timeout};
 
 /// Publishes to streams.
 pub(crate) struct Nats {
@@ -24,13 +24,13 @@ pub(crate) struct Nats {
 }
 
 impl Nats {
-    /// Reads where the servers are; the error says what can be written.
+    /// Parses a comma-separated list of server URLs. An error shows the expected format.
     pub(crate) fn new(url: &str, ca: Option<CaFile>, timeout: Duration) -> Result<Self, String> {
         let mut servers = url
             .split(',')
             .map(str::parse::<ServerAddr>)
             .collect::<Result<Vec<_>, _>>()
-            .map_err(|_| "write it like nats://user:password@host:4222".to_owned())?;
+            .map_err(|_| "expected a URL like nats://user:password@host:4222".to_owned())?;
         let login = servers
             .iter()
             .find_map(|server| Some((decoded(server.username()?), server.password().map(decoded))));
@@ -73,7 +73,7 @@ impl Nats {
     async fn publish(&self, message: &Message) -> Answer {
         let subject = message.topic.as_deref().unwrap_or(&message.event_type);
         if !is_subject(subject) {
-            let problem = "its topic is no subject: that has no blanks, wildcards and empty parts";
+            let problem = "the topic is not a valid NATS subject; remove whitespace, wildcards and empty segments";
             return Answer::refused(problem);
         }
         let context = match self.context.get_or_try_init(|| self.connect()).await {
@@ -81,7 +81,7 @@ impl Nats {
             Err(error) => return Answer::unavailable(error.to_string()),
         };
         let mut headers = HeaderMap::new();
-        for (name, value) in about(message) {
+        for (name, value) in metadata(message) {
             headers.insert(name, value);
         }
         let publish = PublishMessage::build()
@@ -96,27 +96,27 @@ impl Nats {
         };
         match stored.await {
             Ok(_) => Answer::taken(None),
-            Err(error) => judge(&error),
+            Err(error) => classify_error(&error),
         }
     }
 }
 
 impl Publisher for Nats {
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a> {
-        Box::pin(within(self.timeout, self.publish(message)))
+        Box::pin(with_timeout(self.timeout, self.publish(message)))
     }
 }
 
-fn judge(error: &PublishError) -> Answer {
-    let said = error.to_string();
+fn classify_error(error: &PublishError) -> Answer {
+    let detail = error.to_string();
     match error.kind() {
-        PublishErrorKind::MaxPayloadExceeded => Answer::refused(said),
-        PublishErrorKind::StreamNotFound => Answer::not_now(said),
-        // The limit of a stream is below that of the server.
+        PublishErrorKind::MaxPayloadExceeded => Answer::refused(detail),
+        PublishErrorKind::StreamNotFound => Answer::not_now(detail),
+        // A stream's size limit may be lower than the server's.
         _ if chain(error).contains("message size exceeds maximum allowed") => {
             Answer::refused(chain(error))
         }
-        _ => Answer::unavailable(said),
+        _ => Answer::unavailable(detail),
     }
 }
 

@@ -1,11 +1,12 @@
-//! RabbitMQ: a message counts as taken once the broker confirmed it, and a queue was there for it.
+//! Publishes to RabbitMQ. A message is delivered once the broker has routed it to a queue and confirmed it.
 //!
-//! Confirmations come back with the number that a message had on its channel, and may stand for several at once. A broker that
-//! refuses something closes the channel with all that was under way on it: that is sent again over a new one.
+//! A confirmation carries the message's sequence number on the channel, and may cover all earlier messages too. If the
+//! broker rejects a message, it closes the channel. The messages in flight are then retried on a new channel.
 //!
-//! During a memory or disk alarm the broker stops reading, and queues everything that was sent once the alarm ends. So a retry
-//! waits for the copy that is unconfirmed and sends no other. Heartbeats tell such a broker from a dead connection. The broker
-//! sends `connection.blocked` only to clients that ask for it, which amqprs cannot do.
+//! During a memory or disk alarm the broker stops reading. When the alarm ends, it queues everything that was sent. A
+//! retry therefore waits for the unconfirmed copy instead of sending another. Heartbeats distinguish a blocked broker
+//! from a dead connection. The broker sends `connection.blocked` only to clients that ask for it, which amqprs cannot
+//! do.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +23,7 @@ use sekali::outbox::{Answer, Message, Publisher, Sending};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
-use super::{CaFile, about, decoded};
+use super::{CaFile, decoded, metadata};
 
 /// The longest routing key.
 const MAX_KEY_BYTES: usize = 255;
@@ -32,7 +33,7 @@ const MIN_HEARTBEAT_SECONDS: u16 = 5;
 const MAX_SILENCE: Duration = Duration::from_secs(3600);
 /// Nothing more is published while this many confirmations are overdue.
 const MAX_OVERDUE: usize = 1024;
-/// The same for the bytes of their messages, which the client may still hold.
+/// The same limit for the size of overdue messages, which the client may still be buffering.
 const MAX_OVERDUE_BYTES: usize = 16 << 20;
 
 /// Publishes to an exchange.
@@ -52,14 +53,13 @@ struct Overdue {
     len: usize,
 }
 
-/// An open channel.
 struct OpenChannel {
-    /// Holds the connection open, and tells when it ends.
+    /// The task that owns the connection, and fails the unconfirmed messages when it ends.
     watch: AbortHandle,
     channel: Channel,
-    /// The number that the broker gives the next message.
+    /// The delivery tag of the next message.
     next: u64,
-    under_way: Arc<Unconfirmed>,
+    unconfirmed: Arc<Unconfirmed>,
 }
 
 impl OpenChannel {
@@ -67,7 +67,7 @@ impl OpenChannel {
         self.channel.is_open()
             && !self.watch.is_finished()
             && self
-                .under_way
+                .unconfirmed
                 .all()
                 .first_key_value()
                 .is_none_or(|(_, oldest)| oldest.since.elapsed() < MAX_SILENCE)
@@ -77,7 +77,7 @@ impl OpenChannel {
 impl Drop for OpenChannel {
     fn drop(&mut self) {
         self.watch.abort();
-        self.under_way.end(&ended());
+        self.unconfirmed.end(&ended());
     }
 }
 
@@ -85,7 +85,7 @@ fn ended() -> Answer {
     Answer::unavailable("the connection to the broker ended")
 }
 
-/// What the broker has not confirmed yet, by number.
+/// The messages that the broker has not confirmed yet, by delivery tag.
 #[derive(Default)]
 struct Unconfirmed(Mutex<BTreeMap<u64, PendingConfirm>>);
 
@@ -93,20 +93,20 @@ struct PendingConfirm {
     id: String,
     since: Instant,
     len: usize,
-    /// Why no queue got it: it is confirmed all the same.
+    /// Why the message was unroutable. The broker confirms such messages too.
     returned: Option<String>,
-    tell: oneshot::Sender<Answer>,
+    sender: oneshot::Sender<Answer>,
 }
 
 impl RabbitMq {
-    /// Reads where the broker is; the error says what can be written.
+    /// Parses the broker's URL. An error shows the expected format.
     pub(crate) fn new(
         url: &str,
         exchange: &str,
         ca: Option<CaFile>,
         timeout: Duration,
     ) -> Result<Self, String> {
-        const HINT: &str = "write it like amqp://user:password@host/vhost";
+        const HINT: &str = "expected a URL like amqp://user:password@host/vhost";
         // amqprs panics on a parameter without a value.
         let (url, query) = url.split_once('?').unwrap_or((url, ""));
         let mut literal = OpenConnectionArguments::try_from(url).map_err(|_| HINT)?;
@@ -149,14 +149,14 @@ impl RabbitMq {
             (opened, _) => opened?,
         };
         let channel = connection.open_channel(None).await?;
-        let under_way = Arc::new(Unconfirmed::default());
+        let unconfirmed = Arc::new(Unconfirmed::default());
         channel
-            .register_callback(ChannelListener(under_way.clone()))
+            .register_callback(ChannelListener(unconfirmed.clone()))
             .await?;
         channel
             .confirm_select(ConfirmSelectArguments::default())
             .await?;
-        let left = under_way.clone();
+        let left = unconfirmed.clone();
         let watch = tokio::spawn(async move {
             connection.listen_network_io_failure().await;
             left.end(&ended());
@@ -165,7 +165,7 @@ impl RabbitMq {
             watch: watch.abort_handle(),
             channel,
             next: 1,
-            under_way,
+            unconfirmed,
         })
     }
 
@@ -185,22 +185,22 @@ impl RabbitMq {
             && owed.map(|one| one.len).sum::<usize>() < MAX_OVERDUE_BYTES
     }
 
-    /// Publishes a message, and returns where its confirmation arrives.
+    /// Publishes a message, and returns the receiver for its confirmation.
     async fn publish(&self, message: &Message) -> Result<oneshot::Receiver<Answer>, Error> {
-        let mut place = self.open.lock().await;
-        let mut open = match place.take().filter(OpenChannel::is_usable) {
+        let mut slot = self.open.lock().await;
+        let mut open = match slot.take().filter(OpenChannel::is_usable) {
             Some(open) => open,
             None => self.connect().await?,
         };
-        let (tell, told) = oneshot::channel();
+        let (sender, confirmation) = oneshot::channel();
         let waiting = PendingConfirm {
             id: message.id.clone(),
             since: Instant::now(),
             len: message.body.len(),
             returned: None,
-            tell,
+            sender,
         };
-        open.under_way.all().insert(open.next, waiting);
+        open.unconfirmed.all().insert(open.next, waiting);
         open.next += 1;
         let key = message.topic.as_deref().unwrap_or(&message.event_type);
         let mut to = BasicPublishArguments::new(&self.exchange, key);
@@ -208,8 +208,8 @@ impl RabbitMq {
         open.channel
             .basic_publish(properties, body, to.mandatory(true).finish())
             .await?;
-        *place = Some(open);
-        Ok(told)
+        *slot = Some(open);
+        Ok(confirmation)
     }
 
     async fn send_within(&self, message: &Message) -> Answer {
@@ -234,7 +234,10 @@ impl RabbitMq {
                 return self.silence();
             }
             match self.publish(message).await {
-                Ok(told) => pending.insert(told).await.unwrap_or_else(|_| ended()),
+                Ok(confirmation) => pending
+                    .insert(confirmation)
+                    .await
+                    .unwrap_or_else(|_| ended()),
                 Err(error) => Answer::unavailable(error.to_string()),
             }
         };
@@ -270,7 +273,7 @@ impl Publisher for RabbitMq {
 
 fn properties(message: &Message) -> BasicProperties {
     let mut headers = FieldTable::new();
-    for (name, value) in about(message) {
+    for (name, value) in metadata(message) {
         if let Ok(name) = name.try_into() {
             headers.insert(name, FieldValue::from(value));
         }
@@ -285,8 +288,10 @@ fn properties(message: &Message) -> BasicProperties {
     if message.event_type.len() <= MAX_KEY_BYTES {
         properties.with_message_type(&message.event_type);
     }
-    let kind = message.headers.get("content-type");
-    let kind = kind.and_then(|kind| kind.to_str().ok());
+    let kind = message
+        .headers
+        .get("content-type")
+        .and_then(|kind| kind.to_str().ok());
     if let Some(kind) = kind.filter(|kind| kind.len() <= MAX_KEY_BYTES) {
         properties.with_content_type(kind);
     }
@@ -298,7 +303,7 @@ impl Unconfirmed {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells what became of a message, or of all up to it.
+    /// Reports the result of one message or, with `are_several`, of all messages up to it.
     fn confirm(&self, number: u64, are_several: bool, answer: &Answer) {
         let mut all = self.all();
         let done = if are_several {
@@ -313,29 +318,29 @@ impl Unconfirmed {
                 Some(why) => Answer::not_now(why),
                 None => answer.clone(),
             };
-            // Whoever waited may have given up.
-            let _ = waiting.tell.send(answer);
+            // The receiver may have been dropped.
+            let _ = waiting.sender.send(answer);
         }
     }
 
-    /// Gives up on everything.
+    /// Fails all unconfirmed messages.
     fn end(&self, answer: &Answer) {
         self.confirm(u64::MAX - 1, true, answer);
     }
 }
 
-/// Hears what the broker says about a channel.
+/// Handles the broker's callbacks for a channel.
 struct ChannelListener(Arc<Unconfirmed>);
 
 #[async_trait::async_trait]
 impl ChannelCallback for ChannelListener {
     async fn close(&mut self, _: &Channel, close: CloseChannel) -> Result<(), Error> {
         const NOT_FOUND: u16 = 404;
-        let mut said = format!("the broker closed the channel: {}", close.reply_text());
+        let mut detail = format!("the broker closed the channel: {}", close.reply_text());
         if close.reply_code() == NOT_FOUND {
-            said.push_str("; the login works, but Sekali declares nothing: declare the exchange and bind a queue to it");
+            detail.push_str("; the login works, but Sekali declares nothing: declare the exchange and bind a queue to it");
         }
-        // One that is too large is the only one whose fault it is; the text tells its length.
+        // Only an oversized message is itself at fault. The reply text contains its length, which identifies it.
         let mut words = close
             .reply_text()
             .split(|character: char| !character.is_ascii_digit());
@@ -343,15 +348,14 @@ impl ChannelCallback for ChannelListener {
         let culprit = words.find_map(|word| {
             let all = self.0.all();
             all.iter()
-                .filter(|(_, waiting)| is_length(word, waiting.len))
-                .next()
+                .find(|(_, waiting)| is_length(word, waiting.len))
                 .map(|(number, _)| *number)
         });
-        if let Some(number) = culprit.filter(|_| said.contains("message size")) {
+        if let Some(number) = culprit.filter(|_| detail.contains("message size")) {
             self.0
-                .confirm(number, false, &Answer::refused(said.clone()));
+                .confirm(number, false, &Answer::refused(detail.clone()));
         }
-        self.0.end(&Answer::unavailable(said));
+        self.0.end(&Answer::unavailable(detail));
         Ok(())
     }
 
@@ -369,7 +373,7 @@ impl ChannelCallback for ChannelListener {
     }
 
     async fn publish_nack(&mut self, _: &Channel, nack: Nack) {
-        let answer = Answer::unavailable("the broker could not take it");
+        let answer = Answer::unavailable("the broker did not accept the message (nack)");
         self.0
             .confirm(nack.delivery_tag(), nack.multiple(), &answer);
     }
@@ -387,7 +391,7 @@ impl ChannelCallback for ChannelListener {
         if let Some(waiting) = waiting {
             let why = returned.reply_text();
             waiting.returned = Some(format!(
-                "no queue gets it: {why}; the login works and the exchange exists, but no queue is bound for the routing key {}",
+                "the message was not routed: {why}; the login works and the exchange exists, but no queue is bound for the routing key {}",
                 returned.routing_key()
             ));
         }

@@ -1,4 +1,4 @@
-//! Redis Streams: each message is an entry with its id, what it is about, and its body.
+//! Publishes to Redis Streams. Each message becomes an entry with its id, metadata and body.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use redis::{
 use sekali::outbox::{Answer, Message, Publisher, Sending};
 use tokio::sync::Mutex;
 
-use super::{CaFile, about, within};
+use super::{CaFile, metadata, with_timeout};
 
 /// Adds to streams.
 pub(crate) struct Redis {
     client: Client,
     timeout: Duration,
-    /// How many entries a stream keeps, about.
+    /// The approximate maximum length of a stream.
     keep: Option<u64>,
     /// How many replicas must have an entry.
     replicas: u16,
@@ -23,7 +23,7 @@ pub(crate) struct Redis {
 }
 
 impl Redis {
-    /// Reads where the server is; the error says what can be written.
+    /// Parses the server's URL. An error shows the expected format.
     pub(crate) fn new(
         url: &str,
         keep: Option<u64>,
@@ -43,7 +43,7 @@ impl Redis {
         };
         Ok(Self {
             client: client.map_err(|_| {
-                "write it like redis://:password@host:6379/0, or rediss:// for TLS".to_owned()
+                "expected a URL like redis://:password@host:6379/0, or rediss:// for TLS".to_owned()
             })?,
             timeout,
             keep,
@@ -53,8 +53,8 @@ impl Redis {
     }
 
     async fn connection(&self) -> Result<MultiplexedConnection, RedisError> {
-        let mut place = self.connection.lock().await;
-        if let Some(connection) = &*place {
+        let mut slot = self.connection.lock().await;
+        if let Some(connection) = &*slot {
             return Ok(connection.clone());
         }
         let config = AsyncConnectionConfig::new()
@@ -63,7 +63,7 @@ impl Redis {
         let made = self
             .client
             .get_multiplexed_async_connection_with_config(&config);
-        Ok(place.insert(made.await?).clone())
+        Ok(slot.insert(made.await?).clone())
     }
 
     /// Returns how many replicas have everything that was written over this connection.
@@ -91,7 +91,7 @@ impl Redis {
             add.arg("MAXLEN").arg("~").arg(keep);
         }
         add.arg("*").arg("id").arg(&message.id);
-        for (name, value) in about(message) {
+        for (name, value) in metadata(message) {
             add.arg(name.trim_start_matches("x-sekali-")).arg(value);
         }
         add.arg("body").arg(&message.body[..]);
@@ -115,7 +115,7 @@ impl Redis {
                  follow redirects, so write that node into url"
             )),
             Err(error) => {
-                // The key holds something else than a stream.
+                // The key exists and is not a stream.
                 if error.code() == Some("WRONGTYPE") {
                     return Answer::not_now(error.to_string());
                 }
@@ -130,6 +130,6 @@ impl Redis {
 
 impl Publisher for Redis {
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a> {
-        Box::pin(within(self.timeout, self.add(message)))
+        Box::pin(with_timeout(self.timeout, self.add(message)))
     }
 }

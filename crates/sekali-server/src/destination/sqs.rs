@@ -1,7 +1,7 @@
-//! Amazon SQS: a message counts as taken once its queue has it. A FIFO queue keeps those about one thing in their order, and takes
-//! one that comes twice within five minutes once.
+//! Publishes to Amazon SQS. A message is delivered once the queue has accepted it. A FIFO queue keeps each entity's
+//! messages in order, and drops repeats within five minutes.
 //!
-//! Who the receiver is, the client finds out as all clients of AWS do: variables, profiles, or the role of the machine.
+//! Credentials come from the standard AWS chain: environment variables, profiles or the machine's role.
 
 use std::time::Duration;
 
@@ -23,12 +23,12 @@ use sekali::outbox::{Answer, Message, Publisher, Sending};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::OnceCell;
 
-use super::{CaFile, about, within};
+use super::{CaFile, metadata, with_timeout};
 
-/// The region where nothing says one: servers that stand in for SQS do not care.
-const USUAL_REGION: &str = "us-east-1";
-/// What SQS calls it where a message can never be in this queue.
-const NEVER: [&str; 3] = [
+/// Used if neither the URL nor the environment names a region. SQS emulators accept any.
+const DEFAULT_REGION: &str = "us-east-1";
+/// The error codes for a message that the queue will never accept.
+const PERMANENT_ERRORS: [&str; 3] = [
     "InvalidMessageContents",
     "InvalidParameterValue",
     "UnsupportedOperation",
@@ -46,7 +46,7 @@ pub(crate) struct Sqs {
 }
 
 impl Sqs {
-    /// Reads which queue it is; the error says what can be written.
+    /// Parses the queue's URL. An error shows the expected format.
     pub(crate) fn new(url: &str, ca: Option<CaFile>, timeout: Duration) -> Result<Self, String> {
         let uri: Option<http::Uri> = url.parse().ok();
         let (scheme, authority) = uri
@@ -87,7 +87,7 @@ impl Sqs {
         let tls = Provider::Rustls(CryptoMode::Ring);
         let region = RegionProviderChain::first_try(self.region.clone())
             .or_else(EnvironmentVariableRegionProvider::new())
-            .or_else(USUAL_REGION);
+            .or_else(DEFAULT_REGION);
         let config = aws_config::defaults(BehaviorVersion::v2026_12_14())
             .http_client(
                 Builder::new()
@@ -95,7 +95,7 @@ impl Sqs {
                     .tls_context(self.tls.clone())
                     .build_https(),
             )
-            // The relay tries again, and counts.
+            // The relay does the retries, and counts them.
             .retry_config(RetryConfig::disabled())
             .region(region);
         let config = aws_sdk_sqs::config::Builder::from(&config.load().await);
@@ -104,11 +104,12 @@ impl Sqs {
 
     async fn put(&self, message: &Message) -> Answer {
         if message.body.is_empty() {
-            return Answer::refused("the body is empty, and SQS takes no empty message");
+            return Answer::refused("the body is empty, and SQS does not accept empty messages");
         }
         let client = self.client.get_or_init(|| self.connect()).await;
-        let text = std::str::from_utf8(&message.body).ok();
-        let text = text.filter(|text| text.chars().all(is_allowed));
+        let text = std::str::from_utf8(&message.body)
+            .ok()
+            .filter(|text| text.chars().all(is_allowed));
         let encoding = text.is_none().then_some(("x-sekali-encoding", "base64"));
         let text = text.map_or_else(|| STANDARD.encode(&message.body), str::to_owned);
         let mut send = client
@@ -116,7 +117,7 @@ impl Sqs {
             .queue_url(&self.queue)
             .message_body(text);
         let known = [("idempotency-key", message.id.as_str())];
-        for (name, value) in about(message).chain(known).chain(encoding) {
+        for (name, value) in metadata(message).chain(known).chain(encoding) {
             let value = MessageAttributeValue::builder()
                 .data_type("String")
                 .string_value(value);
@@ -132,18 +133,18 @@ impl Sqs {
         }
         match send.send().await {
             Ok(_) => Answer::taken(None),
-            Err(error) => judge(&error),
+            Err(error) => classify_error(&error),
         }
     }
 }
 
 impl Publisher for Sqs {
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a> {
-        Box::pin(within(self.timeout, self.put(message)))
+        Box::pin(with_timeout(self.timeout, self.put(message)))
     }
 }
 
-/// Reads the region out of the host of a queue.
+/// Extracts the region from a queue's host name.
 fn region(host: &str) -> Option<Region> {
     let (names, _) = [".amazonaws.", ".api.aws", ".api.amazonwebservices."]
         .iter()
@@ -152,13 +153,13 @@ fn region(host: &str) -> Option<Region> {
         [.., "sqs" | "sqs-fips", region]
         | [.., "sqs" | "sqs-fips", region, "vpce"]
         | [region, "queue"] => region,
-        ["queue"] => USUAL_REGION,
+        ["queue"] => DEFAULT_REGION,
         _ => return None,
     };
     Some(Region::new(region.to_owned()))
 }
 
-/// Names the thing that a message is about; the queue keeps those of one name in their order.
+/// Returns the message group id, which identifies the entity. A FIFO queue keeps each group in order.
 fn group(message: &Message) -> String {
     if message.entity_id.is_empty() {
         return message.id.clone();
@@ -177,20 +178,21 @@ fn group(message: &Message) -> String {
     hex::encode(hasher.finalize())
 }
 
-/// Tells whether a character may stand in a message: <https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SendMessage.html>.
+/// Returns whether SQS allows a character in a message:
+/// <https://docs.aws.amazon.com/AWSSimpleQueueService/latest/APIReference/API_SendMessage.html>.
 fn is_allowed(character: char) -> bool {
     matches!(character, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..)
 }
 
-fn judge(error: &SdkError<SendMessageError>) -> Answer {
-    let said = chain(error);
+fn classify_error(error: &SdkError<SendMessageError>) -> Answer {
+    let detail = chain(error);
     let code = error.as_service_error().and_then(|error| error.code());
-    // Some put the name of the service before it.
+    // Some servers prefix the code with the service name.
     let code = code.unwrap_or_default().rsplit(['.', '#']).next();
     match code.unwrap_or_default() {
-        code if NEVER.contains(&code) => Answer::refused(said),
-        "NonExistentQueue" | "QueueDoesNotExist" => Answer::not_now(said),
-        _ => Answer::unavailable(said),
+        code if PERMANENT_ERRORS.contains(&code) => Answer::refused(detail),
+        "NonExistentQueue" | "QueueDoesNotExist" => Answer::not_now(detail),
+        _ => Answer::unavailable(detail),
     }
 }
 
@@ -199,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_queue_tells_its_region() {
+    fn the_region_is_read_from_the_queue_url() {
         let region = |url| Sqs::new(url, None, Duration::ZERO).unwrap().region;
         let known = region("https://sqs.eu-west-1.amazonaws.com/123456789012/orders.fifo");
         assert_eq!(known, Some(Region::new("eu-west-1")));
@@ -227,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_for_sqs_is_told_from_what_is() {
+    fn characters_that_sqs_forbids_are_detected() {
         assert!("a\tb\n{\"é\": \"😀\"}".chars().all(is_allowed));
         for text in ["\0", "\u{1b}", "\u{fffe}"] {
             assert!(!text.chars().all(is_allowed), "{text:?}");

@@ -1,4 +1,4 @@
-//! Trying a destination out: a message of no event, sent at once and beside everything that waits.
+//! Tests a destination with a message that belongs to no event and bypasses the queue.
 
 use std::time::Instant;
 
@@ -12,39 +12,41 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::ALERTS;
 
-/// What kind of event the message tells of.
 const EVENT_TYPE: &str = "sekali.test";
 
-/// What came of it.
+/// The result of a test delivery.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Trial")]
 pub(crate) struct TestDelivery {
-    /// Whether the destination has the message.
+    /// Whether the destination accepted the message.
     pub(crate) taken: bool,
-    /// The status code, where it gives one.
+    /// The HTTP status, if the destination returned one.
     pub(crate) http_status: Option<u16>,
-    /// Why it does not have it.
+    /// The error, if the delivery failed.
     pub(crate) problem: Option<String>,
-    /// How long that took, in milliseconds.
+    /// The duration of the attempt, in milliseconds.
     pub(crate) took_ms: u64,
 }
 
 impl TestDelivery {
-    /// Says it to a person.
+    /// Describes the result in one line.
     pub(crate) fn sentence(&self, id: &str) -> String {
-        let status = self.http_status;
-        let status = status.map_or_else(String::new, |status| format!(" ({status})"));
+        let status = self
+            .http_status
+            .map_or_else(String::new, |status| format!(" ({status})"));
         let took = self.took_ms;
         match &self.problem {
             None => {
-                format!("{id} took a message of the type {EVENT_TYPE}{status} within {took} ms")
+                format!("{id} accepted a message of type {EVENT_TYPE}{status} in {took} ms")
             }
-            Some(problem) => format!("{id} did not take it{status}, after {took} ms: {problem}"),
+            Some(problem) => {
+                format!("{id} did not accept the test message{status} after {took} ms: {problem}")
+            }
         }
     }
 }
 
-/// Sends a message to a destination, and tells what came of it.
+/// Sends a test message to a destination, and returns the result.
 pub(crate) async fn try_out(
     destinations: &[Destination],
     id: &str,
@@ -52,12 +54,12 @@ pub(crate) async fn try_out(
     let found = destinations.iter().find(|of| *of.id == *id);
     let (what, name) = ("destination", id.to_owned());
     let found = found.ok_or(Error::NotFound { what, name })?;
-    let outlet = found
+    let publisher = found
         .outlet
         .as_ref()
-        .context("workers fetch the messages of this destination, and nothing is sent to it")?;
+        .context("a pull destination cannot be tested, because workers fetch its messages")?;
     let (began, message) = (Instant::now(), message());
-    let answer = outlet.send(&message).await;
+    let answer = publisher.send(&message).await;
     Ok(TestDelivery {
         taken: answer.failure.is_none(),
         http_status: answer.http_status,
@@ -69,7 +71,8 @@ pub(crate) async fn try_out(
 fn message() -> Message {
     let id = format!("test_{:016x}", fastrand::u64(..));
     let json = HeaderValue::from_static("application/json");
-    let body = serde_json::json!({ "id": id, "type": EVENT_TYPE, "text": "a test, which tells of no event" });
+    let body =
+        serde_json::json!({ "id": id, "type": EVENT_TYPE, "text": "test message from Sekali" });
     Message {
         source: ALERTS.to_owned(),
         scope: String::new(),

@@ -1,4 +1,4 @@
-//! Shares out the file descriptors that the process may open, so that idle connections cannot take them all.
+//! Divides the process's file descriptors between listeners, so that idle connections cannot take them all.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -6,8 +6,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ConnectionLimits {
     pub(crate) public: usize,
-    /// For the internal listener, and as many for the console.
-    pub(crate) inside: usize,
+    /// The limit for the internal listener, and separately for the console.
+    pub(crate) internal: usize,
 }
 
 /// How many descriptors are kept for files, the database and destinations, if there are plenty.
@@ -16,13 +16,11 @@ const RESERVE: usize = 1024;
 impl ConnectionLimits {
     /// Raises the process's soft limit as far as `wanted` needs, and logs it if that is not possible.
     pub(crate) fn of_process(wanted: usize) -> Self {
-        let (limit, needed) = (
-            getrlimit(Resource::Nofile),
-            wanted.saturating_mul(3).saturating_add(RESERVE) as u64,
-        );
+        let limit = getrlimit(Resource::Nofile);
+        let needed = wanted.saturating_mul(3).saturating_add(RESERVE) as u64;
         let raised = limit.maximum.map_or(needed, |hard| hard.min(needed));
         if limit.current.is_some_and(|soft| soft < raised) {
-            // If it is refused, the old limit counts.
+            // If this fails, the old limit stays.
             let _ = setrlimit(
                 Resource::Nofile,
                 Rlimit {
@@ -35,6 +33,7 @@ impl ConnectionLimits {
         let limits = Self::within(usize::try_from(descriptors).unwrap_or(usize::MAX), wanted);
         if limits.public < wanted {
             tracing::warn!(
+                event = "listener.limit_lowered",
                 descriptors,
                 max_connections = limits.public,
                 "server.max_connections is lowered to fit the limit on open files; raise that with ulimit -n or LimitNOFILE"
@@ -45,12 +44,12 @@ impl ConnectionLimits {
 
     fn within(descriptors: usize, wanted: usize) -> Self {
         let spare = descriptors.saturating_sub((descriptors / 4).clamp(64, RESERVE));
-        let inside = (spare / 8)
+        let internal = (spare / 8)
             .max(spare.saturating_sub(wanted) / 2)
             .clamp(1, wanted);
         Self {
-            public: spare.saturating_sub(2 * inside).clamp(1, wanted),
-            inside,
+            public: spare.saturating_sub(2 * internal).clamp(1, wanted),
+            internal,
         }
     }
 }
@@ -61,7 +60,7 @@ mod tests {
 
     #[test]
     fn some_descriptors_are_always_left() {
-        for (descriptors, wanted, public, inside) in [
+        for (descriptors, wanted, public, internal) in [
             (65_536, 4096, 4096, 4096),
             (1024, 4096, 576, 96),
             (1024, 2, 2, 2),
@@ -69,7 +68,7 @@ mod tests {
         ] {
             assert_eq!(
                 ConnectionLimits::within(descriptors, wanted),
-                ConnectionLimits { public, inside }
+                ConnectionLimits { public, internal }
             );
         }
     }

@@ -1,7 +1,7 @@
 //! Counts the heads of requests against the memory budget.
 //!
-//! The HTTP library does not say how much of a head it holds. But what it reads between an answer and the next request is a
-//! head, and it only asks for more if that is unfinished.
+//! The HTTP library does not report how much of a head it has buffered. However, all bytes that it reads between an
+//! answer and the next request belong to a head, and it reads more only while the head is incomplete.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// Every connection has a buffer of this size. Providers' heads fit into it, so they pass even if the budget is used up.
 const FREE_BYTES: usize = 8 << 10;
 
-/// Measures the heads of one connection. Its share is kept until the connection ends, as the buffer is.
+/// Measures the heads of one connection. Like the buffer, its part of the budget is held until the connection ends.
 #[derive(Clone)]
 pub(super) struct HeadMeter(Arc<Mutex<MeterState>>);
 

@@ -10,12 +10,12 @@ use sekali::store::{ReadDepth, read_stalls};
 
 use super::ServerState;
 
-/// Says that the process runs.
+/// Reports that the process is running.
 pub(crate) async fn live() -> &'static str {
     "ok\n"
 }
 
-/// Says whether deliveries can be taken in.
+/// Reports whether deliveries can be accepted.
 pub(crate) async fn ready(State(app): State<Arc<ServerState>>) -> Response {
     match app.receiver.ready().await {
         Ok(()) => "ready\n".into_response(),
@@ -23,12 +23,12 @@ pub(crate) async fn ready(State(app): State<Arc<ServerState>>) -> Response {
     }
 }
 
-/// Shows all numbers.
+/// Renders all metrics.
 pub(crate) async fn metrics(State(app): State<Arc<ServerState>>) -> Response {
     let (depth, stalls) = tokio::join!(app.store.read(ReadDepth), read_stalls(&app.store));
     app.metrics.set_stalls(&app.sources, |source| match &stalls {
         Ok(stalls) => stalls.iter().any(|stall| stall.source == source),
-        // Workers cannot read the queue either. A database that is away or slow has other alerts.
+        // After these errors, workers cannot read the queue either. An unavailable or slow database has its own alerts.
         Err(error) => matches!(error, Error::Store { source, .. } if matches!(source.kind(), DbErrorKind::Forbidden | DbErrorKind::Other)),
     });
     let depth = depth.unwrap_or_default();

@@ -25,27 +25,27 @@ use crate::config::ServerConfig;
 /// Failures to accept that are closer together than this are one outage, and are logged once.
 const ONE_OUTAGE: Duration = Duration::from_secs(60);
 
-/// What answers requests, and the budget that their heads count against. It can change while connections are open.
+/// A router, and the memory budget for request heads. Both can be replaced while connections are open.
 #[derive(Clone, Default)]
 pub(crate) struct Routes(Arc<RwLock<(Router, Option<MemoryBudget>)>>);
 
 impl Routes {
-    /// Has every further request answered by other routes.
-    pub(crate) fn become_these(&self, router: Router, memory: Option<MemoryBudget>) {
+    /// Replaces the router for all later requests.
+    pub(crate) fn replace(&self, router: Router, memory: Option<MemoryBudget>) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = (router, memory);
     }
 
-    /// Lets go of what answered until now.
-    pub(crate) fn lead_nowhere(&self) {
-        self.become_these(Router::new(), None);
+    /// Drops the router, and the state that it holds.
+    pub(crate) fn clear(&self) {
+        self.replace(Router::new(), None);
     }
 
-    fn now(&self) -> RwLockReadGuard<'_, (Router, Option<MemoryBudget>)> {
+    fn current(&self) -> RwLockReadGuard<'_, (Router, Option<MemoryBudget>)> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// How one address is served.
+/// The server for one address.
 pub(crate) struct Listener {
     pub(crate) routes: Routes,
     pub(crate) tls: Option<Arc<Tls>>,
@@ -55,12 +55,10 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// Serves connections until it is told to stop, then lets the open ones finish within `drain`.
+    /// Serves connections until `stop` is set, then gives the open ones `drain` to finish.
     pub(crate) async fn serve(self, socket: TcpListener, mut stop: watch::Receiver<bool>) {
-        let (slots, graceful) = (
-            Arc::new(Semaphore::new(self.max_connections)),
-            GracefulShutdown::new(),
-        );
+        let slots = Arc::new(Semaphore::new(self.max_connections));
+        let graceful = GracefulShutdown::new();
         let listener = Arc::new(self);
         tokio::select! {
             () = listener.supervisor.clone().keep("listener", || listener.accept(&socket, &slots, &graceful)) => {}
@@ -73,8 +71,9 @@ impl Listener {
             .is_err()
         {
             tracing::warn!(
+                event = "listener.drain_timed_out",
                 ?drain,
-                "connections were still open when their time was over"
+                "connections were still open after server.drain"
             );
         }
     }
@@ -95,13 +94,13 @@ impl Listener {
                         drop(slot);
                     });
                 }
-                // Out of file descriptors, or a connection that was gone before it was taken.
+                // The process is out of file descriptors, or the client has already disconnected.
                 Err(error) => {
                     if failed_at
                         .replace(Instant::now())
                         .is_none_or(|last| last.elapsed() > ONE_OUTAGE)
                     {
-                        tracing::warn!(%error, "a connection could not be accepted");
+                        tracing::warn!(event = "listener.accept_failed", %error, "a connection could not be accepted");
                     }
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
@@ -118,28 +117,27 @@ impl Listener {
         stream.set_write_timeout(Some(within));
         let stream = Box::pin(stream);
         let Some(tls) = &self.tls else {
-            return self.talk(stream, remote, watcher).await;
+            return self.serve_connection(stream, remote, watcher).await;
         };
         if let Ok(Ok(stream)) = tokio::time::timeout(within, tls.acceptor().accept(stream)).await {
-            self.talk(stream, remote, watcher).await;
+            self.serve_connection(stream, remote, watcher).await;
         }
     }
 
-    /// Speaks HTTP until the connection ends. An error is the client's doing, and its request, if any, has its own record.
-    async fn talk(
+    /// Serves HTTP until the connection ends. Errors are ignored: the client causes them, and requests are recorded
+    /// elsewhere.
+    async fn serve_connection(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
         remote: SocketAddr,
         watcher: Watcher,
     ) {
-        let (routes, meter) = (
-            self.routes.clone(),
-            HeadMeter::new(self.routes.now().1.as_ref()),
-        );
+        let routes = self.routes.clone();
+        let meter = HeadMeter::new(self.routes.current().1.as_ref());
         let stream = TokioIo::new(meter.around(stream));
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(remote);
-            let (paused, mut router) = (meter.pause(), routes.now().0.clone());
+            let (paused, mut router) = (meter.pause(), routes.current().0.clone());
             async move {
                 let _paused = paused;
                 tower::Service::call(&mut router, request).await

@@ -1,7 +1,7 @@
-//! Where workers in any language fetch messages: they lease some, extend the lease while they are at it, and say of each
-//! whether it is done.
+//! The pull API, from which external workers fetch messages. A worker leases messages, extends the leases while it
+//! works, and then acknowledges or fails each message.
 //!
-//! Every request is a POST with JSON, and shows the secret of its destination. Errors have a stable `code`.
+//! Every request is a JSON POST with the destination's secret as its bearer token. Errors have a stable `code`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
@@ -22,33 +22,33 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::{BODY_WITHIN, ServerState};
+use super::{BODY_TIMEOUT, ServerState};
 use crate::destination::MessageJson;
 
-/// The largest request: it holds no more than a reason.
+/// The largest request body. Its only long field is a failure reason.
 const MAX_BODY_BYTES: usize = 64 << 10;
-/// How many messages a worker gets at once.
-const MOST: usize = 256;
+/// The most messages that one request leases.
+const MAX_MESSAGES: usize = 256;
 const HOLD: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(12 * 3600);
 const RETRY_AFTER: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(30 * 24 * 3600);
-const LONGEST_WAIT: Duration = Duration::from_secs(60);
+const MAX_WAIT: Duration = Duration::from_secs(60);
 
-/// Gives messages to those who may have them.
+/// The state of the pull API.
 pub(crate) struct PullApi {
-    /// `None` where this process hands nothing on.
+    /// `None` if this process does not deliver messages.
     pull: Option<Pull>,
-    /// What workers have to show, as a digest.
+    /// The SHA-256 digest of each destination's token.
     tokens: HashMap<String, [u8; 32]>,
 }
 
-/// Asks for messages.
+/// A request to lease messages.
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct LeaseRequest {
     max: usize,
     hold: Span,
     wait: Span,
-    /// Whether bodies are wanted byte by byte, as they were received.
+    /// Whether to return the exact bytes of each body, as base64.
     raw: bool,
 }
 
@@ -63,37 +63,37 @@ impl Default for LeaseRequest {
     }
 }
 
-/// Asks for more time.
+/// A request to extend a lease.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Extend {
+struct ExtendRequest {
     lease: String,
     hold: Span,
 }
 
-/// Says that a message is done.
+/// A report that a message was processed.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Ack {
+struct AckRequest {
     lease: String,
 }
 
-/// Says that a message could not be worked on.
+/// A report that a message failed.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FailRequest {
     lease: String,
     reason: Option<String>,
-    /// When it is tried again; else the destination's `retry` says.
+    /// The delay before the next attempt. Defaults to the destination's `retry` policy.
     retry_after: Option<Span>,
-    /// Whether trying again cannot help.
+    /// Whether the failure is permanent.
     #[serde(default)]
     dead: bool,
 }
 
 /// A message with its lease.
 #[derive(Serialize)]
-struct LentJson<'m> {
+struct LeasedJson<'m> {
     lease: &'m str,
     fence: i64,
     until: i64,
@@ -103,19 +103,21 @@ struct LentJson<'m> {
     headers: BTreeMap<&'m str, &'m str>,
 }
 
-impl<'m> LentJson<'m> {
-    fn new(lent: &'m Lent, is_raw: bool) -> Self {
-        let message = &lent.message;
+impl<'m> LeasedJson<'m> {
+    fn new(leased: &'m Lent, is_raw: bool) -> Self {
+        let message = &leased.message;
         let header = |(name, value): (&'m http::HeaderName, &'m http::HeaderValue)| {
             Some((name.as_str(), value.to_str().ok()?))
         };
-        let traceparent = message.traceparent.as_deref();
-        let traceparent = traceparent.map(|value| ("traceparent", value));
+        let traceparent = message
+            .traceparent
+            .as_deref()
+            .map(|value| ("traceparent", value));
         let headers = message.headers.iter().filter_map(header);
         Self {
-            lease: &lent.lease,
-            fence: lent.fence,
-            until: lent.until,
+            lease: &leased.lease,
+            fence: leased.fence,
+            until: leased.until,
             attempt: message.attempt,
             message: if is_raw {
                 MessageJson::raw(message)
@@ -127,7 +129,7 @@ impl<'m> LentJson<'m> {
     }
 }
 
-/// Why a request is not answered as it was meant.
+/// An error's status, code and message.
 struct PullError(StatusCode, &'static str, String);
 
 impl IntoResponse for PullError {
@@ -145,8 +147,12 @@ impl From<Error> for PullError {
         match error {
             Error::Conflict { problem } => Self(StatusCode::CONFLICT, "lease_lost", problem),
             error => {
-                let message = "the store is not there; ask again".to_owned();
-                tracing::warn!(error = chain(&error), "a worker could not be served");
+                let message = "the database is unavailable; try again later".to_owned();
+                tracing::warn!(
+                    event = "pull.failed",
+                    error = chain(&error),
+                    "pull API request failed"
+                );
                 Self(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
             }
         }
@@ -154,7 +160,7 @@ impl From<Error> for PullError {
 }
 
 impl PullApi {
-    /// Makes what serves workers that show the secrets of their destinations.
+    /// Creates the API from the destinations' tokens, by id.
     pub(crate) fn new(pull: Option<Pull>, tokens: HashMap<String, Vec<u8>>) -> Self {
         let digest = |(id, token): (String, Vec<u8>)| (id, Sha256::digest(token).into());
         Self {
@@ -163,18 +169,18 @@ impl PullApi {
         }
     }
 
-    /// Checks who asks, and what for.
-    fn admit(&self, destination: &str, headers: &HeaderMap) -> Result<&Pull, PullError> {
+    /// Checks the request's token for a destination.
+    fn authorize(&self, destination: &str, headers: &HeaderMap) -> Result<&Pull, PullError> {
         let expected = self.tokens.get(destination).ok_or_else(|| {
             let problem = format!("no destination of kind = \"pull\" is called {destination}");
             PullError(StatusCode::NOT_FOUND, "unknown_destination", problem)
         })?;
-        let shown = headers
+        let token = headers
             .get(header::AUTHORIZATION)
             .and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
-        // Digests, so that the time this takes tells nothing about the secret.
-        if shown.is_none_or(|token| Sha256::digest(token)[..] != expected[..]) {
-            let problem = "show the secret of the destination: Authorization: Bearer SECRET";
+        // Comparing digests keeps the timing from revealing the secret.
+        if token.is_none_or(|token| Sha256::digest(token)[..] != expected[..]) {
+            let problem = "missing or wrong secret; send the destination's secret as Authorization: Bearer SECRET";
             return Err(PullError(
                 StatusCode::UNAUTHORIZED,
                 "unauthorized",
@@ -182,7 +188,7 @@ impl PullApi {
             ));
         }
         self.pull.as_ref().ok_or_else(|| {
-            let problem = "this process only receives; ask one that applies events";
+            let problem = "this process only receives webhooks; connect to one that runs workers";
             PullError(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "unavailable",
@@ -192,7 +198,7 @@ impl PullApi {
     }
 }
 
-/// The routes for workers.
+/// Returns the routes of the pull API.
 pub(super) fn routes() -> Router<Arc<ServerState>> {
     Router::new()
         .route("/pull/{destination}/lease", post(lease))
@@ -202,7 +208,7 @@ pub(super) fn routes() -> Router<Arc<ServerState>> {
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
 }
 
-/// A request of somebody who may ask.
+/// An authenticated request.
 struct PullClient {
     pull: Pull,
     destination: String,
@@ -218,13 +224,13 @@ impl FromRequest<Arc<ServerState>> for PullClient {
             .await
             .map_err(IntoResponse::into_response)?;
         let pull = app
-            .counter
-            .admit(&destination, &parts.headers)
+            .pull_api
+            .authorize(&destination, &parts.headers)
             .map_err(IntoResponse::into_response)?
             .clone();
         let body = Bytes::from_request(Request::from_parts(parts, body), app);
-        let body = tokio::time::timeout(BODY_WITHIN, body).await;
-        let late = |_| invalid("the body did not come in time".to_owned()).into_response();
+        let body = tokio::time::timeout(BODY_TIMEOUT, body).await;
+        let late = |_| invalid("timed out reading the request body".to_owned()).into_response();
         Ok(Self {
             pull,
             destination,
@@ -234,27 +240,27 @@ impl FromRequest<Arc<ServerState>> for PullClient {
 }
 
 async fn lease(worker: PullClient) -> Result<Response, PullError> {
-    let asked: LeaseRequest = if worker.body.is_empty() {
+    let request: LeaseRequest = if worker.body.is_empty() {
         LeaseRequest::default()
     } else {
         read(&worker.body)?
     };
     let ask = Ask {
-        most: within("max", asked.max, &(1..=MOST))?,
-        lease: within("hold", asked.hold.0, &HOLD)?,
-        wait: within("wait", asked.wait.0, &(Duration::ZERO..=LONGEST_WAIT))?,
+        most: within("max", request.max, &(1..=MAX_MESSAGES))?,
+        lease: within("hold", request.hold.0, &HOLD)?,
+        wait: within("wait", request.wait.0, &(Duration::ZERO..=MAX_WAIT))?,
     };
-    let lent = worker.pull.fetch(&worker.destination, ask).await?;
-    let messages: Vec<LentJson<'_>> = lent
+    let leased = worker.pull.fetch(&worker.destination, ask).await?;
+    let messages: Vec<LeasedJson<'_>> = leased
         .iter()
-        .map(|one| LentJson::new(one, asked.raw))
+        .map(|one| LeasedJson::new(one, request.raw))
         .collect();
     let answer = BTreeMap::from([("messages", messages)]);
     Ok(json(StatusCode::OK, &answer))
 }
 
 async fn extend(worker: PullClient) -> Result<Response, PullError> {
-    let Extend { lease, hold } = read(&worker.body)?;
+    let ExtendRequest { lease, hold } = read(&worker.body)?;
     let hold = within("hold", hold.0, &HOLD)?;
     let until = worker
         .pull
@@ -264,16 +270,19 @@ async fn extend(worker: PullClient) -> Result<Response, PullError> {
 }
 
 async fn ack(worker: PullClient) -> Result<StatusCode, PullError> {
-    let Ack { lease } = read(&worker.body)?;
+    let AckRequest { lease } = read(&worker.body)?;
     worker.answer(&lease, Answer::taken(None)).await
 }
 
 async fn fail(worker: PullClient) -> Result<StatusCode, PullError> {
     let failed: FailRequest = read(&worker.body)?;
-    let reason = failed.reason;
-    let reason = reason.unwrap_or_else(|| "the worker gave no reason".to_owned());
-    let retry_after = failed.retry_after.map(|Span(wait)| wait);
-    let retry_after = retry_after.map(|wait| within("retry_after", wait, &RETRY_AFTER));
+    let reason = failed
+        .reason
+        .unwrap_or_else(|| "the worker gave no reason".to_owned());
+    let retry_after = failed
+        .retry_after
+        .map(|Span(wait)| wait)
+        .map(|wait| within("retry_after", wait, &RETRY_AFTER));
     let answer = if failed.dead {
         Answer::refused(reason)
     } else {
@@ -311,7 +320,7 @@ fn within<T: PartialOrd + Debug>(
 }
 
 fn json(status: StatusCode, body: &impl Serialize) -> Response {
-    // Texts, numbers and JSON that was read before have a JSON form.
+    // Serializing strings, numbers and parsed JSON cannot fail.
     let body = serde_json::to_vec(body).unwrap_or_default();
     let json = [(header::CONTENT_TYPE, "application/json")];
     (status, json, body).into_response()

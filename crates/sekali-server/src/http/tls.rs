@@ -1,7 +1,7 @@
-//! TLS of the listeners by themselves, for those without a proxy.
+//! TLS termination, for deployments without a proxy.
 //!
-//! The files are looked at again while connections come, so that a renewed certificate needs no restart. One that cannot be used
-//! is told, and the one before stays.
+//! New connections trigger a check of the certificate files, so a renewal needs no restart. If the new files are
+//! unusable, that is logged and the previous certificate stays.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,10 +16,10 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::config::files;
 
-/// How often the files are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The minimum time between checks of the files.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What proves this receiver to those who connect.
+/// A certificate and key that are reloaded when their files change.
 pub(crate) struct Tls {
     certificate: PathBuf,
     key: PathBuf,
@@ -28,18 +28,18 @@ pub(crate) struct Tls {
 
 struct Current {
     acceptor: TlsAcceptor,
-    /// When the files were written.
-    written: [Option<SystemTime>; 2],
-    looked_at: Instant,
+    /// The files' modification times.
+    modified: [Option<SystemTime>; 2],
+    checked_at: Instant,
 }
 
 impl Tls {
-    /// Reads a chain of certificates and its key, both in PEM.
+    /// Reads a certificate chain and its key, both in PEM.
     pub(crate) fn open(certificate: PathBuf, key: PathBuf) -> anyhow::Result<Self> {
         let current = Current {
-            written: [written(&certificate), written(&key)],
+            modified: [modified_at(&certificate), modified_at(&key)],
             acceptor: read(&certificate, &key)?,
-            looked_at: Instant::now(),
+            checked_at: Instant::now(),
         };
         Ok(Self {
             certificate,
@@ -48,22 +48,25 @@ impl Tls {
         })
     }
 
-    /// Returns what the next connection is proven with.
+    /// Returns the acceptor for the next connection, reloading the files if they have changed.
     pub(super) fn acceptor(&self) -> TlsAcceptor {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        if current.looked_at.elapsed() >= LOOK_EVERY {
-            current.looked_at = Instant::now();
-            let written = [written(&self.certificate), written(&self.key)];
+        if current.checked_at.elapsed() >= CHECK_INTERVAL {
+            current.checked_at = Instant::now();
+            let modified = [modified_at(&self.certificate), modified_at(&self.key)];
             // Waiting for a pipe's writer here would hold up every connection.
             let has_pipe = files::is_pipe(&self.certificate) || files::is_pipe(&self.key);
-            if written != current.written && !has_pipe {
+            if modified != current.modified && !has_pipe {
                 match read(&self.certificate, &self.key) {
                     Ok(acceptor) => {
-                        (current.acceptor, current.written) = (acceptor, written);
-                        tracing::info!("the new certificate is used from now on");
+                        (current.acceptor, current.modified) = (acceptor, modified);
+                        tracing::info!(event = "tls.reloaded", "TLS certificate reloaded");
                     }
-                    // One of the two may not be written yet: they are looked at again.
-                    Err(error) => tracing::warn!("the new certificate cannot be used: {error:#}"),
+                    // Only one of the files may have been replaced so far. The next check tries again.
+                    Err(error) => tracing::warn!(
+                        event = "tls.reload_failed",
+                        "the new certificate cannot be used, keeping the previous one: {error:#}"
+                    ),
                 }
             }
         }
@@ -71,7 +74,7 @@ impl Tls {
     }
 }
 
-fn written(path: &Path) -> Option<SystemTime> {
+fn modified_at(path: &Path) -> Option<SystemTime> {
     std::fs::metadata(path).ok()?.modified().ok()
 }
 
@@ -88,7 +91,7 @@ fn read(certificate: &Path, key: &Path) -> anyhow::Result<TlsAcceptor> {
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(chain, key_der)
-        .context("tls: the certificate and the key do not fit together")?;
+        .context("tls: the certificate and the key do not match")?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(TlsAcceptor::from(Arc::new(config)))
 }

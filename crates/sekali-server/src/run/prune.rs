@@ -1,4 +1,4 @@
-//! Removing what has outlived its retention, while serving and by a command.
+//! Deletes rows that are past their retention period, in the background or for `sekali prune`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,43 +11,52 @@ use super::is_forbidden;
 use crate::config::Config;
 
 /// How often old rows are removed.
-const EVERY: Duration = Duration::from_secs(600);
-/// How long after the start they are removed first: a start has senders waiting for it.
-pub(super) const FIRST: Duration = Duration::from_secs(60);
-/// How often everything is looked at, and not only what has become old since the last time.
-const WHOLE_EVERY: Duration = Duration::from_secs(24 * 3600);
-/// How many rows of a table go in one transaction, so that deliveries hardly wait.
-const LEN: i64 = 500;
+const INTERVAL: Duration = Duration::from_secs(600);
+/// The delay before the first run. Right after startup, waiting senders have priority.
+pub(super) const FIRST_DELAY: Duration = Duration::from_secs(60);
+/// How often all rows are scanned. The other runs continue from the previous cursor.
+const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// The most rows per table that one transaction deletes. It is small so that deliveries barely wait.
+const BATCH_LEN: i64 = 500;
 
-/// Removes old rows in small steps beside everything else, from `first` on; ends where the role may not do that.
+/// Prunes periodically, starting after `first`. Returns if the database role may not delete rows.
 pub(super) async fn prune(store: Store, config: Config, first: Duration) {
-    let mut ticks = tokio::time::interval_at(Instant::now() + first, EVERY);
+    let mut ticks = tokio::time::interval_at(Instant::now() + first, INTERVAL);
     let (mut from, mut began) = (Cursor::default(), Instant::now());
     loop {
         ticks.tick().await;
-        if began.elapsed() >= WHOLE_EVERY {
+        if began.elapsed() >= FULL_SCAN_INTERVAL {
             (from, began) = (Cursor::default(), Instant::now());
         }
         match prune_all(&store, &config, from).await {
             Ok((pruned, end)) => {
                 from = end.go_on();
                 if pruned.total() > 0 {
-                    tracing::info!(rows = pruned.total(), "old rows were removed");
+                    tracing::info!(
+                        event = "prune.finished",
+                        rows = pruned.total(),
+                        "old rows were removed"
+                    );
                 }
             }
             Err(error) if is_forbidden(&error) => {
                 tracing::warn!(
+                    event = "prune.disabled",
                     error = chain(&error),
-                    "this role may not remove old rows, and tries no more; run `sekali prune` now and then with one that may"
+                    "automatic pruning stopped: this database role may not remove old rows; run `sekali prune` regularly with a role that may"
                 );
                 return;
             }
-            Err(error) => tracing::warn!(error = chain(&error), "old rows could not be removed"),
+            Err(error) => tracing::warn!(
+                event = "prune.failed",
+                error = chain(&error),
+                "old rows could not be removed"
+            ),
         }
     }
 }
 
-/// Removes everything from a place on that has outlived its retention; returns where that ended.
+/// Deletes all expired rows from a cursor onward. Returns the counts and the final cursor.
 pub(crate) async fn prune_all(
     store: &Store,
     config: &Config,
@@ -64,7 +73,7 @@ pub(crate) async fn prune_all(
         let step = Prune {
             retention: config.retention(),
             of_sources: Arc::clone(&of_sources),
-            batch_len: LEN,
+            batch_len: BATCH_LEN,
             from,
         };
         let (pruned, next) = store.write(step).await?;

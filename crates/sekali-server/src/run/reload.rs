@@ -1,8 +1,7 @@
-//! Changing the configuration of a process that serves.
+//! Reloads the configuration on SIGHUP.
 //!
-//! The file is read anew where the process is asked for it (SIGHUP). What is wrong with it is told, and everything goes on
-//! as before. No request is lost on the way: connections stay open, and each request is answered by whatever counts when it
-//! arrives.
+//! If the new file is invalid, the error is logged and the old configuration stays. No request is lost: connections
+//! stay open, and each request uses the configuration that is active when it arrives.
 
 use std::sync::Arc;
 
@@ -10,32 +9,32 @@ use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
-use super::serving::{Base, Serving};
+use super::serving::{ProcessState, Serving};
 use crate::config::Config;
 
-/// How a process changes its configuration.
+/// The SIGHUP handler, and the function that reads the configuration.
 pub(crate) struct Reload {
-    asked: Signal,
+    hangup: Signal,
     read: Arc<dyn Fn() -> anyhow::Result<Config> + Send + Sync>,
     /// The result of a read that has begun. A pipe may take long, and must not delay a shutdown.
     reading: Option<oneshot::Receiver<anyhow::Result<Config>>>,
 }
 
 impl Reload {
-    /// Listens from now on for the signal that asks for it.
+    /// Starts listening for SIGHUP.
     pub(crate) fn new(
         read: impl Fn() -> anyhow::Result<Config> + Send + Sync + 'static,
     ) -> anyhow::Result<Self> {
-        let asked = signal(SignalKind::hangup()).context("could not listen for signals")?;
+        let hangup = signal(SignalKind::hangup()).context("could not listen for signals")?;
         Ok(Self {
-            asked,
+            hangup,
             read: Arc::new(read),
             reading: None,
         })
     }
 }
 
-/// Waits until the configuration is to be changed, and reads it.
+/// Waits for SIGHUP, and reads the configuration.
 pub(super) async fn next(reload: &mut Option<Reload>) -> anyhow::Result<Config> {
     let Some(reload) = reload else {
         return std::future::pending().await;
@@ -43,7 +42,7 @@ pub(super) async fn next(reload: &mut Option<Reload>) -> anyhow::Result<Config> 
     let reading = if let Some(reading) = &mut reload.reading {
         reading
     } else {
-        reload.asked.recv().await;
+        reload.hangup.recv().await;
         let (done, reading) = oneshot::channel();
         let read = reload.read.clone();
         std::thread::Builder::new().spawn(move || drop(done.send(read())))?;
@@ -55,38 +54,44 @@ pub(super) async fn next(reload: &mut Option<Reload>) -> anyhow::Result<Config> 
 }
 
 impl Serving {
-    /// Goes on by what was read; returns the end of what served until now, unless that goes on.
+    /// Switches to a new configuration. Returns a future that shuts down the old engine, or `None` if the reload
+    /// failed.
     pub(super) async fn change(
         &mut self,
-        base: &Base,
+        process: &ProcessState,
         config: &mut Config,
         read: anyhow::Result<Config>,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         let started = async {
-            let (next, left) = read?.after(config);
-            base.role.check(&next)?;
-            anyhow::Ok((Self::start(base, &next).await?, next, left))
+            let (next, needs_restart) = read?.replacing(config);
+            process.role.check(&next)?;
+            anyhow::Ok((Self::start(process, &next).await?, next, needs_restart))
         };
         match started.await {
-            Ok((serving, next, left)) => {
-                if !left.is_empty() {
-                    let settings = left.join(" ");
-                    tracing::warn!(settings, "these settings change with the next start");
+            Ok((serving, next, needs_restart)) => {
+                if !needs_restart.is_empty() {
+                    let settings = needs_restart.join(" ");
+                    tracing::warn!(
+                        event = "config.restart_required",
+                        settings,
+                        "these settings need a restart to take effect"
+                    );
                 }
                 *config = next;
-                tracing::info!("the configuration was read anew, and counts from now on");
+                tracing::info!(event = "config.reloaded", "configuration reloaded");
                 let ended = std::mem::replace(self, serving).end();
-                let left = self.left_over(base, config);
+                let orphans = self.report_orphaned_work(process, config);
                 Some(async move {
                     ended.await;
-                    left.await;
+                    orphans.await;
                 })
             }
             Err(error) => {
                 let error = format!("{error:#}");
                 tracing::error!(
+                    event = "config.reload_failed",
                     error,
-                    "the configuration stays as it was: the new one cannot be used"
+                    "reload failed; keeping the previous configuration"
                 );
                 None
             }

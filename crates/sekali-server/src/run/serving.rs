@@ -1,7 +1,7 @@
-//! What a configuration makes: an engine, what receives for it, and what runs beside them.
+//! The engine, receiver and background tasks that are built from one configuration.
 //!
-//! A process has one of these; while it changes its configuration it has two for a moment. The new one answers from then on,
-//! and the former finishes what it began. Listeners, the store and all numbers outlive them.
+//! During a reload, a process briefly has two sets. The new one answers requests while the old one finishes its work.
+//! The listeners, the store and the metrics outlive both.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -24,23 +24,23 @@ use crate::http::{self, PullApi, Routes, ServerState};
 use crate::role::Role;
 use crate::telemetry::{Metrics, Traces};
 
-/// How long workers have at least to finish what they began.
-const LEAST: Duration = Duration::from_secs(5);
+/// The minimum time that workers get to finish at shutdown.
+const MIN_DRAIN: Duration = Duration::from_secs(5);
 
-/// What outlives a configuration.
-pub(super) struct Base {
+/// The state that survives reloads.
+pub(super) struct ProcessState {
     pub(super) role: Role,
     pub(super) store: Store,
     pub(super) lock: Option<Lock>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) traces: Option<Arc<Traces>>,
-    /// What senders are answered by, those who watch and fetch, and people.
+    /// The public, internal and admin routes.
     pub(super) routes: [Routes; 3],
 }
 
-impl Base {
-    /// Begins what is begun once in a process.
-    pub(super) fn new((config, role): (&Config, Role), store: Store) -> anyhow::Result<Self> {
+impl ProcessState {
+    /// Starts the lock, metrics and traces.
+    pub(super) fn new(config: &Config, role: Role, store: Store) -> anyhow::Result<Self> {
         let lock = config.lock.as_ref().map(LockConfig::start).transpose()?;
         Ok(Self {
             role,
@@ -52,130 +52,144 @@ impl Base {
         })
     }
 
-    /// Has the metrics show what is configured, also while nothing happens to it.
-    fn know(&self, config: &Config, destinations: &[Destination]) {
-        self.metrics
-            .know(destinations.iter().map(|of| of.id.clone()));
+    /// Exports metrics for the configured destinations and secrets, even before there is traffic.
+    fn register_metrics(&self, config: &Config, destinations: &[Destination]) {
+        self.metrics.add_destinations(
+            destinations
+                .iter()
+                .map(|destination| destination.id.clone()),
+        );
         let ends = config.source.iter().filter_map(|source| {
             let ends = source.secrets.iter().filter_map(|secret| secret.until);
             Some((&*source.id, ends.min()?))
         });
-        self.metrics.know_ends(ends);
+        self.metrics.set_secret_expiries(ends);
     }
 
-    /// Ends it: the collector gets what it was not told yet.
+    /// Flushes the remaining traces.
     pub(super) async fn end(self) {
         if let Some(traces) = self.traces {
             let _ = tokio::task::spawn_blocking(move || traces.finish()).await;
         }
-        tracing::info!("stopped");
+        tracing::info!(event = "server.stopped", "stopped");
     }
 }
 
-/// What a configuration made.
+/// The running components of one configuration.
 pub(super) struct Serving {
     engine: Engine,
     receiver: Receiver,
     destinations: Vec<Destination>,
-    beside: Vec<JoinHandle<()>>,
+    background_tasks: Vec<JoinHandle<()>>,
     drain: Duration,
 }
 
 impl Serving {
-    /// Starts to work by a configuration, and answers whatever comes from then on.
-    pub(super) async fn start(base: &Base, config: &Config) -> anyhow::Result<Self> {
-        let (receiver, tokens) = (config.receiver(base.lock.clone())?, config.pull_tokens()?);
+    /// Starts an engine, and routes all later requests to it.
+    pub(super) async fn start(process: &ProcessState, config: &Config) -> anyhow::Result<Self> {
+        let (receiver, tokens) = (
+            config.receiver(process.lock.clone())?,
+            config.pull_tokens()?,
+        );
         let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
         let destinations = config.destinations(&forwarder)?;
-        let engine = engine(base, config, forwarder, destinations.clone()).await?;
+        let engine = engine(process, config, forwarder, destinations.clone()).await?;
         let receiver = Receiver::new(&engine, receiver)?;
-        // Nothing can go wrong any more.
-        base.know(config, &destinations);
+        // Nothing below can fail, so shared state may change from here on.
+        process.register_metrics(config, &destinations);
         for warning in config.missing_event_ids().chain(config.writable_secrets()) {
-            tracing::warn!("{warning}");
+            tracing::warn!(event = "config.warning", "{warning}");
         }
-        let counter = PullApi::new(engine.pull().cloned(), tokens);
-        let app = ServerState::new(&engine, base.metrics.clone(), receiver.clone(), counter);
+        let pull_api = PullApi::new(engine.pull().cloned(), tokens);
+        let app = ServerState::new(&engine, process.metrics.clone(), receiver.clone(), pull_api);
         let app = Arc::new(app);
         let admin = config.admin.clone().map_or_else(Router::new, |settings| {
             let admin = Admin::new(&app, destinations.clone(), config, settings);
             admin::router(Arc::new(admin))
         });
-        let mut beside = Vec::new();
-        if base.role.applies() {
-            let (store, config) = (base.store.clone(), config.clone());
+        let mut background_tasks = Vec::new();
+        if process.role.applies() {
+            let (store, config) = (process.store.clone(), config.clone());
             let alerts = config.alerts.clone().zip(engine.emitter(ALERTS));
-            let (supervisor, state) = (base.store.supervisor(), (store, config));
-            beside.extend(alerts.map(|(settings, emitter)| {
+            let (supervisor, state) = (process.store.supervisor(), (store, config));
+            background_tasks.extend(alerts.map(|(settings, emitter)| {
                 supervisor.spawn("alerts", state.clone(), move |(store, config)| {
                     alerts::watch(store, emitter.clone(), config, settings.clone())
                 })
             }));
-            beside.push(supervisor.spawn("pruning", state, |(store, config)| {
-                prune::prune(store, config, prune::FIRST)
+            background_tasks.push(supervisor.spawn("pruning", state, |(store, config)| {
+                prune::prune(store, config, prune::FIRST_DELAY)
             }));
         }
         let routers = [http::public(app.clone()), http::internal(app), admin];
-        for (routes, router) in base.routes.iter().zip(routers) {
-            routes.become_these(router, Some(receiver.memory().clone()));
+        for (routes, router) in process.routes.iter().zip(routers) {
+            routes.replace(router, Some(receiver.memory().clone()));
         }
         Ok(Self {
             engine,
             receiver,
             destinations,
-            beside,
+            background_tasks,
             drain: config.server.drain.into(),
         })
     }
 
-    /// Has every further delivery answered 503.
+    /// Answers all later deliveries with 503.
     pub(super) fn refuse(&self) {
         self.receiver.stop();
     }
 
-    /// Finishes what was begun, within the time that there is for that; requests come to others by now, or to none.
+    /// Finishes the work in flight within `server.drain`. The routes must already be replaced or cleared.
     pub(super) fn end(self) -> impl Future<Output = ()> + Send {
-        // Whoever comes after applies and hands on all that is not begun: by the configuration that counts.
+        // Work that has not started is left to the next engine, which has the current configuration.
         self.engine.pause();
-        self.beside.iter().for_each(JoinHandle::abort);
+        self.background_tasks.iter().for_each(JoinHandle::abort);
         let answered = self.receiver.gone();
         drop(self.receiver);
         async move {
-            // The engine ends once nobody can bring it deliveries any more.
+            // The engine must keep running until no request can submit a delivery.
             let began = Instant::now();
             let _ = tokio::time::timeout(self.drain, answered).await;
             let left = self.drain.saturating_sub(began.elapsed());
-            self.engine.stop(left.max(LEAST)).await;
+            self.engine.stop(left.max(MIN_DRAIN)).await;
         }
     }
 
-    /// Tells of what came for a source or a destination while that was taken out of the configuration: nobody does it any more.
-    pub(super) fn left_over(
+    /// Logs an error if a source or destination got work while a reload removed it. That work will stay pending.
+    pub(super) fn report_orphaned_work(
         &self,
-        base: &Base,
+        process: &ProcessState,
         config: &Config,
     ) -> impl Future<Output = ()> + Send + use<> {
-        let (store, sources) = (base.store.clone(), self.engine.sources().clone());
+        let (store, sources) = (process.store.clone(), self.engine.sources().clone());
         let (destinations, retired) = (self.destinations.clone(), config.retired.clone());
         async move {
             let left = check_retired(&store, &sources, &destinations, &retired).await;
             if let Err(error) = left {
                 let error = chain(&error);
-                tracing::error!(error, "this came while the configuration was changed");
+                tracing::error!(
+                    event = "config.work_orphaned",
+                    error,
+                    "a source or destination removed by the reload may still have pending work"
+                );
             }
         }
     }
 
-    /// Says where what is received.
+    /// Logs the startup warnings and the `ready` line.
     pub(super) fn announce(&self, [address, internal, admin]: [String; 3], role: Role) {
         let received = || self.engine.sources().received();
         if received().next().is_none() {
-            tracing::warn!("no source is configured; every webhook will be answered 404");
+            tracing::warn!(
+                event = "config.no_sources",
+                "no source is configured; every webhook will be answered 404"
+            );
         }
         for source in received().filter(|source| !source.is_signed()) {
             tracing::warn!(
+                event = "source.unsigned",
                 source = &*source.id,
-                "deliveries of this source are not signed: anybody can send them"
+                "deliveries of this source are not signed: anyone can send them"
             );
         }
         let database = self.engine.store().database();
@@ -183,23 +197,23 @@ impl Serving {
             .map(|source| format!("/hooks/{}", source.path))
             .collect::<Vec<_>>()
             .join(" ");
-        tracing::info!(%address, %internal, %admin, sources, %database, ?role, "ready");
+        tracing::info!(%address, %internal, %admin, sources, %database, ?role, event = "server.ready", "ready");
     }
 }
 
 async fn engine(
-    base: &Base,
+    process: &ProcessState,
     config: &Config,
     forwarder: Arc<dyn Forwarder>,
     destinations: Vec<Destination>,
 ) -> anyhow::Result<Engine> {
-    let Base {
+    let ProcessState {
         role,
         store,
         metrics,
         traces,
         ..
-    } = base;
+    } = process;
     let observer: Arc<dyn Observer> = match traces {
         Some(traces) => Arc::new((metrics.clone(), traces.clone())),
         None => metrics.clone(),

@@ -1,58 +1,63 @@
-//! Lines that a flood of events would repeat: the first of a minute are written, and then how many more there were.
+//! Rate-limits repeated log lines. The first few of each minute are written, followed by a count of the rest.
 //!
-//! A log has to say what happened, and must not be what fills the disk. The metrics count everything.
+//! This keeps a flood of events from filling the disk. The metrics still count everything.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// How many lines about one thing of one source are written in a minute.
-const LINES: u64 = 10;
+/// The most lines per minute for each subject and kind.
+const MAX_LINES: u64 = 10;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// What this process says about events.
 static FLOODS: Floods = Floods(Mutex::new(BTreeMap::new()));
 
-/// Lines of this minute, by whom and what they are about.
+/// This minute's line counts, by subject and kind.
 struct Floods(Mutex<BTreeMap<(String, &'static str), u64>>);
 
 impl Floods {
-    fn is_written(&self, about: &str, what: &'static str) -> bool {
+    fn should_log(&self, about: &str, what: &'static str) -> bool {
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let count = lines.entry((about.to_owned(), what)).or_default();
         *count += 1;
-        *count <= LINES
+        *count <= MAX_LINES
     }
 
-    /// Begins a new minute, and gives the lines of the last one that were not written.
-    fn turn(&self) -> Vec<(String, &'static str, u64)> {
+    /// Resets the counts, and returns how many lines were suppressed.
+    fn take_suppressed(&self) -> Vec<(String, &'static str, u64)> {
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::take(&mut *lines)
             .into_iter()
-            .filter(|(_, count)| *count > LINES)
-            .map(|((about, what), count)| (about, what, count - LINES))
+            .filter(|(_, count)| *count > MAX_LINES)
+            .map(|((about, what), count)| (about, what, count - MAX_LINES))
             .collect()
     }
 }
 
-/// Tells whether a line about a source or a destination is written, or only counted.
-pub(super) fn is_written(about: &str, what: &'static str) -> bool {
-    FLOODS.is_written(about, what)
+/// Counts a line about a source or destination, and returns whether to write it.
+pub(super) fn should_log(about: &str, what: &'static str) -> bool {
+    FLOODS.should_log(about, what)
 }
 
-/// Tells each minute of the lines that were not written.
-pub(crate) async fn tell_of_floods() {
+/// Logs the number of suppressed lines once a minute.
+pub(crate) async fn report_suppressed_periodically() {
     loop {
         tokio::time::sleep(MINUTE).await;
-        end_minute();
+        report_suppressed();
     }
 }
 
-/// Tells of the lines that were not written since the minute began.
-pub(crate) fn end_minute() {
-    for (about, what, lines) in FLOODS.turn() {
-        tracing::warn!(about, what, lines, "more of the same in the last minute");
+/// Logs the number of suppressed lines, and starts a new minute.
+pub(crate) fn report_suppressed() {
+    for (about, what, lines) in FLOODS.take_suppressed() {
+        tracing::warn!(
+            event = "log.suppressed",
+            about,
+            what,
+            lines,
+            "similar log lines suppressed in the last minute"
+        );
     }
 }
 
@@ -65,13 +70,13 @@ mod tests {
         let floods = Floods(Mutex::default());
         let count = |about: &str| {
             (0..10_000)
-                .filter(|_| floods.is_written(about, "conflict"))
+                .filter(|_| floods.should_log(about, "conflict"))
                 .count()
         };
         assert_eq!((count("shop"), count("bank")), (10, 10));
-        assert!(floods.is_written("shop", "dead_letter"));
+        assert!(floods.should_log("shop", "dead_letter"));
         let more = |about: &str| (about.to_owned(), "conflict", 9_990);
-        assert_eq!(floods.turn(), [more("bank"), more("shop")]);
-        assert!(floods.turn().is_empty() && floods.is_written("shop", "conflict"));
+        assert_eq!(floods.take_suppressed(), [more("bank"), more("shop")]);
+        assert!(floods.take_suppressed().is_empty() && floods.should_log("shop", "conflict"));
     }
 }

@@ -1,4 +1,4 @@
-//! The numbers of the lock in Redis, which keeps them itself.
+//! The metrics of the Redis lock.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _, NoLabelSet};
@@ -6,17 +6,17 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use sekali::lock::Lock;
 
-/// Shows a lock's numbers.
+/// Reads the lock's own counters at each scrape.
 #[derive(Debug)]
-pub(super) struct LockNumbers(pub(super) Lock);
+pub(super) struct LockCollector(pub(super) Lock);
 
-impl Collector for LockNumbers {
+impl Collector for LockCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
         let stats = self.0.stats();
         let up = ConstGauge::new(i64::from(stats.is_up));
-        let help = "Whether Redis answered when it was last asked";
+        let help = "1 if Redis answered the last command";
         up.encode(encoder.encode_descriptor("lock_up", help, None, MetricType::Gauge)?)?;
-        let help = "Locks that were asked for or lost, by what came of it";
+        let help = "Lock requests and lost locks, by outcome";
         let mut locks = encoder.encode_descriptor("lock", help, None, MetricType::Counter)?;
         for (outcome, count) in [
             ("held", stats.held),

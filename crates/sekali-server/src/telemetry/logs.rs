@@ -1,4 +1,7 @@
-//! Log lines: what is normal is for `debug`, what somebody should look at is louder.
+//! Sets up logging, and logs deliveries, events and messages. Normal outcomes are logged at `debug`.
+//!
+//! Every line has a stable `event` field, such as `delivery.accepted`. `tracing` formats it only if the level is
+//! enabled.
 
 use std::backtrace::Backtrace;
 use std::io::IsTerminal as _;
@@ -8,14 +11,15 @@ use sekali::observer::{DeliveryAttempt, Received, Settled};
 use sekali::{Outcome, Status};
 use tracing_subscriber::EnvFilter;
 
-use super::floods::is_written;
+use super::floods::should_log;
 use super::stderr::{Flush, LogQueue};
 use crate::config::{LogConfig, LogFormat};
 
-/// Reads which lines are written.
+/// Parses `log.level`.
 pub(crate) fn log_filter(config: &LogConfig) -> anyhow::Result<EnvFilter> {
     let level = config.level.as_deref().unwrap_or("info");
-    EnvFilter::try_new(level).with_context(|| format!("log.level: {level} cannot be used"))
+    EnvFilter::try_new(level)
+        .with_context(|| format!("log.level: {level} is not a valid level or filter"))
 }
 
 /// Starts writing log lines to standard error. Dropping the result waits a moment for the last ones.
@@ -31,18 +35,19 @@ pub(crate) fn start_logs(config: &LogConfig) -> anyhow::Result<Flush> {
         LogFormat::Human => lines.with_target(false).try_init(),
         LogFormat::Json => lines.json().flatten_event(true).try_init(),
     };
-    // The usual hook would wait for standard error.
+    // The default hook would block on standard error.
     std::panic::set_hook(Box::new(
-        |panic| tracing::error!(%panic, backtrace = %Backtrace::capture(), "a thread panicked"),
+        |panic| tracing::error!(event = "thread.panicked", %panic, backtrace = %Backtrace::capture(), "a thread panicked"),
     ));
     Ok(Flush(queue))
 }
 
-/// Writes a line about a delivery; what is normal is for `debug`, what somebody should look at is louder.
+/// Logs a delivery, at a level that depends on its outcome.
 pub(super) fn log_delivery(received: &Received<'_>) {
     macro_rules! line {
         ($level:ident) => {
             tracing::$level!(
+                event = format!("delivery.{}", received.outcome.code()),
                 source = received.source,
                 event_id = received.event_id,
                 entity_id = received.entity_id,
@@ -57,11 +62,11 @@ pub(super) fn log_delivery(received: &Received<'_>) {
     let outcome = received.outcome;
     match outcome {
         Outcome::Accepted | Outcome::Duplicate => line!(debug),
-        // Anybody can cause these; a flood of them must not fill the disk. The metrics and the delivery rows have them.
+        // Any client can cause these, and a flood must not fill the disk. Metrics and delivery rows record them.
         Outcome::Signature | Outcome::Throttled | Outcome::TooLarge | Outcome::Timeout => {
             line!(debug);
         }
-        _ if !is_written(received.source, outcome.code()) => {}
+        _ if !should_log(received.source, outcome.code()) => {}
         Outcome::InconsistentDuplicate | Outcome::Replay => line!(warn),
         _ => line!(info),
     }
@@ -71,6 +76,7 @@ pub(super) fn log_attempt(settled: &Settled<'_>) {
     macro_rules! line {
         ($level:ident) => {
             tracing::$level!(
+                event = format!("event.{}", settled.status.code()),
                 source = settled.source,
                 event_id = settled.event_id,
                 entity_id = settled.entity_id,
@@ -86,42 +92,44 @@ pub(super) fn log_attempt(settled: &Settled<'_>) {
     }
     let is_odd = settled.has_version_conflict || settled.is_version_regressed;
     match settled.status {
-        Status::DeadLetter | Status::Failed if !written(settled.source, settled.status) => {}
+        Status::DeadLetter | Status::Failed
+            if !should_log_status(settled.source, settled.status) => {}
         Status::DeadLetter => line!(error),
         Status::Failed => line!(warn),
-        _ if is_odd && is_written(settled.source, "version_conflict") => line!(warn),
+        _ if is_odd && should_log(settled.source, "version_conflict") => line!(warn),
         _ => line!(debug),
     }
 }
 
-pub(super) fn log_message(handed_on: &DeliveryAttempt<'_>) {
+pub(super) fn log_message(attempt: &DeliveryAttempt<'_>) {
     macro_rules! line {
         ($level:ident) => {
             tracing::$level!(
-                destination = handed_on.destination,
-                message_id = handed_on.message_id,
-                source = handed_on.source,
-                event_id = handed_on.event_id,
-                entity_id = handed_on.entity_id,
-                event_type = handed_on.event_type,
-                attempt = handed_on.attempt,
-                status = handed_on.status.code(),
-                reason = handed_on.reason.map(|reason| reason.code()),
-                error = handed_on.message,
+                event = format!("message.{}", attempt.status.code()),
+                destination = attempt.destination,
+                message_id = attempt.message_id,
+                source = attempt.source,
+                event_id = attempt.event_id,
+                entity_id = attempt.entity_id,
+                event_type = attempt.event_type,
+                attempt = attempt.attempt,
+                status = attempt.status.code(),
+                reason = attempt.reason.map(|reason| reason.code()),
+                error = attempt.message,
                 "message {}",
-                handed_on.status
+                attempt.status
             )
         };
     }
-    match handed_on.status {
+    match attempt.status {
         Status::DeadLetter | Status::Failed
-            if !written(handed_on.destination, handed_on.status) => {}
+            if !should_log_status(attempt.destination, attempt.status) => {}
         Status::DeadLetter => line!(error),
         Status::Failed => line!(warn),
         _ => line!(debug),
     }
 }
 
-fn written(about: &str, status: Status) -> bool {
-    is_written(about, status.code())
+fn should_log_status(about: &str, status: Status) -> bool {
+    should_log(about, status.code())
 }

@@ -1,9 +1,8 @@
-//! Numbers, in the text format of OpenMetrics.
+//! The metrics, in the OpenMetrics text format.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -13,41 +12,22 @@ use sekali::lock::Lock;
 use sekali::store::Depth;
 use sekali::{Clock, Outcome, Sources};
 
-use super::lock::LockNumbers;
+use super::labels::{LabelSet, TypeLabels};
+use super::lock::LockCollector;
+use super::queues::QueueGauges;
 use super::recent::{MinuteTally, Recent, Tally};
-use super::types::TypeLabels;
-use super::waiting::QueueGauges;
 
-mod told;
+mod observer;
 
 /// The buckets of the timestamp drift, in seconds.
 const DRIFT: [f64; 14] = [
     -300.0, -60.0, -10.0, -1.0, 0.0, 1.0, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0, 3600.0,
 ];
 
-pub(super) type Labels<const N: usize> = [(&'static str, Arc<str>); N];
-
-/// The labels of a number, as name and value.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct LabelSet<const N: usize>(pub(super) Labels<N>);
-
-impl<const N: usize> EncodeLabelSet for LabelSet<N> {
-    fn encode(
-        &self,
-        encoder: &mut prometheus_client::encoding::LabelSetEncoder<'_>,
-    ) -> std::fmt::Result {
-        use prometheus_client::encoding::EncodeLabel as _;
-        for (name, value) in &self.0 {
-            (*name, &**value).encode(encoder.encode_label())?;
-        }
-        Ok(())
-    }
-}
-
 type Counters<const N: usize> = Family<LabelSet<N>, Counter>;
 type Histograms = Family<LabelSet<1>, Histogram, fn() -> Histogram>;
 
-/// All numbers of a process.
+/// All metrics of a process.
 pub(crate) struct Metrics {
     registry: Registry,
     deliveries: Counters<2>,
@@ -62,8 +42,8 @@ pub(crate) struct Metrics {
     occurred_to_processed: Histograms,
     received_to_answered: Histograms,
     drift: Histograms,
-    /// A lower drift counts as this one.
-    least_drift: f64,
+    /// Lower drifts are clamped to this value.
+    min_drift: f64,
     batch_len: Histogram,
     applied_len: Histogram,
     rolled_back: Counter,
@@ -74,17 +54,17 @@ pub(crate) struct Metrics {
     sending: Histograms,
     received_to_sent: Histograms,
     outbox: QueueGauges,
-    /// The destinations that were heard of.
+    /// Every destination seen since startup.
     destinations: Mutex<HashSet<Arc<str>>>,
     types: TypeLabels,
     recent: Recent,
-    /// When the next secret of a source ends, where one does.
+    /// The earliest expiry among each source's secrets, if any.
     secret_ends: Family<LabelSet<1>, Gauge>,
-    hot: RwLock<HashMap<Box<str>, Arc<Hot>>>,
+    hot: RwLock<HashMap<Box<str>, Arc<SourceMetrics>>>,
 }
 
-/// The numbers of one source that every delivery touches.
-struct Hot {
+/// Cached handles to the metrics that every delivery of a source updates.
+struct SourceMetrics {
     outcomes: Mutex<HashMap<Outcome, Counter>>,
     answered: Histogram,
     drift: Histogram,
@@ -92,7 +72,7 @@ struct Hot {
 }
 
 impl Metrics {
-    /// Creates all numbers at zero.
+    /// Creates and registers all metrics.
     pub(crate) fn new(negative_buckets: bool, lock: Option<&Lock>) -> Self {
         let seconds: fn() -> Histogram = || Histogram::new(exponential_buckets(0.0005, 2.0, 16));
         let long: fn() -> Histogram = || {
@@ -103,7 +83,7 @@ impl Metrics {
         let signed: fn() -> Histogram = || Histogram::new(DRIFT);
         let unsigned: fn() -> Histogram =
             || Histogram::new(DRIFT.into_iter().filter(|bound| *bound >= 0.0));
-        let (drift, least_drift) = if negative_buckets {
+        let (drift, min_drift) = if negative_buckets {
             (signed, f64::MIN)
         } else {
             (unsigned, 0.0)
@@ -122,7 +102,7 @@ impl Metrics {
             occurred_to_processed: Family::new_with_constructor(long),
             received_to_answered: Family::new_with_constructor(seconds),
             drift: Family::new_with_constructor(drift),
-            least_drift,
+            min_drift,
             batch_len: Histogram::new(exponential_buckets(1.0, 2.0, 9)),
             applied_len: Histogram::new(exponential_buckets(1.0, 2.0, 7)),
             rolled_back: Counter::default(),
@@ -142,8 +122,8 @@ impl Metrics {
             hot: RwLock::default(),
         };
         if let Some(lock) = lock {
-            let numbers = LockNumbers(lock.clone());
-            metrics.registry.register_collector(Box::new(numbers));
+            let collector = LockCollector(lock.clone());
+            metrics.registry.register_collector(Box::new(collector));
         }
         metrics.register_counts();
         metrics.register_measures();
@@ -164,47 +144,47 @@ impl Metrics {
         );
         registry.register(
             "events",
-            "Ended attempts by the event's type, status and reason",
+            "Finished attempts to apply an event, by type, status and reason",
             self.settled.clone(),
         );
         registry.register(
             "messages",
-            "Ended attempts to send a message by destination, status and reason",
+            "Finished attempts to deliver a message, by destination, status and reason",
             self.messages.clone(),
         );
         registry.register(
             "worker_retries",
-            "Attempts that failed and will be repeated",
+            "Failed attempts that will be retried",
             self.retries.clone(),
         );
         registry.register(
             "version_conflicts",
-            "Events that claim a taken version with other content",
+            "Events that reuse a version of their entity with different content",
             self.conflicts.clone(),
         );
         registry.register(
             "version_regressions",
-            "Events with a lower version and a later time",
+            "Events with a lower version but a later time than their entity",
             self.regressions.clone(),
         );
         registry.register(
             "ties",
-            "Events with the version, time and rank of the entity's last event, by what decided their order",
+            "Events with the same version, time and rank as their entity's last event, by tie-breaking rule",
             self.ties.clone(),
         );
         registry.register(
             "store_errors",
-            "Failures of the store by what was being done",
+            "Database errors by operation",
             self.store_errors.clone(),
         );
         registry.register(
             "events_rolled_back",
-            "Events that were applied together with one that failed, and were applied again",
+            "Events rolled back and applied again because another event in their batch failed",
             self.rolled_back.clone(),
         );
         registry.register(
             "unknown_requests",
-            "Requests to no source or with a wrong method",
+            "Requests for an unknown source or with an unsupported method",
             self.unknown.clone(),
         );
     }
@@ -213,74 +193,65 @@ impl Metrics {
         let registry = &mut self.registry;
         registry.register(
             "occurred_to_processed_seconds",
-            "From when it happened to when it was applied",
+            "Time from when an event occurred until it was applied",
             self.occurred_to_processed.clone(),
         );
         registry.register(
             "received_to_answered_seconds",
-            "From a delivery's arrival to its answer",
+            "Time from receiving a delivery to answering it",
             self.received_to_answered.clone(),
         );
         registry.register(
             "timestamp_drift_seconds",
-            "How far signed times are behind the receiver's",
+            "Receiver's clock minus the signed timestamp of a delivery",
             self.drift.clone(),
         );
         registry.register(
             "admission_batch_len",
-            "Deliveries of one admission transaction",
+            "Deliveries stored per transaction",
             self.batch_len.clone(),
         );
         registry.register(
             "apply_batch_len",
-            "Events of one apply transaction",
+            "Events applied per transaction",
             self.applied_len.clone(),
         );
         registry.register(
             "due_to_claimed_seconds",
-            "For how long events were due before a worker took them",
+            "Time that due events waited for a worker",
             self.due_to_claimed.clone(),
         );
         registry.register(
             "message_seconds",
-            "How long attempts to send messages took",
+            "Duration of attempts to deliver a message",
             self.sending.clone(),
         );
         registry.register(
             "received_to_sent_seconds",
-            "From the arrival of an event to when its message was taken",
+            "Time from receiving an event until the destination accepted its message",
             self.received_to_sent.clone(),
         );
-        let inbox = [
-            "Events that wait or are being applied",
-            "Events in the dead letter",
-        ];
-        self.inbox.register(registry, "inbox", inbox);
+        self.inbox.register(registry, "inbox", "event");
         registry.register(
             "inbox_stalled",
             "1 if events of the source are due and none is being applied",
             self.stalled.clone(),
         );
-        let outbox = [
-            "Messages that are not sent yet",
-            "Messages in the dead letter",
-        ];
-        self.outbox.register(registry, "outbox", outbox);
+        self.outbox.register(registry, "outbox", "message");
         registry.register(
             "secret_ends_timestamp_seconds",
-            "When the next secret of a source ends, in seconds since 1970",
+            "Earliest expiry among the source's secrets, as a Unix timestamp",
             self.secret_ends.clone(),
         );
     }
 
-    /// Renders all numbers in the text format of OpenMetrics; each of the sources has its depth, also where that is 0.
+    /// Renders all metrics. Every source has its queue depth, even if that is 0.
     pub(crate) fn render(&self, sources: &Sources, depth: &Depth, now_ms: i64) -> String {
         let configured = sources.iter().map(|source| &*source.id);
         for id in configured.chain(depth.sources.keys().map(String::as_str)) {
-            self.inbox
-                .set(("source", id), depth.sources.get(id), now_ms);
+            self.inbox.set("source", id, depth.sources.get(id), now_ms);
         }
-        // One whose messages are all sent is told no more, and has to go back to 0.
+        // `depth` omits a destination whose queue is empty, but its gauges must return to 0.
         let known = depth.destinations.keys().map(String::as_str);
         let mut destinations = self
             .destinations
@@ -289,7 +260,7 @@ impl Metrics {
         destinations.extend(known.map(Arc::from));
         for id in destinations.iter() {
             let depth = depth.destinations.get(&**id);
-            self.outbox.set(("destination", id), depth, now_ms);
+            self.outbox.set("destination", id, depth, now_ms);
         }
         let mut text = String::new();
         // Writing into a string cannot fail.
@@ -307,8 +278,11 @@ impl Metrics {
         }
     }
 
-    /// Tells when the next secret of each source ends, and forgets what was told before.
-    pub(crate) fn know_ends<'s>(&self, ends: impl Iterator<Item = (&'s str, jiff::Timestamp)>) {
+    /// Replaces the secret expiry times of all sources.
+    pub(crate) fn set_secret_expiries<'s>(
+        &self,
+        ends: impl Iterator<Item = (&'s str, jiff::Timestamp)>,
+    ) {
         self.secret_ends.clear();
         for (source, at) in ends {
             let label = LabelSet([("source", source.into())]);
@@ -316,8 +290,8 @@ impl Metrics {
         }
     }
 
-    /// Has destinations shown from the start, also while nothing waits for them.
-    pub(crate) fn know(&self, destinations: impl Iterator<Item = Arc<str>>) {
+    /// Adds destinations whose gauges are exported even while their queues are empty.
+    pub(crate) fn add_destinations(&self, destinations: impl Iterator<Item = Arc<str>>) {
         let mut known = self
             .destinations
             .lock()
@@ -325,12 +299,12 @@ impl Metrics {
         known.extend(destinations);
     }
 
-    /// Returns what came within the last hour, by source and by minute.
+    /// Returns the last hour's deliveries, by source and by minute.
     pub(crate) fn last_hour(&self) -> (BTreeMap<String, Tally>, Vec<MinuteTally>) {
         self.recent.last_hour(Clock::System.now_ms())
     }
 
-    fn hot(&self, source: &str) -> Arc<Hot> {
+    fn hot(&self, source: &str) -> Arc<SourceMetrics> {
         if let Some(hot) = self
             .hot
             .read()
@@ -340,7 +314,7 @@ impl Metrics {
             return hot.clone();
         }
         let label = LabelSet([("source", Arc::from(source))]);
-        let hot = Arc::new(Hot {
+        let hot = Arc::new(SourceMetrics {
             outcomes: Mutex::default(),
             answered: self.received_to_answered.get_or_create(&label).clone(),
             drift: self.drift.get_or_create(&label).clone(),

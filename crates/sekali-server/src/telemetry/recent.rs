@@ -1,5 +1,5 @@
-//! What came in the last hour, by minute and source, as this process saw it: for whoever wants to see at a glance that all is
-//! well. The metrics have it for longer, and for all processes.
+//! Counts this process's deliveries in the last hour, by minute and source, for the console's overview. The metrics
+//! cover longer periods and all processes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
@@ -11,14 +11,14 @@ use serde::Serialize;
 
 /// How many minutes are kept.
 const MINUTES: usize = 60;
-/// How many steps of time there are, each twice as long as the one before; the first ends at 64 µs.
-const STEPS: usize = 24;
+/// The number of latency buckets. The first ends at 64 µs, and each bound doubles the previous one.
+const BUCKETS: usize = 24;
 
 /// The last hour.
 #[derive(Default)]
 pub(crate) struct Recent(Mutex<VecDeque<Minute>>);
 
-/// What came in one minute.
+/// The deliveries of one minute.
 #[derive(Clone, Default)]
 struct Minute {
     /// In minutes since 1970.
@@ -26,27 +26,27 @@ struct Minute {
     sources: BTreeMap<String, Tally>,
 }
 
-/// What came for one source, or for all.
+/// Delivery counts for one source, or for all sources.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct Tally {
-    /// Events that were new.
+    /// New events.
     pub(crate) accepted: u64,
-    /// Deliveries of events that were known.
+    /// Deliveries of events that were already stored.
     pub(crate) duplicates: u64,
     /// Deliveries whose signature was wrong.
     pub(crate) forged: u64,
     /// Deliveries that were refused for another reason.
     pub(crate) refused: u64,
-    /// Deliveries that the sender has to repeat, since they could not be stored.
+    /// Deliveries that could not be stored, and that the sender must retry.
     pub(crate) unavailable: u64,
     #[serde(skip)]
-    took: [u64; STEPS],
+    latencies: [u64; BUCKETS],
 }
 
 /// One minute over all sources.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct MinuteTally {
-    /// When it began, in milliseconds UTC.
+    /// The start of the minute, in Unix milliseconds.
     pub(crate) at: i64,
     #[serde(flatten)]
     pub(crate) tally: Tally,
@@ -62,10 +62,10 @@ impl Tally {
             _ => &mut self.refused,
         } += 1;
         let micros = (received.seconds * 1e6) as u64;
-        let step = (micros >> 6)
+        let bucket = (micros >> 6)
             .checked_ilog2()
             .map_or(0, |log| log as usize + 1);
-        self.took[step.min(STEPS - 1)] += 1;
+        self.latencies[bucket.min(BUCKETS - 1)] += 1;
     }
 
     fn add(&mut self, other: &Self) {
@@ -74,25 +74,25 @@ impl Tally {
         self.forged += other.forged;
         self.refused += other.refused;
         self.unavailable += other.unavailable;
-        for (sum, part) in self.took.iter_mut().zip(&other.took) {
+        for (sum, part) in self.latencies.iter_mut().zip(&other.latencies) {
             *sum += part;
         }
     }
 
     /// Returns how many deliveries there were.
     pub(crate) fn total(&self) -> u64 {
-        self.took.iter().sum()
+        self.latencies.iter().sum()
     }
 
-    /// Returns within how many milliseconds a share of them was answered, at most.
-    pub(crate) fn answered_within_ms(&self, share: f64) -> Option<f64> {
-        let wanted = (self.total() as f64 * share).ceil() as u64;
+    /// Returns an upper bound for a quantile of the response time, in milliseconds.
+    pub(crate) fn answered_within_ms(&self, quantile: f64) -> Option<f64> {
+        let wanted = (self.total() as f64 * quantile).ceil() as u64;
         let mut so_far = 0;
-        let step = self.took.iter().position(|count| {
+        let bucket = self.latencies.iter().position(|count| {
             so_far += count;
             so_far >= wanted && so_far > 0
         })?;
-        Some((64u64 << step) as f64 / 1000.0)
+        Some((64u64 << bucket) as f64 / 1000.0)
     }
 }
 
@@ -121,7 +121,7 @@ impl Recent {
         }
     }
 
-    /// Returns the last hour by source, and minute by minute with those in which nothing came.
+    /// Returns the last hour's deliveries by source and by minute, including empty minutes.
     pub(crate) fn last_hour(&self, now_ms: i64) -> (BTreeMap<String, Tally>, Vec<MinuteTally>) {
         let now = now_ms.div_euclid(60_000);
         let first = now - MINUTES as i64 + 1;
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_hour_is_kept_and_times_are_told_by_their_share() {
+    fn keeps_one_hour_and_reports_quantiles() {
         let (recent, clock) = (Recent::default(), Clock::manual(3_600_000_000));
         let count = |outcome, seconds| {
             let received = Received {
@@ -179,7 +179,7 @@ mod tests {
             (minutes[0].tally.accepted, minutes[59].tally.accepted),
             (1, 98)
         );
-        let within = |share| sources["shop"].answered_within_ms(share).unwrap();
+        let within = |quantile| sources["shop"].answered_within_ms(quantile).unwrap();
         assert!(within(0.5) < 2.1 && within(0.99) < 140.0 && within(1.0) > 500.0);
         clock.advance(60_000);
         assert_eq!(recent.last_hour(clock.now_ms()).0["shop"].total(), 99);

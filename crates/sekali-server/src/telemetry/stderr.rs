@@ -1,4 +1,4 @@
-//! Writes the log on a thread of its own. If standard error fails or nobody reads it, lines are lost and nothing else is.
+//! Writes the log on its own thread. If standard error fails or blocks, lines are dropped and the server carries on.
 
 use std::io::{self, IsTerminal as _, Write};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -49,6 +49,7 @@ impl LogQueue {
                 && let lines @ 1.. = self.lost_lines.swap(0, Relaxed)
             {
                 tracing::warn!(
+                    event = "log.dropped",
                     lines,
                     "log lines were lost because standard error could not be written"
                 );
@@ -91,7 +92,8 @@ impl Write for TrackedStderr {
     }
 }
 
-/// Escapes what terminals and log collectors would act on. In JSON that can only be inside a string, where this escape is valid.
+/// Escapes characters that terminals and log collectors would interpret. JSON has them only inside strings, so it stays
+/// valid.
 fn escaped(line: &[u8], has_colours: bool) -> String {
     let text = String::from_utf8_lossy(line);
     if has_colours {

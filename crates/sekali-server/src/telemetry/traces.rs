@@ -1,8 +1,7 @@
-//! Traces, sent over OTLP: the way of an event from its delivery to each destination, as one trace.
+//! Exports traces over OTLP. One trace follows an event from its delivery to each destination.
 //!
-//! The context that an event goes on with is that of its delivery's span, and is stored with it. So whatever happens to the event
-//! later, in this process or in another one, belongs to the same trace, and so does what a destination makes of it. Spans are made of
-//! what the engine reports once something is over.
+//! The context of the delivery's span is stored with the event. Later work joins that trace, whether it happens in this
+//! process, another node or a destination. Spans are built afterwards, from the engine's reports.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -27,22 +26,22 @@ use sekali::receive::Applications;
 use sekali::{Clock, Status};
 use tokio::runtime::Handle;
 
-use super::floods::is_written;
+use super::floods::should_log;
 use crate::config::{Config, TraceFormat};
 
-/// How long a collector may take.
-const WITHIN: Duration = Duration::from_secs(10);
-/// The same at the end of the process, which has had its time to finish.
-const LAST_WITHIN: Duration = Duration::from_secs(3);
+/// The time limit for one export.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time limit for the last export. It is shorter because the shutdown has already had its drain time.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Makes spans and sends them by and by.
+/// Builds spans, and exports them in batches.
 pub(crate) struct Traces {
     processor: BatchSpanProcessor,
     sample: f64,
 }
 
 impl Traces {
-    /// Makes what sends spans to a collector, where one is configured.
+    /// Starts the exporter, if a collector is configured.
     pub(crate) fn start(config: &Config) -> anyhow::Result<Option<Self>> {
         let Some(trace) = &config.trace else {
             return Ok(None);
@@ -70,14 +69,14 @@ impl Traces {
         }))
     }
 
-    /// Sends what is left.
+    /// Exports the remaining spans.
     pub(crate) fn finish(&self) {
-        if let Err(error) = self.processor.shutdown_with_timeout(LAST_WITHIN) {
-            tracing::warn!(%error, "the last traces could not be sent");
+        if let Err(error) = self.processor.shutdown_with_timeout(SHUTDOWN_TIMEOUT) {
+            tracing::warn!(event = "trace.flush_failed", %error, "the last traces could not be sent");
         }
     }
 
-    /// Adds a span that ended some time ago, where its trace is wanted; returns its context.
+    /// Queues a finished span, if its trace is sampled.
     fn add(&self, span: TraceSpan<'_>) {
         let (context, parent) = match span.own {
             Some(own) => (own, span.parent),
@@ -93,7 +92,7 @@ impl Traces {
         let now = Duration::from_millis(Clock::System.now_ms().try_into().unwrap_or(0));
         let end = SystemTime::UNIX_EPOCH + now - seconds(span.ended_before);
         let attributes = span
-            .about
+            .attributes
             .into_iter()
             .filter(|(_, value)| !value.is_empty())
             .map(|(key, value)| KeyValue::new(key, value.into_owned()));
@@ -128,20 +127,20 @@ fn seconds(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or_default()
 }
 
-/// A span as it is described here.
+/// A finished span, before conversion to OpenTelemetry's type.
 struct TraceSpan<'s> {
     name: String,
     kind: SpanKind,
-    /// Its own context, where others know it already; it is a child of `parent` otherwise.
+    /// The span's context, if it was already assigned. Otherwise one is derived from `parent`.
     own: Option<Context>,
     parent: Option<Context>,
-    about: Vec<(&'static str, Cow<'s, str>)>,
+    attributes: Vec<(&'static str, Cow<'s, str>)>,
     took: f64,
     ended_before: f64,
     problem: Option<&'s str>,
 }
 
-/// A place in a trace, as W3C writes it: <https://www.w3.org/TR/trace-context/#traceparent-header>.
+/// A W3C trace context: <https://www.w3.org/TR/trace-context/#traceparent-header>.
 #[derive(Clone, Copy)]
 struct Context {
     trace: TraceId,
@@ -174,7 +173,7 @@ impl fmt::Display for Context {
 impl Observer for Traces {
     fn trace(&self, caller: Option<&str>) -> Option<String> {
         let caller = Context::read(caller);
-        let begins = || Context {
+        let new_trace = || Context {
             trace: TraceId::from(fastrand::u128(1..)),
             span: SpanId::INVALID,
             flags: if fastrand::f64() < self.sample {
@@ -185,7 +184,7 @@ impl Observer for Traces {
         };
         let own = Context {
             span: SpanId::from(fastrand::u64(1..)),
-            ..caller.unwrap_or_else(begins)
+            ..caller.unwrap_or_else(new_trace)
         };
         Some(own.to_string())
     }
@@ -200,7 +199,7 @@ impl Observer for Traces {
             kind: SpanKind::Server,
             own: Some(own),
             parent: Context::read(received.caller),
-            about: vec![
+            attributes: vec![
                 ("event_id", received.event_id.unwrap_or_default().into()),
                 ("event_type", received.event_type.unwrap_or_default().into()),
                 ("entity_id", received.entity_id.unwrap_or_default().into()),
@@ -215,7 +214,7 @@ impl Observer for Traces {
 
     fn settled(&self, settled: Settled<'_>) {
         let parent = Context::read(settled.traceparent);
-        let about = || {
+        let attributes = || {
             vec![
                 ("event_id", settled.event_id.into()),
                 ("event_type", settled.event_type.into()),
@@ -229,52 +228,52 @@ impl Observer for Traces {
             kind: kind.clone(),
             own: None,
             parent,
-            about: about(),
+            attributes: attributes(),
             took: settled.waited_seconds,
             ended_before: settled.seconds,
             problem: None,
         });
-        let mut about = about();
-        about.push(("status", settled.status.code().into()));
+        let mut attributes = attributes();
+        attributes.push(("status", settled.status.code().into()));
         let reason = settled.reason.map_or("", |reason| reason.code());
-        about.push(("reason", reason.into()));
+        attributes.push(("reason", reason.into()));
         let has_failed = matches!(settled.status, Status::Failed | Status::DeadLetter);
         self.add(TraceSpan {
             name: format!("apply {}", settled.source),
             kind,
             own: None,
             parent,
-            about,
+            attributes,
             took: settled.seconds,
             ended_before: 0.0,
             problem: has_failed.then_some(reason),
         });
     }
 
-    fn handed_on(&self, handed_on: DeliveryAttempt<'_>) {
-        let reason = handed_on.reason.map_or("", |reason| reason.code());
+    fn handed_on(&self, attempt: DeliveryAttempt<'_>) {
+        let reason = attempt.reason.map_or("", |reason| reason.code());
         self.add(TraceSpan {
-            name: format!("send {}", handed_on.destination),
+            name: format!("send {}", attempt.destination),
             kind: SpanKind::Producer,
             own: None,
-            parent: Context::read(handed_on.traceparent),
-            about: vec![
-                ("event_id", handed_on.event_id.into()),
-                ("event_type", handed_on.event_type.into()),
-                ("entity_id", handed_on.entity_id.into()),
-                ("message_id", handed_on.message_id.into()),
-                ("attempt", handed_on.attempt.to_string().into()),
-                ("status", handed_on.status.code().into()),
+            parent: Context::read(attempt.traceparent),
+            attributes: vec![
+                ("event_id", attempt.event_id.into()),
+                ("event_type", attempt.event_type.into()),
+                ("entity_id", attempt.entity_id.into()),
+                ("message_id", attempt.message_id.into()),
+                ("attempt", attempt.attempt.to_string().into()),
+                ("status", attempt.status.code().into()),
                 ("reason", reason.into()),
             ],
-            took: handed_on.seconds,
+            took: attempt.seconds,
             ended_before: 0.0,
-            problem: (handed_on.status != Status::Processed).then_some(reason),
+            problem: (attempt.status != Status::Processed).then_some(reason),
         });
     }
 }
 
-/// Sends requests on the runtime of the process, whatever thread asks.
+/// Runs the exporter's requests on the main runtime, from any thread.
 struct ExportClient {
     runtime: Handle,
     client: Arc<Applications>,
@@ -294,7 +293,7 @@ impl HttpClient for ExportClient {
             url: parts.uri.to_string(),
             headers: parts.headers,
             body,
-            timeout: WITHIN,
+            timeout: EXPORT_TIMEOUT,
             allow_private: true,
         };
         let client = self.client.clone();
@@ -313,8 +312,9 @@ impl HttpClient for ExportClient {
 
 /// Logs a failed export, which the exporter itself does not report.
 fn log_failure(error: &str) {
-    if is_written("trace", "export_failed") {
+    if should_log("trace", "export_failed") {
         tracing::warn!(
+            event = "trace.export_failed",
             error,
             "traces could not be sent; check trace.endpoint and trace.headers"
         );

@@ -1,150 +1,147 @@
-//! Events: lists, stories, another try, and other content under their ids.
+//! The API endpoints that list, show and retry events, and accept or dismiss their variants.
 
 use schemars::JsonSchema;
 use sekali::store::{EventRow, Story};
 use serde::{Deserialize, Serialize};
 
-use super::endpoint::{Asked, Endpoints};
-use super::{ApiResult, Changed};
-use crate::admin::Admin;
-use crate::admin::input::Which;
+use super::endpoint::{ApiCall, ApiResult, Changed, Endpoints};
+use crate::admin::input::EventQuery;
 use crate::admin::problem::Problem;
+use crate::admin::state::Admin;
 use crate::body;
 
-/// Adds the endpoints about events.
+/// Registers the event endpoints.
 pub(super) fn add(api: Endpoints) -> Endpoints {
     const ACCEPT: &str = "/events/{id}/variants/{variant}/accept";
     const DISMISS: &str = "/events/{id}/variants/{variant}/dismiss";
     api.get("/events", "List events, newest first", events)
-        .get("/events/{id}", "Tell the whole story of an event", event)
-        .post(
-            "/events/redrive",
-            "Give events in the dead letter another try",
-            redrive,
-        )
+        .get("/events/{id}", "Get an event and its history", event)
+        .post("/events/redrive", "Retry dead letters", redrive)
         .post(
             "/events/{id}/redrive",
-            "Give one event another try, or apply it again",
+            "Retry one event, or apply it again",
             redrive_one,
         )
-        .post(
-            ACCEPT,
-            "Make other content under an id an event of its own",
-            accept,
-        )
-        .post(
-            DISMISS,
-            "Say that other content under an id is nothing to act on",
-            dismiss,
-        )
+        .post(ACCEPT, "Accept a variant as a separate event", accept)
+        .post(DISMISS, "Dismiss a variant", dismiss)
 }
 
 /// A page of events.
 #[derive(Serialize, JsonSchema)]
 struct Events {
     events: Vec<EventRow>,
-    /// Below which number the list goes on, as `before`; none where no other event can match.
+    /// The value of `before` for the next page. Null if no more events can match.
     next: Option<i64>,
 }
 
-async fn events(asked: Asked<Which>) -> ApiResult<Events> {
-    let page = asked.admin.events(&asked.by, &asked.input).await?;
+async fn events(call: ApiCall<EventQuery>) -> ApiResult<Events> {
+    let page = call.admin.events(&call.actor, &call.input).await?;
     Ok(Events {
         events: page.events,
         next: page.next,
     })
 }
 
-/// One event.
+/// A request for one event.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct One {
+struct EventLookup {
     /// The event's id, or `#` and its number.
     id: String,
-    /// The source, where the id alone is not enough.
+    /// The source, if the id is ambiguous.
     source: Option<String>,
-    /// Whether its body is wanted, too: private values stay hidden, and the look is recorded.
+    /// Whether to include the body. Private values stay hidden, and the access is recorded in the audit log.
     #[serde(default)]
     body: bool,
 }
 
-/// The story of an event.
+/// An event and its history.
 #[derive(Serialize, JsonSchema)]
-struct Told {
+#[schemars(rename = "Told")]
+struct EventDetails {
     #[serde(flatten)]
     story: Story,
-    /// What it brought, where that was asked for and is still there.
+    /// The body, if it was requested and is still stored.
     body: Option<String>,
 }
 
-async fn event(asked: Asked<One>) -> ApiResult<Told> {
-    let Asked { admin, by, input } = asked;
+async fn event(call: ApiCall<EventLookup>) -> ApiResult<EventDetails> {
+    let ApiCall {
+        admin,
+        actor,
+        input,
+    } = call;
     let story = admin.story(&input.id, input.source.as_deref()).await?;
     let mut shown = None;
     if input.body {
-        admin.note_look(&by, &story).await?;
+        admin.audit_body_view(&actor, &story).await?;
         let private = &admin.settings.private;
-        shown = story.body.as_deref().map(|body| body::shown(body, private));
+        shown = story
+            .body
+            .as_deref()
+            .map(|body| body::pretty(body, private));
     }
-    Ok(Told { story, body: shown })
+    Ok(EventDetails { story, body: shown })
 }
 
-/// Which events get another try.
+/// A request to retry all matching events.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct RedriveAll {
-    /// Which; without a status those in the dead letter.
+    /// The events to retry. The status defaults to `dead_letter`.
     #[serde(default)]
-    which: Which,
-    /// Why, for the record.
+    which: EventQuery,
+    /// The reason, for the audit log.
     why: Option<String>,
 }
 
-async fn redrive(asked: Asked<RedriveAll>) -> ApiResult<Changed> {
-    let RedriveAll { which, why } = asked.input;
-    let by = asked.by.because(why);
-    let count = asked.admin.redrive_all(&by, &which).await?;
+async fn redrive(call: ApiCall<RedriveAll>) -> ApiResult<Changed> {
+    let RedriveAll { which, why } = call.input;
+    let actor = call.actor.with_reason(why);
+    let count = call.admin.redrive_all(&actor, &which).await?;
     Ok(Changed { count })
 }
 
-/// Another try for one event.
+/// A request to retry one event.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct RedriveOne {
     /// The event's id, or `#` and its number.
     id: String,
-    /// The source, where the id alone is not enough.
+    /// The source, if the id is ambiguous.
     source: Option<String>,
-    /// Whether it is applied again although it is finished.
+    /// Whether to apply the event again even if it is finished.
     #[serde(default)]
     force: bool,
-    /// Why, for the record.
+    /// The reason, for the audit log.
     why: Option<String>,
 }
 
-async fn redrive_one(asked: Asked<RedriveOne>) -> ApiResult<Changed> {
-    let (admin, input) = (asked.admin, asked.input);
+async fn redrive_one(call: ApiCall<RedriveOne>) -> ApiResult<Changed> {
+    let (admin, input) = (call.admin, call.input);
     let story = admin.story(&input.id, input.source.as_deref()).await?;
-    let by = asked.by.because(input.why);
-    admin.redrive_one(&by, story.event.seq, input.force).await?;
+    let actor = call.actor.with_reason(input.why);
+    admin
+        .redrive_one(&actor, story.event.seq, input.force)
+        .await?;
     Ok(Changed { count: 1 })
 }
 
-/// Other content under a known id.
+/// A request to accept or dismiss a variant, which is different content under a known event id.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Variant {
+struct VariantAction {
     /// The event's id, or `#` and its number.
     id: String,
     /// The number of the variant.
     variant: String,
-    /// The source, where the id alone is not enough.
+    /// The source, if the id is ambiguous.
     source: Option<String>,
-    /// Why, for the record.
+    /// The reason, for the audit log.
     why: Option<String>,
 }
 
-impl Variant {
+impl VariantAction {
     async fn story(&self, admin: &Admin) -> ApiResult<(Story, i64)> {
         let number = self
             .variant
@@ -154,16 +151,16 @@ impl Variant {
     }
 }
 
-async fn accept(asked: Asked<Variant>) -> ApiResult<Changed> {
-    let (story, variant) = asked.input.story(&asked.admin).await?;
-    let by = asked.by.because(asked.input.why);
-    asked.admin.accept(&by, &story, variant).await?;
+async fn accept(call: ApiCall<VariantAction>) -> ApiResult<Changed> {
+    let (story, variant) = call.input.story(&call.admin).await?;
+    let actor = call.actor.with_reason(call.input.why);
+    call.admin.accept(&actor, &story, variant).await?;
     Ok(Changed { count: 1 })
 }
 
-async fn dismiss(asked: Asked<Variant>) -> ApiResult<Changed> {
-    let (story, variant) = asked.input.story(&asked.admin).await?;
-    let by = asked.by.because(asked.input.why);
-    asked.admin.dismiss(&by, &story, variant).await?;
+async fn dismiss(call: ApiCall<VariantAction>) -> ApiResult<Changed> {
+    let (story, variant) = call.input.story(&call.admin).await?;
+    let actor = call.actor.with_reason(call.input.why);
+    call.admin.dismiss(&actor, &story, variant).await?;
     Ok(Changed { count: 1 })
 }

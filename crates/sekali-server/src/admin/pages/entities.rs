@@ -1,4 +1,4 @@
-//! What events are about, and the picture of one: what arrived when, and where it belongs.
+//! The entity list and the page of one entity, with a chart of arrival order against position.
 
 use std::sync::Arc;
 
@@ -9,23 +9,25 @@ use maud::{Markup, html};
 use sekali::ColumnChange;
 use sekali::store::{EntityHistory, EventRow, ListGaps, WaitingEntity};
 
-use super::parts::{EVENT_HEAD, at, entity_page, event_row, facts, table, text};
-use super::{query, shown};
-use crate::admin::Admin;
-use crate::admin::api::{Entity, OneEntity, WhichEntities};
+use super::components::{EVENT_HEAD, at, entity_page, event_row, facts, table, text};
+use super::handler::{query, render_page};
 use crate::admin::input::read;
+use crate::admin::queries::{EntitiesQuery, Entity, EntityQuery};
+use crate::admin::state::Admin;
 use crate::cli::output::{or_dash, time_ns};
 
-/// How many entities that wait are shown.
-const GAPS: i64 = 50;
+/// The most waiting entities that are listed.
+const MAX_GAPS: i64 = 50;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown(&admin, &request, "Entities", async |_| {
+    render_page(&admin, &request, "Entities", async |_| {
         let fields = query(&request);
         let is_chosen = fields.iter().any(|(name, value)| name == "source" && !value.is_empty());
         let which = if is_chosen {
-Some(read::<WhichEntities>(fields)?)} else {
-None};
+Some(read::<EntitiesQuery>(fields)?)
+        } else {
+            None
+        };
         let found = match &which {
             Some(which) => admin.store.read(which.clone().list()?).await?,
             None => Vec::new(),
@@ -33,7 +35,7 @@ None};
         let chosen = which.as_ref().map(|which| which.source.as_str());
         let gaps = ListGaps {
             source: chosen.map(str::to_owned),
-            limit: GAPS,
+            limit: MAX_GAPS,
         };
         let gaps = admin.store.read(gaps).await?;
         let scope = which.as_ref().map_or("", |which| &which.scope);
@@ -89,8 +91,8 @@ fn waiting(gaps: &[WaitingEntity]) -> Markup {
     let head = [
         "Source",
         "Entity",
-        "Stands at",
-        "Waits with",
+        "Current version",
+        "Lowest waiting version",
         "Events",
         "Since",
     ];
@@ -102,9 +104,9 @@ fn waiting(gaps: &[WaitingEntity]) -> Markup {
 }
 
 pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown(&admin, &request, "Entities", async |visitor| {
-        let one: OneEntity = read(query(&request))?;
-        let Entity { history: entity, changes } = admin.entity(&visitor.by(), one).await?;
+    render_page(&admin, &request, "Entities", async |visitor| {
+        let one: EntityQuery = read(query(&request))?;
+        let Entity { history: entity, changes } = admin.entity(&visitor.actor(), one).await?;
         let page = entity_page(&entity.source, &entity.scope, &entity.entity_type, &entity.entity_id);
         let rows: Vec<_> = entity.events.iter().map(event_row).collect();
         let gaps: Vec<String> = entity
@@ -116,26 +118,26 @@ pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Res
             h1 { (entity.entity_type) " " (entity.entity_id) }
             (facts(&[
                 ("Source", entity.source.clone()),
-                ("Stands at version", or_dash(entity.version)),
-                ("Stands at", or_dash(entity.occurred_at.map(time_ns))),
-                ("Through", or_dash(entity.last_event_id.as_deref())),
+                ("Current version", or_dash(entity.version)),
+                ("Latest event time", or_dash(entity.occurred_at.map(time_ns))),
+                ("Latest event", or_dash(entity.last_event_id.as_deref())),
                 ("State", or_dash(entity.state.as_deref())),
                 ("Deleted", if entity.deleted { "yes".to_owned() } else { String::new() }),
-                ("Versions that never came", gaps.join(", ")),
+                ("Missing versions", gaps.join(", ")),
             ]))
-            (picture(&entity))
-            (table("Its events, highest first", &EVENT_HEAD, &rows))
+            (order_chart(&entity))
+            (table("Events, latest first", &EVENT_HEAD, &rows))
             @match changes {
-                Some(changes) => (changed(&entity, &changes)),
-                None => p { a href={ (page) "&changes=true" } { "Show what each of them changed" } " (the look is recorded)" },
+                Some(changes) => (changes_table(&entity, &changes)),
+                None => p { a href={ (page) "&changes=true" } { "Show what each event changed" } " (access is recorded in the audit log)" },
             }
         })
     })
     .await
 }
 
-/// Lists what events changed in the rows that effects keep.
-fn changed(entity: &EntityHistory, changes: &[ColumnChange]) -> Markup {
+/// Lists the columns that each event changed.
+fn changes_table(entity: &EntityHistory, changes: &[ColumnChange]) -> Markup {
     let name = |seq| {
         let event = entity.events.iter().find(|event| event.seq == seq);
         event.map_or("", |event| &event.event_id)
@@ -151,29 +153,29 @@ fn changed(entity: &EntityHistory, changes: &[ColumnChange]) -> Markup {
     });
     let rows: Vec<_> = rows.collect();
     table(
-        "What they changed, oldest first",
+        "Changes, oldest first",
         &["Event", "Table", "Column", "Before", "After"],
         &rows,
     )
 }
 
-/// Draws the events in the order in which they arrived, each as high as it belongs: what is below the line came late.
-fn picture(entity: &EntityHistory) -> Markup {
+/// Plots arrival order against position. Events below the diagonal arrived late.
+fn order_chart(entity: &EntityHistory) -> Markup {
     const STEP: usize = 16;
     const EDGE: usize = 12;
     let mut arrived: Vec<&EventRow> = entity.events.iter().collect();
     arrived.sort_by_key(|event| event.seq);
-    let mut placed = arrived.clone();
-    placed.sort_by_key(|event| (event.source_version, event.occurred_at, event.seq));
+    let mut ordered = arrived.clone();
+    ordered.sort_by_key(|event| (event.source_version, event.occurred_at, event.seq));
     let side = arrived.len().saturating_sub(1) * STEP + 2 * EDGE;
-    let place = |event: &EventRow| {
-        placed
+    let position = |event: &EventRow| {
+        ordered
             .iter()
             .position(|known| known.seq == event.seq)
             .unwrap_or(0)
     };
     let point = |(index, event): (usize, &&EventRow)| {
-        let (x, y) = (EDGE + index * STEP, side - EDGE - place(event) * STEP);
+        let (x, y) = (EDGE + index * STEP, side - EDGE - position(event) * STEP);
         let class = match event.status.as_str() {
             "processed" => "good",
             "dead_letter" | "failed" => "bad",
@@ -196,7 +198,7 @@ fn picture(entity: &EntityHistory) -> Markup {
                     @for one in arrived.iter().enumerate() { (point(one)) }
                 }
                 figcaption {
-                    "From left to right as they arrived, from bottom to top as they belong. On the line all came in order; below it somebody came late. "
+                    "Left to right: arrival order. Bottom to top: correct order. Events on the line arrived in order, and events below it arrived late. "
                     span.status.good { "applied" } " " span.status.quiet { "ignored" } " " span.status.bad { "failed" }
                 }
             }

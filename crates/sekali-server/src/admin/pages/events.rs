@@ -1,4 +1,4 @@
-//! Events: lists with what can be done about them, and the story of one.
+//! The event list, the page of one event, and their forms.
 
 use std::sync::Arc;
 
@@ -9,29 +9,29 @@ use maud::{Markup, html};
 use sekali::store::{Story, VariantRow};
 use sekali::{Reason, Status};
 
-use super::parts::{
-    EVENT_HEAD, at, entity_page, event_row, facts, form_key, part, status, table, text, why,
+use super::components::{
+    EVENT_HEAD, at, entity_page, event_row, facts, form_key, status, table, text, url_encode, why,
 };
-use super::{done, query, shown};
-use crate::admin::Admin;
-use crate::admin::input::{Which, read};
-use crate::admin::people::Visitor;
+use super::handler::{query, render_page, submit_and_redirect};
+use crate::admin::auth::Visitor;
+use crate::admin::input::{EventQuery, read};
 use crate::admin::problem::Problem;
+use crate::admin::state::Admin;
 use crate::body;
 use crate::cli::output::{or_dash, time, time_ns};
 use crate::decision::columns_note;
 
-/// How many values of two bodies are held against each other at most.
-const MOST_DIFFERENCES: usize = 200;
+/// The most differences that are shown between two bodies.
+const MAX_DIFFERENCES: usize = 200;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown(&admin, &request, "Events", async |visitor| {
+    render_page(&admin, &request, "Events", async |visitor| {
         let fields = query(&request);
-        let which: Which = read(fields.clone())?;
-        let page = admin.events(&visitor.by(), &which).await?;
+        let which: EventQuery = read(fields.clone())?;
+        let page = admin.events(&visitor.actor(), &which).await?;
         let rows: Vec<_> = page.events.iter().map(event_row).collect();
         let older = page.next.map(|next| {
-            let others = fields.iter().filter(|(name, value)| name != "before" && !value.is_empty()).map(|(name, value)| format!("{}={}&", part(name), part(value)));
+            let others = fields.iter().filter(|(name, value)| name != "before" && !value.is_empty()).map(|(name, value)| format!("{}={}&", url_encode(name), url_encode(value)));
             format!("/events?{}before={next}", others.collect::<String>())
         });
         let is_live = which.before.is_none() && which.text.is_none();
@@ -41,7 +41,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Res
             div data-refresh=[is_live.then_some("3")] {
                 (table("Newest first", &EVENT_HEAD, &rows))
             }
-            @if let Some(older) = older { p { a rel="next" href=(older) { "Older ones" } } }
+            @if let Some(older) = older { p { a rel="next" href=(older) { "Older events" } } }
             @if which.status.as_deref() == Some(Status::DeadLetter.code()) && which.text.is_none() && visitor.is_operator() {
                 (redrive_form(visitor, &which))
             }
@@ -50,7 +50,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Res
     .await
 }
 
-fn filters(admin: &Admin, which: &Which) -> Markup {
+fn filters(admin: &Admin, which: &EventQuery) -> Markup {
     let fields = [
         ("id", "Id starts with", &which.id),
         ("entity", "Entity", &which.entity),
@@ -88,7 +88,7 @@ fn filters(admin: &Admin, which: &Which) -> Markup {
     }
 }
 
-fn redrive_form(visitor: &Visitor, which: &Which) -> Markup {
+fn redrive_form(visitor: &Visitor, which: &EventQuery) -> Markup {
     let kept = [
         ("source", &which.source),
         ("id", &which.id),
@@ -100,7 +100,7 @@ fn redrive_form(visitor: &Visitor, which: &Which) -> Markup {
     ];
     html! {
         form method="post" action="/events/redrive" {
-            h2 { "Try all of these again" }
+            h2 { "Retry all matching events" }
             (form_key(visitor))
             @for (name, value) in kept {
                 @if let Some(value) = value { input type="hidden" name=(name) value=(value); }
@@ -112,34 +112,34 @@ fn redrive_form(visitor: &Visitor, which: &Which) -> Markup {
 }
 
 pub(super) async fn redrive(State(admin): State<Arc<Admin>>, request: Request) -> Response {
-    done(&admin, request, async |form| {
+    submit_and_redirect(&admin, request, async |form| {
         let fields = form.fields.clone().into_iter();
-        let which: Which = read(fields.filter(|(name, _)| name != "why"))?;
-        admin.redrive_all(&form.by(), &which).await?;
+        let which: EventQuery = read(fields.filter(|(name, _)| name != "why"))?;
+        admin.redrive_all(&form.actor(), &which).await?;
         Ok("/events".to_owned())
     })
     .await
 }
 
-/// Does something to an event: `redrive`, `replay`, or `accept` and `dismiss` of other content under its id.
+/// Redrives or replays an event, or accepts or dismisses one of its variants.
 pub(super) async fn act(
     State(admin): State<Arc<Admin>>,
     Path((seq, act)): Path<(i64, String)>,
     request: Request,
 ) -> Response {
-    done(&admin, request, async |form| {
-        let by = form.by();
+    submit_and_redirect(&admin, request, async |form| {
+        let actor = form.actor();
         let variant = form.get("variant").and_then(|number| number.parse().ok());
         let story = admin.story(&format!("#{seq}"), None).await?;
         match (act.as_str(), variant) {
-            ("redrive", _) => admin.redrive_one(&by, seq, false).await?,
-            ("replay", _) => admin.redrive_one(&by, seq, true).await?,
+            ("redrive", _) => admin.redrive_one(&actor, seq, false).await?,
+            ("replay", _) => admin.redrive_one(&actor, seq, true).await?,
             ("accept", Some(variant)) => {
-                let accepted = admin.accept(&by, &story, variant).await?;
+                let accepted = admin.accept(&actor, &story, variant).await?;
                 return Ok(format!("/events/{accepted}"));
             }
-            ("dismiss", Some(variant)) => admin.dismiss(&by, &story, variant).await?,
-            _ => return Err(Problem::not_found("act", &act)),
+            ("dismiss", Some(variant)) => admin.dismiss(&actor, &story, variant).await?,
+            _ => return Err(Problem::not_found("action", &act)),
         }
         Ok(format!("/events/{seq}"))
     })
@@ -151,31 +151,31 @@ pub(super) async fn show(
     Path(seq): Path<String>,
     request: Parts,
 ) -> Response {
-    shown(&admin, &request, "Events", async |visitor| {
+    render_page(&admin, &request, "Events", async |visitor| {
         let story = admin.story(&format!("#{seq}"), None).await?;
         let is_open = query(&request).iter().any(|(name, _)| name == "body");
         if is_open {
-            let by = visitor.by();
-            admin.note_look(&by, &story).await?;
+            let actor = visitor.actor();
+            admin.audit_body_view(&actor, &story).await?;
         }
         Ok(html! {
             h1 { "Event " (story.event.event_id) }
-            (told(&story))
-            (brought(&admin, &story, is_open))
-            (variants((&admin, visitor), &story, is_open))
-            @if visitor.is_operator() { (again(visitor, &story)) }
+            (summary(&story))
+            (body_section(&admin, &story, is_open))
+            (variants(&admin, visitor, &story, is_open))
+            @if visitor.is_operator() { (retry_form(visitor, &story)) }
         })
     })
     .await
 }
 
-fn told(story: &Story) -> Markup {
+fn summary(story: &Story) -> Markup {
     let event = &story.event;
     let reason = event.reason.as_deref().and_then(Reason::from_code);
     let signature = match event.signature_valid {
         Some(true) => "valid",
-        Some(false) => "wrong",
-        None => "not asked for",
+        Some(false) => "invalid",
+        None => "not required",
     };
     html! {
         p { (status(&event.status)) " " (reason.map_or("", Reason::sentence)) }
@@ -187,15 +187,15 @@ fn told(story: &Story) -> Markup {
             ("Occurred", or_dash(event.occurred_at.map(time_ns))),
             ("Received", time(event.received_at)),
             ("Finished", or_dash(event.processed_at.map(time))),
-            ("Next try", or_dash(event.next_attempt_at.map(time))),
+            ("Next attempt", or_dash(event.next_attempt_at.map(time))),
             ("Signature", signature.to_owned()),
             ("Error", or_dash(event.error_message.as_deref())),
-            ("Body", format!("sha256:{}", event.payload_hash)),
+            ("Body hash", format!("sha256:{}", event.payload_hash)),
         ]))
-        (table("Deliveries", &["Received", "Outcome", "Reason", "Answer", "From", "Took"], &deliveries(story)))
-        (table("Attempts", &["Began", "Attempt", "Status", "Why", "Effects"], &attempts(story)))
+        (table("Deliveries", &["Received", "Outcome", "Reason", "HTTP status", "From", "Duration"], &deliveries(story)))
+        (table("Attempts", &["Started", "Attempt", "Status", "Reason", "Effects"], &attempts(story)))
         @if !story.messages.is_empty() {
-            (table("Handed on", &["Destination", "Status", "Attempts", "Answer", "Why"], &messages(story)))
+            (table("Messages to destinations", &["Destination", "Status", "Attempts", "HTTP status", "Reason"], &messages(story)))
         }
         @if !event.entity_id.is_empty() {
             p { a href=(entity_page(&event.source, &event.scope, &event.entity_type, &event.entity_id)) { "All events of " (event.entity_id) } }
@@ -233,7 +233,7 @@ fn attempts(story: &Story) -> Vec<Vec<Markup>> {
     };
     let rows = story.attempts.iter().map(|attempt| {
         let who = match attempt.attempt {
-            0 => "by a person".to_owned(),
+            0 => "manual".to_owned(),
             number => number.to_string(),
         };
         vec![
@@ -260,28 +260,28 @@ fn messages(story: &Story) -> Vec<Vec<Markup>> {
     rows.collect()
 }
 
-/// Shows what came, where somebody asked for it.
-fn brought(admin: &Admin, story: &Story, is_open: bool) -> Markup {
+/// Renders the body if the user asked for it, and a link to it otherwise.
+fn body_section(admin: &Admin, story: &Story, is_open: bool) -> Markup {
     let private = &admin.settings.private;
     html! {
         h2 { "Body" }
         @match (&story.body, is_open) {
-            (None, _) => p { "It is not kept any more." },
-            (Some(_), false) => p { a href="?body" { "Show it" } " — the look is recorded." },
-            (Some(body), true) => pre tabindex="0" { (body::shown(body, private)) },
+            (None, _) => p { "The body is no longer stored." },
+            (Some(_), false) => p { a href="?body" { "Show body" } " (access is recorded in the audit log)" },
+            (Some(body), true) => pre tabindex="0" { (body::pretty(body, private)) },
         }
     }
 }
 
-/// Lists other content under the event's id, beside what differs.
-fn variants((admin, visitor): (&Admin, &Visitor), story: &Story, is_open: bool) -> Markup {
+/// Lists the event's variants, and how each differs from the event.
+fn variants(admin: &Admin, visitor: &Visitor, story: &Story, is_open: bool) -> Markup {
     let differences = |variant: &VariantRow| {
         let (Some(one), Some(other)) = (&story.body, &variant.body) else {
             return Vec::new();
         };
-        // A long body takes a moment, in which deliveries are answered as well.
+        // Comparing large bodies is slow, and must not block deliveries on this thread.
         tokio::task::block_in_place(|| {
-            body::differences([one, other], &admin.settings.private, MOST_DIFFERENCES)
+            body::differences(one, other, &admin.settings.private, MAX_DIFFERENCES)
         })
         .into_iter()
         .map(|row| row.map(text).to_vec())
@@ -291,16 +291,16 @@ fn variants((admin, visitor): (&Admin, &Visitor), story: &Story, is_open: bool) 
     html! {
         @for variant in &story.variants {
             section {
-                h2 { "Other content under this id" }
+                h2 { "Variant: same id, different content" }
                 p {
-                    "Came " (variant.seen) " times, last " (at(variant.last_at)) "; "
-                    (variant.decision.as_deref().unwrap_or("nobody decided about it yet"))
+                    "Times received: " (variant.seen) ", last at " (at(variant.last_at)) "; "
+                    (variant.decision.as_deref().unwrap_or("not reviewed yet"))
                 }
                 @if is_open {
-                    (table("What differs", &["Place", "Applied", "Other"], &differences(variant)))
+                    (table("Differences", &["Path", "Original", "Variant"], &differences(variant)))
                 }
                 @if variant.decision.is_none() && visitor.is_operator() {
-                    @for (act, verb) in [("accept", "Make it an event of its own"), ("dismiss", "Dismiss it")] {
+                    @for (act, verb) in [("accept", "Accept as a separate event"), ("dismiss", "Dismiss")] {
                         form.inline method="post" action=(action(act)) {
                             (form_key(visitor))
                             input type="hidden" name="variant" value=(variant.id);
@@ -313,16 +313,16 @@ fn variants((admin, visitor): (&Admin, &Visitor), story: &Story, is_open: bool) 
     }
 }
 
-/// Offers another try.
-fn again(visitor: &Visitor, story: &Story) -> Markup {
+/// Renders the form that retries or replays an event, if its status allows that.
+fn retry_form(visitor: &Visitor, story: &Story) -> Markup {
     let status = Status::from_code(&story.event.status);
     let (act, verb) = match status {
-        Some(Status::DeadLetter | Status::Failed) => ("redrive", "Try it again"),
+        Some(Status::DeadLetter | Status::Failed) => ("redrive", "Retry"),
         Some(Status::Received | Status::Processing | Status::Erased) | None => return html! {},
         Some(_) if story.event.reason.as_deref() == Some(sekali::Reason::MessageRefused.code()) => {
-            ("redrive", "Ask the application again")
+            ("redrive", "Forward to the application again")
         }
-        Some(_) => ("replay", "Apply it again, although it is finished"),
+        Some(_) => ("replay", "Replay this finished event"),
     };
     html! {
         form method="post" action={ "/events/" (story.event.seq) "/" (act) } {

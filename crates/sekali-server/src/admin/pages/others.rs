@@ -1,4 +1,4 @@
-//! Destinations, replays, sources, other content under known ids, and the record of what people did.
+//! The pages for destinations, replays, sources, variants and the audit log.
 
 use std::sync::Arc;
 
@@ -9,49 +9,49 @@ use maud::{Markup, html};
 use sekali::reason::ReplayStatus;
 use sekali::store::{ListActs, ListReplays, ListVariants, ReplayRow};
 
-use super::parts::{at, button, form_key, part, status, table, text, why};
-use super::{answered, done, query, shown};
-use crate::admin::Admin;
-use crate::admin::acts::{Actor, ReplayTarget};
-use crate::admin::api::replay_step;
-use crate::admin::input::{Which, read};
-use crate::admin::people::Visitor;
+use super::components::{at, button, form_key, status, table, text, url_encode, why};
+use super::handler::{query, render_page, submit_and_redirect, submit_and_render};
+use crate::admin::actor::Actor;
+use crate::admin::auth::Visitor;
+use crate::admin::input::{EventQuery, read};
 use crate::admin::problem::Problem;
+use crate::admin::replays::{ReplayTarget, replay_step};
+use crate::admin::state::Admin;
 use crate::cli::output::or_dash;
 
-/// How many lines of the record a page has.
-const ACTS: i64 = 100;
-/// How many events a second are replayed unless somebody says otherwise.
+/// The number of audit entries or variants on a page.
+const PAGE_LEN: i64 = 100;
+/// The rate of a replay started from the console, in events per second.
 const PER_SECOND: i64 = 200;
 
 pub(super) async fn destinations(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown(&admin, &request, "Destinations", async |visitor| {
-        let rows = admin.destinations().await?.into_iter().map(|one| {
-            let action = |act: &str| format!("/destinations/{}/{act}", part(&one.id));
-            let stands = match one.paused_at {
-                Some(since) => html! { (status("paused")) " since " (at(since)) " " (one.paused_because.as_deref().unwrap_or_default()) },
+    render_page(&admin, &request, "Destinations", async |visitor| {
+        let rows = admin.destinations().await?.into_iter().map(|destination| {
+            let action = |act: &str| format!("/destinations/{}/{act}", url_encode(&destination.id));
+            let state = match destination.paused_at {
+                Some(since) => html! { (status("paused")) " since " (at(since)) " " (destination.paused_because.as_deref().unwrap_or_default()) },
                 None => status("running"),
             };
-            let (act, verb) = match one.paused_at {
+            let (act, verb) = match destination.paused_at {
                 Some(_) => ("resume", "Resume"),
                 None => ("pause", "Pause"),
             };
             vec![
-                text(&one.id),
-                stands,
-                text(one.depth.pending),
-                text(one.depth.dead_letters),
+                text(&destination.id),
+                state,
+                text(destination.depth.pending),
+                text(destination.depth.dead_letters),
                 html! {
                     (button(visitor, &action(act), verb))
                     (button(visitor, &action("test"), "Send a test"))
-                    @if one.depth.dead_letters > 0 { (button(visitor, &action("redrive"), "Send dead letters again")) }
+                    @if destination.depth.dead_letters > 0 { (button(visitor, &action("redrive"), "Retry dead letters")) }
                 },
             ]
         });
         let rows: Vec<_> = rows.collect();
         Ok(html! {
             h1 { "Destinations" }
-            (table("Where events are handed on to", &["Destination", "Stands", "Waiting", "Dead letters", ""], &rows))
+            (table("Configured destinations", &["Destination", "Status", "Waiting", "Dead letters", ""], &rows))
         })
     })
     .await
@@ -62,17 +62,17 @@ pub(super) async fn test_destination(
     Path(id): Path<String>,
     request: Request,
 ) -> Response {
-    answered(&admin, request, "Destinations", async |form| {
-        // Whoever has the page loaded again wants another try, not the answer of the last one.
-        let by = Actor {
+    submit_and_render(&admin, request, "Destinations", async |form| {
+        // Reloading the page should send another test, not repeat the stored result.
+        let actor = Actor {
             request: None,
-            ..form.by()
+            ..form.actor()
         };
-        let trial = admin.try_out(&by, &id).await?;
+        let result = admin.try_out(&actor, &id).await?;
         Ok(html! {
             h1 { "Destinations" }
-            p role="status" { (trial.sentence(&id)) }
-            p { a href="/destinations" { "Back to all of them" } }
+            p role="status" { (result.sentence(&id)) }
+            p { a href="/destinations" { "Back to destinations" } }
         })
     })
     .await
@@ -83,13 +83,13 @@ pub(super) async fn change_destination(
     Path((id, act)): Path<(String, String)>,
     request: Request,
 ) -> Response {
-    done(&admin, request, async |form| {
-        let by = form.by();
+    submit_and_redirect(&admin, request, async |form| {
+        let actor = form.actor();
         match act.as_str() {
-            "pause" => admin.pause(&by, &id).await?,
-            "resume" => admin.resume(&by, &id).await?,
-            "redrive" => drop(admin.redrive_messages(&by, &id).await?),
-            _ => return Err(Problem::not_found("act", &act)),
+            "pause" => admin.pause(&actor, &id).await?,
+            "resume" => admin.resume(&actor, &id).await?,
+            "redrive" => drop(admin.redrive_messages(&actor, &id).await?),
+            _ => return Err(Problem::not_found("action", &act)),
         }
         Ok("/destinations".to_owned())
     })
@@ -97,12 +97,14 @@ pub(super) async fn change_destination(
 }
 
 pub(super) async fn replays(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown(&admin, &request, "Replays", async |visitor| {
+    render_page(&admin, &request, "Replays", async |visitor| {
         let fields = query(&request);
-        let which: Which = read(fields.clone())?;
+        let which: EventQuery = read(fields.clone())?;
         let chosen = if visitor.is_operator() && !fields.is_empty() {
-Some(admin.count(&which).await?)} else {
-None};
+Some(admin.count(&which).await?)
+        } else {
+            None
+        };
         let list = ListReplays {
             status: None,
             limit: 50,
@@ -111,13 +113,13 @@ None};
         let rows: Vec<_> = found.iter().map(|replay| row(visitor, replay)).collect();
         Ok(html! {
             h1 { "Replays" }
-            // To count takes a while, and once is enough.
+            // Counting is slow, so a page with a count does not refresh itself.
             div data-refresh=[chosen.is_none().then_some("3")] {
-                (table("Newest first", &["Replay", "Stands", "Looked at", "Replayed", "Passed over", "By", "Why", "Began", ""], &rows))
+                (table("Newest first", &["Replay", "Status", "Progress", "Replayed", "Skipped", "Started by", "Reason", "Started", ""], &rows))
             }
             @if visitor.is_operator() {
-                (choose(&admin, &which))
-                @if let Some(count) = chosen { (start(&admin, visitor, &which, count)) }
+                (filter_form(&admin, &which))
+                @if let Some(count) = chosen { (start_form(&admin, visitor, &which, count)) }
             }
         })
     })
@@ -139,15 +141,15 @@ fn row(visitor: &Visitor, replay: &ReplayRow) -> Vec<Markup> {
         text(&replay.started_by),
         text(&replay.reason),
         at(replay.started_at),
-        html! { @for (step, verb) in steps { (button(visitor, &format!("/replays/{}/{step}", part(&replay.id)), verb)) } },
+        html! { @for (step, verb) in steps { (button(visitor, &format!("/replays/{}/{step}", url_encode(&replay.id)), verb)) } },
     ]
 }
 
-/// Asks which events a replay is about.
-fn choose(admin: &Admin, which: &Which) -> Markup {
+/// Renders the form that selects the events of a replay.
+fn filter_form(admin: &Admin, which: &EventQuery) -> Markup {
     html! {
         form.filters method="get" action="/replays" {
-            h2 { "A new replay" }
+            h2 { "New replay" }
             span {
                 label for="source" { "Source" }
                 select #source name="source" required {
@@ -159,13 +161,13 @@ fn choose(admin: &Admin, which: &Which) -> Markup {
             span { label for="type" { "Type" } input #type name="type" value=[which.event_type.as_deref()]; }
             span { label for="since" { "Since (2h, or a time)" } input #since name="since" value=[which.since.as_deref()]; }
             span { label for="until" { "Until" } input #until name="until" value=[which.until.as_deref()]; }
-            button { "How many are that?" }
+            button { "Count events" }
         }
     }
 }
 
-/// Starts it, once it is known how many events it is about.
-fn start(admin: &Admin, visitor: &Visitor, which: &Which, count: usize) -> Markup {
+/// Renders the form that starts a replay of `count` events.
+fn start_form(admin: &Admin, visitor: &Visitor, which: &EventQuery, count: usize) -> Markup {
     let kept = [
         ("source", &which.source),
         ("type", &which.event_type),
@@ -174,17 +176,17 @@ fn start(admin: &Admin, visitor: &Visitor, which: &Which, count: usize) -> Marku
     ];
     html! {
         form method="post" action="/replays" {
-            p { strong { (count) } " events are chosen." }
+            p { strong { (count) } " events match." }
             (form_key(visitor))
             @for (name, value) in kept {
                 @if let Some(value) = value { input type="hidden" name=(name) value=(value); }
             }
-            label for="destination" { "What is done" }
+            label for="destination" { "Action" }
             select #destination name="destination" {
-                option value="" { "They are applied again" }
-                @for one in &admin.config.destination { option value=(one.id) { "They are handed on to " (one.id) } }
+                option value="" { "Apply again" }
+                @for destination in &admin.config.destination { option value=(destination.id) { "Deliver to " (destination.id) } }
             }
-            label { input type="checkbox" name="force" value="true"; " also those that are finished" }
+            label { input type="checkbox" name="force" value="true"; " include finished events" }
             (why("why", true))
             button disabled[count == 0] { "Start" }
         }
@@ -192,16 +194,16 @@ fn start(admin: &Admin, visitor: &Visitor, which: &Which, count: usize) -> Marku
 }
 
 pub(super) async fn start_replay(State(admin): State<Arc<Admin>>, request: Request) -> Response {
-    done(&admin, request, async |form| {
+    submit_and_redirect(&admin, request, async |form| {
         let own = ["source", "type", "since", "until"];
         let fields = form.fields.clone().into_iter();
-        let which: Which = read(fields.filter(|(name, _)| own.contains(&name.as_str())))?;
-        let again = ReplayTarget {
+        let which: EventQuery = read(fields.filter(|(name, _)| own.contains(&name.as_str())))?;
+        let target = ReplayTarget {
             destination: form.get("destination"),
             force: form.get("force").is_some(),
             per_second: PER_SECOND,
         };
-        admin.replay(&form.by(), &which, again).await?;
+        admin.replay(&form.actor(), &which, target).await?;
         Ok("/replays".to_owned())
     })
     .await
@@ -212,9 +214,9 @@ pub(super) async fn change_replay(
     Path((id, step)): Path<(String, String)>,
     request: Request,
 ) -> Response {
-    done(&admin, request, async |form| {
+    submit_and_redirect(&admin, request, async |form| {
         admin
-            .change_replay(&form.by(), &id, replay_step(&step)?)
+            .change_replay(&form.actor(), &id, replay_step(&step)?)
             .await?;
         Ok("/replays".to_owned())
     })
@@ -222,16 +224,16 @@ pub(super) async fn change_replay(
 }
 
 pub(super) async fn sources(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown(&admin, &request, "Sources", async |_| {
+    render_page(&admin, &request, "Sources", async |_| {
         let rows = admin.sources().into_iter().map(|source| {
             vec![
-                html! { a href={ "/events?source=" (part(&source.id)) } { (source.id) } },
+                html! { a href={ "/events?source=" (url_encode(&source.id)) } { (source.id) } },
                 text(or_dash(source.path.as_deref())),
                 text(or_dash(source.preset.as_deref())),
                 match (source.is_signed, &source.path) {
-                    (_, None) => text("told by the receiver itself"),
+                    (_, None) => text("built-in source"),
                     (true, _) => text("signed"),
-                    (false, _) => html! { span.status.bad { "not signed: anybody can send" } },
+                    (false, _) => html! { span.status.bad { "not signed: anyone can send events" } },
                 },
                 text(source.secrets.join(", ")),
                 text(source.effects.join(", ")),
@@ -240,17 +242,17 @@ pub(super) async fn sources(State(admin): State<Arc<Admin>>, request: Parts) -> 
         let rows: Vec<_> = rows.collect();
         Ok(html! {
             h1 { "Sources" }
-            (table("Who sends", &["Source", "Address", "Preset", "Signature", "Secrets", "What its events do"], &rows))
+            (table("Configured sources", &["Source", "Path", "Preset", "Signature", "Secrets", "Effects"], &rows))
         })
     })
     .await
 }
 
 pub(super) async fn variants(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown(&admin, &request, "Variants", async |_| {
+    render_page(&admin, &request, "Variants", async |_| {
         let list = ListVariants {
             before: None,
-            limit: ACTS,
+            limit: PAGE_LEN,
         };
         let open = admin.store.read(list).await?;
         let rows = open.iter().map(|variant| {
@@ -264,19 +266,19 @@ pub(super) async fn variants(State(admin): State<Arc<Admin>>, request: Parts) ->
         let rows: Vec<_> = rows.collect();
         Ok(html! {
             h1 { "Variants" }
-            p { "Known ids that came again with other content. The first one counts; the event's page shows what differs, and asks what to do." }
-            (table("Nobody decided about these yet", &["Event", "Source", "Came", "Last"], &rows))
+            p { "A variant has a known event id but different content. Only the original is applied. Open an event to see the differences and to accept or dismiss its variant." }
+            (table("Not reviewed yet", &["Event", "Source", "Times received", "Last received"], &rows))
         })
     })
     .await
 }
 
 pub(super) async fn audit(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    shown(&admin, &request, "Record", async |_| {
+    render_page(&admin, &request, "Audit log", async |_| {
         let before = query(&request).into_iter().find(|(name, _)| name == "before");
         let list = ListActs {
             before: before.and_then(|(_, number)| number.parse().ok()),
-            limit: ACTS,
+            limit: PAGE_LEN,
         };
         let acts = admin.store.read(list).await?;
         let rows = acts.iter().map(|act| {
@@ -289,11 +291,11 @@ pub(super) async fn audit(State(admin): State<Arc<Admin>>, request: Parts) -> Re
             ]
         });
         let rows: Vec<_> = rows.collect();
-        let next = acts.last().filter(|_| rows.len() as i64 == ACTS);
+        let next = acts.last().filter(|_| rows.len() as i64 == PAGE_LEN);
         Ok(html! {
-            h1 { "Record" }
-            (table("What people did, newest first", &["When", "Who", "What", "To what", "Why"], &rows))
-            @if let Some(next) = next { p { a rel="next" href={ "/audit?before=" (next.id) } { "Older ones" } } }
+            h1 { "Audit log" }
+            (table("User actions, newest first", &["Time", "User", "Action", "Subject", "Reason"], &rows))
+            @if let Some(next) = next { p { a rel="next" href={ "/audit?before=" (next.id) } { "Older entries" } } }
         })
     })
     .await

@@ -1,4 +1,4 @@
-//! The first page: whether all is well.
+//! The overview page, which summarizes health and traffic.
 
 use std::sync::Arc;
 
@@ -8,24 +8,25 @@ use http::request::Parts;
 use maud::{Markup, html};
 use sekali::store::{AnswerLatency, WrongSignatures};
 
-use super::parts::{status, table, text};
-use crate::admin::Admin;
-use crate::admin::api::Overview;
+use super::components::{status, table, text, url_encode};
+use super::handler::render_page;
+use crate::admin::queries::Overview;
+use crate::admin::state::Admin;
 use crate::telemetry::MinuteTally;
 
 pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    super::shown(&admin, &request, "Overview", async |_| {
+    render_page(&admin, &request, "Overview", async |_| {
         let overview = admin.overview().await?;
         Ok(html! {
             h1 { "Overview" }
-            div data-refresh="5" { (told(&overview)) }
+            div data-refresh="5" { (summary(&overview)) }
         })
     })
     .await
 }
 
-fn told(overview: &Overview) -> Markup {
-    let waits: i64 = overview.inbox.values().map(|depth| depth.pending).sum();
+fn summary(overview: &Overview) -> Markup {
+    let pending: i64 = overview.inbox.values().map(|depth| depth.pending).sum();
     let dead: i64 = overview
         .inbox
         .values()
@@ -39,21 +40,21 @@ fn told(overview: &Overview) -> Markup {
             p.problem { strong { (suspect) } "; " (WrongSignatures::ADVICE) }
         }
         ul.figures {
-            li { strong { (waits) } " events wait" }
-            li { a href="/events?status=dead_letter" { strong { (dead) } " in the dead letter" } }
+            li { strong { (pending) } " events waiting" }
+            li { a href="/events?status=dead_letter" { strong { (dead) } " dead letters" } }
             @for (name, count) in overview.statuses.iter().filter(|(name, _)| *name != "dead_letter") {
                 li { a href={ "/events?status=" (name) } { strong { (count) } " " (status(name)) } }
             }
         }
         (chart(&overview.minutes))
-        (table("The last hour, by way of this process", &[
-            "Source", "Deliveries", "Known", "Wrong signature", "Refused", "Not stored", "Answered in (half)", "(99 %)", "Waiting", "Dead letters",
+        (table("Last hour, this process", &[
+            "Source", "Deliveries", "Duplicates", "Wrong signature", "Refused", "Not stored", "Latency p50", "Latency p99", "Waiting", "Dead letters",
         ], &sources(overview)))
-        (table("The newest deliveries, whichever process answered them", &[
-            "Source", "Deliveries", "Known", "Half answered in", "95 % in", "99 % in",
+        (table("Recent deliveries, all processes", &[
+            "Source", "Deliveries", "Duplicates", "Latency p50", "Latency p95", "Latency p99",
         ], &answered(overview)))
         @if !overview.outbox.is_empty() {
-            (table("On their way to destinations", &["Destination", "Waiting", "Dead letters"], &destinations(overview)))
+            (table("Messages to destinations", &["Destination", "Waiting", "Dead letters"], &destinations(overview)))
         }
     }
 }
@@ -67,9 +68,9 @@ fn sources(overview: &Overview) -> Vec<Vec<Markup>> {
     let row = |name: &String| {
         let tally = overview.sources.get(name).cloned().unwrap_or_default();
         let depth = overview.inbox.get(name).cloned().unwrap_or_default();
-        let share = |part: u64| match tally.total() {
+        let share = |count: u64| match tally.total() {
             0 => "-".to_owned(),
-            total => format!("{part} ({} %)", part * 100 / total),
+            total => format!("{count} ({} %)", count * 100 / total),
         };
         let within = |share| {
             tally
@@ -77,7 +78,7 @@ fn sources(overview: &Overview) -> Vec<Vec<Markup>> {
                 .map_or_else(|| "-".to_owned(), |ms| format!("≤ {ms:.1} ms"))
         };
         vec![
-            html! { a href={ "/events?source=" (super::parts::part(name)) } { (name) } },
+            html! { a href={ "/events?source=" (url_encode(name)) } { (name) } },
             text(tally.total()),
             text(share(tally.duplicates)),
             text(share(tally.forged)),
@@ -114,7 +115,7 @@ fn destinations(overview: &Overview) -> Vec<Vec<Markup>> {
     overview.outbox.iter().map(row).collect()
 }
 
-/// Draws the deliveries of each minute: new events below, known ones and refused ones above them.
+/// Draws a stacked bar for each minute: new events at the bottom, then duplicates, then rejections.
 fn chart(minutes: &[MinuteTally]) -> Markup {
     const HEIGHT: u64 = 80;
     const BAR: usize = 10;
@@ -142,12 +143,12 @@ fn chart(minutes: &[MinuteTally]) -> Markup {
     });
     html! {
         figure {
-            svg viewBox={ "0 0 " (minutes.len() * BAR) " " (HEIGHT) } role="img" aria-label="Deliveries of each minute of the last hour" {
+            svg viewBox={ "0 0 " (minutes.len() * BAR) " " (HEIGHT) } role="img" aria-label="Deliveries per minute in the last hour" {
                 @for bar in bars.flatten() { (bar) }
             }
             figcaption {
-                "Deliveries of each minute of the last hour, " (most) " at most: "
-                span.status.good { "new" } " " span.status.quiet { "known" } " " span.status.bad { "refused" }
+                "Deliveries per minute in the last hour, scale 0 to " (most) ": "
+                span.status.good { "new" } " " span.status.quiet { "duplicate" } " " span.status.bad { "refused" }
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What the engine tells, counted and written into the log.
+//! Counts and logs the engine's reports.
 
 use std::sync::{Arc, PoisonError};
 
@@ -32,7 +32,7 @@ impl Observer for Metrics {
             .inc();
         hot.answered.observe(received.seconds);
         if let Some(drift) = received.drift_seconds {
-            hot.drift.observe(drift.max(self.least_drift));
+            hot.drift.observe(drift.max(self.min_drift));
         }
         if let (Outcome::Accepted, Some(event_type)) = (outcome, received.event_type) {
             let source: Arc<str> = received.source.into();
@@ -87,27 +87,27 @@ impl Observer for Metrics {
         log_attempt(&settled);
     }
 
-    fn handed_on(&self, handed_on: DeliveryAttempt<'_>) {
-        let destination: Arc<str> = handed_on.destination.into();
+    fn handed_on(&self, attempt: DeliveryAttempt<'_>) {
+        let destination: Arc<str> = attempt.destination.into();
         let labels = [
             ("destination", destination.clone()),
-            ("status", handed_on.status.code().into()),
+            ("status", attempt.status.code().into()),
             (
                 "reason",
-                handed_on.reason.map_or("", |reason| reason.code()).into(),
+                attempt.reason.map_or("", |reason| reason.code()).into(),
             ),
         ];
         self.messages.get_or_create(&LabelSet(labels)).inc();
         let destination = LabelSet([("destination", destination)]);
         let sending = self.sending.get_or_create(&destination);
-        sending.observe(handed_on.seconds);
+        sending.observe(attempt.seconds);
         drop(sending);
-        if handed_on.status == Status::Processed {
+        if attempt.status == Status::Processed {
             self.received_to_sent
                 .get_or_create(&destination)
-                .observe(handed_on.since_received_seconds);
+                .observe(attempt.since_received_seconds);
         }
-        log_message(&handed_on);
+        log_message(&attempt);
     }
 
     fn admitted_batch(&self, len: usize) {

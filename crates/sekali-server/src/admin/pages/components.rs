@@ -1,10 +1,10 @@
-//! What pages are put together from.
+//! The HTML components that pages share.
 
 use maud::{DOCTYPE, Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sekali::store::EventRow;
 
-use crate::admin::people::Visitor;
+use crate::admin::auth::Visitor;
 use crate::cli::output::{or_dash, time, time_ns};
 
 const PAGES: [(&str, &str); 8] = [
@@ -15,22 +15,22 @@ const PAGES: [(&str, &str); 8] = [
     ("/destinations", "Destinations"),
     ("/replays", "Replays"),
     ("/sources", "Sources"),
-    ("/audit", "Record"),
+    ("/audit", "Audit log"),
 ];
 
-/// What stands in a part of a path as it is.
-const IN_PATHS: &AsciiSet = &NON_ALPHANUMERIC
+/// All characters except the unreserved ones of RFC 3986.
+const URL_ENCODED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
     .remove(b'.')
     .remove(b'~');
 
-/// Writes a text as a part of a path or a query.
-pub(super) fn part(text: &str) -> String {
-    utf8_percent_encode(text, IN_PATHS).to_string()
+/// Percent-encodes a path segment or query value.
+pub(super) fn url_encode(text: &str) -> String {
+    utf8_percent_encode(text, URL_ENCODED).to_string()
 }
 
-/// Writes a whole page.
+/// Renders a whole page.
 pub(super) fn page(visitor: Option<&Visitor>, title: &str, main: Markup) -> Markup {
     html! {
         (DOCTYPE)
@@ -67,7 +67,7 @@ pub(super) fn page(visitor: Option<&Visitor>, title: &str, main: Markup) -> Mark
     }
 }
 
-/// Writes what every form carries.
+/// Renders the hidden fields of every form: the session's key and an idempotency key.
 pub(super) fn form_key(visitor: &Visitor) -> Markup {
     html! {
         input type="hidden" name="form" value=(visitor.form_key());
@@ -75,15 +75,15 @@ pub(super) fn form_key(visitor: &Visitor) -> Markup {
     }
 }
 
-/// Writes a field for why something is done.
-pub(super) fn why(id: &str, is_needed: bool) -> Markup {
+/// Renders the input for the reason that goes into the audit log.
+pub(super) fn why(id: &str, is_required: bool) -> Markup {
     html! {
-        label for=(id) { "Why" }
-        input id=(id) name="why" maxlength="500" required[is_needed];
+        label for=(id) { "Reason" }
+        input id=(id) name="why" maxlength="500" required[is_required];
     }
 }
 
-/// Writes a button that does one thing, with a form of its own.
+/// Renders a button in its own form. Only operators see it.
 pub(super) fn button(visitor: &Visitor, action: &str, text: &str) -> Markup {
     html! {
         @if visitor.is_operator() {
@@ -92,7 +92,7 @@ pub(super) fn button(visitor: &Visitor, action: &str, text: &str) -> Markup {
     }
 }
 
-/// Writes a table; one that would be empty says so.
+/// Renders a table, with a placeholder row if it is empty.
 pub(super) fn table(caption: &str, head: &[&str], rows: &[Vec<Markup>]) -> Markup {
     html! {
         div.scroll tabindex="0" role="region" aria-label=(caption) {
@@ -101,14 +101,14 @@ pub(super) fn table(caption: &str, head: &[&str], rows: &[Vec<Markup>]) -> Marku
                 thead { tr { @for name in head { th scope="col" { (name) } } } }
                 tbody {
                     @for row in rows { tr { @for cell in row { td { (cell) } } } }
-                    @if rows.is_empty() { tr { td colspan=(head.len()) { "Nothing." } } }
+                    @if rows.is_empty() { tr { td colspan=(head.len()) { "No entries." } } }
                 }
             }
         }
     }
 }
 
-/// Writes pairs of a name and a value; those without a value are left out.
+/// Renders a definition list, omitting empty values.
 pub(super) fn facts(facts: &[(&str, String)]) -> Markup {
     let known = facts
         .iter()
@@ -116,18 +116,18 @@ pub(super) fn facts(facts: &[(&str, String)]) -> Markup {
     html! { dl { @for (name, value) in known { dt { (name) } dd { (value) } } } }
 }
 
-/// Writes a text in a cell.
+/// Renders escaped text.
 pub(super) fn text(text: impl ToString) -> Markup {
     html! { (text.to_string()) }
 }
 
-/// Writes a time in milliseconds UTC.
+/// Renders Unix milliseconds as a UTC timestamp.
 pub(super) fn at(at_ms: i64) -> Markup {
     let text = time(at_ms);
     html! { time datetime=(text) { (text) } }
 }
 
-/// Writes where something stands, so that trouble is seen.
+/// Renders a status or outcome, coloured by severity.
 pub(super) fn status(status: &str) -> Markup {
     let class = match status {
         "processed" | "accepted" | "running" | "done" => "good",
@@ -142,18 +142,18 @@ pub(super) const EVENT_HEAD: [&str; 8] = [
     "Number", "Event", "Type", "Entity", "Version", "Occurred", "Status", "Received",
 ];
 
-/// Returns where an entity is shown.
+/// Returns the path of an entity's page.
 pub(super) fn entity_page(source: &str, scope: &str, entity_type: &str, id: &str) -> String {
     format!(
         "/entity?source={}&scope={}&type={}&id={}",
-        part(source),
-        part(scope),
-        part(entity_type),
-        part(id)
+        url_encode(source),
+        url_encode(scope),
+        url_encode(entity_type),
+        url_encode(id)
     )
 }
 
-/// Writes an event as a row.
+/// Renders an event as a table row.
 pub(super) fn event_row(event: &EventRow) -> Vec<Markup> {
     let entity = entity_page(
         &event.source,

@@ -1,4 +1,4 @@
-//! Who asks: scripts by their token, people by the session that their token opened.
+//! Authentication: tokens for scripts, and sessions for console users who logged in with a token.
 
 use std::time::Duration;
 
@@ -9,20 +9,19 @@ use sekali::reason::Role;
 use sekali::store::{AddToken, CloseSession, FindPerson, OpenSession, Person, Proves, SecretHash};
 use sha2::{Digest as _, Sha256};
 
-use super::Admin;
-use super::acts::Actor;
+use super::actor::Actor;
 use super::problem::Problem;
+use super::state::Admin;
 
-/// For how long a session is good.
-const SESSION: Duration = Duration::from_secs(12 * 3600);
-/// How long an answer to a wrong token takes.
-const WRONG_TAKES: Duration = Duration::from_secs(1);
+const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+/// Slows down token guessing.
+const FAILED_LOGIN_DELAY: Duration = Duration::from_secs(1);
 
 const COOKIE: &str = "sekali_session";
 /// Holds the key of the login form, which is shown before there is a session.
 const LOGIN_COOKIE: &str = "sekali_login";
 
-/// Makes a token, and returns what it is known as and its secret, which nothing tells again.
+/// Creates a token, and returns its id and secret. Only a hash is stored, so the secret cannot be shown again.
 pub(crate) async fn make_token(
     store: &Store,
     name: &str,
@@ -43,16 +42,15 @@ pub(crate) async fn make_token(
     Ok((id, secret))
 }
 
-/// Makes a secret that nobody guesses.
+/// Generates a secret with 256 random bits.
 fn new_secret() -> anyhow::Result<String> {
     let mut bytes = [0; 32];
     SystemRandom::new()
         .fill(&mut bytes)
-        .map_err(|_| anyhow::anyhow!("the system has no random numbers"))?;
+        .map_err(|_| anyhow::anyhow!("the system's random number generator failed"))?;
     Ok(format!("sek_{}", hex::encode(bytes)))
 }
 
-/// Returns what a secret is known by.
 fn secret_hash(secret: &str) -> SecretHash {
     Sha256::digest(secret).into()
 }
@@ -71,77 +69,77 @@ pub(super) fn login_key(headers: &HeaderMap) -> Option<&str> {
     read_cookie(headers, LOGIN_COOKIE)
 }
 
-/// Somebody with a session.
+/// A console user with a valid session.
 pub(super) struct Visitor {
     pub(super) person: Person,
     secret: String,
 }
 
 impl Visitor {
-    /// Gives what his forms carry, and no other site knows.
+    /// Returns the key that this session's forms carry. Other sites cannot compute it.
     pub(super) fn form_key(&self) -> String {
         hex::encode(Sha256::digest(format!("form {}", self.secret)))
     }
 
-    /// Says that he looks at something, or changes it.
-    pub(super) fn by(&self) -> Actor {
-        Actor::of(self.person.clone())
+    /// Returns the user as an actor for the audit log.
+    pub(super) fn actor(&self) -> Actor {
+        Actor::new(self.person.clone())
     }
 
-    /// Tells whether he may change something.
+    /// Returns whether the user may make changes.
     pub(super) fn is_operator(&self) -> bool {
         self.person.role == Role::Operator
     }
 }
 
 impl Admin {
-    /// Finds out whose token a request shows.
+    /// Authenticates a request by its bearer token.
     pub(super) async fn caller(&self, headers: &HeaderMap) -> Result<Person, Problem> {
         let token = headers
             .get(header::AUTHORIZATION)
             .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "))
-            .ok_or_else(Problem::unknown_person)?;
-        let proves = Proves::Token(secret_hash(token.trim()));
+            .ok_or_else(Problem::unauthenticated)?;
+        let credential = Proves::Token(secret_hash(token.trim()));
         self.store
-            .read(FindPerson(proves))
+            .read(FindPerson(credential))
             .await?
-            .ok_or_else(Problem::unknown_person)
+            .ok_or_else(Problem::unauthenticated)
     }
 
-    /// Finds out who has the session of a request; nobody where it is over.
+    /// Authenticates a request by its cookie. Returns `None` if the session is missing or has expired.
     pub(super) async fn visitor(&self, headers: &HeaderMap) -> Result<Option<Visitor>, Problem> {
         let Some(secret) = read_cookie(headers, COOKIE).map(str::to_owned) else {
             return Ok(None);
         };
-        let proves = Proves::Session(secret_hash(&secret));
-        let person = self.store.read(FindPerson(proves)).await?;
+        let credential = Proves::Session(secret_hash(&secret));
+        let person = self.store.read(FindPerson(credential)).await?;
         Ok(person.map(|person| Visitor { person, secret }))
     }
 
-    /// Opens a session for a token, and returns its cookie; nothing where the token is wrong.
+    /// Opens a session and returns its cookie, or `None` if the token is wrong.
     ///
-    /// Few wrong ones are answered in a second, wherever they come from; they keep nobody out whose token is right.
+    /// Failed logins share one rate limit across all clients. The limit never applies to a valid token.
     pub(super) async fn log_in(&self, token: &str) -> Result<Option<String>, Problem> {
-        let proves = Proves::Token(secret_hash(token.trim()));
-        let Some(person) = self.store.read(FindPerson(proves)).await? else {
+        let credential = Proves::Token(secret_hash(token.trim()));
+        let Some(person) = self.store.read(FindPerson(credential)).await? else {
             let _guess = self
-                .guesses
+                .failed_logins
                 .try_acquire()
                 .map_err(|_| Problem::too_many_guesses())?;
-            tokio::time::sleep(WRONG_TAKES).await;
+            tokio::time::sleep(FAILED_LOGIN_DELAY).await;
             return Ok(None);
         };
         let secret = new_secret().map_err(|error| Problem::failed(&error.to_string()))?;
         let open = OpenSession {
             token_id: person.token_id,
             secret_hash: secret_hash(&secret),
-            good_for: SESSION,
+            good_for: SESSION_LIFETIME,
         };
         self.store.write(open).await?;
-        Ok(Some(self.cookie(COOKIE, &secret, SESSION)))
+        Ok(Some(self.cookie(COOKIE, &secret, SESSION_LIFETIME)))
     }
 
-    /// Ends a session, and returns the cookie that takes it out of the browser.
+    /// Ends a session, and returns the cookie that clears it in the browser.
     pub(super) async fn log_out(&self, visitor: &Visitor) -> Result<String, Problem> {
         let hash = secret_hash(&visitor.secret);
         self.store.write(CloseSession(hash)).await?;
@@ -156,7 +154,7 @@ impl Admin {
                 .map(|secret| hex::encode(secret_hash(&secret)))
                 .map_err(|error| Problem::failed(&error.to_string()))?,
         };
-        let cookie = self.cookie(LOGIN_COOKIE, &key, SESSION);
+        let cookie = self.cookie(LOGIN_COOKIE, &key, SESSION_LIFETIME);
         Ok((key, cookie))
     }
 

@@ -1,9 +1,9 @@
-//! The line of a config file in which a setting of a source stands.
+//! Finds the line on which a setting of a source, destination or alert is written.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// Finds the line of a setting such as `source.orders.effect[0].statements[1]`, or of what is nearest to it.
+/// Returns the line of a setting such as `source.orders.effect[0].statements[1]`, or of its closest existing parent.
 pub(super) fn line_of(text: &str, field: &str) -> Option<usize> {
     let root = DeTable::parse(text).ok()?;
     let (kind, rest) = field.split_once('.')?;
@@ -24,7 +24,8 @@ pub(super) fn line_of(text: &str, field: &str) -> Option<usize> {
     Some(before.matches('\n').count() + 1)
 }
 
-/// Finds the one of a list whose id a path begins with; an id may have dots, and the longest that fits is meant.
+/// Finds the list item whose id starts `path`, and returns the rest of the path. Ids may contain dots, so the longest
+/// match wins.
 fn named<'v, 'i, 'p>(
     list: &'v Spanned<DeValue<'i>>,
     path: &'p str,
@@ -43,7 +44,7 @@ fn member<'v, 'i>(value: &'v Spanned<DeValue<'i>>, name: &str) -> Option<&'v Spa
     value.get_ref().as_table()?.get(name)
 }
 
-/// Takes `.effect[0].statements[1]` apart into names and numbers.
+/// Splits `.effect[0].statements[1]` into names and indexes.
 fn steps(path: &str) -> impl Iterator<Item = &str> {
     path.split(['.', '[', ']']).filter(|step| !step.is_empty())
 }
@@ -53,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_found_or_what_holds_them() {
+    fn finds_a_setting_or_its_closest_parent() {
         let text = "[store]\nurl = \"x\"\n\n[[source]]\nid = \"a\"\n\n[[source]]\nid = \"a.b\"\nsecrets = []\n\
             [[source.effect]]\nkind = \"sql\"\nstatements = [\n  \"one\",\n  \"two\",\n]\n\
             [[alerts.effect]]\nkind = \"message\"\nto = \"nowhere\"\n";

@@ -1,4 +1,4 @@
-//! How much waits in a queue, by source or by destination.
+//! Queue depth gauges, by source or destination.
 
 use std::sync::atomic::AtomicU64;
 
@@ -7,9 +7,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use sekali::store::QueueDepth;
 
-use super::metrics::LabelSet;
+use super::labels::LabelSet;
 
-/// The numbers of one queue.
+/// The gauges of the inbox or the outbox.
 #[derive(Default)]
 pub(super) struct QueueGauges {
     pending: Family<LabelSet<1>, Gauge>,
@@ -18,25 +18,36 @@ pub(super) struct QueueGauges {
 }
 
 impl QueueGauges {
-    /// Registers the numbers of a queue, which has a name and things in it.
-    pub(super) fn register(&self, registry: &mut Registry, queue: &str, [waits, dead]: [&str; 2]) {
-        registry.register(format!("{queue}_pending"), waits, self.pending.clone());
+    /// Registers the gauges under the prefix `queue`. `item` is "event" or "message", for the help texts.
+    pub(super) fn register(&self, registry: &mut Registry, queue: &str, item: &str) {
+        registry.register(
+            format!("{queue}_pending"),
+            format!("Pending {item}s, including those in progress"),
+            self.pending.clone(),
+        );
         registry.register(
             format!("{queue}_oldest_age_seconds"),
-            "Age of the oldest of them",
+            format!("Age of the oldest pending {item}"),
             self.oldest_age.clone(),
         );
         registry.register(
             format!("{queue}_dead_letters"),
-            dead,
+            format!("Dead letters: {item}s that are no longer retried"),
             self.dead_letters.clone(),
         );
     }
 
-    /// Notes how much waits in one line; nothing where it is not told.
-    pub(super) fn set(&self, label: (&'static str, &str), depth: Option<&QueueDepth>, now_ms: i64) {
-        let (none, label) = (QueueDepth::default(), LabelSet([(label.0, label.1.into())]));
-        let depth = depth.unwrap_or(&none);
+    /// Sets the gauges of one source or destination. `None` means that its queue is empty.
+    pub(super) fn set(
+        &self,
+        label: &'static str,
+        id: &str,
+        depth: Option<&QueueDepth>,
+        now_ms: i64,
+    ) {
+        let label = LabelSet([(label, id.into())]);
+        let empty = QueueDepth::default();
+        let depth = depth.unwrap_or(&empty);
         self.pending.get_or_create(&label).set(depth.pending);
         let dead_letters = self.dead_letters.get_or_create(&label);
         dead_letters.set(depth.dead_letters);

@@ -1,0 +1,51 @@
+//! Metric labels, with a limit on the number of values of the `type` label.
+
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use prometheus_client::encoding::EncodeLabelSet;
+
+/// The most event types per source that get their own label. Further ones are counted as `other`.
+const MAX_TYPES: usize = 200;
+
+/// The event types that have a label, by source.
+#[derive(Default)]
+pub(super) struct TypeLabels {
+    seen: Mutex<HashSet<(Arc<str>, Arc<str>)>>,
+}
+
+impl TypeLabels {
+    /// Returns the label value for an event type.
+    pub(super) fn name(&self, source: &Arc<str>, event_type: &str) -> Arc<str> {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = (source.clone(), Arc::from(event_type));
+        if seen.contains(&key) {
+            return key.1;
+        }
+        if seen.iter().filter(|(of, _)| of == source).count() >= MAX_TYPES {
+            return "other".into();
+        }
+        seen.insert(key.clone());
+        key.1
+    }
+}
+
+pub(super) type Labels<const N: usize> = [(&'static str, Arc<str>); N];
+
+/// A metric's labels, as names and values.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct LabelSet<const N: usize>(pub(super) Labels<N>);
+
+impl<const N: usize> EncodeLabelSet for LabelSet<N> {
+    fn encode(
+        &self,
+        encoder: &mut prometheus_client::encoding::LabelSetEncoder<'_>,
+    ) -> std::fmt::Result {
+        use prometheus_client::encoding::EncodeLabel as _;
+        for (name, value) in &self.0 {
+            (*name, &**value).encode(encoder.encode_label())?;
+        }
+        Ok(())
+    }
+}
+
