@@ -1,12 +1,12 @@
--- Users for MySQL and MariaDB: run by an administrator in the database of the receiver, after `sekali migrate`, and again
--- after each later one. docs/guide/database-roles.md says what each is for. Make the hosts as narrow as you can. A user
--- that this makes is locked until `alter user … identified by … account unlock`.
+-- Users for MySQL and MariaDB. Run this as an administrator in the receiver database after every `sekali migrate`.
+-- docs/guide/database-roles.md explains each user. Restrict the hosts as far as you can.
+-- New users are locked until you run `alter user … identified by … account unlock`.
 
 create user if not exists sekali_receiver@'%' account lock;
 create user if not exists sekali_keeper@'%' account lock;
 create user if not exists sekali_reader@'%' account lock;
 
--- Whoever serves: stores and applies, and can neither change nor remove what was received.
+-- The receiver stores and applies events. It cannot change or delete received content.
 grant select on webhook_schema to sekali_receiver@'%';
 grant select, insert on webhook_payloads to sekali_receiver@'%';
 grant select, insert on webhook_deliveries to sekali_receiver@'%';
@@ -14,26 +14,26 @@ grant select, insert on webhook_deliveries to sekali_receiver@'%';
 -- grant update (outcome, reason, http_status) on webhook_deliveries to sekali_receiver@'%';
 grant select, insert on webhook_attempts to sekali_receiver@'%';
 grant select, insert, update (seen, last_at, decision) on webhook_variants to sekali_receiver@'%';
--- An insert that passes over a row that is there asks for the right to change all its columns.
+-- An insert that skips existing rows needs the update privilege on all columns.
 grant select, insert, update on webhook_inbox to sekali_receiver@'%';
 grant select, insert, update on webhook_entities to sekali_receiver@'%';
 grant select, insert, update on webhook_positions to sekali_receiver@'%';
 grant select, insert, update on webhook_rejections to sekali_receiver@'%';
--- The queue: what is done leaves it.
+-- The queue: finished work is deleted.
 grant select, insert, update, delete on webhook_parcels to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_outbox_parcels to sekali_receiver@'%';
--- What is handed on, and what became of it; not what it is.
+-- Outgoing messages: their state can change, but not their content.
 grant select, insert,
       update (processing_status, status_reason, http_status, error_message, attempts, next_attempt_at, processed_at,
               lease_until, lease_token, stale)
     on webhook_outbox to sekali_receiver@'%';
 grant select, insert on webhook_outbox_attempts to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_destinations to sekali_receiver@'%';
--- Only for destinations with kind = "pull", the rows of whose attempts are written before these end:
+-- Only for destinations with kind = "pull", whose attempts are recorded before they finish:
 -- grant update (duration_us, status, reason, http_status, message) on webhook_outbox_attempts to sekali_receiver@'%';
--- Replays: how far each has come; not what it is about, who wanted it and why.
+-- Replays: progress can change, but not the filter, author or reason.
 grant select, insert, update (status, next_seq, due_at, replayed, passed_over, ended_at) on webhook_replays to sekali_receiver@'%';
--- Only with [admin]: who may look and change, and what was changed, which nobody rewrites.
+-- Only with [admin]: access to the console, and the append-only audit log.
 grant select, insert, delete on webhook_tokens to sekali_receiver@'%';
 grant select, insert, delete on webhook_sessions to sekali_receiver@'%';
 grant select, insert, delete on webhook_requests to sekali_receiver@'%';
@@ -41,10 +41,10 @@ grant select, insert on webhook_audit to sekali_receiver@'%';
 -- These two hold a bounded number of rows for each source.
 grant select, insert, delete on webhook_handshakes to sekali_receiver@'%';
 grant select, insert, delete on webhook_rejected_requests to sekali_receiver@'%';
--- And what the effects need on your own tables:
+-- Add the grants that effects need on your own tables:
 -- grant select, insert, update, delete on orders to sekali_receiver@'%';
 
--- Whoever prunes and erases.
+-- The keeper prunes and erases.
 grant select on webhook_schema to sekali_keeper@'%';
 grant select on webhook_entities to sekali_keeper@'%';
 grant select on webhook_outbox_parcels to sekali_keeper@'%';
@@ -64,6 +64,6 @@ grant select, delete,
       update (processing_status, status_reason, response, error_message, next_attempt_at, lease_until, lease_token)
     on webhook_inbox to sekali_keeper@'%';
 
--- Whoever looks, without bodies.
+-- The reader sees no bodies.
 grant select on sekali_events to sekali_reader@'%';
 grant select on sekali_deliveries to sekali_reader@'%';

@@ -1,5 +1,5 @@
--- Roles for PostgreSQL: run as a superuser in the database of the receiver, after `sekali migrate`, and again after each
--- later one. docs/guide/database-roles.md says what each is for. A role that this makes has no password yet.
+-- Roles for PostgreSQL. Run this as a superuser in the receiver database after every `sekali migrate`.
+-- docs/guide/database-roles.md explains each role. New roles have no password yet.
 
 do $$
 begin
@@ -9,31 +9,31 @@ begin
 end;
 $$;
 
--- Only the owner makes anything here; before PostgreSQL 15 everybody could.
+-- Only the owner may create objects here. Before PostgreSQL 15, every role could.
 revoke create on schema public from public;
 grant usage on schema public to sekali_receiver, sekali_keeper, sekali_reader;
 
--- Whoever serves: stores and applies, and can neither change nor remove what was received.
+-- The receiver stores and applies events. It cannot change or delete received content.
 grant select on webhook_schema to sekali_receiver;
 grant select, insert on webhook_inbox, webhook_payloads, webhook_deliveries, webhook_rejections, webhook_variants,
     webhook_entities, webhook_positions, webhook_attempts to sekali_receiver;
--- The queue: what is done leaves it.
+-- The queue: finished work is deleted.
 grant select, insert, update, delete on webhook_parcels, webhook_outbox_parcels to sekali_receiver;
--- What is handed on, and what became of it; not what it is.
+-- Outgoing messages: their state can change, but not their content.
 grant select, insert on webhook_outbox, webhook_outbox_attempts to sekali_receiver;
 grant update (processing_status, status_reason, http_status, error_message, attempts, next_attempt_at, processed_at,
               lease_until, lease_token, stale) on webhook_outbox to sekali_receiver;
 grant select, insert, update, delete on webhook_destinations to sekali_receiver;
--- Only for destinations with kind = "pull", the rows of whose attempts are written before these end:
+-- Only for destinations with kind = "pull", whose attempts are recorded before they finish:
 -- grant update (duration_us, status, reason, http_status, message) on webhook_outbox_attempts to sekali_receiver;
--- Replays: how far each has come; not what it is about, who wanted it and why.
+-- Replays: progress can change, but not the filter, author or reason.
 grant select, insert, update (status, next_seq, due_at, replayed, passed_over, ended_at) on webhook_replays to sekali_receiver;
--- Only with [admin]: who may look and change, and what was changed, which nobody rewrites.
+-- Only with [admin]: access to the console, and the append-only audit log.
 grant select, insert, delete on webhook_tokens, webhook_sessions, webhook_requests to sekali_receiver;
 grant select, insert on webhook_audit to sekali_receiver;
 -- These two hold a bounded number of rows for each source.
 grant select, insert, delete on webhook_handshakes, webhook_rejected_requests to sekali_receiver;
--- What becomes of an event; not what it is, where it stands in the order, and what it brought.
+-- Events: their state can change, but not their key, position or content.
 grant update (processing_status, status_reason, error_message, attempts, next_attempt_at, processed_at, lease_until,
               lease_token, replay_key, bypass_equal, http_status, response) on webhook_inbox to sekali_receiver;
 grant update (seen, last_at, decision) on webhook_variants to sekali_receiver;
@@ -42,10 +42,10 @@ grant update (version, occurred_at, type_rank, last_event_id, deleted, reset_at,
 grant update (count) on webhook_rejections to sekali_receiver;
 -- Only for sources with mode = "sync", whose deliveries are answered after their rows are written:
 -- grant update (outcome, reason, http_status) on webhook_deliveries to sekali_receiver;
--- And what the effects need on your own tables:
+-- Add the grants that effects need on your own tables:
 -- grant select, insert, update, delete on orders to sekali_receiver;
 
--- Whoever prunes and erases.
+-- The keeper prunes and erases.
 grant select on webhook_schema, webhook_entities, webhook_outbox_parcels to sekali_keeper;
 grant select, delete on webhook_inbox, webhook_payloads, webhook_deliveries, webhook_rejections, webhook_variants,
     webhook_positions, webhook_handshakes, webhook_rejected_requests to sekali_keeper;
@@ -57,5 +57,5 @@ grant update (processing_status, status_reason, response, error_message, next_at
     on webhook_inbox to sekali_keeper;
 grant update (headers, body) on webhook_variants to sekali_keeper;
 
--- Whoever looks, without bodies.
+-- The reader sees no bodies.
 grant select on sekali_events, sekali_deliveries to sekali_reader;
