@@ -1,6 +1,6 @@
-//! Whatever somebody writes as a scheme, handshake, map, preset or place is read or refused, and what is read can be used.
+//! Fuzzes schemes, handshakes, maps, presets and value sources. Neither parsing nor using them may panic.
 //!
-//! The first byte says which of them the rest is.
+//! The first byte of the input selects the kind of declaration.
 #![no_main]
 
 use std::sync::LazyLock;
@@ -8,11 +8,11 @@ use std::sync::LazyLock;
 use libfuzzer_sys::fuzz_target;
 use sekali_fuzz::{Input, NOW_MS, WINDOW, is_unproven, read, secrets};
 use sekali_verify::{
-    Handshake, Map, NoDocuments, Outgoing, Pattern, ValueSource, Preset, Verify as _, Verifier, Request,
-    Scheme, Settings,
+    Handshake, Map, NoDocuments, Outgoing, Pattern, Preset, Request, Scheme, Settings, ValueSource,
+    Verifier, Verify as _,
 };
 
-/// Requests that have something at the places of most providers.
+/// Requests with values in the fields that most providers use.
 static INPUTS: LazyLock<[Input; 4]> = LazyLock::new(|| {
     [
         &include_bytes!("requests/json")[..],
@@ -45,11 +45,11 @@ fuzz_target!(|data: &[u8]| {
             requests().for_each(|request| read(&map.clone().or(standard), &[], &request));
         }),
         b'p' => with_parsed(text, use_preset),
-        _ => text.lines().take(8).for_each(use_place),
+        _ => text.lines().take(8).for_each(use_value_source),
     }
 });
 
-/// Reads a declaration; what is wrong with it can be told.
+/// Parses a declaration and passes it to `then`. A parse error must have a message.
 fn with_parsed<T: serde::de::DeserializeOwned>(text: &str, then: impl FnOnce(T)) {
     match toml::from_str(text) {
         Ok(declared) => then(declared),
@@ -77,7 +77,7 @@ fn use_schemes(schemes: &[Scheme], handshakes: &[Handshake]) {
     );
     for request in requests() {
         let verified = verifier.verify(&request, NOW_MS, &NoDocuments);
-        let rejection = verified.expect_err("nobody signed it");
+        let rejection = verified.expect_err("the request is unsigned");
         assert!(is_unproven(&rejection), "{rejection:?}");
         if let Some(handshake) = verifier.handshake(handshakes, &request) {
             let _ = verifier.answer(handshake, &request, NOW_MS, &NoDocuments);
@@ -95,17 +95,17 @@ fn use_schemes(schemes: &[Scheme], handshakes: &[Handshake]) {
     }
 }
 
-/// A place is printed as it was read.
-fn use_place(text: &str) {
+/// Checks that a value source survives formatting and parsing, and can be evaluated.
+fn use_value_source(text: &str) {
     let _ = Pattern::try_from(text.to_owned());
-    let Ok(place) = text.parse::<ValueSource>() else {
+    let Ok(source) = text.parse::<ValueSource>() else {
         return;
     };
-    let printed = place.to_string();
+    let printed = source.to_string();
     let again: ValueSource = printed.parse().expect("what is printed can be read");
-    assert_eq!(again, place, "{printed}");
+    assert_eq!(again, source, "{printed}");
     let map = Map {
-        scope: Some(sekali_verify::ValueSources(vec![place])),
+        scope: Some(sekali_verify::ValueSources(vec![source])),
         ..Map::default()
     };
     requests().for_each(|request| read(&map, &[], &request));

@@ -1,8 +1,8 @@
-//! The JSON reader and the walks over it.
+//! Fuzzes the JSON parser, lookups and batch splitting.
 //!
-//! It takes exactly what another reader takes, what it printed is read again as the same, and a batch has exactly the
-//! elements that the parsed document has. In front of a zero byte an input may bring lines with pointers, patterns and
-//! places of its own.
+//! The parser must accept the same inputs as `serde_json`, and serialized values must round-trip. Batch elements must
+//! match the parsed document. An input may start with lines of pointers, patterns and value sources, ended by a zero
+//! byte.
 #![no_main]
 
 use std::sync::LazyLock;
@@ -12,7 +12,7 @@ use http::HeaderMap;
 use libfuzzer_sys::fuzz_target;
 use sekali_fuzz::expected;
 use sekali_verify::{
-    Decode, Json, JsonError, Path, Pattern, ValueSource, Pointer, Request, TooManyElements, View,
+    Decode, Json, JsonError, Path, Pattern, Pointer, Request, TooManyElements, ValueSource, View,
     elements,
 };
 
@@ -32,11 +32,11 @@ fuzz_target!(|data: &[u8]| {
         None => (&b""[..], data),
     };
     let parsed = Json::parse(text);
-    compare_with_another_reader(text, parsed.as_ref().err());
+    compare_with_serde_json(text, parsed.as_ref().err());
     let Ok(json) = parsed else {
         return;
     };
-    print_and_read(&json);
+    check_round_trip(&json);
     let words = std::str::from_utf8(words).unwrap_or_default();
     let own: Vec<Pattern> = words.lines().take(4).filter_map(pattern).collect();
     find_elements(text, &json, &PATTERNS);
@@ -57,8 +57,8 @@ fuzz_target!(|data: &[u8]| {
     }
 });
 
-/// Holds the verdict against the one of serde_json, which passes over values without looking into them.
-fn compare_with_another_reader(text: &[u8], error: Option<&JsonError>) {
+/// Compares acceptance with `serde_json`'s `RawValue`, which checks syntax without decoding values.
+fn compare_with_serde_json(text: &[u8], error: Option<&JsonError>) {
     if error == Some(&JsonError::TooDeep) {
         return;
     }
@@ -68,23 +68,23 @@ fn compare_with_another_reader(text: &[u8], error: Option<&JsonError>) {
     assert_eq!(error.is_none(), is_text && other.is_ok(), "{error:?}");
 }
 
-fn print_and_read(json: &Json<'_>) {
+fn check_round_trip(json: &Json<'_>) {
     let printed = json.to_string();
     let again = Json::parse(printed.as_bytes()).expect("what is printed can be read");
     assert_eq!(again.to_string(), printed);
-    // Half a character has no UTF-8, and is printed as the replacement character.
-    if is_whole(json) {
+    // Lone surrogates are serialized as replacement characters, so they do not round-trip.
+    if is_valid_unicode(json) {
         assert_eq!(&again, json);
     }
 }
 
-fn is_whole(json: &Json<'_>) -> bool {
+fn is_valid_unicode(json: &Json<'_>) -> bool {
     match json {
         Json::String(text) => text.as_str().is_some(),
-        Json::Array(items) => items.iter().all(is_whole),
+        Json::Array(items) => items.iter().all(is_valid_unicode),
         Json::Object(members) => members
             .iter()
-            .all(|(name, value)| name.as_str().is_some() && is_whole(value)),
+            .all(|(name, value)| name.as_str().is_some() && is_valid_unicode(value)),
         _ => true,
     }
 }
@@ -116,19 +116,19 @@ fn find_elements(text: &[u8], json: &Json<'_>, patterns: &[Pattern]) {
     }
 }
 
-/// Looks a text up as a pointer and as a place.
+/// Evaluates `word` as a pointer and as a value source.
 fn look_up(word: &str, text: &[u8], json: &Json<'_>) {
     if let Ok(pointer) = word.parse::<Pointer>() {
         let found = json.get(&pointer);
         assert_eq!(
             found.as_ref().ok(),
-            by_hand(json, pointer.tokens()).as_ref()
+            reference_lookup(json, pointer.tokens()).as_ref()
         );
         if let Err(ambiguous) = found {
             assert!(word.starts_with(ambiguous.at()));
         }
     }
-    let Ok(place) = word.parse::<ValueSource>() else {
+    let Ok(source) = word.parse::<ValueSource>() else {
         return;
     };
     let (headers, body) = (HeaderMap::new(), Bytes::copy_from_slice(text));
@@ -136,33 +136,36 @@ fn look_up(word: &str, text: &[u8], json: &Json<'_>) {
     let opening = Decode::default().open(&request);
     let lineage = [json];
     let view = View::whole(&headers, Some(request), &opening, &body).with_json(&lineage, None);
-    let found = view.json_at(&place);
-    // A plain path is the pointer.
-    if let ValueSource::Body(Path::Plain(pointer)) = &place {
+    let found = view.json_at(&source);
+    // A plain path must behave like its pointer.
+    if let ValueSource::Body(Path::Plain(pointer)) = &source {
         assert_eq!(found, json.get(pointer));
     }
-    let _ = view.scalar(&place);
+    let _ = view.scalar(&source);
 }
 
-/// Looks a value up; none where a name on the way is there twice.
-fn by_hand<'j, 'a>(json: &'j Json<'a>, steps: &[String]) -> Option<Option<&'j Json<'a>>> {
+/// A reference implementation of pointer lookup. Returns `None` if a key on the path is duplicated.
+fn reference_lookup<'j, 'a>(json: &'j Json<'a>, steps: &[String]) -> Option<Option<&'j Json<'a>>> {
     let Some((step, rest)) = steps.split_first() else {
         return Some(Some(json));
     };
     let named: Vec<&Json<'_>> = match json {
-        Json::Array(items) => {
-            items.iter().enumerate().filter(|(index, _)| index.to_string() == *step).map(|(_, value)| value).collect()
-        }
-        Json::Object(members) => {
-            members
-                .iter()
-                .filter(|(name, _)| name.as_bytes() == step.as_bytes()).map(|(_, value)| value).collect()
-        }
+        Json::Array(items) => items
+            .iter()
+            .enumerate()
+            .filter(|(index, _)| index.to_string() == *step)
+            .map(|(_, value)| value)
+            .collect(),
+        Json::Object(members) => members
+            .iter()
+            .filter(|(name, _)| name.as_bytes() == step.as_bytes())
+            .map(|(_, value)| value)
+            .collect(),
         _ => Vec::new(),
     };
     match named[..] {
         [] => Some(None),
-        [one] => by_hand(one, rest),
+        [one] => reference_lookup(one, rest),
         _ => None,
     }
 }

@@ -1,20 +1,20 @@
-//! Requests that nobody signed, against every preset: none is ever taken, and nothing panics on the way.
+//! Fuzzes every preset with unsigned requests. None may be accepted or cause a panic.
 //!
-//! What the source's own secret signs is taken, and no longer when a bit of it has changed.
+//! A request that verifies after signing with the source's secret must fail once a signed bit is flipped.
 #![no_main]
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use sekali_fuzz::{Input, NOW_MS, Source, WINDOW, is_unproven, read};
 use sekali_verify::{
-    Coverage, NoDocuments, Outgoing, Verify as _, Request, Secret, Suspect, diagnose,
+    Coverage, NoDocuments, Outgoing, Request, Secret, Suspect, Verify as _, diagnose,
 };
 
-/// The search for causes tries some hundred requests.
+/// Only small inputs are diagnosed, because a diagnosis verifies a few hundred requests.
 const MAX_DIAGNOSED_BYTES: usize = 1000;
 
-/// These sign what their bodies mean, and two bodies can mean the same.
-const SIGN_A_MEANING: [&str; 2] = ["doku", "twilio"];
+/// These presets sign a normalized body, so two different bodies can share a signature.
+const SIGN_NORMALIZED_BODY: [&str; 2] = ["doku", "twilio"];
 
 fuzz_target!(|data: &[u8]| {
     let Some(input) = Input::split(data) else {
@@ -25,22 +25,29 @@ fuzz_target!(|data: &[u8]| {
         .verifier
         .verify(&request, input.now_ms(), &input.documents);
     let name = source.preset.name;
-    let rejection = verified.expect_err("nobody signed it");
-    assert!(is_unproven(&rejection), "{name} took it: {rejection:?}");
-    if let Some(handshake) = source.verifier.handshake(&source.preset.handshakes, &request) {
+    let rejection = verified.expect_err("the request is unsigned");
+    assert!(
+        is_unproven(&rejection),
+        "{name} accepted an unsigned request: {rejection:?}"
+    );
+    if let Some(handshake) = source
+        .verifier
+        .handshake(&source.preset.handshakes, &request)
+    {
         let _ = source
             .verifier
             .answer(handshake, &request, input.now_ms(), &input.documents);
     }
     read(&source.preset.map, &source.preset.batch, &request);
-    match input.is_diagnosed() && data.len() <= MAX_DIAGNOSED_BYTES {
-        true => find_no_cause(source, &input),
-        false => sign_and_change(source, &request, data.len()),
+    if input.is_diagnosed() && data.len() <= MAX_DIAGNOSED_BYTES {
+        check_diagnosis(source, &input);
+    } else {
+        sign_and_change(source, &request, data.len());
     }
 });
 
-/// No change makes a signature fit that was never made.
-fn find_no_cause(source: &Source, input: &Input) {
+/// Asserts that no hypothesis makes an unsigned request verify.
+fn check_diagnosis(source: &Source, input: &Input) {
     let other = Secret::new("fake-secret-of-another-source").expect("long enough");
     let suspect = Suspect {
         schemes: &source.preset.schemes,
@@ -75,11 +82,12 @@ fn sign_and_change(source: &Source, request: &Request<'_>, number: usize) {
     };
     assert_eq!(verified.body(), &signed.body);
     read(&preset.map, &preset.batch, &signed.request());
-    let is_all_signed = preset.covers == Coverage::Body && !SIGN_A_MEANING.contains(&preset.name);
+    let is_all_signed =
+        preset.covers == Coverage::Body && !SIGN_NORMALIZED_BODY.contains(&preset.name);
     if is_all_signed && !signed.body.is_empty() {
         let mut changed = signed.body.to_vec();
-        let place = number % changed.len();
-        changed[place] ^= 1 << (number % 8);
+        let offset = number % changed.len();
+        changed[offset] ^= 1 << (number % 8);
         let changed = Outgoing {
             body: Bytes::from(changed),
             ..signed

@@ -1,20 +1,25 @@
-//! The elements of a batch, found in the parsed document: what the walk over the bytes is held against.
+//! A reference implementation of batch splitting that uses the parsed document. The byte scanner is compared with it.
 
 use sekali_verify::{Json, Pattern};
 
-/// What a document has for some patterns.
+/// The expected result of splitting a document.
 #[derive(Default)]
 pub struct Found<'j, 'a> {
-    /// Whether a pattern leads to a list.
+    /// Whether a pattern reaches an array.
     pub is_batch: bool,
-    /// The elements, with the way to each.
+    /// The elements, each with its path.
     pub elements: Vec<(Vec<usize>, &'j Json<'a>)>,
 }
 
-/// Finds the elements: what a pattern names and has no other element inside.
+/// Finds the values that match a pattern and contain no other element.
 pub fn expected<'j, 'a>(document: &'j Json<'a>, patterns: &[Pattern]) -> Found<'j, 'a> {
     let steps = |pattern: &Pattern| {
-        pattern.as_str().split('/').skip(1).map(str::to_owned).collect()
+        pattern
+            .as_str()
+            .split('/')
+            .skip(1)
+            .map(str::to_owned)
+            .collect()
     };
     let patterns: Vec<Vec<String>> = patterns.iter().map(steps).collect();
     let active: Vec<&[String]> = patterns.iter().map(Vec::as_slice).collect();
@@ -64,7 +69,11 @@ impl<'j, 'a> Walk<'j, 'a> {
         firsts: &[(&String, &[String])],
         is_next: impl Fn(&str) -> bool,
     ) {
-        let rests: Vec<&[String]> = firsts.iter().filter(|(first, _)| is_next(first)).map(|(_, rest)| *rest).collect();
+        let rests: Vec<&[String]> = firsts
+            .iter()
+            .filter(|(first, _)| is_next(first))
+            .map(|(_, rest)| *rest)
+            .collect();
         if !rests.is_empty() {
             self.way.push(position);
             self.visit(value, &rests);

@@ -1,4 +1,4 @@
-//! A request out of the bytes of an input, with the key documents and the time that go with it.
+//! Decodes a fuzz input into a request, a key document and the current time.
 //!
 //! ```text
 //! number switches METHOD URL TAIL \n
@@ -9,22 +9,22 @@
 //! key document
 //! ```
 //!
-//! Number and switches are one byte each, and the method follows at once. What is missing is empty.
+//! `number` and `switches` are one byte each, directly followed by the method. Missing parts are empty.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use sekali_verify::{KeyDocument, KeyDocuments, Request};
 
-/// The time of most inputs: a second after the first of 2026.
+/// The time for most inputs: 2026-01-01T00:00:01Z.
 pub const NOW_MS: i64 = 1_767_225_601_000;
 
-/// Stands between the body and the key document.
+/// Separates the body from the key document.
 const DOCUMENT: &[u8] = b"\n\0\n";
 
-/// More headers than a server takes.
+/// Further header lines are ignored.
 const MAX_HEADERS: usize = 64;
 
-/// Everything that an input says.
+/// A decoded fuzz input.
 pub struct Input {
     /// Chooses the source.
     pub number: usize,
@@ -34,11 +34,11 @@ pub struct Input {
     tail: String,
     headers: HeaderMap,
     body: Bytes,
-    /// What every key address answers.
+    /// The input's key document.
     pub documents: Documents,
 }
 
-/// Answers every key address with the same bytes.
+/// Returns the same key document for every URL.
 pub struct Documents {
     text: Option<Bytes>,
     checks_certificates: bool,
@@ -55,7 +55,7 @@ impl KeyDocuments for Documents {
 }
 
 impl Input {
-    /// Splits an input; none where it is too short.
+    /// Decodes an input. Returns `None` if it is too short.
     pub fn split(data: &[u8]) -> Option<Self> {
         let [number, switches, rest @ ..] = data else {
             return None;
@@ -81,7 +81,7 @@ impl Input {
         })
     }
 
-    /// Looks at it as its receiver does.
+    /// Borrows the request for verification.
     pub fn request(&self) -> Request<'_> {
         Request {
             method: &self.method,
@@ -92,12 +92,12 @@ impl Input {
         }
     }
 
-    /// Tells whether the search for causes is wanted, which takes a hundred times as long.
+    /// Returns whether to run the diagnosis, which takes a hundred times as long as verification.
     pub fn is_diagnosed(&self) -> bool {
         self.switches & 0xf0 == 0x40
     }
 
-    /// Gives the time of receipt, now and then an absurd one.
+    /// Returns the time of receipt. Some switches select extreme values.
     pub fn now_ms(&self) -> i64 {
         match self.switches >> 2 & 7 {
             1 => 0,

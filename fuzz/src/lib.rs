@@ -1,6 +1,6 @@
-//! What the fuzz targets share: requests out of bytes, sources with secrets that no input knows, and reading.
+//! Helpers for the fuzz targets: decoding inputs, building sources with secrets that no input contains, and mapping.
 //!
-//! Nothing here decides whether an input is good; the targets do.
+//! The targets decide which outcomes are correct.
 
 #![forbid(unsafe_code)]
 

@@ -1,10 +1,10 @@
-//! Reads everything that a map names out of a request, as if it had been proven.
+//! Reads every value of a map from a request, without verifying the request.
 
 use sekali_verify::{
-    Decode, Element, Json, Map, Pattern, ValueSource, Request, View, elements, parse_any,
+    Decode, Element, Json, Map, Pattern, Request, ValueSource, View, elements, parse_any,
 };
 
-/// More elements than these add nothing.
+/// Reading more elements than this adds no coverage.
 const MAX_READ: usize = 8;
 
 /// Reads the whole request, and the elements of its batch.
@@ -53,11 +53,11 @@ impl Reader<'_> {
             .time_offset
             .as_ref()
             .map_or("Z", |offset| offset.as_str());
-        for place in &self.places {
-            let _ = view.json_at(place);
-            if let Ok(Some(scalar)) = view.scalar(place) {
+        for source in &self.places {
+            let _ = view.json_at(source);
+            if let Ok(Some(scalar)) = view.scalar(source) {
                 let _ = parse_any(scalar.as_text(), unit, Some(offset));
-                if let ValueSource::Join(pieces) = place {
+                if let ValueSource::Join(pieces) = source {
                     let parts = view.join(pieces).ok().flatten().expect("it was just read");
                     assert_eq!(parts.concat(), scalar.as_text());
                 }

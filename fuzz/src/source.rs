@@ -1,11 +1,10 @@
-//! Sources as they would be configured, with keys for every scheme of a preset.
+//! One source per preset, with a key for each scheme.
 //!
-//! Nobody has the private keys that belong to the public ones here, and no input has the other secrets. So a request
-//! that fits is one that was forged.
+//! No input contains the shared secrets or the private keys. So an input that verifies is a successful forgery.
 
 use std::sync::LazyLock;
 
-use sekali_verify::{Preset, Verifier, Rejection, Scheme, Secret, Settings, Window};
+use sekali_verify::{Preset, Rejection, Scheme, Secret, Settings, Verifier, Window};
 
 /// The window of every source.
 pub const WINDOW: Window = Window {
@@ -13,10 +12,10 @@ pub const WINDOW: Window = Window {
     future_ms: 300_000,
 };
 
-/// Fake secrets in all forms; the first that a scheme can use is its own.
+/// Fake secrets in every format. Each scheme gets the first that it can use.
 const SECRETS: [&str; 6] = [
     "fake-7Qm2xW9sKc4vTz1pLd8n",
-    // An Ed25519 key in hexadecimal digits, good for HMAC as well.
+    // An Ed25519 key in hex, also usable for HMAC.
     "f3ee2eefb9fbca0e389a6cef6ef50cf09e25dbdb836ba4187c44b594c196b51f",
     "whsec_Zv2Jc9fPq7Rk1tXw5mBn8sLd3hYg6aUe",
     "whpk_8+4u77n7yg44mmzvbvUM8J4l29uDa6QYfES1lMGWtR8=",
@@ -32,7 +31,7 @@ oQIDAQAB
 -----END PUBLIC KEY-----",
 ];
 
-/// A preset as a source of its own.
+/// A source built from a preset.
 pub struct Source {
     /// The preset.
     pub preset: &'static Preset,
@@ -43,7 +42,7 @@ pub struct Source {
 static SOURCES: LazyLock<Vec<Source>> = LazyLock::new(|| Preset::all().map(Source::new).collect());
 
 impl Source {
-    /// Finds a source by a number, whichever it is.
+    /// Returns the source at `number`, modulo the number of sources.
     pub fn of(number: usize) -> &'static Self {
         &SOURCES[number % SOURCES.len()]
     }
@@ -51,14 +50,15 @@ impl Source {
     fn new(preset: &'static Preset) -> Self {
         let settings = settings(preset);
         let secrets = secrets(&preset.schemes, &settings);
-        let verifier = Verifier::new(&preset.schemes, &secrets, settings, WINDOW).unwrap_or_else(|problem| panic!("{}: {problem}", preset.name));
+        let verifier = Verifier::new(&preset.schemes, &secrets, settings, WINDOW)
+            .unwrap_or_else(|problem| panic!("{}: {problem}", preset.name));
         // A scheme without a key would never be tried.
         assert_eq!(verifier.schemes(), preset.schemes, "{}", preset.name);
         Self { preset, verifier }
     }
 }
 
-/// Gives each scheme the first secret that it can use; none where its keys are fetched.
+/// Returns the first usable secret for each scheme, except for schemes that fetch their keys.
 pub fn secrets(schemes: &[Scheme], settings: &Settings) -> Vec<Secret> {
     let mut chosen: Vec<Secret> = Vec::new();
     for scheme in schemes.iter().filter(|scheme| !scheme.has_outside_keys()) {
@@ -88,7 +88,7 @@ fn settings(preset: &Preset) -> Settings {
     settings
 }
 
-/// Tells whether no signature fitted; what comes after the signature says that one did.
+/// Returns whether no signature matched. A timestamp rejection implies that one did.
 pub fn is_unproven(rejection: &Rejection) -> bool {
     matches!(rejection, Rejection::Signature(_) | Rejection::KeyNeeded(_))
 }

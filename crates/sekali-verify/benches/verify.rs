@@ -1,7 +1,7 @@
-//! What verification costs beyond the hash itself, for a body of 1 KB.
+//! Measures the overhead of verification over the hash itself, for a body of 1 KB.
 //!
-//! Beside every scheme stands the bare HMAC over exactly the text that it signs, with the key already in it, measured in
-//! the same rounds. That text is written out here by hand and held against what the proof says was signed.
+//! Each scheme is compared with a bare, already keyed HMAC over the same text, measured in the same rounds. The cases
+//! spell that text out, and it is checked against the bytes that the verifier reports as signed.
 //!
 //! ```text
 //! cargo bench -p sekali-verify --bench verify -- [--rounds N] [--calls N] [--only NAME]
@@ -22,7 +22,7 @@ use sekali_verify::{
 use sha1::Sha1;
 use sha2::{Digest, Sha256};
 
-/// What may be added to the hash.
+/// The allowed overhead over the bare hash.
 const LIMIT_NS: f64 = 5000.0;
 
 const NOW_MS: i64 = 1_767_225_600_000;
@@ -30,7 +30,7 @@ const NOW_S: &str = "1767225600";
 const URL: &str = "https://hooks.example.test/hooks/x";
 const SECRET: &str = "fake-secret-of-the-bench";
 
-/// A signed request, and the text that its signature is of.
+/// A signed request and the text that its signature covers.
 struct Case {
     name: &'static str,
     verifier: Verifier,
@@ -40,11 +40,11 @@ struct Case {
 }
 
 fn main() {
-    let words: Vec<String> = std::env::args().collect();
+    let args: Vec<String> = std::env::args().collect();
     let number = |name: &str, default: usize| {
-        let place = words.iter().position(|word| word == name);
-        place
-            .and_then(|place| words.get(place + 1)?.parse().ok())
+        let index = args.iter().position(|word| word == name);
+        index
+            .and_then(|index| args.get(index + 1)?.parse().ok())
             .unwrap_or(default)
     };
     let (rounds, calls) = (
@@ -55,26 +55,30 @@ fn main() {
         "{:<20} {:>5} {:>7} {:>7} {:>7} {:>6}   {:>7} {:>7}",
         "1 KB, ns per call", "bytes", "hash", "verify", "beyond", "ratio", "best", "beyond"
     );
-    let mut most = f64::MIN;
-    let only = words
+    let mut max_overhead = f64::MIN;
+    let only = args
         .iter()
         .position(|word| word == "--only")
-        .and_then(|place| words.get(place + 1));
+        .and_then(|index| args.get(index + 1));
     for case in cases() {
         if only.is_some_and(|name| name != case.name) {
             continue;
         }
         case.check();
-        most = most.max(case.measure(rounds, calls));
+        max_overhead = max_overhead.max(case.measure(rounds, calls));
     }
     if only.is_none() {
         message().measure(rounds, calls);
-        most = most.max(every_preset(calls / 4));
+        max_overhead = max_overhead.max(every_preset(calls / 4));
     }
-    let verdict = if most < LIMIT_NS { "under" } else { "OVER" };
+    let verdict = if max_overhead < LIMIT_NS {
+        "under"
+    } else {
+        "OVER"
+    };
     println!(
         "\nat most {:.2} µs beyond the hash: {verdict} {:.0} µs",
-        most / 1000.0,
+        max_overhead / 1000.0,
         LIMIT_NS / 1000.0
     );
 }
@@ -116,7 +120,7 @@ fn cases() -> Vec<Case> {
     ]
 }
 
-/// HTTP Message Signatures: the digest of the body, and a hash of what is said about the request.
+/// Creates the case for HTTP Message Signatures, which hash both the body and the signature base.
 fn message() -> Case {
     let scheme = r#"
         algorithm = "hmac_sha256"
@@ -129,7 +133,8 @@ fn message() -> Case {
     case
 }
 
-/// Measures all providers that sign with a secret, and tells of the slowest. What each signs is taken to be as long as its body.
+/// Measures all presets that sign with a shared secret and returns the largest overhead. Assumes that the signed text
+/// is as long as the body.
 fn every_preset(calls: usize) -> f64 {
     let body = body();
     let bare = bare::<Hmac<Sha256>>(std::slice::from_ref(&body), calls);
@@ -145,7 +150,7 @@ fn every_preset(calls: usize) -> f64 {
                 .iter()
                 .find_map(|secret| Case::try_of(preset.name, &preset.schemes, secret, body))
         };
-        // Some wrap the body in something longer; what comes is 1 KB all the same.
+        // Some schemes wrap the body in a longer one. Shrink it so that the request still has 1 KB.
         let case = sign(&body).and_then(|case| match case.signed.body.len() {
             ..=1100 => Some(case),
             longer => sign(&body_of(1024 * 1024 / longer)),
@@ -202,7 +207,7 @@ impl Case {
         Self::try_of(name, schemes, secret, body).unwrap()
     }
 
-    /// Signs a body, where its provider signs such a one with such a secret.
+    /// Signs a body. Returns `None` if the schemes cannot use this body or secret.
     fn try_of(name: &'static str, schemes: &[Scheme], secret: &str, body: &Bytes) -> Option<Self> {
         let mut settings = Settings::default();
         for (name, rule) in Preset::find(name)
@@ -242,7 +247,7 @@ impl Case {
         })
     }
 
-    /// Makes sure that the bare hash is taken of what is signed.
+    /// Asserts that the bare hash covers exactly the signed bytes.
     fn check(&self) {
         let request = self.signed.request();
         let verified = self
@@ -255,7 +260,7 @@ impl Case {
         assert_eq!(verified.signed_digest(), digest, "{}", self.name);
     }
 
-    /// Prints a line, medians and then the best rounds, and returns what is added to the hash in the median.
+    /// Prints the medians and the best rounds on one line. Returns the median overhead.
     fn measure(&self, rounds: usize, calls: usize) -> f64 {
         let (mut hashes, mut proofs) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
@@ -300,7 +305,7 @@ fn nanoseconds(calls: usize, mut call: impl FnMut()) -> f64 {
     started.elapsed().as_nanos() as f64 / calls as f64
 }
 
-/// Sorts, and takes the middle.
+/// Leaves `figures` sorted.
 fn median(figures: &mut [f64]) -> f64 {
     figures.sort_by(f64::total_cmp);
     figures[figures.len() / 2]

@@ -1,7 +1,7 @@
-//! Finds the elements of a delivery that carries several events, as bytes of the body.
+//! Splits a delivery that carries several events into elements, each a byte range of the body.
 //!
-//! An element's bytes are what is hashed and stored for it, so they are cut out of the body and never
-//! printed again. The body was read as JSON before; this walk relies on that and only counts brackets.
+//! An element's bytes are hashed and stored, so they are sliced from the body and never re-serialized. The caller has
+//! already parsed the body as JSON. The scan relies on that and only counts brackets.
 
 use std::ops::Range;
 
@@ -9,13 +9,13 @@ use serde::Deserialize;
 
 use crate::json::Json;
 
-/// More elements than this are no batch of webhooks; LINE and HubSpot send 100, Meta 1000.
+/// The maximum number of elements in a batch. LINE and HubSpot send 100, Meta 1000.
 pub const MAX_ELEMENTS: usize = 4096;
 
-/// An object around a list has no more members than this: each element may look into it again.
+/// The maximum number of members in an object that encloses a batch. Each element may search that object again.
 const MAX_SIBLINGS: usize = 1000;
 
-/// Where elements stand: a JSON pointer in which `*` is each item of an array.
+/// The path to a batch's elements: a JSON pointer in which `*` matches every item of an array.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Pattern {
@@ -30,7 +30,7 @@ enum PatternStep {
 }
 
 impl Pattern {
-    /// Gives the pattern as it was written.
+    /// Returns the pattern as it was written.
     pub fn as_str(&self) -> &str {
         &self.text
     }
@@ -42,7 +42,7 @@ impl TryFrom<String> for Pattern {
     fn try_from(text: String) -> Result<Self, String> {
         let Some(rest) = text.strip_prefix('/') else {
             return Err(format!(
-                "`{text}` is no batch pattern: it must start with `/`, as in `/events/*`"
+                "`{text}` is not a valid batch pattern: it must start with `/`, as in `/events/*`"
             ));
         };
         let step = |step: &str| match step {
@@ -54,7 +54,7 @@ impl TryFrom<String> for Pattern {
             Ok(Self { text, steps })
         } else {
             Err(format!(
-                "`{text}` is no batch pattern: no step of it is `*`"
+                "`{text}` is not a valid batch pattern: it needs a `*` step, as in `/events/*`"
             ))
         }
     }
@@ -65,17 +65,17 @@ impl TryFrom<String> for Pattern {
 pub struct Element {
     /// Its bytes in the body.
     pub bytes: Range<usize>,
-    /// The way to it: the position of the member or item at each level.
+    /// The path to the element: the index of the member or item at each level.
     pub way: Vec<usize>,
 }
 
 impl Element {
-    /// Gives its index in the list that it stands in.
+    /// Returns the element's index in its parent.
     pub fn index(&self) -> usize {
         self.way.last().copied().unwrap_or_default()
     }
 
-    /// Gives the values on the way to it, from the whole document to the element.
+    /// Returns the element's ancestors, starting at the root, followed by the element itself.
     pub fn lineage<'j, 'a>(&self, document: &'j Json<'a>) -> Vec<&'j Json<'a>> {
         let mut lineage = vec![document];
         for position in &self.way {
@@ -90,29 +90,29 @@ impl Element {
     }
 }
 
-/// Says that a delivery has more elements, or more beside them, than are looked at.
+/// A batch has too many elements, or an object that encloses it has too many members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooManyElements;
 
-/// Finds the elements of a body that is known to be JSON; none where no pattern leads to a list.
+/// Finds the elements in a body, which must be valid JSON. Returns `None` if no pattern reaches an array.
 pub fn elements(
     body: &[u8],
     patterns: &[Pattern],
 ) -> Result<Option<Vec<Element>>, TooManyElements> {
-    let mut walk = ElementSearch {
+    let mut search = ElementSearch {
         body,
         at: 0,
         is_batch: false,
         found: Vec::new(),
         way: Vec::new(),
     };
-    // A byte order mark is passed over as in the reader.
+    // Skip a byte order mark, as the parser does.
     if body.starts_with(b"\xef\xbb\xbf") {
-        walk.at = 3;
+        search.at = 3;
     }
     let active: Vec<&[PatternStep]> = patterns.iter().map(|pattern| &pattern.steps[..]).collect();
-    walk.value(&active)?;
-    Ok(walk.is_batch.then_some(walk.found))
+    search.value(&active)?;
+    Ok(search.is_batch.then_some(search.found))
 }
 
 struct ElementSearch<'b> {
@@ -124,14 +124,14 @@ struct ElementSearch<'b> {
 }
 
 impl ElementSearch<'_> {
-    /// Walks over one value; `active` are the rests of the patterns that lead here.
+    /// Scans one value. `active` holds the remaining steps of the patterns that have matched so far.
     fn value(&mut self, active: &[&[PatternStep]]) -> Result<(), TooManyElements> {
-        self.skip_blanks();
+        self.skip_whitespace();
         let start = self.at;
-        let goes_on = active.iter().any(|steps| !steps.is_empty());
+        let descends = active.iter().any(|steps| !steps.is_empty());
         match self.peek() {
-            Some(b'{') if goes_on => self.object(active)?,
-            Some(b'[') if goes_on => self.array(active)?,
+            Some(b'{') if descends => self.object(active)?,
+            Some(b'[') if descends => self.array(active)?,
             _ => self.skip_value(),
         }
         let is_element = active.iter().any(|steps| steps.is_empty());
@@ -156,7 +156,7 @@ impl ElementSearch<'_> {
         let mut position = 0;
         let found_before = self.found.len();
         loop {
-            self.skip_blanks();
+            self.skip_whitespace();
             match self.peek() {
                 Some(b'"') => {}
                 Some(b',') => {
@@ -169,7 +169,7 @@ impl ElementSearch<'_> {
             self.skip_value();
             let key = Json::parse(&self.body[start..self.at]).ok();
             let key = key.as_ref().and_then(Json::as_str);
-            self.skip_blanks();
+            self.skip_whitespace();
             self.at += 1; // the colon
             let matches = |step: &PatternStep| matches!(step, PatternStep::Key(name) if Some(name.as_str()) == key);
             self.child(active, position, matches)?;
@@ -189,7 +189,7 @@ impl ElementSearch<'_> {
         self.at += 1;
         let mut position = 0;
         loop {
-            self.skip_blanks();
+            self.skip_whitespace();
             match self.peek() {
                 None | Some(b']') => break,
                 Some(b',') => self.at += 1,
@@ -221,12 +221,12 @@ impl ElementSearch<'_> {
         result
     }
 
-    /// Skips a value without recursion: brackets are counted, texts are passed over.
+    /// Skips a value without recursion, by counting the brackets outside strings.
     fn skip_value(&mut self) {
         let mut depth = 0_usize;
         while let Some(byte) = self.peek() {
             match byte {
-                b'"' => self.skip_text(),
+                b'"' => self.skip_string(),
                 b'{' | b'[' => {
                     depth += 1;
                     self.at += 1;
@@ -248,7 +248,7 @@ impl ElementSearch<'_> {
         }
     }
 
-    fn skip_text(&mut self) {
+    fn skip_string(&mut self) {
         self.at += 1;
         while let Some(byte) = self.peek() {
             self.at += match byte {
@@ -262,7 +262,7 @@ impl ElementSearch<'_> {
         }
     }
 
-    fn skip_blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         while matches!(self.peek(), Some(b' ' | b'\t' | b'\n' | b'\r')) {
             self.at += 1;
         }
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn an_element_with_elements_inside_is_none_itself() {
+    fn only_the_innermost_matches_are_elements() {
         let body =
             r#"{"entry":[{"changes":[{"value":{"m":[{"id":1},{"id":2}]}},{"value":{}}]},{"x":0}]}"#;
         let patterns = [
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_way_leads_to_the_same_value() {
+    fn the_lineage_ends_at_the_element() {
         let body = br#"{"z":0,"list":[{"n":[10,11]},{"n":[20]}]}"#;
         let patterns = ["/list/*/n/*".to_owned().try_into().unwrap()];
         let json = Json::parse(body).unwrap();

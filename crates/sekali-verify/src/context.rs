@@ -1,7 +1,6 @@
-//! Looks up what a scheme names: places, conditions and the pieces of the signed text.
+//! Evaluates a scheme's request fields, conditions and signed text for one request.
 //!
-//! Everything is taken as it was received. A value that could be read in two ways, because its name
-//! occurs twice, is refused and never chosen from.
+//! Values are used exactly as received. If a name occurs twice, its value is ambiguous and is refused.
 
 use std::borrow::Cow;
 
@@ -12,7 +11,7 @@ use subtle::ConstantTimeEq as _;
 
 use crate::json::{Json, Pointer};
 use crate::problem::SignatureProblem;
-use crate::request::{Opened, Pairs, Repeated, only, scalar, split_authority};
+use crate::request::{LazyRequest, Pairs, Repeated, scalar, split_authority, unique_value};
 use crate::scheme::{Condition, HeaderList, Part, Predicate, RequestField};
 use crate::settings::Settings;
 
@@ -22,16 +21,16 @@ impl From<Repeated> for SignatureProblem {
     }
 }
 
-/// A request with what is configured for its source.
+/// A request with its source's settings.
 #[derive(Clone, Copy)]
 pub(crate) struct VerificationContext<'o, 'a> {
-    pub(crate) opened: &'o Opened<'a>,
-    /// The element that `json` places are inside of, where each carries its own signature.
+    pub(crate) lazy: &'o LazyRequest<'a>,
+    /// The root for `json` fields if each batch element carries its own signature.
     pub(crate) element: Option<&'o Json<'a>>,
     pub(crate) settings: &'o Settings,
 }
 
-/// The pieces that are not in the request itself.
+/// The parts of the signed text that the caller supplies.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SigningInputs<'k> {
     pub(crate) timestamp: &'k [u8],
@@ -40,33 +39,33 @@ pub(crate) struct SigningInputs<'k> {
 }
 
 impl<'o> VerificationContext<'o, '_> {
-    /// Gives all values of a place; only headers may have several.
+    /// Returns all values of a field. Only headers may have several.
     pub(crate) fn values(
         &self,
-        spot: &RequestField,
+        field: &RequestField,
     ) -> Result<Vec<Cow<'o, [u8]>>, SignatureProblem> {
-        let request = &self.opened.request;
+        let request = &self.lazy.request;
         let borrowed = |text: Option<&'o str>| {
             text.map(|text| Cow::Borrowed(text.as_bytes()))
                 .into_iter()
                 .collect()
         };
-        Ok(match spot {
+        Ok(match field {
             RequestField::Header(name) => request
                 .headers
                 .get_all(name)
                 .iter()
                 .map(|value| Cow::Owned(value.as_bytes().to_vec()))
                 .collect(),
-            RequestField::Numbered(front) => {
-                let numbered = |index: usize| request.headers.get(format!("{front}{index}"));
+            RequestField::Numbered(prefix) => {
+                let numbered = |index: usize| request.headers.get(format!("{prefix}{index}"));
                 (1..=100)
                     .map_while(numbered)
                     .map(|value| Cow::Owned(value.as_bytes().to_vec()))
                     .collect()
             }
-            RequestField::Query(name) => borrowed(self.only_of(self.opened.query(), name)?),
-            RequestField::Form(name) => borrowed(only(self.opened.form(), name)?),
+            RequestField::Query(name) => borrowed(self.named_value(self.lazy.query(), name)?),
+            RequestField::Form(name) => borrowed(unique_value(self.lazy.form(), name)?),
             RequestField::Json(pointer) => borrowed(self.json(pointer)?),
             RequestField::Tail(index) => request
                 .tail_segment(*index)
@@ -84,21 +83,21 @@ impl<'o> VerificationContext<'o, '_> {
         })
     }
 
-    /// Gives the only value of a place.
+    /// Returns a field's value, or an error if it has several.
     pub(crate) fn value(
         &self,
-        spot: &RequestField,
+        field: &RequestField,
     ) -> Result<Option<Cow<'o, [u8]>>, SignatureProblem> {
-        let mut values = self.values(spot)?;
+        let mut values = self.values(field)?;
         match values.len() {
             0 | 1 => Ok(values.pop()),
             _ => Err(SignatureProblem::Malformed),
         }
     }
 
-    fn only_of(&self, pairs: &'o Pairs<'_>, name: &str) -> Result<Option<&'o str>, Repeated> {
+    fn named_value(&self, pairs: &'o Pairs<'_>, name: &str) -> Result<Option<&'o str>, Repeated> {
         match self.settings.expand(name) {
-            Some(name) => only(pairs, &name),
+            Some(name) => unique_value(pairs, &name),
             None => Ok(None),
         }
     }
@@ -106,22 +105,21 @@ impl<'o> VerificationContext<'o, '_> {
     fn json(&self, pointer: &Pointer) -> Result<Option<&'o str>, Repeated> {
         match self.element {
             Some(element) => scalar(element, pointer),
-            None => self.opened.scalar(pointer),
+            None => self.lazy.scalar(pointer),
         }
     }
 
-    /// Tells whether something stands at a place that is neither text, number nor null.
-    fn has_other(&self, pointer: &Pointer) -> Result<bool, Repeated> {
-        let Some(document) = self.element.or_else(|| self.opened.json()) else {
+    /// Returns whether the pointer finds a value other than null.
+    fn is_non_null(&self, pointer: &Pointer) -> Result<bool, Repeated> {
+        let Some(document) = self.element.or_else(|| self.lazy.json()) else {
             return Ok(false);
         };
         let found = document.get(pointer).map_err(|_| Repeated)?;
         Ok(!matches!(found, None | Some(Json::Null)))
     }
 
-    /// Tells whether a condition holds.
     pub(crate) fn holds(&self, condition: &Condition) -> bool {
-        let Ok(value) = self.value(&condition.spot) else {
+        let Ok(value) = self.value(&condition.field) else {
             return false;
         };
         let Some(value) = value else {
@@ -143,29 +141,29 @@ impl<'o> VerificationContext<'o, '_> {
         }
     }
 
-    /// Collects the signed text, piece by piece.
+    /// Builds the signed text, one piece per part.
     pub(crate) fn pieces(
         &self,
         parts: &[Part],
-        known: SigningInputs<'_>,
+        inputs: SigningInputs<'_>,
     ) -> Result<Vec<Bytes>, SignatureProblem> {
-        parts.iter().map(|part| self.piece(part, known)).collect()
+        parts.iter().map(|part| self.piece(part, inputs)).collect()
     }
 
-    fn piece(&self, part: &Part, known: SigningInputs<'_>) -> Result<Bytes, SignatureProblem> {
-        let request = &self.opened.request;
+    fn piece(&self, part: &Part, inputs: SigningInputs<'_>) -> Result<Bytes, SignatureProblem> {
+        let request = &self.lazy.request;
         let body = request.body;
         Ok(match part {
             Part::Literal(text) => text.clone(),
-            Part::Timestamp => Bytes::copy_from_slice(known.timestamp),
+            Part::Timestamp => Bytes::copy_from_slice(inputs.timestamp),
             Part::Body => body.clone(),
             Part::Method => Bytes::copy_from_slice(request.method.as_str().as_bytes()),
-            Part::Url => Bytes::copy_from_slice(known.url.as_bytes()),
-            Part::UrlUnescaped => unescaped(known.url).into(),
+            Part::Url => Bytes::copy_from_slice(inputs.url.as_bytes()),
+            Part::UrlUnescaped => unescaped(inputs.url).into(),
             Part::Path => Bytes::copy_from_slice(request.path().as_bytes()),
             Part::Target => Bytes::copy_from_slice(split_authority(request.url).1.as_bytes()),
-            Part::FormSorted => sorted(self.opened.form()).into(),
-            Part::Key => known.key.cloned().unwrap_or_default(),
+            Part::FormSorted => sorted(self.lazy.form()).into(),
+            Part::Key => inputs.key.cloned().unwrap_or_default(),
             Part::BodySha256Hex => hex::encode(Sha256::digest(body)).into(),
             Part::BodySha256Base64 => {
                 use base64::Engine as _;
@@ -175,21 +173,23 @@ impl<'o> VerificationContext<'o, '_> {
             }
             Part::MinifiedBodySha256Hex => hex::encode(Sha256::digest(minified(body))).into(),
             Part::BodyCrc32 => crc32fast::hash(body).to_string().into(),
-            Part::Header(name) => self.given(&RequestField::Header(name.clone()))?,
-            Part::ListedHeaders(headers) => self.listed(headers)?.into(),
+            Part::Header(name) => self.required(&RequestField::Header(name.clone()))?,
+            Part::ListedHeaders(headers) => self.listed_headers(headers)?.into(),
             Part::Bearer(name) => {
-                let value = self.given(&RequestField::Header(name.clone()))?;
+                let value = self.required(&RequestField::Header(name.clone()))?;
                 match value.split_at_checked(7) {
-                    Some((front, _)) if front.eq_ignore_ascii_case(b"bearer ") => value.slice(7..),
+                    Some((prefix, _)) if prefix.eq_ignore_ascii_case(b"bearer ") => {
+                        value.slice(7..)
+                    }
                     _ => return Err(SignatureProblem::Malformed),
                 }
             }
-            Part::Query(name) => self.given(&RequestField::Query(name.clone()))?,
-            Part::Form(name) => self.given(&RequestField::Form(name.clone()))?,
-            Part::Json(pointer) => self.given(&RequestField::Json(pointer.clone()))?,
+            Part::Query(name) => self.required(&RequestField::Query(name.clone()))?,
+            Part::Form(name) => self.required(&RequestField::Form(name.clone()))?,
+            Part::Json(pointer) => self.required(&RequestField::Json(pointer.clone()))?,
             Part::JsonOrEmpty(pointer) => {
                 let value = self.json(pointer)?;
-                if value.is_none() && self.has_other(pointer)? {
+                if value.is_none() && self.is_non_null(pointer)? {
                     return Err(SignatureProblem::Malformed);
                 }
                 Bytes::copy_from_slice(value.unwrap_or_default().as_bytes())
@@ -203,19 +203,19 @@ impl<'o> VerificationContext<'o, '_> {
         })
     }
 
-    fn given(&self, spot: &RequestField) -> Result<Bytes, SignatureProblem> {
-        let value = self.value(spot)?.ok_or(SignatureProblem::Missing)?;
-        if value.trim_ascii().is_empty() && matches!(spot, RequestField::Header(_)) {
+    fn required(&self, field: &RequestField) -> Result<Bytes, SignatureProblem> {
+        let value = self.value(field)?.ok_or(SignatureProblem::Missing)?;
+        if value.trim_ascii().is_empty() && matches!(field, RequestField::Header(_)) {
             Err(SignatureProblem::Missing)
         } else {
             Ok(Bytes::from(value.into_owned()))
         }
     }
 
-    /// Writes the headers down that a sender says to have signed.
-    fn listed(&self, headers: &HeaderList) -> Result<Vec<u8>, SignatureProblem> {
+    /// Joins the headers that the sender lists as signed, as `name:value;name:value`.
+    fn listed_headers(&self, headers: &HeaderList) -> Result<Vec<u8>, SignatureProblem> {
         let malformed = SignatureProblem::Malformed;
-        let list = self.given(&RequestField::Header(headers.list.clone()))?;
+        let list = self.required(&RequestField::Header(headers.list.clone()))?;
         let names: Vec<HeaderName> = list
             .split(|byte| *byte == b',')
             .map(<[u8]>::trim_ascii)
@@ -226,7 +226,7 @@ impl<'o> VerificationContext<'o, '_> {
         }
         let mut text = Vec::with_capacity(256);
         for name in names {
-            let value = self.given(&RequestField::Header(name.clone()))?;
+            let value = self.required(&RequestField::Header(name.clone()))?;
             for piece in [name.as_str().as_bytes(), b":", value.trim_ascii(), b";"] {
                 text.extend_from_slice(piece);
             }
@@ -259,11 +259,11 @@ fn is_hex(value: &[u8], min: usize, max: usize) -> bool {
     (min..=max).contains(&value.len()) && value.iter().all(u8::is_ascii_hexdigit)
 }
 
-/// Gives the URL also without its port, and with the port that its scheme has.
+/// Returns the URL and a second spelling: without its port if it has one, otherwise with the default port.
 pub(crate) fn with_and_without_port(url: &str) -> Vec<String> {
-    let (front, target) = split_authority(url);
-    let scheme_end = front.find("://").map_or(0, |found| found + 3);
-    let (scheme, authority) = front.split_at(scheme_end);
+    let (prefix, target) = split_authority(url);
+    let scheme_end = prefix.find("://").map_or(0, |found| found + 3);
+    let (scheme, authority) = prefix.split_at(scheme_end);
     let (user, host) = match authority.rfind('@') {
         Some(at) => authority.split_at(at + 1),
         None => ("", authority),
@@ -330,18 +330,18 @@ fn sorted(form: &Pairs<'_>) -> String {
         .collect()
 }
 
-/// Leaves the blanks between the tokens of a JSON text out.
+/// Removes the whitespace between JSON tokens.
 fn minified(json: &[u8]) -> Vec<u8> {
     let mut text = Vec::with_capacity(json.len());
-    let (mut is_inside, mut is_escaped) = (false, false);
+    let (mut in_string, mut is_escaped) = (false, false);
     for &byte in json {
-        if is_inside {
-            is_inside = is_escaped || byte != b'"';
+        if in_string {
+            in_string = is_escaped || byte != b'"';
             is_escaped = !is_escaped && byte == b'\\';
         } else if byte.is_ascii_whitespace() {
             continue;
         } else {
-            is_inside = byte == b'"';
+            in_string = byte == b'"';
         }
         text.push(byte);
     }
@@ -353,7 +353,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_come_and_go() {
+    fn the_port_is_added_or_removed() {
         let other = |url: &str| with_and_without_port(url)[1].clone();
         assert_eq!(other("https://a.b:1234/x?y=:1"), "https://a.b/x?y=:1");
         assert_eq!(other("https://u:p@a.b/x"), "https://u:p@a.b:443/x");
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn blanks_inside_of_texts_stay() {
+    fn minifying_keeps_whitespace_in_strings() {
         let text = br#"{ "a b" : "c \" d\\" , "n" : [ 1 , 2 ] }"#;
         assert_eq!(minified(text), br#"{"a b":"c \" d\\","n":[1,2]}"#);
     }

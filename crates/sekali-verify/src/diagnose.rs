@@ -1,7 +1,7 @@
-//! Finds out why a captured request does not verify: a fixed list of what usually goes wrong, each tried.
+//! Explains why a captured request fails verification, by trying a fixed list of common mistakes.
 //!
-//! A hypothesis changes one thing, the body, the URL, the secret or the scheme, and asks whether the signature that came
-//! would fit then. The right signature is never computed for somebody to see, and never part of an answer.
+//! Each hypothesis changes the body, the URL, the secret or the scheme, and checks whether the received signature then
+//! matches. The correct signature never appears in the result.
 
 use std::fmt;
 
@@ -25,38 +25,38 @@ mod secrets;
 mod signatures;
 mod urls;
 
-/// What a request is held against.
+/// The configuration of the source that is being diagnosed.
 #[derive(Clone, Debug)]
 pub struct Suspect<'a> {
     /// The schemes of the source.
     pub schemes: &'a [Scheme],
-    /// Its secrets, also those that no longer count.
+    /// Its secrets, including expired ones.
     pub secrets: &'a [Secret],
-    /// The secrets of other sources, by their ids.
+    /// The secrets of other sources, each with its source id.
     pub others: &'a [(String, Secret)],
     /// Its settings.
     pub settings: &'a Settings,
-    /// Its window.
+    /// Its tolerance for signed timestamps.
     pub window: Window,
 }
 
-/// What was found out about a request.
+/// The result of diagnosing a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnosis {
-    /// `verified`, or the stable code of the reason why not.
+    /// `verified`, or the stable code of the rejection.
     pub code: &'static str,
-    /// The same as a sentence.
+    /// The outcome as a readable message.
     pub sentence: String,
-    /// What would have made it fit, or what is missing.
+    /// The likely causes of the rejection.
     pub findings: Vec<Finding>,
 }
 
-/// Something that explains why a request does not verify.
+/// A likely cause of a failed verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// The stable code.
     pub code: &'static str,
-    /// What it means and what to do, as a sentence.
+    /// A message that gives the cause and the remedy.
     pub sentence: String,
 }
 
@@ -73,7 +73,7 @@ fn finding(code: &'static str, sentence: impl Into<String>) -> Finding {
     }
 }
 
-/// Holds a captured request against its source, and tries what usually goes wrong.
+/// Verifies a captured request. If that fails, searches for the cause among common mistakes.
 pub fn diagnose(
     suspect: &Suspect<'_>,
     request: &Request<'_>,
@@ -90,7 +90,7 @@ pub fn diagnose(
     let Some(rejection) = outcome else {
         return Diagnosis {
             code: "verified",
-            sentence: "the signature fits".to_owned(),
+            sentence: "the signature is valid".to_owned(),
             findings: Vec::new(),
         };
     };
@@ -100,7 +100,7 @@ pub fn diagnose(
             vec![finding(
                 "clock",
                 format!(
-                    "the signature fits, but it was made {seconds} s before the time of receipt: look at the clocks, or widen the tolerance"
+                    "the signature is valid, but was created {seconds} s before the request arrived: check both clocks, or increase the tolerance"
                 ),
             )]
         }
@@ -126,7 +126,7 @@ impl Case<'_> {
         let mut all = self.missing_headers();
         all.extend(self.bodies());
         all.extend(self.urls());
-        all.extend(self.older_secrets());
+        all.extend(self.expired_secrets());
         all.extend(self.secret_forms());
         all.extend(self.signature_forms());
         all.extend(self.timestamps());
@@ -135,7 +135,7 @@ impl Case<'_> {
         all
     }
 
-    /// Returns why a changed request or source does not verify; none where it does.
+    /// Verifies with the given schemes and secrets. Returns the rejection, or `None` on success.
     fn try_with(
         &self,
         schemes: &[Scheme],
@@ -150,8 +150,8 @@ impl Case<'_> {
         }
     }
 
-    /// Tells whether the signature fits, whatever the time in it.
-    fn fits(&self, schemes: &[Scheme], secrets: &[Secret], request: &Request<'_>) -> bool {
+    /// Returns whether the signature matches, even if its timestamp is rejected.
+    fn verifies(&self, schemes: &[Scheme], secrets: &[Secret], request: &Request<'_>) -> bool {
         let outcome = self.try_with(schemes, secrets, request, self.now_ms);
         !matches!(
             outcome,
@@ -159,12 +159,12 @@ impl Case<'_> {
         )
     }
 
-    fn fits_body(&self, body: &Bytes) -> bool {
+    fn verifies_body(&self, body: &Bytes) -> bool {
         let request = Request {
             body,
             ..self.request
         };
-        self.fits(self.suspect.schemes, self.suspect.secrets, &request)
+        self.verifies(self.suspect.schemes, self.suspect.secrets, &request)
     }
 
     fn missing_headers(&self) -> Vec<Finding> {
@@ -172,15 +172,15 @@ impl Case<'_> {
         let mut missing: Vec<&HeaderName> = Vec::new();
         for scheme in self.suspect.schemes {
             let time = scheme.time.as_ref().map(|time| &time.spot);
-            let spots = std::iter::once(&scheme.signature.spot).chain(time);
-            missing.extend(spots.filter_map(|spot| match spot {
+            let fields = std::iter::once(&scheme.signature.spot).chain(time);
+            missing.extend(fields.filter_map(|field| match field {
                 RequestField::Header(name) if !headers.contains_key(name) => Some(name),
                 _ => None,
             }));
         }
         missing.dedup();
-        let is_all = missing.len() >= self.suspect.schemes.len();
-        let near: Vec<&str> = headers
+        let all_missing = missing.len() >= self.suspect.schemes.len();
+        let similar: Vec<&str> = headers
             .keys()
             .filter(|name| {
                 ["signature", "hmac", "token"]
@@ -189,14 +189,17 @@ impl Case<'_> {
             })
             .map(HeaderName::as_str)
             .collect();
-        let hint = if near.is_empty() {
-            "there is none that looks like a signature: is the secret set at the provider, or does a proxy drop it?".to_owned()
+        let hint = if similar.is_empty() {
+            "no other header looks like a signature: check that the secret is set at the provider and that no proxy drops the header".to_owned()
         } else {
-            format!("there is {}: is this the right preset?", near.join(", "))
+            format!(
+                "the request has {}: check that the source uses the right preset",
+                similar.join(", ")
+            )
         };
         let name = |name: &&HeaderName| format!("the header {name} is missing; {hint}");
         match missing.first() {
-            Some(first) if is_all => vec![finding("header_missing", name(first))],
+            Some(first) if all_missing => vec![finding("header_missing", name(first))],
             _ => Vec::new(),
         }
     }
@@ -204,7 +207,7 @@ impl Case<'_> {
     fn bodies(&self) -> Vec<Finding> {
         bodies::variants(self.request.body)
             .into_iter()
-            .find(|(_, _, body)| self.fits_body(body))
+            .find(|(_, _, body)| self.verifies_body(body))
             .map(|(code, sentence, _)| finding(code, sentence))
             .into_iter()
             .collect()
@@ -212,32 +215,45 @@ impl Case<'_> {
 
     fn urls(&self) -> Vec<Finding> {
         let changed = urls::variants(&self.request);
-        let fits = |url: &String| {
+        let verifies = |url: &String| {
             let request = Request {
                 url,
                 ..self.request
             };
-            self.fits(self.suspect.schemes, self.suspect.secrets, &request)
+            self.verifies(self.suspect.schemes, self.suspect.secrets, &request)
         };
         changed
             .into_iter()
-            .find(|(_, _, url)| fits(url))
-            .map(|(code, hint, url)| finding(code, format!("it was signed for {url}: {hint}")))
+            .find(|(_, _, url)| verifies(url))
+            .map(|(code, hint, url)| {
+                finding(code, format!("the request was signed for {url}: {hint}"))
+            })
             .into_iter()
             .collect()
     }
 
     fn other_sources(&self) -> Vec<Finding> {
-        let fits = |secret: &Secret| {
-            self.fits(
+        let verifies = |secret: &Secret| {
+            self.verifies(
                 self.suspect.schemes,
                 std::slice::from_ref(secret),
                 &self.request,
             )
         };
-        self.suspect.others.iter().find(|(_, secret)| fits(secret)).map(|(id, _)| {
-            finding("other_source", format!("it was signed with a secret of the source {id}: was it sent to the wrong address?"))
-        }).into_iter().collect()
+        let Some((id, _)) = self
+            .suspect
+            .others
+            .iter()
+            .find(|(_, secret)| verifies(secret))
+        else {
+            return Vec::new();
+        };
+        vec![finding(
+            "other_source",
+            format!(
+                "the request was signed with a secret of the source {id}: check the webhook URL at the provider"
+            ),
+        )]
     }
 
     fn other_presets(&self) -> Vec<Finding> {
@@ -245,17 +261,17 @@ impl Case<'_> {
             let is_known = |scheme: &Scheme| self.suspect.schemes.iter().any(|own| own == scheme);
             preset.schemes.iter().any(is_known)
         };
-        let fits = |preset: &&Preset| {
-            let is_proof = preset
+        let verifies = |preset: &&Preset| {
+            let signs_text = preset
                 .schemes
                 .iter()
                 .all(|scheme| scheme.algorithm.signs_text());
-            is_proof
+            signs_text
                 && !is_same(preset)
-                && self.fits(&preset.schemes, self.suspect.secrets, &self.request)
+                && self.verifies(&preset.schemes, self.suspect.secrets, &self.request)
         };
         let names: Vec<&str> = Preset::all()
-            .filter(fits)
+            .filter(verifies)
             .map(|preset| preset.name)
             .collect();
         if names.is_empty() {
@@ -263,7 +279,7 @@ impl Case<'_> {
         } else {
             vec![finding(
                 "other_preset",
-                format!("it verifies with the preset {}", names.join(", ")),
+                format!("the request verifies with the preset {}", names.join(", ")),
             )]
         }
     }

@@ -1,25 +1,25 @@
-//! Key documents: certificates and key sets that are not configured but stand at an address.
+//! Key documents: certificates and key sets that are fetched from a URL.
 //!
-//! This crate fetches nothing. It names the document that it needs, and asks whoever has it.
+//! This crate fetches nothing. It describes the document that it needs, and the caller supplies it.
 
 use std::fmt;
 
 use bytes::Bytes;
 
-/// A document that holds keys, by its address.
+/// Describes how to fetch a document that holds keys.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct KeyDocument {
-    /// The address, https and on a listed host.
+    /// The URL, which uses HTTPS and an allowed host.
     pub url: String,
-    /// The hosts that are listed; `*` stands for any characters of one label, `?` for one letter.
+    /// The allowed hosts. `*` matches any characters within one label, and `?` matches one letter.
     pub hosts: Vec<String>,
-    /// The JSON to post, with the credentials in it; without it, it is a GET.
+    /// The JSON body to POST, including credentials. `None` means GET.
     pub post: Option<String>,
-    /// Whether a copy from before was asked already and lacks the key: a newer one is needed.
+    /// Whether the cached copy lacks the key, so that a newer copy is needed.
     pub is_refresh: bool,
 }
 
-// What is posted holds credentials.
+// Omits `post`, which holds credentials.
 impl fmt::Debug for KeyDocument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KeyDocument")
@@ -29,24 +29,24 @@ impl fmt::Debug for KeyDocument {
     }
 }
 
-/// Has the key documents that were fetched, and says what they are held against.
+/// Supplies fetched key documents and additional trust roots.
 pub trait KeyDocuments: Sync {
     /// Finds a document that was fetched and has not expired.
     fn find(&self, document: &KeyDocument) -> Option<Bytes>;
 
-    /// Gives further roots that certificates may lead to, in PEM.
+    /// Returns additional trusted root certificates, in PEM.
     fn extra_roots(&self) -> &[u8] {
         &[]
     }
 
-    /// Tells whether a certificate's chain, dates and names are checked; only tests may say no.
+    /// Returns whether a certificate's chain, validity period and names are checked. Only tests may return `false`.
     #[doc(hidden)]
     fn checks_certificates(&self) -> bool {
         true
     }
 }
 
-/// Has no documents at all.
+/// An empty set of key documents.
 #[derive(Clone, Copy, Debug)]
 pub struct NoDocuments;
 

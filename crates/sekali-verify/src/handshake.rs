@@ -1,7 +1,7 @@
-//! Questions of a provider that are no events: a challenge to echo, a subscription to confirm.
+//! Handshakes: provider requests that are not events, such as a challenge to echo or a subscription to confirm.
 //!
-//! A handshake is data too: what makes a request one, what must hold for an answer, and the answer. Nothing
-//! here goes out to the network; what has to be called or shown is handed to the caller.
+//! A handshake is declared as data: how to recognize it, which conditions it must meet, and the reply. This module
+//! makes no network calls. It returns any URL to call or text to show to the caller.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::documents::KeyDocuments;
 use crate::json::{Json, Text};
 use crate::problem::SignatureProblem;
 use crate::rejection::Rejection;
-use crate::request::{Opened, Request};
+use crate::request::{LazyRequest, Request};
 use crate::scheme::{Condition, FieldDeclaration, Part, RequestField, Scheme};
 use crate::secret::Secret;
 use crate::settings::Settings;
@@ -22,7 +22,7 @@ use crate::signature::encode;
 use crate::verifier::Verifier;
 use crate::verify::Verify as _;
 
-/// A question that a provider asks.
+/// A provider's check of the endpoint, and how to answer it.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "HandshakeDeclaration")]
 pub struct Handshake {
@@ -96,22 +96,23 @@ impl TryFrom<HandshakeDeclaration> for Handshake {
     type Error = String;
 
     fn try_from(declared: HandshakeDeclaration) -> Result<Self, String> {
-        let spot = |spot: FieldDeclaration| spot.spot().map_err(|unfit| unfit.to_string());
-        let methods: Result<Vec<Method>, _> = declared
+        let to_field =
+            |field: FieldDeclaration| field.into_field().map_err(|error| error.to_string());
+        let mut methods = declared
             .methods
             .iter()
             .map(|method| method.parse())
-            .collect();
-        let mut methods = methods.map_err(|_| "a method is no HTTP method".to_owned())?;
+            .collect::<Result<Vec<Method>, _>>()
+            .map_err(|_| "`methods` contains an invalid HTTP method".to_owned())?;
         if methods.is_empty() {
             methods.push(Method::POST);
         }
         let is_post = methods.contains(&Method::POST);
         if is_post && declared.when.is_empty() {
-            return Err("a handshake by POST needs `when`: it would hide every event".to_owned());
+            return Err("a POST handshake needs `when`, or it would match every event".to_owned());
         }
         let confirm = match declared.confirm {
-            Some(confirm) => Some((spot(confirm.url)?, confirm.hosts)),
+            Some(confirm) => Some((to_field(confirm.url)?, confirm.hosts)),
             None => None,
         };
         Ok(Self {
@@ -121,10 +122,10 @@ impl TryFrom<HandshakeDeclaration> for Handshake {
             when: declared.when,
             require: declared.require,
             refuse: declared.refuse,
-            self_key: declared.self_key.map(spot).transpose()?,
+            self_key: declared.self_key.map(to_field).transpose()?,
             reply: declared.reply,
             confirm,
-            show: declared.show.map(spot).transpose()?,
+            show: declared.show.map(to_field).transpose()?,
         })
     }
 }
@@ -138,31 +139,31 @@ pub struct Reply {
     pub headers: HeaderMap,
     /// The body.
     pub body: Bytes,
-    /// Whether the provider's question was answered, and not refused.
+    /// Whether the handshake was accepted.
     pub is_answered: bool,
-    /// An address to call, and the hosts that are allowed.
+    /// A confirmation URL to call, and the allowed hosts.
     pub confirm: Option<(String, Vec<String>)>,
-    /// A text for the operator; it is a secret.
+    /// A secret value to show to the operator.
     pub show: Option<Secret>,
 }
 
 impl Handshake {
-    /// Lists the methods that it is asked with.
+    /// Returns the HTTP methods that the handshake uses.
     pub fn methods(&self) -> &[Method] {
         &self.methods
     }
 
-    /// Tells whether the request must be proven first.
+    /// Returns whether the caller must verify the request before answering it.
     pub fn is_verified(&self) -> bool {
         self.is_verified && self.self_key.is_none()
     }
 
-    /// Tells whether the operator learns the secret from it, so that a source may start without one.
+    /// Returns whether the handshake delivers the secret. If so, a source may start without one.
     pub fn brings_secret(&self) -> bool {
         self.self_key.is_some() || !self.is_verified && self.show.is_some()
     }
 
-    /// Tells whether it cannot be answered without a secret.
+    /// Returns whether answering requires a secret.
     pub fn needs_secret(&self) -> bool {
         let is_mac = |part: &Part| matches!(part, Part::Mac(_));
         let reply = &self.reply;
@@ -171,7 +172,7 @@ impl Handshake {
         self.self_key.is_some() || parts.any(is_mac)
     }
 
-    /// Lists the settings that it cannot do without.
+    /// Lists the settings that the handshake requires.
     pub fn settings(&self) -> impl Iterator<Item = &str> {
         self.when
             .iter()
@@ -181,7 +182,7 @@ impl Handshake {
 }
 
 impl Condition {
-    /// Names the setting that the value is held against.
+    /// Returns the name of the setting that the value is compared with.
     pub(crate) fn setting(&self) -> Option<&str> {
         match &self.test {
             crate::scheme::Predicate::Setting(name) | crate::scheme::Predicate::InSetting(name) => {
@@ -192,11 +193,11 @@ impl Condition {
     }
 }
 
-/// Tells whether all conditions hold for a request; settings are none.
+/// Returns whether a request meets all conditions, evaluated with empty settings.
 pub fn all_hold(conditions: &[Condition], request: &Request<'_>) -> bool {
-    let (opened, settings) = (Opened::new(*request), Settings::default());
+    let (lazy, settings) = (LazyRequest::new(*request), Settings::default());
     let context = VerificationContext {
-        opened: &opened,
+        lazy: &lazy,
         element: None,
         settings: &settings,
     };
@@ -204,21 +205,21 @@ pub fn all_hold(conditions: &[Condition], request: &Request<'_>) -> bool {
 }
 
 impl Verifier {
-    /// Finds the handshake that a request is, if it is one.
+    /// Returns the first handshake that matches the request.
     pub fn handshake<'h>(
         &self,
         handshakes: &'h [Handshake],
         request: &Request<'_>,
     ) -> Option<&'h Handshake> {
-        let mut asked = handshakes
+        let mut candidates = handshakes
             .iter()
             .filter(|handshake| handshake.methods.contains(request.method))
             .peekable();
-        // Most deliveries end here: nothing is parsed for them.
-        asked.peek()?;
-        let opened = Opened::new(*request);
-        let context = self.context(&opened);
-        asked.find(|handshake| {
+        // Most deliveries return here, before anything is parsed.
+        candidates.peek()?;
+        let lazy = LazyRequest::new(*request);
+        let context = self.context(&lazy);
+        candidates.find(|handshake| {
             handshake
                 .when
                 .iter()
@@ -226,7 +227,7 @@ impl Verifier {
         })
     }
 
-    /// Answers a handshake; one that must be proven first was.
+    /// Answers a handshake. If [`Handshake::is_verified`] is true, the caller must have verified the request.
     pub fn answer(
         &self,
         handshake: &Handshake,
@@ -234,12 +235,12 @@ impl Verifier {
         now_ms: i64,
         documents: &dyn KeyDocuments,
     ) -> Result<Reply, Rejection> {
-        let opened = Opened::new(*request);
-        let context = self.context(&opened);
-        if let Some(spot) = &handshake.self_key {
-            let key = context.value(spot)?.ok_or(SignatureProblem::Missing)?;
+        let lazy = LazyRequest::new(*request);
+        let context = self.context(&lazy);
+        if let Some(field) = &handshake.self_key {
+            let key = context.value(field)?.ok_or(SignatureProblem::Missing)?;
             self.with_key(&key)?.verify(request, now_ms, documents)?;
-            // Anybody can sign with a key of their own; once the operator has the right one, only that counts.
+            // An attacker can also sign with a self-chosen key. Once a secret is configured, it must match too.
             if self
                 .keyed_schemes
                 .iter()
@@ -262,27 +263,27 @@ impl Verifier {
                 show: None,
             });
         }
-        let mut reply = self.write(&handshake.reply, &context)?;
-        let text = |spot: &RequestField| -> Option<String> {
-            String::from_utf8(context.value(spot).ok()??.into_owned()).ok()
+        let mut reply = self.build_reply(&handshake.reply, &context)?;
+        let text = |field: &RequestField| -> Option<String> {
+            String::from_utf8(context.value(field).ok()??.into_owned()).ok()
         };
-        if let Some((spot, hosts)) = &handshake.confirm {
-            reply.confirm = text(spot).map(|url| (url, hosts.clone()));
+        if let Some((field, hosts)) = &handshake.confirm {
+            reply.confirm = text(field).map(|url| (url, hosts.clone()));
         }
         let shown = handshake.show.as_ref().and_then(text);
         reply.show = shown.map(|text| Secret::of_any_length(text.as_bytes()));
         Ok(reply)
     }
 
-    fn context<'o, 'a>(&'o self, opened: &'o Opened<'a>) -> VerificationContext<'o, 'a> {
+    fn context<'o, 'a>(&'o self, lazy: &'o LazyRequest<'a>) -> VerificationContext<'o, 'a> {
         VerificationContext {
-            opened,
+            lazy,
             element: None,
             settings: &self.settings,
         }
     }
 
-    /// Makes a verifier for a key that the request itself brings.
+    /// Creates a verifier for a key that the request itself carries.
     fn with_key(&self, key: &[u8]) -> Result<Verifier, Rejection> {
         let schemes: Vec<Scheme> = self
             .keyed_schemes
@@ -294,7 +295,7 @@ impl Verifier {
             .map_err(|_| SignatureProblem::Malformed.into())
     }
 
-    fn write(
+    fn build_reply(
         &self,
         reply: &ReplyDeclaration,
         context: &VerificationContext<'_, '_>,
@@ -355,16 +356,16 @@ impl Verifier {
         part: &Part,
         context: &VerificationContext<'_, '_>,
     ) -> Result<Bytes, Rejection> {
-        let url = context.opened.request.url;
-        let known = SigningInputs {
+        let url = context.lazy.request.url;
+        let inputs = SigningInputs {
             url,
             ..SigningInputs::default()
         };
         let Part::Mac(inner) = part else {
-            let piece = context.pieces(std::slice::from_ref(part), known)?.pop();
+            let piece = context.pieces(std::slice::from_ref(part), inputs)?.pop();
             return Ok(piece.unwrap_or_default());
         };
-        let text = context.pieces(std::slice::from_ref(&**inner), known)?;
+        let text = context.pieces(std::slice::from_ref(&**inner), inputs)?;
         let keyed = self
             .keyed_schemes
             .first()

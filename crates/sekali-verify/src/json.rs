@@ -1,8 +1,7 @@
-//! Strict JSON that keeps what a webhook's text says.
+//! A strict JSON parser that preserves what the sender wrote.
 //!
-//! Numbers stay as written, duplicate keys stay, half characters stay: what is ambiguous is seen
-//! and refused by whoever looks it up, not settled here in silence. There is no conversion to
-//! other types; a value is written back with the numbers it was read with.
+//! Numbers keep their spelling, also when they are serialized again. Duplicate keys and lone surrogates are kept, so
+//! that a lookup can detect and refuse them. There is no conversion to other types.
 
 mod parse;
 mod pointer;
@@ -15,31 +14,31 @@ use thiserror::Error;
 pub use pointer::{Pointer, PointerError};
 pub use text::Text;
 
-/// The deepest nesting of arrays and objects that is read.
+/// The maximum nesting depth of arrays and objects.
 pub const MAX_DEPTH: usize = 128;
 
-/// The most values that are read in one document, so that memory is bounded by more than the body's size.
+/// The maximum number of values in a document. It bounds memory use independently of the body size.
 pub const MAX_VALUES: usize = 500_000;
 
-/// A JSON value that borrows from its text; numbers as written, duplicate keys kept.
+/// A JSON value that borrows from its input. Number spellings and duplicate keys are preserved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Json<'a> {
-    /// Is `null`.
+    /// `null`.
     Null,
-    /// Is `true` or `false`.
+    /// `true` or `false`.
     Bool(bool),
-    /// Is a number, with the digits that were written.
+    /// A number, exactly as written.
     Number(&'a str),
-    /// Is a string.
+    /// A string.
     String(Text<'a>),
-    /// Is an array.
+    /// An array.
     Array(Vec<Json<'a>>),
-    /// Is an object, with its members in the order of the text.
+    /// An object, with its members in document order.
     Object(Vec<(Text<'a>, Json<'a>)>),
 }
 
 impl<'a> Json<'a> {
-    /// Reads exactly one document after RFC 8259; a leading UTF-8 byte order mark is passed over.
+    /// Parses exactly one RFC 8259 document. Skips a leading UTF-8 byte order mark.
     pub fn parse(text: &'a [u8]) -> Result<Self, JsonError> {
         parse::document(text)
     }
@@ -48,13 +47,12 @@ impl<'a> Json<'a> {
     ///
     /// # Errors
     ///
-    /// A key on the way that occurs twice in its object is refused: two readers may well take two
-    /// different ones.
+    /// Fails if a key on the path occurs twice in its object, because different parsers may choose different values.
     pub fn get(&self, pointer: &Pointer) -> Result<Option<&Self>, Ambiguous> {
         pointer.find(self)
     }
 
-    /// Gives the text of a string, unless half a character is in it.
+    /// Returns the value if it is a string without lone surrogates.
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::String(text) => text.as_str(),
@@ -63,30 +61,30 @@ impl<'a> Json<'a> {
     }
 }
 
-/// The reason why a text is no JSON document.
+/// Why the input could not be parsed as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum JsonError {
-    /// Says that the bytes are no UTF-8.
+    /// The input is not UTF-8.
     #[error("the body is not UTF-8")]
     NotUtf8,
-    /// Says that the grammar is violated at this byte.
+    /// The input violates the JSON grammar.
     #[error("the body is not JSON: unexpected content at byte {offset}")]
     Syntax {
-        /// The byte at which reading stopped, counted from 0.
+        /// The zero-based byte offset at which parsing stopped.
         offset: usize,
     },
-    /// Says that arrays and objects are nested too deeply.
+    /// Arrays and objects are nested too deeply.
     #[error("the body is nested deeper than {MAX_DEPTH} levels")]
     TooDeep,
-    /// Says that there are too many values.
+    /// The document has too many values.
     #[error("the body has more than {MAX_VALUES} values")]
     TooManyValues,
-    /// Says that there is nothing but blanks.
+    /// The input is empty or only whitespace.
     #[error("the body is empty")]
     Empty,
 }
 
-/// The reason why a pointer names more than one value.
+/// A pointer matches more than one value because of a duplicate key.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("the key at `{at}` occurs more than once in its object")]
 pub struct Ambiguous {
@@ -94,7 +92,7 @@ pub struct Ambiguous {
 }
 
 impl Ambiguous {
-    /// Gives the pointer to the key that is repeated.
+    /// Returns the pointer to the duplicate key.
     pub fn at(&self) -> &str {
         &self.at
     }

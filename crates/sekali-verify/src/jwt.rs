@@ -1,7 +1,7 @@
 //! JSON Web Tokens (RFC 7519) in compact form, with the checks that a receiver of webhooks needs.
 //!
-//! The algorithm is chosen by the scheme and never by the token. A token without an expiry is good only where
-//! its scheme checks another time, or where it names the body that it came with.
+//! The scheme, never the token, decides which algorithms are allowed. A token without an expiry is accepted only if its
+//! scheme checks another time claim, or if it contains the hash of the body.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -18,7 +18,7 @@ use crate::request::scalar;
 use crate::scheme::{Algorithm, JwtRules};
 use crate::settings::Settings;
 
-/// A token in its three parts, of which none is believed yet.
+/// A decoded token that has not been verified yet.
 pub(crate) struct Jwt {
     header: Vec<u8>,
     claims: Vec<u8>,
@@ -26,7 +26,7 @@ pub(crate) struct Jwt {
     signature: Vec<u8>,
 }
 
-/// What stands in a token's header.
+/// The fields of a token's header that verification needs.
 pub(crate) struct Header {
     pub(crate) algorithm: String,
     pub(crate) kid: String,
@@ -59,13 +59,13 @@ impl Jwt {
         Json::parse(&self.claims).ok()
     }
 
-    /// Gives the bytes that the token's signature covers.
+    /// Returns the bytes that the token's signature covers.
     pub(crate) fn signed(&self) -> &[u8] {
         &self.signed
     }
 
-    /// Holds the signature against a key set; none where the set lacks the key.
-    pub(crate) fn fits_set(&self, header: &Header, set: &[u8]) -> Option<bool> {
+    /// Verifies the signature with a key set. Returns `None` if the set lacks the key.
+    pub(crate) fn verify_with_key_set(&self, header: &Header, set: &[u8]) -> Option<bool> {
         let json = Json::parse(set).ok()?;
         let key = find_key(&json, &header.kid)?;
         let part = |name: &str| BASE64_URL_SAFE_NO_PAD.decode(member(key, name)?).ok();
@@ -89,13 +89,13 @@ impl Jwt {
         })
     }
 
-    /// Holds the signature against a shared secret.
-    pub(crate) fn fits_secret(&self, secret: &Bytes) -> bool {
-        let Some(key) = Key::of_hmac(secret) else {
+    /// Verifies the signature with a shared secret.
+    pub(crate) fn verify_with_secret(&self, secret: &Bytes) -> bool {
+        let Some(key) = Key::hmac_sha256(secret) else {
             return false;
         };
         let text = [Bytes::copy_from_slice(&self.signed)];
-        key.fits(
+        key.verifies(
             Algorithm::HmacSha256,
             &text,
             std::slice::from_ref(&self.signature),
@@ -103,7 +103,7 @@ impl Jwt {
     }
 }
 
-/// Checks what a proven token says, beside its times.
+/// Checks the claims of a verified token, except its times.
 pub(crate) fn check_claims(
     claims: &Json<'_>,
     rules: &JwtRules,
@@ -117,7 +117,7 @@ pub(crate) fn check_claims(
     }
     if let Some(audience) = &rules.audience {
         let wanted = settings.expand(audience).ok_or(wrong)?;
-        if !is_for(claims, &wanted) {
+        if !has_audience(claims, &wanted) {
             return Err(wrong);
         }
     }
@@ -137,13 +137,13 @@ pub(crate) fn check_claims(
     Ok(())
 }
 
-/// Reads a numeric date, in seconds; a fraction is cut.
+/// Reads a numeric date in seconds, dropping any fraction.
 pub(crate) fn date(claims: &Json<'_>, name: &str) -> Option<i64> {
     let text = member(claims, name)?;
     text.split('.').next()?.parse().ok()
 }
 
-fn is_for(claims: &Json<'_>, wanted: &str) -> bool {
+fn has_audience(claims: &Json<'_>, wanted: &str) -> bool {
     match find(claims, "aud") {
         Some(Json::Array(all)) => all.iter().any(|one| one.as_str() == Some(wanted)),
         Some(one) => one.as_str() == Some(wanted),
@@ -153,10 +153,10 @@ fn is_for(claims: &Json<'_>, wanted: &str) -> bool {
 
 /// Finds the key in `{"keys": […]}`, or in `{"key": {…}}`, by its id.
 fn find_key<'j, 'a>(set: &'j Json<'a>, kid: &str) -> Option<&'j Json<'a>> {
-    let is_meant = |key: &&Json<'_>| member(key, "kid") == Some(kid);
+    let has_kid = |key: &&Json<'_>| member(key, "kid") == Some(kid);
     match (find(set, "keys"), find(set, "key")) {
-        (Some(Json::Array(keys)), _) => keys.iter().find(is_meant),
-        (_, Some(key)) => Some(key).filter(is_meant),
+        (Some(Json::Array(keys)), _) => keys.iter().find(has_kid),
+        (_, Some(key)) => Some(key).filter(has_kid),
         _ => None,
     }
 }

@@ -1,7 +1,7 @@
-//! What a scheme makes of a secret: a keyed state, a public key, or a token to compare with.
+//! Derives keys from secrets: a keyed HMAC state, a public key, or a token to compare with.
 //!
-//! Made once when a source is built, so that no delivery pays for it. A secret that a scheme cannot use is
-//! no error here: another scheme of the same provider may be meant.
+//! Keys are derived once, when a source is built. A secret that a scheme cannot use is not an error here, because it
+//! may belong to another scheme of the same provider.
 
 use base64::Engine as _;
 use hmac::{Hmac, KeyInit, Mac};
@@ -18,11 +18,10 @@ use bytes::Bytes;
 use crate::scheme::{Algorithm, KeyForm, Scheme};
 use crate::secret::Secret;
 
-/// A key that signatures are held against.
+/// A key that verifies signatures.
 #[derive(Clone)]
 pub(crate) enum Key {
-    // The states after the key went in: hashing the key again for each request would cost more than a
-    // small body does.
+    // These states are already keyed. Hashing the key for each request would cost more than hashing a small body.
     HmacMd5(Hmac<Md5>),
     HmacSha1(Hmac<Sha1>),
     HmacSha256(Hmac<Sha256>),
@@ -34,7 +33,7 @@ pub(crate) enum Key {
 }
 
 impl Key {
-    /// Makes the key of a secret, where the scheme can use it.
+    /// Derives the key from a secret. Returns `None` if the scheme cannot use the secret.
     pub(crate) fn new(scheme: &Scheme, secret: &Secret) -> Option<Self> {
         let text = secret.bytes();
         let text = match scheme.key_prefix.as_deref() {
@@ -75,17 +74,17 @@ impl Key {
         })
     }
 
-    /// Makes the key of a SubjectPublicKeyInfo.
-    pub(crate) fn of_public_info(der: &[u8]) -> Option<Self> {
+    /// Extracts the key from a SubjectPublicKeyInfo.
+    pub(crate) fn from_spki(der: &[u8]) -> Option<Self> {
         Some(Self::Public(public_key_bits(der)?.to_vec()))
     }
 
-    /// Makes the key of HMAC-SHA256 out of a secret's bytes.
-    pub(crate) fn of_hmac(secret: &[u8]) -> Option<Self> {
+    /// Creates an HMAC-SHA256 key.
+    pub(crate) fn hmac_sha256(secret: &[u8]) -> Option<Self> {
         (!secret.is_empty()).then(|| Self::HmacSha256(keyed(secret)))
     }
 
-    /// Gives the secret's bytes where they are part of the signed text.
+    /// Returns the raw secret of a plain hash, token or JWT scheme.
     pub(crate) fn plain(&self) -> Option<&Bytes> {
         match self {
             Self::Plain(bytes) => Some(bytes),
@@ -93,7 +92,7 @@ impl Key {
         }
     }
 
-    /// Computes the signature of a text, where the receiver's key can make one.
+    /// Signs a text. Returns `None` if this key cannot sign with the algorithm.
     pub(crate) fn sign(&self, algorithm: Algorithm, text: &[Bytes]) -> Option<Vec<u8>> {
         Some(match (self, algorithm) {
             (Self::HmacMd5(mac), _) => authenticate(mac, text),
@@ -113,8 +112,8 @@ impl Key {
         })
     }
 
-    /// Tells whether one of the signatures belongs to a text; in constant time for each.
-    pub(crate) fn fits(
+    /// Returns whether any of the signatures matches the text. Each comparison takes constant time.
+    pub(crate) fn verifies(
         &self,
         algorithm: Algorithm,
         text: &[Bytes],
@@ -134,7 +133,7 @@ impl Key {
             return false;
         };
         match algorithm {
-            // A token's length would show in the time that a comparison takes.
+            // Compare hashes, so that timing does not reveal the token's length.
             Algorithm::Equals => {
                 let expected = Sha256::digest(&expected);
                 let equals = |given: &Vec<u8>| bool::from(Sha256::digest(given).ct_eq(&expected));
@@ -178,7 +177,7 @@ fn hash<D: Digest>(text: &[Bytes]) -> Vec<u8> {
     digest.finalize().to_vec()
 }
 
-/// Completes base64 whose padding was left out, which the SDKs of Standard Webhooks take for a secret too.
+/// Restores missing base64 padding. The Standard Webhooks SDKs also accept unpadded secrets.
 fn padded(text: &[u8]) -> Vec<u8> {
     let mut text = text.to_vec();
     if !text.ends_with(b"=") {
@@ -187,7 +186,7 @@ fn padded(text: &[u8]) -> Vec<u8> {
     text
 }
 
-/// Decodes standard base64 in its one canonical form.
+/// Decodes standard base64, accepting only the canonical form.
 pub(crate) fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
     base64::prelude::BASE64_STANDARD.decode(text).ok()
 }
@@ -203,7 +202,7 @@ fn public_key_bits(der: &[u8]) -> Option<&[u8]> {
     (rest.is_empty() && inner_rest.is_empty() && *unused == 0).then_some(bits)
 }
 
-/// Splits the value under a tag from what is behind it (X.690 §8.1, definite lengths).
+/// Returns the content of a DER value with this tag, and the remaining input (X.690 §8.1, definite lengths).
 fn der_value(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     let (first, rest) = der.split_first()?;
     let (len, rest) = rest.split_first()?;
@@ -228,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damaged_public_keys_are_no_keys() {
+    fn malformed_public_keys_are_refused() {
         let good = [0x30, 0x08, 0x30, 0x02, 0x06, 0x00, 0x03, 0x02, 0x00, 0x07];
         assert_eq!(public_key_bits(&good), Some(&[7][..]));
         for len in 0..good.len() {
@@ -251,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn base64_has_one_form() {
+    fn only_canonical_base64_is_accepted() {
         assert_eq!(decode_base64(b"AQ==").as_deref(), Some(&[1][..]));
         for text in ["AQ", "AQ=", "AR==", "A Q==", "AQ==\n", "AQ__"] {
             assert_eq!(decode_base64(text.as_bytes()), None, "{text}");

@@ -1,10 +1,12 @@
-//! Proves who sent a webhook: signature schemes as data, pure and synchronous.
+//! Verifies webhook signatures. Signature schemes are declared as data.
 //!
-//! A [`Scheme`] says what a provider signs and where it puts the signature, a [`Preset`] everything about a
-//! provider, a [`Verifier`] holds requests against the schemes of one source, and only a [`Verified`] comes out
-//! of that. A [`View`] reads ids and times out of it, with the strict [`json`] reader underneath. The crate does
-//! no input or output, keeps no state, and never looks at a clock: now is an argument, and keys that have to be
-//! fetched are asked for ([`KeyDocuments`]).
+//! - A [`Scheme`] describes what a provider signs and where it puts the signature.
+//! - A [`Preset`] describes a provider: its schemes, handshakes and payload mapping.
+//! - A [`Verifier`] checks a request against one source's schemes and returns a [`Verified`] body.
+//! - A [`View`] reads ids and times from that body, using the strict [`json`] parser.
+//!
+//! The crate is synchronous and stateless, does no I/O and never reads a clock. The caller passes in the current time
+//! and any fetched keys ([`KeyDocuments`]).
 //!
 //! ```
 //! use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! How a payload is read: the places of everything that identifies an event, as configured.
+//! The configured mapping from a payload to the values that identify and order an event.
 
 use serde::{Deserialize, Deserializer, de};
 
@@ -7,13 +7,13 @@ use crate::place::{OneOrMany, ValueSource, ValueSources};
 use crate::times::NumberUnit;
 use crate::view::{Decode, DocumentField, InnerPlace};
 
-/// How a source's payload is read. What is not set is taken from the preset.
+/// Describes how to read a source's payload. Unset fields are taken from the preset.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Map {
     /// Where the event id is, or `"none"`.
     pub event_id: Option<EventIds>,
-    /// Places that must hold the same id where they hold one.
+    /// Other value sources that must equal the event id if they are present.
     pub event_id_same_as: Option<ValueSources>,
     /// Where the tenant is.
     pub scope: Option<ValueSources>,
@@ -27,30 +27,30 @@ pub struct Map {
     pub version: Option<ValueSources>,
     /// Where the time of the event is.
     pub occurred_at: Option<ValueSources>,
-    /// What tells the order of events that happened at one time.
+    /// The order of events that have the same time.
     pub sequence: Option<Sequence>,
     /// Where the time of the delivery is.
     pub delivered_at: Option<ValueSources>,
     /// Where the producer is.
     pub producer: Option<ValueSources>,
-    /// Where the address of the content is.
+    /// Where the content's URL is.
     pub source_url: Option<ValueSources>,
     /// Where the hash of the content is.
     pub content_hash: Option<ValueSources>,
-    /// What a version is.
+    /// Whether the version is an integer or a time.
     pub version_is: Option<VersionIs>,
-    /// What a number counts that stands for a time.
+    /// The unit of numeric times.
     pub time_unit: Option<NumberUnit>,
     /// The offset of times that are written without one: `Z`, `+07:00`.
     pub time_offset: Option<TimeOffset>,
     /// The form field that holds the document.
     pub document: Option<DocumentField>,
-    /// Where an inner document stands.
+    /// Where an embedded document is.
     pub inner: Option<InnerPlace>,
 }
 
 impl Map {
-    /// Takes from another map whatever this one does not set.
+    /// Fills unset fields from `other`.
     #[must_use]
     pub fn or(self, other: &Self) -> Self {
         let other = other.clone();
@@ -76,7 +76,7 @@ impl Map {
         }
     }
 
-    /// Says how documents are found in the body.
+    /// Returns the rules for extracting documents from the body.
     pub fn decode(&self) -> Decode {
         Decode {
             document: self.document.clone(),
@@ -88,15 +88,15 @@ impl Map {
 /// Where the event id comes from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum EventIds {
-    /// Out of the delivery.
+    /// The id is read from the delivery.
     From(ValueSources),
-    /// The sender has none: one is minted for every delivery, so that it is at least once.
+    /// The sender has no ids. Each delivery gets a generated id, so events are applied at least once.
     #[default]
     Minted,
 }
 
 impl EventIds {
-    /// Gives the places that are asked.
+    /// Returns the value sources of the id, in order of preference.
     pub fn places(&self) -> &[ValueSource] {
         match self {
             Self::From(places) => &places.0,
@@ -113,7 +113,7 @@ impl<'de> Deserialize<'de> for EventIds {
         }
         if texts.is_empty() {
             return Err(de::Error::custom(
-                "event_id names no place; write \"none\" if the sender has no ids",
+                "event_id is empty; write \"none\" if the sender has no ids",
             ));
         }
         let places: Result<Vec<ValueSource>, String> =
@@ -124,37 +124,37 @@ impl<'de> Deserialize<'de> for EventIds {
     }
 }
 
-/// What a sender says about the order of its events inside one tick of its clock.
+/// How a sender indicates the order of events that have the same time.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(
     untagged,
-    expecting = "a place (\"/a/b\", \"header:Name\"), a list of them, or { previous = \"/a\", current = \"/b\" }"
+    expecting = "a field (\"/a/b\", \"header:Name\"), a list of them, or { previous = \"/a\", current = \"/b\" }"
 )]
 pub enum Sequence {
     /// A value that rises from event to event.
     Rises(ValueSources),
-    /// What was there before: the event whose previous values are the other's current ones comes later.
+    /// Events include their previous values. An event follows the one whose current values match them.
     Follows(Change),
 }
 
-/// Where an event says what it changed.
+/// Where an event has its previous and current values.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Change {
-    /// The values before, of what changed.
+    /// The previous values of the changed fields.
     pub previous: Pointer,
-    /// All values now.
+    /// The current values of all fields.
     pub current: Pointer,
 }
 
-/// What a version is.
+/// The type of a version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VersionIs {
-    /// Is an integer that counts up.
+    /// An increasing integer.
     #[default]
     Integer,
-    /// Is a time, which counts nanoseconds.
+    /// A time, compared in nanoseconds.
     Time,
 }
 
@@ -164,7 +164,7 @@ pub enum VersionIs {
 pub struct TimeOffset(String);
 
 impl TimeOffset {
-    /// Gives the offset as it is written.
+    /// Returns the offset as written.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -175,15 +175,15 @@ impl TryFrom<String> for TimeOffset {
 
     fn try_from(text: String) -> Result<Self, String> {
         let is_digit = |byte: &u8| byte.is_ascii_digit();
-        let fits = match text.as_bytes() {
+        let is_valid = match text.as_bytes() {
             [b'Z'] => true,
             [b'+' | b'-', a, b, b':', c, d] => [a, b, c, d].into_iter().all(is_digit),
             _ => false,
         };
-        if fits {
+        if is_valid {
             Ok(Self(text))
         } else {
-            Err(format!("`{text}` is no offset; write Z or +07:00"))
+            Err(format!("`{text}` is not a UTC offset; write Z or +07:00"))
         }
     }
 }

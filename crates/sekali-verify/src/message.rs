@@ -1,8 +1,8 @@
-//! HTTP Message Signatures (RFC 9421) with digests of the content (RFC 9530).
+//! HTTP Message Signatures (RFC 9421) with content digests (RFC 9530).
 //!
-//! The sender tells in `Signature-Input` what it signed, component by component, and the text that it signed is put together
-//! from the request again. What a receiver needs to be covered is in its rules; whatever else is covered has to fit as well.
-//! Components that are known are those of requests, without parameters but for the name of a query parameter.
+//! The sender lists the signed components in `Signature-Input`, and this module rebuilds the signed text from the
+//! request. The receiver's rules list the required components. Any others that the sender signed must match too. Only
+//! request components are supported, and the only component parameter is the `name` of `@query-param`.
 
 use bytes::Bytes;
 use http::HeaderName;
@@ -11,38 +11,38 @@ use sfv::{BareItem, FieldType as _, InnerList, Item, ListEntry, Parser};
 use sha2::{Digest, Sha256, Sha512};
 
 use crate::problem::SignatureProblem;
-use crate::request::{Request, only, split_authority};
+use crate::request::{Request, split_authority, unique_value};
 use crate::scheme::{Algorithm, MessageParameter, MessageRules};
 use crate::settings::Settings;
 use crate::structured::{dictionary, text};
 
-/// A proxy may add a signature to the sender's; beyond a few it is an attack.
+/// A proxy may add its signature to the sender's. More than a few indicate an attack.
 const MAX_SIGNATURES: usize = 16;
 
-/// What a query parameter keeps as it is (RFC 9421 §2.2.8).
-const IN_PARAMETERS: &AsciiSet = &NON_ALPHANUMERIC
+/// The characters that are percent-encoded in a query parameter (RFC 9421 §2.2.8).
+const QUERY_ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'*')
     .remove(b'-')
     .remove(b'.')
     .remove(b'_');
 
-/// One signature of a request, with the text that it is of.
-pub(crate) struct Signed {
+/// One signature of a request, with the text that it covers.
+pub(crate) struct MessageSignature {
     pub(crate) base: Bytes,
     pub(crate) signature: Vec<u8>,
     pub(crate) created_s: Option<i64>,
     pub(crate) expires_s: Option<i64>,
-    /// Whether the digest of the content is part of the text.
+    /// Whether the signature covers `Content-Digest`.
     pub(crate) has_digest: bool,
 }
 
-/// Collects the signatures that are what the rules demand.
+/// Collects the signatures that meet the rules, without verifying them.
 pub(crate) fn signatures(
     request: &Request<'_>,
     rules: &MessageRules,
     algorithm: Algorithm,
     settings: &Settings,
-) -> Result<Vec<Signed>, SignatureProblem> {
+) -> Result<Vec<MessageSignature>, SignatureProblem> {
     let inputs = dictionary(request.headers, "signature-input")?;
     let signatures = dictionary(request.headers, "signature")?;
     if inputs.len() > MAX_SIGNATURES {
@@ -60,7 +60,7 @@ pub(crate) fn signatures(
         };
         let checked = check(input, rules, algorithm, settings);
         match checked.and_then(|()| base(request, input)) {
-            Ok(base) => found.push(Signed {
+            Ok(base) => found.push(MessageSignature {
                 base,
                 signature: signature.clone(),
                 created_s: number(input, "created"),
@@ -77,7 +77,7 @@ pub(crate) fn signatures(
     }
 }
 
-/// Holds what a sender says about its signature against what the receiver demands.
+/// Checks a signature's components and parameters against the rules.
 fn check(
     input: &InnerList,
     rules: &MessageRules,
@@ -85,12 +85,12 @@ fn check(
     settings: &Settings,
 ) -> Result<(), SignatureProblem> {
     let needed = &rules.components;
-    let says = |parameter: &MessageParameter| match parameter {
+    let has_parameter = |parameter: &MessageParameter| match parameter {
         MessageParameter::Expires => number(input, "expires").is_some(),
         MessageParameter::Nonce => text(input, "nonce").is_some(),
     };
     if !needed.iter().all(|component| covers(input, component))
-        || !rules.parameters.iter().all(says)
+        || !rules.parameters.iter().all(has_parameter)
     {
         return Err(SignatureProblem::Malformed);
     }
@@ -105,13 +105,13 @@ fn check(
         return Err(SignatureProblem::Malformed);
     }
     match text(input, "alg") {
-        Some(name) if name != registered(algorithm) => Err(SignatureProblem::UntrustedKey),
+        Some(name) if name != registered_name(algorithm) => Err(SignatureProblem::UntrustedKey),
         _ => Ok(()),
     }
 }
 
-/// Gives the name of an algorithm in the registry of RFC 9421 §6.2.2.
-fn registered(algorithm: Algorithm) -> &'static str {
+/// Returns the algorithm's name in the registry of RFC 9421 §6.2.2.
+fn registered_name(algorithm: Algorithm) -> &'static str {
     match algorithm {
         Algorithm::HmacSha256 => "hmac-sha256",
         Algorithm::Ed25519 => "ed25519",
@@ -120,12 +120,12 @@ fn registered(algorithm: Algorithm) -> &'static str {
     }
 }
 
-/// Puts the text together that is signed (RFC 9421 §2.5).
+/// Builds the signature base, which is the signed text (RFC 9421 §2.5).
 pub(crate) fn base(request: &Request<'_>, input: &InnerList) -> Result<Bytes, SignatureProblem> {
     let malformed = SignatureProblem::Malformed;
     let mut text = String::with_capacity(512);
     for (index, item) in input.items.iter().enumerate() {
-        // Of two lines for one component a receiver could believe either.
+        // A repeated component would be ambiguous.
         if input.items[..index].contains(item) {
             return Err(malformed);
         }
@@ -178,14 +178,13 @@ fn component(request: &Request<'_>, item: &Item) -> Result<String, SignatureProb
                 .map_err(|_| malformed)?;
             if values.is_empty() {
                 return Err(SignatureProblem::Missing);
-            } else {
-                values.join(", ")
             }
+            values.join(", ")
         }
     })
 }
 
-/// Gives a host in lower case, without the port that its scheme has anyway.
+/// Returns the host in lower case, without the default port.
 fn host(scheme: &str, authority: &str) -> String {
     let port = if scheme.eq_ignore_ascii_case("http") {
         ":80"
@@ -202,18 +201,18 @@ fn parameter(request: &Request<'_>, item: &Item) -> Result<String, SignatureProb
     let (Some(BareItem::String(name)), 1) = (item.params.get("name"), item.params.len()) else {
         return Err(malformed);
     };
-    let written = |text: &str| utf8_percent_encode(text, IN_PARAMETERS).to_string();
+    let encode = |text: &str| utf8_percent_encode(text, QUERY_ENCODE_SET).to_string();
     let pairs = form_urlencoded::parse(request.query().as_bytes())
-        .map(|(name, value)| (written(&name).into(), written(&value).into()))
+        .map(|(name, value)| (encode(&name).into(), encode(&value).into()))
         .collect();
-    only(&pairs, name.as_str())
+    unique_value(&pairs, name.as_str())
         .map_err(|_| malformed)?
         .map(str::to_owned)
         .ok_or(SignatureProblem::Missing)
 }
 
-/// Tells whether the digest that a request carries is that of its body (RFC 9530).
-pub(crate) fn digest_fits(request: &Request<'_>) -> Result<bool, SignatureProblem> {
+/// Returns whether `Content-Digest` matches the body (RFC 9530).
+pub(crate) fn digest_matches(request: &Request<'_>) -> Result<bool, SignatureProblem> {
     let digests = dictionary(request.headers, "content-digest")?;
     let mut is_known = false;
     for (name, digest) in &digests {
@@ -234,7 +233,7 @@ pub(crate) fn digest_fits(request: &Request<'_>) -> Result<bool, SignatureProble
     Ok(is_known)
 }
 
-/// Reads what a sender is about to say about its signature.
+/// Parses one `Signature-Input` value, for signing.
 pub(crate) fn input(text: &str) -> Option<InnerList> {
     match Parser::new(text).parse::<sfv::List>().ok()?.pop()? {
         ListEntry::InnerList(input) => Some(input),
@@ -243,11 +242,11 @@ pub(crate) fn input(text: &str) -> Option<InnerList> {
 }
 
 fn covers(input: &InnerList, component: &str) -> bool {
-    let is_it = |item: &Item| {
+    let is_component = |item: &Item| {
         item.params.is_empty()
             && matches!(&item.bare_item, BareItem::String(name) if name.as_str() == component)
     };
-    input.items.iter().any(is_it)
+    input.items.iter().any(is_component)
 }
 
 fn number(input: &InnerList, name: &str) -> Option<i64> {

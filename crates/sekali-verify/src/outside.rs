@@ -1,8 +1,8 @@
-//! Key documents that are not configured but stand at an address: certificates and key sets.
+//! Decides whether to trust certificates and key sets that are fetched from a URL.
 //!
-//! This crate fetches nothing. It says which document it needs ([`KeyDocument`]), asks whoever has it
-//! ([`KeyDocuments`]), and judges it: only listed hosts, only https, a certificate only with a chain to a root
-//! that is trusted, a name that is expected, and within its dates.
+//! This crate fetches nothing. It describes the document ([`KeyDocument`]), and the caller supplies it
+//! ([`KeyDocuments`]). The URL must use HTTPS and an allowed host. A certificate must have an expected name, be within
+//! its validity period, and chain to a trusted root unless [`OutsideKeys::alone`] applies.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::rejection::Rejection;
 use crate::request::split_authority;
 use crate::scheme::{KeyUrl, OutsideKeys};
 
-/// Says which document a request's key stands in.
+/// Describes the document that holds a request's key.
 pub(crate) fn document(
     rules: &OutsideKeys,
     context: &VerificationContext<'_, '_>,
@@ -26,8 +26,8 @@ pub(crate) fn document(
     let untrusted = SignatureProblem::UntrustedKey;
     let url = match &rules.url {
         KeyUrl::Fixed(text) => context.settings.expand(text).ok_or(untrusted)?,
-        KeyUrl::At(spot) => {
-            let value = context.value(spot)?.ok_or(SignatureProblem::Missing)?;
+        KeyUrl::At(field) => {
+            let value = context.value(field)?.ok_or(SignatureProblem::Missing)?;
             String::from_utf8(value.into_owned()).map_err(|_| untrusted)?
         }
     };
@@ -35,9 +35,9 @@ pub(crate) fn document(
         .path_suffix
         .as_deref()
         .is_none_or(|suffix| url.ends_with(suffix));
-    // A query would make many documents of one.
+    // With a query, a sender could give one document any number of URLs.
     let is_plain = matches!(rules.url, KeyUrl::Fixed(_)) || !url.contains(['?', '#']);
-    if !is_plain || !has_suffix || !is_allowed(&url, &rules.hosts) || !is_key_id(kid) {
+    if !is_plain || !has_suffix || !is_allowed(&url, &rules.hosts) || !is_valid_key_id(kid) {
         return Err(untrusted);
     }
     let mut settings = context.settings.clone();
@@ -57,24 +57,24 @@ pub(crate) fn document(
     })
 }
 
-/// Tells whether a text may name a key; it is passed on to whoever has the keys.
-fn is_key_id(kid: &str) -> bool {
+/// Returns whether a key id is safe to pass to the key server.
+fn is_valid_key_id(kid: &str) -> bool {
     kid.len() <= 256 && kid.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
 fn object(members: &[(String, String)]) -> String {
     use crate::json::{Json, Text};
     let text = |text: &str| Text::Unescaped(text.to_owned());
-    let members = members.iter();
     Json::Object(
         members
+            .iter()
             .map(|(name, value)| (text(name), Json::String(text(value))))
             .collect(),
     )
     .to_string()
 }
 
-/// Tells whether an address is https, without a user, and on a listed host; a port must be listed with it.
+/// Returns whether a URL uses HTTPS, has no user info, and has an allowed host. A port must be listed with its host.
 pub fn is_allowed(url: &str, hosts: &[String]) -> bool {
     let (front, _) = split_authority(url);
     let Some(host) = front.strip_prefix("https://") else {
@@ -103,7 +103,7 @@ fn matches_host(pattern: &str, host: &str) -> bool {
     }
 }
 
-/// Compares one label: `*` stands for any characters of it, `?` for one letter.
+/// Matches one label of a host name. `*` matches any characters within the label, and `?` matches one letter.
 pub fn matches_label(pattern: &[u8], label: &[u8]) -> bool {
     let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     match (pattern.split_first(), label.split_first()) {
@@ -121,7 +121,7 @@ pub fn matches_label(pattern: &[u8], label: &[u8]) -> bool {
     }
 }
 
-/// Takes the public key out of a certificate that is trusted for one of the names.
+/// Returns a certificate's public key if the certificate is trusted for one of the expected names.
 pub(crate) fn certified_key(
     pem: &[u8],
     rules: &OutsideKeys,
@@ -129,17 +129,18 @@ pub(crate) fn certified_key(
     now_ms: i64,
 ) -> Result<Vec<u8>, Rejection> {
     let untrusted = || Rejection::from(SignatureProblem::UntrustedKey);
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let chain = chain.map_err(|_| untrusted())?;
+    let chain = CertificateDer::pem_slice_iter(pem)
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|_| untrusted())?;
     let (leaf, rest) = chain.split_first().ok_or_else(untrusted)?;
     let leaf = EndEntityCert::try_from(leaf).map_err(|_| untrusted())?;
     if documents.checks_certificates() {
         let is_named = leaf
             .valid_dns_names()
             .any(|name| rules.names.iter().any(|wanted| is_name(wanted, name)));
-        let is_trusted = match leads_to_root(&leaf, rest, documents, now_ms) {
+        let is_trusted = match verify_chain(&leaf, rest, documents, now_ms) {
             Ok(()) => true,
-            // Its use and its dates were right: only its issuer is not there.
+            // Key usage and validity period have passed. Only the issuer is missing.
             Err(webpki::Error::UnknownIssuer) => rules.alone && rest.is_empty(),
             Err(_) => false,
         };
@@ -150,7 +151,7 @@ pub(crate) fn certified_key(
     Ok(leaf.subject_public_key_info().to_vec())
 }
 
-fn leads_to_root(
+fn verify_chain(
     leaf: &EndEntityCert<'_>,
     chain: &[CertificateDer<'_>],
     documents: &dyn KeyDocuments,
@@ -222,7 +223,7 @@ mod tests {
             "https://any.example:444/",
             "https://sns.a.b.amazonaws.com/",
             "https://sns..amazonaws.com/",
-            // Buckets with the name sns.
+            // S3 buckets named `sns`.
             "https://sns.s3.amazonaws.com/a.pem",
             "https://sns.s3-us-west-2.amazonaws.com/a.pem",
             "https://keys.example./",
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_without_its_issuer_counts_only_where_that_is_usual() {
+    fn a_certificate_without_its_issuer_is_trusted_only_if_allowed() {
         const LEAF: &[u8] = include_bytes!("../testdata/leaf.pem");
         const YEAR_MS: i64 = 365 * 86_400_000;
         const IN_2027: i64 = 57 * YEAR_MS + YEAR_MS / 2;
@@ -260,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_have_letters_and_stars() {
+    fn label_patterns_support_wildcards() {
         let matches =
             |pattern: &str, label: &str| matches_label(pattern.as_bytes(), label.as_bytes());
         assert!(matches("*", "a") && matches("a*c", "abbc") && matches("??-*", "eu-1"));
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_have_names_below_a_domain() {
+    fn wildcard_names_match_only_subdomains() {
         assert!(is_name(
             "*.paypal.com",
             "messageverificationcerts.paypal.com"

@@ -1,7 +1,6 @@
-//! Places: where a value comes from, as written in a mapping.
+//! Value sources: the expressions in a mapping that say where a value comes from.
 //!
-//! The language is described for its users in `docs/guide/own-provider.md`; [`crate::View`] reads
-//! places out of a delivery.
+//! `docs/guide/own-provider.md` describes the syntax for users. [`crate::View`] evaluates them for a delivery.
 
 use std::fmt;
 
@@ -17,71 +16,71 @@ pub use path::{Path, PathStep};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ValueSource {
-    /// A place in the JSON document, or in the element of a batch.
+    /// A path in the JSON document, or in the batch element.
     Body(Path),
-    /// A place that many levels above the element of a batch.
+    /// A path that starts this many levels above the batch element.
     Above(usize, Path),
     /// The name of the member that a path finds.
     Key(Path),
-    /// A place in the inner document.
+    /// A path in the embedded document.
     Inner(Path),
     /// A header.
     Header(HeaderName),
     /// A header, percent-decoded.
     DecodedHeader(HeaderName),
-    /// A parameter of the URL.
+    /// A query parameter.
     Query(String),
-    /// A field of the form.
+    /// A form field.
     Form(String),
-    /// The text of an XML element; `*` stands for any name.
+    /// The text of an XML element. `*` matches any name.
     Xml(Vec<String>),
-    /// A segment of the path behind the source's.
+    /// A URL path segment after the source's path.
     Tail(usize),
     /// The nonce of an HTTP Message Signature.
     Nonce,
-    /// The text itself.
+    /// A fixed text.
     Literal(String),
-    /// The number at a place above the element, plus the element's index.
+    /// The number at a path above the element, plus the element's index.
     Count(usize, Path),
     /// The SHA-256 of the body, or of the element.
     HashBody,
-    /// The SHA-256 of what stands at a place.
+    /// The SHA-256 of another value.
     Hash(Box<ValueSource>),
-    /// Several places and texts joined.
+    /// A template that joins values and fixed text.
     Join(Vec<Piece>),
     /// The SHA-256 of a form without one field.
     HashFormWithout(String),
 }
 
-/// A piece of joined places.
+/// One piece of a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
     /// A fixed text.
     Text(String),
-    /// A place without which there is no value.
+    /// A required value. If it is missing, the whole template has no value.
     Needed(ValueSource),
-    /// A place that may be missing.
+    /// A value that is empty if it is missing.
     Optional(ValueSource),
 }
 
-/// A value's place with its fall-backs: the first that is there and not null counts.
+/// A value source and its fallbacks. The first value that is present and not null is used.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ValueSources(pub Vec<ValueSource>);
 
 impl ValueSources {
-    /// Iterates over all places, those inside of joins included.
+    /// Iterates over all value sources, descending into templates and hashes.
     pub fn all(&self) -> impl Iterator<Item = &ValueSource> {
-        fn inner(place: &ValueSource) -> Vec<&ValueSource> {
-            let pieces = match place {
-                ValueSource::Hash(place) => return inner(place),
+        fn inner(source: &ValueSource) -> Vec<&ValueSource> {
+            let pieces = match source {
+                ValueSource::Hash(source) => return inner(source),
                 ValueSource::Join(pieces) => pieces,
-                place => return vec![place],
+                source => return vec![source],
             };
             pieces
                 .iter()
                 .filter_map(|piece| match piece {
                     Piece::Text(_) => None,
-                    Piece::Needed(place) | Piece::Optional(place) => Some(place),
+                    Piece::Needed(source) | Piece::Optional(source) => Some(source),
                 })
                 .flat_map(inner)
                 .collect()
@@ -93,13 +92,13 @@ impl ValueSources {
 impl<'de> Deserialize<'de> for ValueSources {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let texts = OneOrMany::deserialize(deserializer)?.0;
-        let places: Result<Vec<ValueSource>, String> =
+        let sources: Result<Vec<ValueSource>, String> =
             texts.iter().map(|text| text.parse()).collect();
-        places.map(Self).map_err(de::Error::custom)
+        sources.map(Self).map_err(de::Error::custom)
     }
 }
 
-/// A text or a list of texts.
+/// A string or a list of strings.
 pub struct OneOrMany(pub Vec<String>);
 
 impl<'de> Deserialize<'de> for OneOrMany {
@@ -108,7 +107,7 @@ impl<'de> Deserialize<'de> for OneOrMany {
         impl<'de> de::Visitor<'de> for Visitor {
             type Value = OneOrMany;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a text or a list of texts")
+                f.write_str("a string or a list of strings")
             }
             fn visit_str<E: de::Error>(self, text: &str) -> Result<OneOrMany, E> {
                 Ok(OneOrMany(vec![text.to_owned()]))
@@ -138,18 +137,18 @@ mod tests {
     }
 
     #[test]
-    fn braces_are_steps_where_a_path_stands() {
+    fn braces_in_a_path_are_steps() {
         for text in ["inner:/a/{/b}/c", "key:/a/{/b}", "hash:/a/{/b}"] {
-            let place: ValueSource = text.parse().unwrap();
-            assert!(!matches!(place, ValueSource::Join(_)), "{text}");
-            assert_eq!(place.to_string(), text);
+            let source: ValueSource = text.parse().unwrap();
+            assert!(!matches!(source, ValueSource::Join(_)), "{text}");
+            assert_eq!(source.to_string(), text);
         }
         let joined = "{/a}:{/b}".parse();
         assert!(matches!(joined, Ok(ValueSource::Join(_))));
     }
 
     #[test]
-    fn free_paths_find_the_first_that_leads_somewhere() {
+    fn extended_paths_find_the_first_match() {
         let pair = |name: &str, value: &str| Some((name.to_owned(), value.to_owned()));
         let telegram = r#"{"update_id":7,"edited":{"date":5,"chat":{"id":3}}}"#;
         assert_eq!(found(telegram, "/*/chat/id"), pair("id", "3"));
@@ -170,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_without_steps_can_be_printed() {
+    fn an_empty_path_can_be_formatted() {
         let whole: Path = "".parse().unwrap();
         assert_eq!(ValueSource::Above(2, whole.clone()).to_string(), "../../");
         assert_eq!(ValueSource::Count(1, whole).to_string(), "count:../");
@@ -198,8 +197,8 @@ mod tests {
             "{/a}:{header:x}-{/b?}",
             "{/payload/{/contains/0}/id}:x",
         ] {
-            let place: ValueSource = text.parse().unwrap();
-            assert_eq!(place.to_string(), text.to_ascii_lowercase());
+            let source: ValueSource = text.parse().unwrap();
+            assert_eq!(source.to_string(), text.to_ascii_lowercase());
         }
         for text in [
             "a",

@@ -1,7 +1,7 @@
-//! The providers that come with the crate, each a text file under `presets/`.
+//! The built-in providers, one TOML file each under `presets/`.
 //!
-//! A preset is data in the language of `docs/guide/own-provider.md`; no preset has code of its own. What
-//! it must state, down to the test vectors that check it, is in its type: a file without it cannot be read.
+//! Presets are data in the format of `docs/guide/own-provider.md`, and have no code of their own. A file fails to parse
+//! if it omits a required field of [`Preset`], such as the test vectors.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -40,18 +40,18 @@ pub struct Preset {
     pub name: &'static str,
     /// The provider's own name.
     pub title: String,
-    /// Where its rules were seen.
+    /// The references that confirm the provider's rules.
     pub confirmed: Vec<String>,
-    /// What rests on general knowledge only.
+    /// Assumptions that no reference confirms.
     pub unconfirmed: Vec<String>,
     /// What the signature covers.
     pub covers: Coverage,
-    /// What may change without the signature showing it.
+    /// The parts of a request that can change without invalidating the signature.
     #[serde(default)]
     pub uncovered: Vec<String>,
     /// Known limits of its ids, entities and order.
     pub limits: Vec<String>,
-    /// Whether the event id is part of what is signed.
+    /// Whether the signature covers the event id.
     pub id_signed: bool,
     /// Whether the replay guard is on.
     pub replay_guard: bool,
@@ -59,66 +59,66 @@ pub struct Preset {
     pub secret: String,
     /// How old a signed time may be.
     pub tolerance: Option<Span>,
-    /// How far ahead a signed time may be.
+    /// How far in the future a signed time may be.
     pub tolerance_future: Option<Span>,
-    /// What a signed delivery that does not fit the mapping leads to.
+    /// How to handle a verified delivery that does not match the mapping.
     pub unusable: Unusable,
-    /// Places in the body that may differ between deliveries of one event.
+    /// Body fields that may differ between deliveries of one event.
     pub volatile: Vec<Pointer>,
-    /// Event types from the lowest to the highest rank at equal times; `*` stands for any text.
+    /// Event types from lowest to highest rank, which orders events with equal times. `*` matches any text.
     pub rank: Vec<String>,
-    /// What the times of its events count: where several kinds of events differ, the longest ticks.
+    /// The resolution of event times. If it varies by event type, this is the coarsest.
     pub clock: Tick,
-    /// Where those times, and the types in `rank`, were seen.
+    /// The references that confirm `clock` and the types in `rank`.
     pub clock_confirmed: Vec<String>,
-    /// The methods by which its events come.
-    #[serde(default = "by_post")]
+    /// The HTTP methods that deliver events.
+    #[serde(default = "default_methods")]
     pub methods: Vec<Verb>,
-    /// Where the elements of a batch stand.
+    /// The paths to the elements of a batch.
     #[serde(default)]
     pub batch: Vec<Pattern>,
-    /// What makes a delivery one that may be a batch.
+    /// The conditions under which a delivery may be a batch.
     #[serde(default)]
     pub batch_when: Vec<Condition>,
-    /// How it repeats deliveries.
+    /// How the provider retries deliveries.
     pub retries: Retries,
     /// The test vectors that check it.
     pub vectors: Vectors,
-    /// How the types of its events name what they are about.
+    /// How event types name their entities.
     #[serde(default)]
     pub things: EntityNaming,
-    /// The values that can or must be configured beside the secrets.
+    /// The required and optional settings, other than the secrets.
     #[serde(default)]
     pub settings: BTreeMap<String, SettingRule>,
-    /// How it signs.
+    /// The signature schemes.
     #[serde(rename = "scheme")]
     pub schemes: Vec<Scheme>,
-    /// What it asks beside sending events.
+    /// The provider's checks of the endpoint.
     #[serde(default, rename = "handshake")]
     pub handshakes: Vec<Handshake>,
     /// How its payload is read.
     pub map: Map,
-    /// What it wants to hear.
+    /// The HTTP answers that the provider expects.
     #[serde(default)]
     pub answer: AnswerRules,
 }
 
-/// A method by which events come.
+/// An HTTP method that delivers events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Verb {
-    /// Is POST, as almost always.
+    /// POST, the usual method.
     Post,
-    /// Is PUT.
+    /// PUT.
     Put,
-    /// Is PATCH.
+    /// PATCH.
     Patch,
-    /// Is GET: the query of the URL is the payload.
+    /// GET. The query string is the payload.
     Get,
 }
 
 impl Verb {
-    /// Gives the method of HTTP.
+    /// Converts to the `http` crate's type.
     pub fn method(self) -> Method {
         match self {
             Self::Post => Method::POST,
@@ -129,31 +129,31 @@ impl Verb {
     }
 }
 
-fn by_post() -> Vec<Verb> {
+fn default_methods() -> Vec<Verb> {
     vec![Verb::Post]
 }
 
-/// What the times of a provider's events count.
+/// The resolution of a provider's event times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Tick {
-    /// They count seconds.
+    /// Seconds.
     Seconds,
-    /// They count milliseconds.
+    /// Milliseconds.
     Milliseconds,
-    /// They count microseconds or less.
+    /// Microseconds or finer.
     Finer,
     /// Events carry no time of their own.
     None,
 }
 
 impl Tick {
-    /// Tells whether several events of one thing can easily have one time.
+    /// Returns whether several events of one entity are likely to share a time.
     pub fn is_coarse(self) -> bool {
         matches!(self, Self::Seconds | Self::None)
     }
 
-    /// Gives the word for it.
+    /// Returns a short description for users.
     pub fn word(self) -> &'static str {
         match self {
             Self::Seconds => "seconds",
@@ -164,45 +164,45 @@ impl Tick {
     }
 }
 
-/// What a signed delivery that does not fit the mapping leads to.
+/// How to handle a verified delivery that does not match the mapping.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Unusable {
-    /// It is answered 400.
+    /// Answer 400.
     #[default]
     Refuse,
-    /// It is accepted, and stands in the inbox as ignored or dead letter with the reason.
+    /// Accept the delivery, and store it with the reason as an ignored event or a dead letter.
     Store,
 }
 
-/// How a provider repeats deliveries that were not answered with success.
+/// How a provider retries failed deliveries.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Retries {
     /// The delays, as far as they are known.
     pub schedule: String,
-    /// For how long it goes on: a span, `none` or `unknown`.
+    /// How long retries continue: a duration, `none` or `unknown`.
     pub window: String,
-    /// Whether a repetition has a new signed time.
+    /// Whether a retry has a new signed time.
     pub timestamp: RetryTimestamp,
 }
 
-/// Whether a repetition has a new signed time.
+/// Whether a retry has a new signed time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RetryTimestamp {
-    /// It is signed anew.
+    /// Each retry is signed with the current time.
     Fresh,
-    /// It carries the time of the first try.
+    /// A retry keeps the time of the first delivery.
     Original,
     /// No time is signed.
     None,
-    /// Nobody said.
+    /// The provider's behavior is unknown.
     Unknown,
 }
 
 impl RetryTimestamp {
-    /// Gives the word for it.
+    /// Returns a short description for users.
     pub fn word(self) -> &'static str {
         match self {
             Self::Fresh => "fresh",
@@ -217,17 +217,17 @@ impl RetryTimestamp {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Vectors {
-    /// The one that checks what is read out of an event.
+    /// The vector that checks the values read from an event.
     pub id: String,
-    /// The one that must be refused.
+    /// A vector that must be refused.
     pub refusal: String,
 }
 
-/// A value that is configured beside the secrets.
+/// Declares a setting that a source has in addition to its secrets.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SettingRule {
-    /// What it is.
+    /// A description for users.
     pub about: String,
     /// Whether it can be left out.
     #[serde(default)]
@@ -235,31 +235,31 @@ pub struct SettingRule {
     /// Whether it is a secret, given as `env:NAME` or `file:PATH`.
     #[serde(default)]
     pub secret: bool,
-    /// What it is where nothing is configured.
+    /// The value to use if none is configured.
     pub default: Option<String>,
 }
 
-/// What a provider wants to hear.
+/// The HTTP answers that a provider expects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AnswerRules {
-    /// The status code of success.
+    /// The status code on success.
     pub status: Option<u16>,
-    /// The body of success.
+    /// The body on success.
     pub body: Option<String>,
     /// Its media type.
     pub content_type: Option<String>,
-    /// The status code for a known id with other content: that of success, or 409.
+    /// The status code for a known event id with different content: the success code or 409.
     pub inconsistent: Option<u16>,
     /// The status code for a missing or wrong signature.
     pub refused: Option<u16>,
-    /// The body that goes with it.
+    /// The body for a missing or wrong signature.
     pub refused_body: Option<String>,
     /// The status code for a delivery that cannot be stored.
     pub malformed: Option<u16>,
-    /// The status code for a known event that is being processed, on a source that answers when it is done.
+    /// The status code of a synchronous source for a duplicate of an event that is still being processed.
     pub in_progress: Option<u16>,
-    /// How long the provider waits.
+    /// How long the provider waits for an answer.
     pub deadline: Option<Span>,
 }
 
@@ -277,10 +277,10 @@ impl Preset {
 
     /// Reads all presets.
     pub fn all() -> impl Iterator<Item = &'static Self> {
-        FILES.iter().map(files::File::read)
+        FILES.iter().map(files::PresetFile::read)
     }
 
-    /// Returns how it reads the events that its map does not fit.
+    /// Returns the rules that override the map for some events.
     pub fn rules(&self) -> &'static PresetRules {
         static NONE: LazyLock<PresetRules> = LazyLock::new(PresetRules::default);
         FILES
@@ -289,7 +289,7 @@ impl Preset {
             .map_or(&NONE, |file| &file.parts().1)
     }
 
-    /// Gives the settings that have a value where nothing is configured.
+    /// Returns the default values of the settings.
     pub fn defaults(&self) -> Settings {
         self.settings
             .iter()
@@ -297,7 +297,7 @@ impl Preset {
             .collect()
     }
 
-    /// Gives the window that its signed times are held against; five minutes where it says nothing.
+    /// Returns the tolerance for signed times. The default is five minutes.
     pub fn window(&self) -> Window {
         const DEFAULT_MS: i64 = 300_000;
         let ms = |span: Span| i64::try_from(span.0.as_millis()).unwrap_or(i64::MAX);
@@ -308,7 +308,7 @@ impl Preset {
         }
     }
 
-    /// Tells whether the event id is part of what is signed, whichever scheme proves it.
+    /// Returns whether every scheme signs the event id.
     pub fn signs_ids(&self) -> bool {
         let ids = self
             .map
@@ -318,23 +318,23 @@ impl Preset {
         signs_places(&self.schemes, ids)
     }
 
-    /// Tells whether a receiver's secret is enough to sign like the provider.
+    /// Returns whether the receiver's secret is enough to sign requests as the provider does.
     pub fn can_sign(&self) -> bool {
         can_sign(&self.schemes)
     }
 }
 
-/// Tells whether the value that is read from these places is signed, whichever of the schemes proves it.
+/// Returns whether every scheme signs the value read from these value sources.
 ///
-/// The hash of a body is not asked: where it stands in for an id there is nothing else.
-pub fn signs_places(schemes: &[Scheme], places: &[ValueSource]) -> bool {
-    schemes.iter().all(|scheme| signs_in_order(scheme, places))
+/// A fallback to the body hash is ignored, because it is used only if there is no id at all.
+pub fn signs_places(schemes: &[Scheme], sources: &[ValueSource]) -> bool {
+    schemes.iter().all(|scheme| signs_in_order(scheme, sources))
 }
 
-/// Later places are only read where the earlier ones are missing, which a signed header never is.
-fn signs_in_order(scheme: &Scheme, places: &[ValueSource]) -> bool {
-    for (index, place) in places.iter().enumerate() {
-        let leaves = ValueSources(vec![place.clone()]);
+/// A fallback is read only if the earlier values are missing. A signed header is never missing, so it ends the search.
+fn signs_in_order(scheme: &Scheme, sources: &[ValueSource]) -> bool {
+    for (index, source) in sources.iter().enumerate() {
+        let leaves = ValueSources(vec![source.clone()]);
         let is_signed = |leaf: &ValueSource| match leaf {
             ValueSource::Literal(_) => true,
             ValueSource::HashBody | ValueSource::HashFormWithout(_) => {
@@ -342,7 +342,7 @@ fn signs_in_order(scheme: &Scheme, places: &[ValueSource]) -> bool {
             }
             leaf => scheme.signs_place(leaf),
         };
-        match place {
+        match source {
             ValueSource::Header(name) if scheme.needs_absent(name) => {}
             ValueSource::Header(name) if scheme.signs_header(name) => return true,
             _ if leaves.all().all(is_signed) => {}

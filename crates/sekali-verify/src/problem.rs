@@ -1,33 +1,33 @@
-//! What can be wrong with a signature, or with a signed time.
+//! Errors in a signature or a signed timestamp.
 //!
-//! Every problem has a stable code for machines and a sentence for people. None of them contains a
-//! signature, or says how near a wrong one came.
+//! Each error has a stable code and a readable message. Neither contains a signature or reveals how close a wrong one
+//! was.
 
 use thiserror::Error;
 
-/// The reason why a signature proves nothing.
+/// Why a signature was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum SignatureProblem {
-    /// Says that a header is missing without which there is nothing to compare.
+    /// The signature or a signed field is missing.
     #[error("the signature, or the timestamp that is signed with it, is missing")]
     Missing,
-    /// Says that the header is there, but holds no signature in the form of the scheme.
-    #[error("the signature header holds no signature in the form that the source expects")]
+    /// The signature or a signed field is not in the scheme's format.
+    #[error("the signature is not in the format that the source expects")]
     Malformed,
-    /// Says that no signature belongs to this text under any of the secrets.
+    /// No signature matches the request under any active secret.
     #[error("the signature does not match the request under any active secret")]
     WrongSignature,
-    /// Says that there are more entries than are ever looked at.
-    #[error("there are more signatures than are looked at")]
+    /// The number of signatures exceeds the limit.
+    #[error("the request has too many signatures")]
     TooMany,
-    /// Says that the key is not one that the source allows.
-    #[error("the key or its address is not one that the source allows")]
+    /// The source does not trust the key.
+    #[error("the source does not trust the signing key or its URL")]
     UntrustedKey,
 }
 
 impl SignatureProblem {
-    /// Gives the stable code of the reason.
+    /// Returns the stable reason code.
     pub fn code(&self) -> &'static str {
         match self {
             Self::Missing => "signature_missing",
@@ -39,31 +39,31 @@ impl SignatureProblem {
     }
 }
 
-/// The reason why a genuinely signed time cannot be used.
+/// Why a correctly signed timestamp cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum TimestampProblem {
-    /// Says that the text is something else than decimal digits.
+    /// The timestamp does not consist of decimal digits.
     #[error("the timestamp is not a plain decimal number")]
     NotANumber,
-    /// Says that the text is no date and time with an offset.
-    #[error("the timestamp is no RFC 3339 time with an offset")]
+    /// The timestamp is not a date and time with an offset.
+    #[error("the timestamp is not an RFC 3339 time with an offset")]
     NotATime,
-    /// Says that the number would be near to now in another unit.
+    /// The number would be close to the current time in another unit.
     #[error(
-        "the timestamp looks like another unit than the source's (seconds, milliseconds, microseconds)"
+        "the timestamp seems to be in the wrong unit for this source (seconds, milliseconds or microseconds)"
     )]
     Unit,
-    /// Says that the number is too large for a time.
+    /// The number is too large for a time.
     #[error("the timestamp is too large")]
     OutOfRange,
-    /// Says that there are several timestamps, of which only one can be signed.
+    /// The request has several timestamps, and only one can be signed.
     #[error("the timestamp header occurs more than once")]
     Repeated,
 }
 
 impl TimestampProblem {
-    /// Gives the stable code of the reason.
+    /// Returns the stable reason code.
     pub fn code(&self) -> &'static str {
         match self {
             Self::NotANumber => "timestamp_not_a_number",

@@ -1,4 +1,4 @@
-//! The outcome of a check that does not end in a verified request.
+//! The error type of verification.
 
 use thiserror::Error;
 
@@ -6,25 +6,25 @@ use crate::documents::KeyDocument;
 use crate::problem::{SignatureProblem, TimestampProblem};
 use crate::timestamp::Stale;
 
-/// The outcome of a check that does not end in a verified request.
+/// Why a request was not verified.
 #[derive(Debug, Error)]
 pub enum Rejection {
-    /// Says that nothing proves who sent the request.
+    /// The request has no valid signature.
     #[error(transparent)]
     Signature(#[from] SignatureProblem),
-    /// Says that the signature is genuine, but the time in it is unusable.
+    /// The signature is valid, but its timestamp is unusable.
     #[error(transparent)]
     Timestamp(#[from] TimestampProblem),
-    /// Says that the signature is genuine, but too old or from the future.
+    /// The signature is valid, but its timestamp is too old or too far in the future.
     #[error(transparent)]
     Stale(#[from] Stale),
-    /// Says that a key document is needed first; whoever fetches it asks again.
-    #[error("the key at {} is needed first", .0.url)]
+    /// The caller must fetch this key document and verify again.
+    #[error("the key at {} must be fetched first", .0.url)]
     KeyNeeded(Box<KeyDocument>),
 }
 
 impl Rejection {
-    /// Gives the stable code of the reason.
+    /// Returns the stable reason code.
     pub fn code(&self) -> &'static str {
         match self {
             Self::Signature(problem) => problem.code(),

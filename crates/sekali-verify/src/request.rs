@@ -1,7 +1,7 @@
-//! One HTTP request as a signature sees it: method, URL as called, headers and raw body.
+//! The parts of an HTTP request that a signature can cover: method, original URL, headers and raw body.
 //!
-//! Nothing here is normalised. What has to be parsed, because a provider puts its signature into a
-//! form or into JSON, is parsed when it is first asked for, and then once.
+//! Nothing is normalized. Some providers put the signature in a form or in JSON. Such a body is parsed once, on first
+//! use.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -11,17 +11,17 @@ use http::{HeaderMap, Method, header};
 
 use crate::json::{Json, Pointer};
 
-/// The most fields of a form that are looked at; Twilio sends about forty.
+/// The maximum number of form fields. Twilio sends about forty.
 const MAX_FIELDS: usize = 4096;
 
-/// A request as it was received, and the URL under which its sender called it.
+/// A request as it was received, with the URL that the sender called.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     /// The method.
     pub method: &'a Method,
     /// The absolute URL as the sender called it: `https://host/path?query`.
     pub url: &'a str,
-    /// The path behind the part that names the source, without a slash in front.
+    /// The rest of the path after the source's path, without a leading slash.
     pub tail: &'a str,
     /// The headers.
     pub headers: &'a HeaderMap,
@@ -30,7 +30,7 @@ pub struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Describes a POST whose URL plays no part.
+    /// Creates a POST request with an empty URL, for schemes that do not use the URL.
     pub fn post(headers: &'a HeaderMap, body: &'a Bytes) -> Self {
         Self {
             method: &Method::POST,
@@ -41,40 +41,41 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Gives the path of the URL, without its query.
+    /// Returns the URL's path, without the query.
     pub fn path(&self) -> &'a str {
         let (_, target) = split_authority(self.url);
         target.split(['?', '#']).next().unwrap_or_default()
     }
 
-    /// Gives the query of the URL, without its question mark.
+    /// Returns the query string, without the question mark.
     pub fn query(&self) -> &'a str {
         let url = self.url.split('#').next().unwrap_or_default();
         url.split_once('?').map_or("", |(_, query)| query)
     }
 
-    /// Gives the media type of the body in lower case, without its parameters.
+    /// Returns the body's media type in lower case, without parameters.
     pub fn content_type(&self) -> Option<String> {
         let value = self.headers.get(header::CONTENT_TYPE)?.to_str().ok()?;
         let kind = value.split(';').next().unwrap_or_default().trim();
         Some(kind.to_ascii_lowercase())
     }
 
-    /// Tells whether the body is a form; what stands in for that of a GET is one.
+    /// Returns whether the body is a form. The payload of a GET, its query string, also counts as a form.
     ///
-    /// The media type is not signed, so that alone does not make a form of a body: in one that begins like JSON or XML,
-    /// somebody's text could pass for a field. Whatever writes forms escapes those characters.
+    /// The media type is not signed, so it is not enough. If a JSON or XML body were relabeled as a form, user-supplied
+    /// text in it could pass for a field. Real forms never start like JSON or XML, because encoders escape those
+    /// characters.
     pub(crate) fn is_form(&self) -> bool {
-        let is_named = self
+        let has_form_type = self
             .content_type()
             .is_some_and(|kind| kind == "application/x-www-form-urlencoded");
         let first = self.body.trim_ascii_start().first();
-        (is_named || *self.method == Method::GET)
+        (has_form_type || *self.method == Method::GET)
             && !matches!(first, Some(b'{' | b'[' | b'"' | b'<'))
             && self.body.iter().filter(|byte| **byte == b'&').count() < MAX_FIELDS
     }
 
-    /// Gives a segment of the tail, percent-decoded; an empty one counts as missing.
+    /// Returns a percent-decoded segment of the tail. An empty segment counts as missing.
     pub(crate) fn tail_segment(&self, index: usize) -> Option<Cow<'a, str>> {
         let segment = self.tail.split('/').nth(index)?;
         percent_encoding::percent_decode_str(segment)
@@ -84,7 +85,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Gives what a request says: its body, or the query of its URL where it is a GET.
+/// Returns a request's payload: the query string for a GET, otherwise the body.
 pub fn payload(method: &Method, query: Option<&str>, body: &Bytes) -> Bytes {
     if *method == Method::GET {
         Bytes::copy_from_slice(query.unwrap_or_default().as_bytes())
@@ -93,7 +94,7 @@ pub fn payload(method: &Method, query: Option<&str>, body: &Bytes) -> Bytes {
     }
 }
 
-/// Splits `scheme://authority` from the path, query and fragment behind it.
+/// Splits a URL into `scheme://authority` and the rest.
 pub(crate) fn split_authority(url: &str) -> (&str, &str) {
     let start = url.find("://").map_or(0, |found| found + 3);
     let end = url[start..]
@@ -105,15 +106,15 @@ pub(crate) fn split_authority(url: &str) -> (&str, &str) {
 /// Names and values of a form or of a query, in their order.
 pub(crate) type Pairs<'a> = Vec<(Cow<'a, str>, Cow<'a, str>)>;
 
-/// A request of which parts may have been parsed.
-pub(crate) struct Opened<'a> {
+/// A request whose JSON, form and query are each parsed on first use.
+pub(crate) struct LazyRequest<'a> {
     pub(crate) request: Request<'a>,
     json: OnceCell<Option<Json<'a>>>,
     form: OnceCell<Pairs<'a>>,
     query: OnceCell<Pairs<'a>>,
 }
 
-impl<'a> Opened<'a> {
+impl<'a> LazyRequest<'a> {
     pub(crate) fn new(request: Request<'a>) -> Self {
         Self {
             request,
@@ -123,7 +124,7 @@ impl<'a> Opened<'a> {
         }
     }
 
-    /// Gives the body as JSON, where it is that.
+    /// Returns the parsed body if it is JSON.
     pub(crate) fn json(&self) -> Option<&Json<'a>> {
         let parsed = self
             .json
@@ -131,7 +132,7 @@ impl<'a> Opened<'a> {
         parsed.as_ref()
     }
 
-    /// Gives the fields of the body, where it is a form.
+    /// Returns the form fields. Empty if the body is not a form.
     pub(crate) fn form(&self) -> &Pairs<'a> {
         self.form.get_or_init(|| {
             if self.request.is_form() {
@@ -142,13 +143,12 @@ impl<'a> Opened<'a> {
         })
     }
 
-    /// Gives the parameters of the URL.
     pub(crate) fn query(&self) -> &Pairs<'a> {
         let parse = || form_urlencoded::parse(self.request.query().as_bytes()).collect();
         self.query.get_or_init(parse)
     }
 
-    /// Gives a text or a number of the body, as it is written.
+    /// Returns a string, number or boolean from the JSON body, as text.
     pub(crate) fn scalar(&self, pointer: &Pointer) -> Result<Option<&str>, Repeated> {
         let Some(json) = self.json() else {
             return Ok(None);
@@ -157,7 +157,7 @@ impl<'a> Opened<'a> {
     }
 }
 
-/// Gives a text or a number as it is written; a truth value counts as its word.
+/// Returns a string, number or boolean as text. Numbers keep their spelling.
 pub(crate) fn scalar<'j>(
     json: &'j Json<'_>,
     pointer: &Pointer,
@@ -171,8 +171,11 @@ pub(crate) fn scalar<'j>(
     })
 }
 
-/// Gives the only value under a name.
-pub(crate) fn only<'p>(pairs: &'p Pairs<'_>, name: &str) -> Result<Option<&'p str>, Repeated> {
+/// Returns the value of `name`, or an error if it has several.
+pub(crate) fn unique_value<'p>(
+    pairs: &'p Pairs<'_>,
+    name: &str,
+) -> Result<Option<&'p str>, Repeated> {
     let mut values = pairs.iter().filter(|(key, _)| key == name);
     match (values.next(), values.next()) {
         (_, Some(_)) => Err(Repeated),
@@ -180,7 +183,7 @@ pub(crate) fn only<'p>(pairs: &'p Pairs<'_>, name: &str) -> Result<Option<&'p st
     }
 }
 
-/// Says that something occurs twice of which only one can be meant.
+/// A name that must be unique occurs more than once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Repeated;
 
@@ -210,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_is_a_form_by_more_than_its_label() {
+    fn the_content_type_alone_does_not_make_a_form() {
         let mut headers = HeaderMap::new();
         headers.insert(
             header::CONTENT_TYPE,
@@ -233,15 +236,15 @@ mod tests {
     }
 
     #[test]
-    fn repeated_names_are_seen() {
+    fn repeated_names_are_refused() {
         let (headers, body) = (HeaderMap::new(), Bytes::new());
         let request = Request {
             url: "https://h/?a=1&b=2&a=3&c=%20x",
             ..Request::post(&headers, &body)
         };
-        let opened = Opened::new(request);
-        assert_eq!(only(opened.query(), "a"), Err(Repeated));
-        assert_eq!(only(opened.query(), "c"), Ok(Some(" x")));
-        assert_eq!(only(opened.query(), "d"), Ok(None));
+        let lazy = LazyRequest::new(request);
+        assert_eq!(unique_value(lazy.query(), "a"), Err(Repeated));
+        assert_eq!(unique_value(lazy.query(), "c"), Ok(Some(" x")));
+        assert_eq!(unique_value(lazy.query(), "d"), Ok(None));
     }
 }

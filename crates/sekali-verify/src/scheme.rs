@@ -1,8 +1,8 @@
-//! The declarative language in which a signature scheme is written down.
+//! The declarative format of signature schemes.
 //!
-//! A scheme is data: which parts are signed, with what, where the signature and the time stand. This
-//! module reads and validates it; it does not compute or compare signatures. The language is
-//! described for its users in `docs/guide/own-provider.md`.
+//! A scheme lists the signed parts, the algorithm, and the locations of the signature and the timestamp. This module
+//! parses and validates schemes. It does not compute or compare signatures. `docs/guide/own-provider.md` describes the
+//! format for users.
 
 use std::sync::Arc;
 
@@ -21,13 +21,13 @@ mod message;
 mod outside;
 
 pub use algorithm::{Algorithm, Coverage, Encoding, KeyForm};
-pub(crate) use declaration::{FieldDeclaration, Unfit};
+pub(crate) use declaration::{DeclarationError, FieldDeclaration};
 pub use message::{MessageParameter, MessageRules};
 pub use outside::{JwtRules, KeyUrl, OutsideKeys};
 
 use declaration::SchemeDeclaration;
 
-/// A signature scheme, read from its declaration and known to be consistent.
+/// A validated signature scheme.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "SchemeDeclaration")]
 pub struct Scheme {
@@ -48,12 +48,12 @@ pub struct Scheme {
 }
 
 impl Scheme {
-    /// Tells whether a time is part of what is proven.
+    /// Returns whether the signature covers a timestamp.
     pub fn signs_time(&self) -> bool {
         self.time.is_some() || self.message.is_some()
     }
 
-    /// Tells what the signature covers.
+    /// Returns how much of the request the signature covers.
     pub fn coverage(&self) -> Coverage {
         if let Some(rules) = &self.message {
             return rules.coverage();
@@ -69,7 +69,7 @@ impl Scheme {
             | Part::Form(_)
             | Part::Lines(_)
             | Part::BodyCrc32 => Coverage::Fields,
-            // What a GET says stands in its query.
+            // The payload of a GET is its query string.
             Part::Url | Part::UrlUnescaped | Part::Target if self.is_for_get() => Coverage::Body,
             Part::Url | Part::UrlUnescaped | Part::Target | Part::Path | Part::Query(_) => {
                 Coverage::Url
@@ -85,20 +85,20 @@ impl Scheme {
         }
     }
 
-    /// Tells whether it applies to requests by GET alone.
+    /// Returns whether the scheme applies only to GET requests.
     fn is_for_get(&self) -> bool {
         self.when.iter().any(|condition| {
-            condition.spot == RequestField::Method
+            condition.field == RequestField::Method
                 && condition.test == Predicate::OneOf(vec!["GET".to_owned()])
         })
     }
 
-    /// Tells whether the signature covers every byte of the body.
+    /// Returns whether the signature covers every byte of the body.
     pub fn covers_whole_body(&self) -> bool {
         self.coverage() == Coverage::Body
     }
 
-    /// Tells whether a header is part of what is signed.
+    /// Returns whether the signature covers this header.
     pub fn signs_header(&self, name: &HeaderName) -> bool {
         let is_signed = |part: &Part| {
             matches!(part, Part::Header(header) if header == name) || part.lists(name)
@@ -107,40 +107,41 @@ impl Scheme {
         self.signed.iter().any(is_signed) || self.message.as_ref().is_some_and(covers)
     }
 
-    /// Tells whether it applies only where a header is absent.
+    /// Returns whether the scheme applies only if this header is absent.
     pub(crate) fn needs_absent(&self, name: &HeaderName) -> bool {
         let is_absent = |condition: &Condition| {
             condition.test == Predicate::Absent
-                && condition.spot == RequestField::Header(name.clone())
+                && condition.field == RequestField::Header(name.clone())
         };
         self.when.iter().any(is_absent)
     }
 
-    /// Tells whether a text is signed, so that what stands in its place is no secret.
+    /// Returns whether the request carries a signature. Otherwise it carries a token, which must be kept secret.
     pub fn signs_text(&self) -> bool {
         self.algorithm.signs_text()
     }
 
-    /// Gives the place that the signature, or the token, stands in.
+    /// Returns the request field that holds the signature or token.
     pub fn signature_field(&self) -> &RequestField {
         &self.signature.spot
     }
 
-    /// Gives what makes a signature of one scheme one of another: text, function, key and place.
+    /// Returns a value that is equal for schemes with interchangeable signatures. It combines the signed text, the
+    /// algorithm, the key form, and the signature's location and format.
     pub fn shape(&self) -> impl PartialEq + '_ {
-        let (spot, entries) = (&self.signature.spot, &self.signature.entries);
+        let (field, entries) = (&self.signature.spot, &self.signature.entries);
         (
             (&self.signed, &self.message),
             self.algorithm,
             self.key,
-            spot,
+            field,
             &entries.label,
             self.signature.encoding,
         )
     }
 
-    /// Tells whether a value's place is inside of what is signed.
-    pub fn signs_place(&self, place: &ValueSource) -> bool {
+    /// Returns whether the signature covers this value source.
+    pub fn signs_place(&self, source: &ValueSource) -> bool {
         let is_url = |part: &Part| matches!(part, Part::Url | Part::UrlUnescaped | Part::Target);
         let has_url = self.signed.iter().any(is_url)
             || self.message.as_ref().is_some_and(MessageRules::covers_url);
@@ -151,7 +152,7 @@ impl Scheme {
             );
             self.signed.contains(&needed) || self.signed.contains(&optional)
         };
-        match place {
+        match source {
             ValueSource::Header(name) | ValueSource::DecodedHeader(name) => self.signs_header(name),
             ValueSource::Query(_) => has_url,
             ValueSource::Tail(_) => has_url || self.signed.contains(&Part::Path),
@@ -175,12 +176,12 @@ impl Scheme {
         }
     }
 
-    /// Tells whether its keys come from outside of the configuration.
+    /// Returns whether the scheme fetches its keys from a URL.
     pub fn has_outside_keys(&self) -> bool {
         self.keys.is_some()
     }
 
-    /// Tells whether the key is the sender's public one, so that nobody else can sign.
+    /// Returns whether the scheme verifies with a public key, so that only the sender can sign.
     pub fn is_asymmetric(&self) -> bool {
         !self.algorithm.is_symmetric()
             && !matches!(&self.jwt, Some(jwt) if jwt.algorithms == ["HS256"])
@@ -192,68 +193,68 @@ impl Scheme {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Part {
-    /// Stands for a fixed text.
+    /// A fixed text.
     Literal(#[serde(deserialize_with = "literal")] Bytes),
-    /// Stands for the timestamp exactly as it was received.
+    /// The timestamp, exactly as received.
     Timestamp,
-    /// Stands for the raw body.
+    /// The raw body.
     Body,
-    /// Stands for the method in upper case.
+    /// The method in upper case.
     Method,
-    /// Stands for the URL as the sender called it.
+    /// The URL that the sender called.
     Url,
-    /// Stands for the URL with some of its escapes decoded, as HubSpot does.
+    /// The URL with some escapes decoded, as HubSpot signs it.
     UrlUnescaped,
-    /// Stands for the URL's path.
+    /// The URL's path.
     Path,
-    /// Stands for the URL's path with its query.
+    /// The URL's path and query.
     Target,
-    /// Stands for the form's parameters, sorted by name, values of one name once.
+    /// The form's names and values, sorted and without duplicate pairs.
     FormSorted,
-    /// Stands for the secret itself, where the algorithm is a plain hash.
+    /// The secret itself, for plain hash algorithms.
     Key,
-    /// Stands for the SHA-256 of the body in hexadecimal digits.
+    /// The SHA-256 of the body, in hex.
     BodySha256Hex,
-    /// Stands for the SHA-256 of the body in base64.
+    /// The SHA-256 of the body, in base64.
     BodySha256Base64,
-    /// Stands for the SHA-256, in hexadecimal digits, of the JSON body without blanks.
+    /// The SHA-256 of the minified JSON body, in hex.
     MinifiedBodySha256Hex,
-    /// Stands for the CRC-32 of the body as a decimal number.
+    /// The CRC-32 of the body, as a decimal number.
     BodyCrc32,
-    /// Stands for a header's value.
+    /// A header's value.
     Header(#[serde(deserialize_with = "header_name")] HeaderName),
-    /// Stands for `name:value` of each header that another header lists, with semicolons between them.
+    /// `name:value` for each header that another header lists, separated by semicolons.
     ListedHeaders(HeaderList),
-    /// Stands for the token in a header, without `Bearer` in front of it.
+    /// The token in a header, without the `Bearer` prefix.
     Bearer(#[serde(deserialize_with = "header_name")] HeaderName),
-    /// Stands for a parameter of the URL.
+    /// A query parameter.
     Query(String),
-    /// Stands for a field of the form.
+    /// A form field.
     Form(String),
-    /// Stands for a text or a number in the JSON body, as written.
+    /// A string or number in the JSON body, as written.
     Json(Pointer),
-    /// Stands for the same, or for nothing where it is missing.
+    /// Like [`Self::Json`], but empty if the value is missing.
     JsonOrEmpty(Pointer),
-    /// Stands for a value that the operator configured.
+    /// A configured setting.
     Setting(String),
-    /// Stands for the lines `key`, `value` of those members of the JSON body that are there.
+    /// A key line and a value line for each of these JSON members that is present.
     Lines(Vec<String>),
-    /// Stands, in a reply, for the signature of the first scheme over another piece.
+    /// The first scheme's signature of another part. Valid only in a handshake reply.
     Mac(Box<Part>),
 }
 
 impl Part {
-    /// Tells whether it is a list of headers in which this one has to be.
+    /// Returns whether this part is a header list that must include `name`.
     pub(crate) fn lists(&self, name: &HeaderName) -> bool {
         matches!(self, Self::ListedHeaders(headers) if headers.needed.contains(name))
     }
 }
 
-/// Headers that a sender signs and lists in another one.
+/// Signed headers whose names the sender lists in another header.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HeaderList {
-    /// The header with the list, whose names have commas between them.
+    /// The header that holds the comma-separated names.
     #[serde(deserialize_with = "header_name")]
     pub list: HeaderName,
     /// The headers that have to be listed.
@@ -261,60 +262,60 @@ pub struct HeaderList {
     pub needed: Vec<HeaderName>,
 }
 
-/// Where something stands in a request.
+/// The location of a value in a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RequestField {
-    /// Is a header.
+    /// A header.
     Header(HeaderName),
-    /// Is every header with this name and a number behind it, counted from 1.
+    /// All headers whose name is this prefix followed by a number, counting from 1.
     Numbered(String),
-    /// Is a parameter of the URL.
+    /// A query parameter.
     Query(String),
-    /// Is a place in the JSON body.
+    /// A value in the JSON body.
     Json(Pointer),
-    /// Is a field of the form.
+    /// A form field.
     Form(String),
-    /// Is a claim of the token.
+    /// A JWT claim.
     Claim(String),
-    /// Is a segment of the path behind the source's.
+    /// A URL path segment after the source's path.
     Tail(usize),
-    /// Is the method.
+    /// The HTTP method.
     Method,
-    /// Is the media type of the body.
+    /// The body's media type.
     ContentType,
 }
 
-/// How entries stand in one value.
+/// The format of a field that holds a list of entries, such as `t=1,v1=abc`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entries {
-    /// The characters that separate entries; none where the value is one entry.
+    /// The characters that separate entries. Empty if the whole value is one entry.
     pub separator: String,
-    /// What stands in front of each entry that counts.
+    /// The prefix that marks the wanted entries.
     pub label: String,
-    /// Whether entries without the label count as well.
+    /// Whether entries without the label are also accepted.
     pub label_optional: bool,
 }
 
-/// Where the signature stands, and how its bytes are written.
+/// The location and format of a signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signature {
-    /// The place in the request.
+    /// The request field that holds the signature.
     pub spot: RequestField,
-    /// How signatures stand in it.
+    /// How to find the signatures within the field.
     pub entries: Entries,
     /// The encoding of the bytes.
     pub encoding: Encoding,
 }
 
-/// Where the signed time stands, and what it counts.
+/// The location and format of a signed timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Time {
-    /// The place in the request.
+    /// The request field that holds the timestamp.
     pub spot: RequestField,
-    /// How the time stands in it.
+    /// How to find the timestamp within the field.
     pub entries: Entries,
-    /// The unit of the number in it.
+    /// The timestamp's unit or format.
     pub unit: TimeUnit,
 }
 
@@ -323,23 +324,23 @@ pub struct Time {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum TimeUnit {
-    /// Counts seconds since the start of 1970, UTC.
+    /// Seconds since the Unix epoch.
     UnixSeconds,
-    /// Counts milliseconds since the start of 1970, UTC.
+    /// Milliseconds since the Unix epoch.
     UnixMillis,
-    /// Is a date and time with an offset, RFC 3339.
+    /// An RFC 3339 date and time with an offset.
     Rfc3339,
 }
 
-/// A question about a request.
+/// A condition on one request field.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "declaration::ConditionDeclaration")]
 pub struct Condition {
-    pub(crate) spot: RequestField,
+    pub(crate) field: RequestField,
     pub(crate) test: Predicate,
 }
 
-/// What a condition asks of a value.
+/// The test that a condition applies to a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Predicate {
     Present,
@@ -363,7 +364,7 @@ fn header_names<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Header
 
 fn parse_name<E: serde::de::Error>(text: &str) -> Result<HeaderName, E> {
     text.parse()
-        .map_err(|_| E::custom(format!("`{text}` is no header name")))
+        .map_err(|_| E::custom(format!("`{text}` is not a valid header name")))
 }
 
 fn literal<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {

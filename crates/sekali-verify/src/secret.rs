@@ -1,7 +1,7 @@
-//! Secrets that are shared with a sender, and public keys that stand in their place.
+//! Shared secrets, and public keys that are configured as secrets.
 //!
-//! A secret is judged once, when it is made. What a scheme makes of it is the key ([`crate::key`]);
-//! this module does not read files or the environment, and nothing of a secret is ever printed.
+//! A secret is validated when it is created, and is never printed. [`crate::key`] derives keys from it. This module
+//! reads neither files nor the environment.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq as _;
 use thiserror::Error;
 
-/// The shortest secret that is accepted; anything below can be tried out in a day.
+/// The minimum length of a secret. A shorter one can be brute-forced in a day.
 const MIN_SECRET_BYTES: usize = 8;
 
 /// A shared secret or a public key, never printed.
@@ -21,17 +21,17 @@ pub struct Secret {
 }
 
 impl Secret {
-    /// Makes a secret from its text, without the line ends that files and shells leave behind it.
+    /// Creates a secret, removing the trailing newlines that files and shells add.
     ///
-    /// Every other blank at either end is refused: it may be part of the secret or a slip, and a
-    /// wrong guess would show up only as signatures that never match.
+    /// Other leading or trailing whitespace is refused. It could be part of the secret or a typo, and a wrong guess
+    /// would only show as signatures that never match.
     pub fn new(text: impl Into<Vec<u8>>) -> Result<Self, WeakSecret> {
         let text = text.into();
-        let key = without_line_ends(&text);
+        let key = trim_trailing_newlines(&text);
         match (key.first(), key.last()) {
             _ if key.is_empty() && text.is_empty() => Err(WeakSecret::Empty),
-            _ if key.iter().copied().all(is_blank) => Err(WeakSecret::Blank),
-            (Some(&first), Some(&last)) if is_blank(first) || is_blank(last) => {
+            _ if key.iter().copied().all(is_whitespace) => Err(WeakSecret::Blank),
+            (Some(&first), Some(&last)) if is_whitespace(first) || is_whitespace(last) => {
                 Err(WeakSecret::OuterBlanks)
             }
             _ if key.len() < MIN_SECRET_BYTES => Err(WeakSecret::TooShort),
@@ -39,7 +39,7 @@ impl Secret {
         }
     }
 
-    /// Makes a secret without judging it, for the published examples of providers.
+    /// Creates a secret without validation, for providers' published examples.
     #[doc(hidden)]
     pub fn of_any_length(text: &[u8]) -> Self {
         Self {
@@ -48,22 +48,22 @@ impl Secret {
         }
     }
 
-    /// Lets the secret count only before a time, in milliseconds since 1970.
+    /// Sets when the secret expires, in milliseconds since the Unix epoch.
     pub fn until(self, until_ms: Option<i64>) -> Self {
         Self { until_ms, ..self }
     }
 
-    /// Gives eight hexadecimal digits that tell secrets apart in a log without showing them.
+    /// Returns eight hex digits that identify the secret in a log without revealing it.
     pub fn fingerprint(&self) -> String {
         let digest: [u8; 32] = Sha256::digest(&self.text).into();
         hex::encode(&digest[..4])
     }
 
-    pub(crate) fn counts_at(&self, now_ms: i64) -> bool {
+    pub(crate) fn is_active_at(&self, now_ms: i64) -> bool {
         self.until_ms.is_none_or(|until_ms| now_ms < until_ms)
     }
 
-    /// Gives the bytes to somebody who asked for them; never for a log.
+    /// Returns the secret's bytes. Never log them.
     pub fn reveal(&self) -> &[u8] {
         &self.text
     }
@@ -87,24 +87,24 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The reason why a secret is refused; it never contains the secret.
+/// Why a secret was refused. Never contains the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum WeakSecret {
-    /// Says that there is nothing.
+    /// The secret is empty.
     #[error("the secret is empty")]
     Empty,
-    /// Says that there are only blanks and line ends.
-    #[error("the secret has only blanks in it")]
+    /// The secret contains only whitespace.
+    #[error("the secret contains only whitespace")]
     Blank,
-    /// Says that a blank stands in front or behind.
-    #[error("the secret begins or ends with a blank")]
+    /// The secret starts or ends with whitespace.
+    #[error("the secret begins or ends with whitespace")]
     OuterBlanks,
-    /// Says that it can be guessed.
+    /// The secret is short enough to be guessed.
     #[error("the secret is shorter than {MIN_SECRET_BYTES} bytes")]
     TooShort,
 }
 
-fn without_line_ends(mut text: &[u8]) -> &[u8] {
+fn trim_trailing_newlines(mut text: &[u8]) -> &[u8] {
     while let Some(rest) = text
         .strip_suffix(b"\r\n")
         .or_else(|| text.strip_suffix(b"\n"))
@@ -114,7 +114,7 @@ fn without_line_ends(mut text: &[u8]) -> &[u8] {
     text
 }
 
-fn is_blank(byte: u8) -> bool {
+fn is_whitespace(byte: u8) -> bool {
     byte.is_ascii_whitespace() || byte == b'\x0b'
 }
 
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn trailing_line_ends_are_cut() {
+    fn trailing_newlines_are_removed() {
         let plain = Secret::new("s3cret-s3cret").unwrap().fingerprint();
         for text in [
             "s3cret-s3cret\n",
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn outer_blanks_are_refused_and_inner_ones_kept() {
+    fn only_inner_whitespace_is_allowed() {
         for text in [
             " s3cret-s3cret",
             "\ns3cret-s3cret",

@@ -1,14 +1,14 @@
-//! Values that an operator configures beside the secrets: a webhook id, an audience, a public key.
+//! Values that an operator configures in addition to the secrets, such as a webhook id, an audience or a public key.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Configured values by name; some are secret, so that none is ever printed.
+/// Configured values by name. Some are secret, so `Debug` prints only the names.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Settings(BTreeMap<String, String>);
 
 impl Settings {
-    /// Finds a value.
+    /// Returns a setting's value.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
@@ -18,7 +18,7 @@ impl Settings {
         self.0.insert(name.into(), value.into());
     }
 
-    /// Replaces every `{name}` by its value; none where a value is missing.
+    /// Replaces every `{name}` with its value. Returns `None` if a setting is missing.
     pub fn expand(&self, text: &str) -> Option<String> {
         let mut expanded = String::with_capacity(text.len());
         for piece in pieces(text) {
@@ -59,7 +59,7 @@ enum TemplatePiece<'t> {
     Name(&'t str),
 }
 
-/// Splits a text at its `{name}`s; a brace that never closes is text.
+/// Splits a template at its `{name}` placeholders. An unclosed brace is plain text.
 fn pieces(text: &str) -> impl Iterator<Item = TemplatePiece<'_>> {
     let mut rest = text;
     std::iter::from_fn(move || {

@@ -1,6 +1,7 @@
 //! Signs a request the way its sender does, for tests, demos and the command line.
 //!
-//! The counterpart of [`crate::Verifier`], and judged by it where there are several schemes. It sends nothing itself. Where a provider signs inside of the body, the body is printed again with the signature in it.
+//! If a scheme has conditions, the result is verified to check that the scheme applies. If the signature belongs in the
+//! body, the body is re-serialized to include it. This module sends nothing.
 
 use bytes::Bytes;
 use http::{HeaderMap, Method};
@@ -11,7 +12,7 @@ use crate::batch::elements;
 use crate::context::{SigningInputs, VerificationContext};
 use crate::documents::NoDocuments;
 use crate::json::Json;
-use crate::request::{Opened, Request};
+use crate::request::{LazyRequest, Request};
 use crate::scheme::{Scheme, TimeUnit};
 use crate::signature::encode;
 use crate::verifier::{KeyedScheme, Verifier};
@@ -30,7 +31,7 @@ pub struct Outgoing {
     pub method: Method,
     /// The absolute URL.
     pub url: String,
-    /// The path behind the part that names the source.
+    /// The rest of the path after the source's path.
     pub tail: String,
     /// The headers.
     pub headers: HeaderMap,
@@ -39,7 +40,7 @@ pub struct Outgoing {
 }
 
 impl Outgoing {
-    /// Describes a POST.
+    /// Creates a POST request.
     pub fn post(url: impl Into<String>, headers: HeaderMap, body: Bytes) -> Self {
         Self {
             method: Method::POST,
@@ -50,7 +51,7 @@ impl Outgoing {
         }
     }
 
-    /// Looks at it as its receiver will.
+    /// Borrows the request for verification.
     pub fn request(&self) -> Request<'_> {
         Request {
             method: &self.method,
@@ -62,56 +63,60 @@ impl Outgoing {
     }
 }
 
-/// The reason why nothing can be signed.
+/// Why a request cannot be signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum CannotSign {
-    /// Says that only the provider has the key.
+    /// Only the provider has the signing key.
     #[error("only the provider can sign with this scheme: the receiver has its public key")]
     NotOurKey,
-    /// Says that the body has no room for what the scheme signs.
-    #[error("the body lacks what this scheme signs")]
+    /// The body lacks the fields that the scheme signs.
+    #[error("the body lacks the fields that this scheme signs")]
     Body,
 }
 
 impl Verifier {
-    /// Makes the headers that prove a body; times before 1970 count as its start.
+    /// Signs a body and returns the headers to send. Negative times are treated as 0.
     pub fn sign(&self, body: &Bytes, at_ms: i64) -> Result<HeaderMap, CannotSign> {
         let request = Outgoing::post("", HeaderMap::new(), body.clone());
         self.sign_request(request, at_ms)
             .map(|signed| signed.headers)
     }
 
-    /// Signs a request with the first scheme that it can be proven by.
+    /// Signs a request with the first scheme that applies to it.
     pub fn sign_request(&self, request: Outgoing, at_ms: i64) -> Result<Outgoing, CannotSign> {
         let at_ms = at_ms.max(0);
-        let able = |keyed: &&KeyedScheme| !keyed.scheme.is_asymmetric() && !keyed.keys.is_empty();
-        let mut keyed_schemes = self.keyed_schemes.iter().filter(able).peekable();
+        let has_signing_key =
+            |keyed: &&KeyedScheme| !keyed.scheme.is_asymmetric() && !keyed.keys.is_empty();
+        let mut keyed_schemes = self.keyed_schemes.iter().filter(has_signing_key).peekable();
         if keyed_schemes.peek().is_none() {
             return Err(CannotSign::NotOurKey);
         }
         for keyed in keyed_schemes {
-            let Some(signed) = self.try_lane(keyed, request.clone(), at_ms) else {
+            let Some(signed) = self.sign_with(keyed, request.clone(), at_ms) else {
                 continue;
             };
-            // A scheme without conditions applies to every request: it need not be asked.
-            if keyed.scheme.when.is_empty() || self.takes(&signed, at_ms) {
+            // A scheme without conditions applies to every request, so it needs no check.
+            if keyed.scheme.when.is_empty() || self.accepts(&signed, at_ms) {
                 return Ok(signed);
             }
         }
         Err(CannotSign::Body)
     }
 
-    fn takes(&self, signed: &Outgoing, at_ms: i64) -> bool {
+    fn accepts(&self, signed: &Outgoing, at_ms: i64) -> bool {
         self.prove(&signed.request(), at_ms, &NoDocuments).is_ok()
     }
 
-    fn try_lane(&self, keyed: &KeyedScheme, request: Outgoing, at_ms: i64) -> Option<Outgoing> {
+    fn sign_with(&self, keyed: &KeyedScheme, request: Outgoing, at_ms: i64) -> Option<Outgoing> {
         let scheme = &keyed.scheme;
         let id = format!("id_{}", hex::encode(&Sha256::digest(&request.body)[..12]));
         if let Some(rules) = &scheme.message {
             return message::sign(keyed, rules, &self.settings, request, &id, at_ms);
         }
-        let time = scheme.time.as_ref().map(|time| written(time.unit, at_ms));
+        let time = scheme
+            .time
+            .as_ref()
+            .map(|time| format_time(time.unit, at_ms));
         let mut draft = Draft {
             request,
             scheme,
@@ -121,8 +126,13 @@ impl Verifier {
         let texts = match (&scheme.each, &scheme.jwt) {
             (_, Some(rules)) => {
                 let secret = keyed.keys.last()?.1.plain()?;
-                let told = (&draft.request, at_ms);
-                vec![token::sign(rules, secret, &self.settings, told)?]
+                vec![token::sign(
+                    rules,
+                    secret,
+                    &self.settings,
+                    &draft.request,
+                    at_ms,
+                )?]
             }
             (Some(pattern), None) => {
                 let json = Json::parse(&draft.request.body).ok()?;
@@ -142,7 +152,7 @@ impl Verifier {
             }
             (None, None) => vec![self.signature(keyed, &draft.request, None, time.as_deref())?],
         };
-        draft.place(&keyed.label, &texts, time.as_deref())?;
+        draft.insert_signatures(&keyed.label, &texts, time.as_deref())?;
         Some(draft.request)
     }
 
@@ -154,24 +164,24 @@ impl Verifier {
         time: Option<&str>,
     ) -> Option<String> {
         let (_, key) = keyed.keys.last()?;
-        let opened = Opened::new(request.request());
+        let lazy = LazyRequest::new(request.request());
         let context = VerificationContext {
-            opened: &opened,
+            lazy: &lazy,
             element,
             settings: &self.settings,
         };
-        let known = SigningInputs {
+        let inputs = SigningInputs {
             timestamp: time.unwrap_or_default().as_bytes(),
             url: &request.url,
             key: key.plain(),
         };
-        let text = context.pieces(&keyed.scheme.signed, known).ok()?;
+        let text = context.pieces(&keyed.scheme.signed, inputs).ok()?;
         let bytes = key.sign(keyed.scheme.algorithm, &text)?;
         String::from_utf8(encode(keyed.scheme.signature.encoding, &bytes)).ok()
     }
 }
 
-fn written(unit: TimeUnit, at_ms: i64) -> String {
+fn format_time(unit: TimeUnit, at_ms: i64) -> String {
     match unit {
         TimeUnit::UnixSeconds => (at_ms / 1000).to_string(),
         TimeUnit::UnixMillis => at_ms.to_string(),
@@ -181,7 +191,7 @@ fn written(unit: TimeUnit, at_ms: i64) -> String {
     }
 }
 
-/// Tells whether a receiver's secret is enough to sign with one of the schemes.
+/// Returns whether the receiver's secret is enough to sign with one of the schemes.
 pub(crate) fn can_sign(schemes: &[Scheme]) -> bool {
     schemes.iter().any(|scheme| !scheme.is_asymmetric())
 }
@@ -230,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn times_before_1970_are_its_start() {
+    fn negative_times_are_clamped_to_zero() {
         assert_eq!(names_and_values(Scheme::standard(), -1)[0].1, "0");
     }
 }

@@ -1,6 +1,6 @@
 //! Finds the signatures in a request and decodes them.
 //!
-//! Works on the bytes of values, with a bounded number of entries. It does not know what is signed.
+//! This module works on raw field values and limits the number of entries. It does not know what is signed.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -10,7 +10,7 @@ use crate::key::decode_base64;
 use crate::problem::SignatureProblem;
 use crate::scheme::{Algorithm, Encoding, Entries, RequestField, Signature};
 
-/// Rotation needs two entries, a few versions side by side some more; beyond that it is an attack.
+/// Secret rotation needs two entries, and parallel signature versions a few more. More than this indicates an attack.
 const MAX_ENTRIES: usize = 16;
 
 /// DocuSign numbers its headers up to 100, one for each active key.
@@ -28,29 +28,29 @@ pub(crate) fn find(
         _ => MAX_ENTRIES,
     };
     let mut found = Vec::with_capacity(1);
-    let (mut seen, mut is_missing, mut is_of_another) = (0, true, false);
+    let (mut seen, mut is_missing, mut has_other_key) = (0, true, false);
     for value in context.values(&signature.spot)? {
-        // A blank value is as good as none.
+        // A blank value counts as missing.
         is_missing &= value.trim_ascii().is_empty();
         for entry in entries(&signature.entries, &value) {
             seen += 1;
             if seen > limit {
                 return Err(SignatureProblem::TooMany);
             }
-            is_of_another |= names_another_key(&signature.entries.label, entry);
-            let text = unlabelled(entry, label, signature.entries.label_optional);
+            has_other_key |= names_another_key(&signature.entries.label, entry);
+            let text = strip_label(entry, label, signature.entries.label_optional);
             found.extend(text.and_then(|text| decode(signature.encoding, algorithm, text)));
         }
     }
     match found.len() {
         _ if is_missing => Err(SignatureProblem::Missing),
-        0 if is_of_another => Err(SignatureProblem::UntrustedKey),
+        0 if has_other_key => Err(SignatureProblem::UntrustedKey),
         0 => Err(SignatureProblem::Malformed),
         _ => Ok(found),
     }
 }
 
-/// Tells whether an entry is labelled like ours, but with another value of the setting in the label.
+/// Returns whether an entry has the label's format, whatever value replaces the label's `{setting}` placeholder.
 fn names_another_key(label: &str, entry: &[u8]) -> bool {
     let Some((_, end)) = label.rsplit_once('}') else {
         return false;
@@ -58,12 +58,13 @@ fn names_another_key(label: &str, entry: &[u8]) -> bool {
     !end.is_empty() && entry.windows(end.len()).any(|part| part == end.as_bytes())
 }
 
-/// Finds the one text behind a label, such as the `t` of `t=1,v1=…`; without a label it is the first entry.
-pub(crate) fn labelled<'v>(entries_of: &Entries, value: &'v [u8]) -> Option<&'v [u8]> {
+/// Returns the value of the only entry with the label, such as the `1` in `t=1,v1=…`. If the label is empty, returns
+/// the first entry.
+pub(crate) fn labelled<'v>(format: &Entries, value: &'v [u8]) -> Option<&'v [u8]> {
     let mut texts =
-        entries(entries_of, value).filter_map(|entry| unlabelled(entry, &entries_of.label, false));
+        entries(format, value).filter_map(|entry| strip_label(entry, &format.label, false));
     let first = texts.next()?;
-    let is_one = entries_of.label.is_empty() || texts.next().is_none();
+    let is_one = format.label.is_empty() || texts.next().is_none();
     is_one.then_some(first)
 }
 
@@ -75,13 +76,13 @@ fn entries<'v>(entries: &Entries, value: &'v [u8]) -> impl Iterator<Item = &'v [
         .filter(|entry| !entry.is_empty())
 }
 
-/// Entries with another label are passed over, whatever they hold.
-fn unlabelled<'v>(entry: &'v [u8], label: &str, is_optional: bool) -> Option<&'v [u8]> {
+/// Strips the label from an entry. Returns `None` if the entry lacks a required label.
+fn strip_label<'v>(entry: &'v [u8], label: &str, is_optional: bool) -> Option<&'v [u8]> {
     let label = label.as_bytes();
     let Some((front, text)) = entry.split_at_checked(label.len()) else {
         return is_optional.then_some(entry);
     };
-    // The names of HTTP's own authentication schemes have no case (RFC 9110 §11.1).
+    // HTTP authentication scheme names are case-insensitive (RFC 9110 §11.1).
     let is_labelled = match label.last() {
         Some(b' ') => front.eq_ignore_ascii_case(label),
         _ => front == label,
@@ -93,7 +94,7 @@ fn unlabelled<'v>(entry: &'v [u8], label: &str, is_optional: bool) -> Option<&'v
     }
 }
 
-/// Texts of another form or length are no signatures.
+/// Decodes a signature. Returns `None` if its encoding or length is wrong.
 fn decode(encoding: Encoding, algorithm: Algorithm, text: &[u8]) -> Option<Vec<u8>> {
     let bytes = match encoding {
         Encoding::Hex => hex::decode(text).ok()?,
@@ -108,7 +109,6 @@ fn decode(encoding: Encoding, algorithm: Algorithm, text: &[u8]) -> Option<Vec<u
     has_length.then_some(bytes)
 }
 
-/// Writes a signature's bytes.
 pub(crate) fn encode(encoding: Encoding, bytes: &[u8]) -> Vec<u8> {
     match encoding {
         Encoding::Hex => hex::encode(bytes).into_bytes(),

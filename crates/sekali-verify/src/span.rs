@@ -1,11 +1,11 @@
-//! Spans of time as they are configured.
+//! Durations in the configuration.
 
 use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, de};
 
-/// A span of time, written as `300s`, `5m`, `24h`, `90d` or `1m 30s`.
+/// A duration, written as `300s`, `5m`, `24h`, `90d` or `1m 30s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span(pub Duration);
 
@@ -19,7 +19,7 @@ impl FromStr for Span {
     type Err = String;
 
     fn from_str(text: &str) -> std::result::Result<Self, String> {
-        let problem = || format!("{text} is no span of time; write 300s, 5m, 24h or 90d");
+        let problem = || format!("{text} is not a duration; write 300s, 5m, 24h or 90d");
         let (mut span, mut rest) = (Duration::ZERO, text.trim());
         while !rest.is_empty() {
             let digits = rest.bytes().take_while(u8::is_ascii_digit).count();

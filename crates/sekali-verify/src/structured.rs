@@ -1,11 +1,11 @@
-//! Structured fields (RFC 9651): the headers that tell of a signature and of digests.
+//! Structured fields (RFC 9651), the format of the message signature and digest headers.
 
 use http::HeaderMap;
 use sfv::{BareItem, Dictionary, InnerList, Parser};
 
 use crate::problem::SignatureProblem;
 
-/// Reads a header that is a dictionary.
+/// Parses a header as a dictionary.
 pub(crate) fn dictionary(headers: &HeaderMap, name: &str) -> Result<Dictionary, SignatureProblem> {
     let values: Vec<&[u8]> = headers
         .get_all(name)
@@ -20,7 +20,7 @@ pub(crate) fn dictionary(headers: &HeaderMap, name: &str) -> Result<Dictionary, 
         .map_err(|_| SignatureProblem::Malformed)
 }
 
-/// Returns a parameter that is a text.
+/// Returns a parameter's value if it is a string.
 pub(crate) fn text<'i>(input: &'i InnerList, name: &str) -> Option<&'i str> {
     match input.params.get(name)? {
         BareItem::String(text) => Some(text.as_str()),

@@ -1,7 +1,7 @@
-//! Times as providers write them, as nanoseconds since 1970, UTC.
+//! Parses providers' time formats into nanoseconds since the Unix epoch.
 //!
-//! A time is an instant: text needs an offset, its own or the one that its provider is known for. Numbers
-//! are read digit by digit and never pass through a float.
+//! A date and time needs an offset, either its own or the provider's default. Numbers are parsed as decimal digits and
+//! never pass through a float.
 
 use serde::Deserialize;
 
@@ -9,22 +9,22 @@ mod written;
 
 pub use written::WrittenTime;
 
-/// What a number counts where it stands for a time.
+/// The unit of a numeric time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NumberUnit {
-    /// Counts nothing: a number is no time.
+    /// Numbers are not accepted as times.
     #[default]
     None,
-    /// Counts seconds, with a fraction where there is one.
+    /// Seconds, with an optional fraction.
     Seconds,
-    /// Counts milliseconds.
+    /// Milliseconds.
     Millis,
-    /// Counts seconds below 100 000 000 000 and milliseconds from there on.
+    /// Seconds below 100 000 000 000, otherwise milliseconds.
     Auto,
 }
 
-/// Reads a time in any of the forms that a provider uses.
+/// Parses a time in any supported format into nanoseconds since the Unix epoch.
 pub fn parse_any(text: &str, unit: NumberUnit, offset: Option<&str>) -> Option<i64> {
     let is_number = text
         .bytes()
@@ -61,10 +61,10 @@ fn parse_number(text: &str, unit: NumberUnit) -> Option<i128> {
     Some(number * scale + fraction)
 }
 
-/// Reads an RFC 3339 time with an offset into nanoseconds UTC, from the year 1678 to 2261.
+/// Parses an RFC 3339 time between the years 1678 and 2261 into nanoseconds since the Unix epoch.
 ///
-/// `T` and `Z` may be lower case and a blank may stand for the `T`, as RFC 3339 §5.6 allows; fraction digits after the
-/// ninth must be 0. Without an offset there is no instant, so that such text is refused.
+/// `T` and `Z` may be lower case, and a space may replace the `T` (RFC 3339 §5.6). Fraction digits after the ninth must
+/// be 0. A time without an offset is ambiguous and is refused.
 pub fn parse_time(text: &str) -> Option<i64> {
     let (_, offset) = split_fraction(text.get(19..)?)?;
     let is_rfc_3339 = text.get(16..17) == Some(":")
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn text_without_one_instant_is_refused() {
+    fn ambiguous_or_invalid_times_are_refused() {
         for text in [
             "2026-01-01T00:00:00",
             "2026-01-01",
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn every_provider_s_form_is_read() {
+    fn all_provider_formats_are_parsed() {
         let at = |text: &str, unit| parse_any(text, unit, None);
         let second = Some(1_759_999_999_000_000_000);
         assert_eq!(at("1759999999", NumberUnit::Seconds), second);

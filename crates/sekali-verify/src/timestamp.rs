@@ -1,7 +1,7 @@
-//! Signed times: their grammar, their unit and the window around now.
+//! Parses signed timestamps and checks them against the tolerance window.
 //!
-//! Only called for text that a genuine signature covers. It does not know headers or schemes, and
-//! no number can make it overflow.
+//! The window is checked only after the signature has been verified. This module knows nothing of headers or schemes,
+//! and no input can cause an overflow.
 
 use std::fmt;
 
@@ -12,32 +12,32 @@ use crate::problem::TimestampProblem;
 use crate::scheme::TimeUnit;
 use crate::times::parse_time;
 
-/// Longer numbers are no time in any unit, and these still fit into 64 bits.
+/// 18 digits fit in 64 bits. A longer number is not a plausible time in any supported unit.
 const MAX_DIGITS: usize = 18;
 
-/// A time further from now than this is rather a wrong unit than a late delivery.
+/// A time further from now than this is more likely a wrong unit than a late delivery.
 const PLAUSIBLE_MS: i128 = 366 * 24 * 60 * 60 * 1000;
 
-/// How far from now a signed time may be; both limits are still inside.
+/// How far a signed time may be from the current time. Both limits are inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// The greatest age, in milliseconds.
+    /// The maximum age, in milliseconds.
     pub past_ms: i64,
-    /// The greatest lead over the receiver's clock, in milliseconds.
+    /// The maximum lead over the receiver's clock, in milliseconds.
     pub future_ms: i64,
 }
 
-/// The side on which a signed time lies outside of the window.
+/// Why a signed time is outside the window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StaleReason {
-    /// Says that it is too old.
+    /// The time is too old.
     Expired,
-    /// Says that it is too far ahead.
+    /// The time is too far in the future.
     InFuture,
 }
 
 impl StaleReason {
-    /// Gives the stable code of the reason.
+    /// Returns the stable reason code.
     pub fn code(&self) -> &'static str {
         match self {
             Self::Expired => "timestamp_expired",
@@ -50,21 +50,23 @@ impl fmt::Display for StaleReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Expired => "the signed timestamp is older than the source allows",
-            Self::InFuture => "the signed timestamp is further ahead than the source allows",
+            Self::InFuture => {
+                "the signed timestamp is further in the future than the source allows"
+            }
         })
     }
 }
 
-/// A readable signed time, held against now.
+/// A parsed signed time and its distance from the current time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SignedTime {
     pub(crate) signed_at_ms: i64,
     pub(crate) drift_ms: i64,
-    /// Is none inside of the window.
+    /// `None` if the time is within the window.
     pub(crate) stale: Option<StaleReason>,
 }
 
-/// Reads a timestamp and places it in or outside of the window.
+/// Parses a timestamp and checks it against the window.
 pub(crate) fn read(
     text: &[u8],
     unit: TimeUnit,
@@ -72,11 +74,11 @@ pub(crate) fn read(
     now_ms: i64,
 ) -> Result<SignedTime, TimestampProblem> {
     let now = i128::from(now_ms);
-    // 128 bits: no product of 18 digits and a unit, and no difference to now, can overflow.
+    // With 128 bits, neither the unit conversion nor the subtraction can overflow.
     let (signed_at, number) = match unit {
-        TimeUnit::UnixSeconds => digits(text).map(|number| (number * 1000, Some(number)))?,
-        TimeUnit::UnixMillis => digits(text).map(|number| (number, Some(number)))?,
-        TimeUnit::Rfc3339 => (written(text)?, None),
+        TimeUnit::UnixSeconds => parse_digits(text).map(|number| (number * 1000, Some(number)))?,
+        TimeUnit::UnixMillis => parse_digits(text).map(|number| (number, Some(number)))?,
+        TimeUnit::Rfc3339 => (parse_rfc3339(text)?, None),
     };
     let drift = now - signed_at;
     let stale = if drift > i128::from(window.past_ms) {
@@ -98,22 +100,22 @@ pub(crate) fn read(
     })
 }
 
-/// Tells whether a text is a time at all, before it is known whether anybody signed it.
+/// Returns whether the text parses as a timestamp. It need not be verified.
 pub(crate) fn is_readable(text: &[u8], unit: TimeUnit) -> bool {
     match unit {
-        TimeUnit::UnixSeconds | TimeUnit::UnixMillis => digits(text).is_ok(),
-        TimeUnit::Rfc3339 => written(text).is_ok(),
+        TimeUnit::UnixSeconds | TimeUnit::UnixMillis => parse_digits(text).is_ok(),
+        TimeUnit::Rfc3339 => parse_rfc3339(text).is_ok(),
     }
 }
 
-fn written(text: &[u8]) -> Result<i128, TimestampProblem> {
+fn parse_rfc3339(text: &[u8]) -> Result<i128, TimestampProblem> {
     let nanos = std::str::from_utf8(text).ok().and_then(parse_time);
     nanos
         .map(|nanos| i128::from(nanos.div_euclid(1_000_000)))
         .ok_or(TimestampProblem::NotATime)
 }
 
-fn digits(text: &[u8]) -> Result<i128, TimestampProblem> {
+fn parse_digits(text: &[u8]) -> Result<i128, TimestampProblem> {
     if text.is_empty() || !text.iter().all(u8::is_ascii_digit) {
         return Err(TimestampProblem::NotANumber);
     }
@@ -125,48 +127,48 @@ fn digits(text: &[u8]) -> Result<i128, TimestampProblem> {
         .fold(0, |number, digit| number * 10 + i128::from(digit - b'0')))
 }
 
-/// Asked only after the number was implausible in its own unit, which need not be left out here.
+/// Tries all units. That includes the configured one, which the caller has already found implausible.
 fn fits_another_unit(number: i128, now: i128) -> bool {
     [number * 1000, number, number / 1000]
         .iter()
         .any(|other| (now - other).abs() <= PLAUSIBLE_MS)
 }
 
-/// A genuinely signed body outside of the window, good only for recognising a known event.
+/// A correctly signed body whose timestamp is outside the window. Use it only to recognize a known event.
 #[derive(Error)]
 #[error("{reason}")]
 pub struct Stale {
     body: Bytes,
-    reading: SignedTime,
+    signed_time: SignedTime,
     reason: StaleReason,
 }
 
 impl Stale {
-    /// Keeps a body whose signature is genuine; only verification does.
-    pub(crate) fn new(body: Bytes, reading: SignedTime, reason: StaleReason) -> Self {
+    /// The body's signature must have been verified.
+    pub(crate) fn new(body: Bytes, signed_time: SignedTime, reason: StaleReason) -> Self {
         Self {
             body,
-            reading,
+            signed_time,
             reason,
         }
     }
 
-    /// Gives the body as it was received.
+    /// Returns the body as it was received.
     pub fn body(&self) -> &Bytes {
         &self.body
     }
 
-    /// Gives the signed time in milliseconds since 1970.
+    /// Returns the signed time, in milliseconds since the Unix epoch.
     pub fn signed_at_ms(&self) -> i64 {
-        self.reading.signed_at_ms
+        self.signed_time.signed_at_ms
     }
 
-    /// Gives how long before now it was signed; negative for the future.
+    /// Returns the signature's age at verification. Negative if the signed time was in the future.
     pub fn drift_ms(&self) -> i64 {
-        self.reading.drift_ms
+        self.signed_time.drift_ms
     }
 
-    /// Tells on which side of the window it lies.
+    /// Returns whether the time is too old or too far in the future.
     pub fn reason(&self) -> StaleReason {
         self.reason
     }
@@ -176,7 +178,7 @@ impl fmt::Debug for Stale {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Stale")
             .field("body_bytes", &self.body.len())
-            .field("reading", &self.reading)
+            .field("signed_time", &self.signed_time)
             .finish_non_exhaustive()
     }
 }
@@ -200,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limits_are_inside() {
+    fn the_limits_are_inclusive() {
         let stale = |at: i64| millis(&at.to_string()).unwrap().stale;
         assert_eq!(stale(NOW - 300_000), None);
         assert_eq!(stale(NOW - 300_001), Some(StaleReason::Expired));
@@ -237,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn another_unit_is_named() {
+    fn a_wrong_unit_is_reported() {
         assert_eq!(seconds("1767225600000"), Err(TimestampProblem::Unit));
         assert_eq!(seconds("1767225600000000"), Err(TimestampProblem::Unit));
         assert_eq!(millis("1767225600"), Err(TimestampProblem::Unit));
@@ -278,8 +280,8 @@ mod tests {
     }
 
     #[test]
-    fn small_clocks_are_not_taken_for_another_unit() {
-        let reading = read(b"800", TimeUnit::UnixSeconds, WINDOW, 400_000).unwrap();
-        assert_eq!(reading.stale, Some(StaleReason::InFuture));
+    fn times_near_the_epoch_are_not_a_wrong_unit() {
+        let signed_time = read(b"800", TimeUnit::UnixSeconds, WINDOW, 400_000).unwrap();
+        assert_eq!(signed_time.stale, Some(StaleReason::InFuture));
     }
 }

@@ -1,7 +1,7 @@
-//! The schemes of one source with its secrets, made ready once and asked for every delivery.
+//! Verifies deliveries with one source's schemes and secrets.
 //!
-//! Schemes are alternatives: those whose conditions hold are tried in their order. Of several reasons why
-//! none fits, the one that came furthest is told.
+//! Keys are prepared once. Schemes are alternatives, and those whose conditions hold are tried in order. If all fail,
+//! the rejection comes from the scheme that got furthest.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::documents::KeyDocuments;
 use crate::key::Key;
 use crate::problem::SignatureProblem;
 use crate::rejection::Rejection;
-use crate::request::{Opened, Request};
+use crate::request::{LazyRequest, Request};
 use crate::scheme::{Coverage, KeyForm, MessageRules, Part, Scheme};
 use crate::secret::Secret;
 use crate::settings::Settings;
@@ -25,21 +25,21 @@ mod token;
 
 use attempt::SchemeAttempt;
 
-/// The reason why schemes and secrets do not go together.
+/// Why a verifier cannot be built from the given schemes, secrets and settings.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CannotVerify {
-    /// Says that no scheme can use a secret, which is numbered from 1.
-    #[error("secret {0} has not the form that the scheme needs")]
+    /// No scheme can use the secret with this number, counting from 1.
+    #[error("secret {0} is not in the format that the scheme needs")]
     Secret(usize),
-    /// Says that a setting is missing.
-    #[error("the setting `{0}` is needed")]
+    /// A required setting is missing.
+    #[error("the setting `{0}` is required")]
     Setting(String),
-    /// Says that there is nothing to try.
-    #[error("no scheme is given")]
+    /// The list of schemes is empty.
+    #[error("no signature scheme is configured")]
     NoScheme,
 }
 
-/// The schemes of one source with its keys.
+/// Verifies requests with one source's schemes and keys.
 #[derive(Clone, Debug)]
 pub struct Verifier {
     pub(crate) keyed_schemes: Arc<[KeyedScheme]>,
@@ -53,7 +53,7 @@ fn looks_like_public_key(secret: &Secret) -> bool {
     text.contains("-----BEGIN") || (text.starts_with("MII") && text.len() > 300)
 }
 
-/// One scheme with the keys that it makes of the secrets.
+/// A scheme with the keys that it derives from the secrets.
 pub(crate) struct KeyedScheme {
     pub(crate) scheme: Scheme,
     pub(crate) label: String,
@@ -63,7 +63,7 @@ pub(crate) struct KeyedScheme {
 // Keys are never printed.
 impl std::fmt::Debug for KeyedScheme {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Lane")
+        f.debug_struct("KeyedScheme")
             .field("scheme", &self.scheme)
             .field("keys", &self.keys.len())
             .finish()
@@ -71,7 +71,7 @@ impl std::fmt::Debug for KeyedScheme {
 }
 
 impl Verifier {
-    /// Makes schemes ready; every secret must be usable by one of them.
+    /// Creates a verifier. Every secret must be usable by at least one scheme.
     pub fn new(
         schemes: &[Scheme],
         secrets: &[Secret],
@@ -81,7 +81,7 @@ impl Verifier {
         if schemes.is_empty() {
             return Err(CannotVerify::NoScheme);
         }
-        // A public key is no secret. If a shared-key scheme beside its own used it, anybody could sign.
+        // A symmetric scheme must not use another scheme's public key as its secret, or an attacker could sign.
         let is_public = |secret: &Secret| {
             schemes
                 .iter()
@@ -101,9 +101,10 @@ impl Verifier {
                 scheme: scheme.clone(),
             })
         };
-        let keyed_schemes: Result<Vec<KeyedScheme>, CannotVerify> =
-            schemes.iter().map(keyed).collect();
-        let mut keyed_schemes = keyed_schemes?;
+        let mut keyed_schemes = schemes
+            .iter()
+            .map(keyed)
+            .collect::<Result<Vec<_>, CannotVerify>>()?;
         for (index, secret) in secrets.iter().enumerate() {
             let is_used = keyed_schemes
                 .iter()
@@ -112,7 +113,7 @@ impl Verifier {
                 return Err(CannotVerify::Secret(index + 1));
             }
         }
-        // Whatever stands in a request for a scheme without a key could only blur the reason of a refusal.
+        // A scheme without a key can never succeed, and its rejection could hide the real reason.
         let has_key =
             |keyed: &KeyedScheme| !keyed.keys.is_empty() || keyed.scheme.has_outside_keys();
         if keyed_schemes.iter().any(has_key) {
@@ -125,7 +126,8 @@ impl Verifier {
         })
     }
 
-    /// Makes one that proves nothing and only knows the settings, for the questions of senders that do not sign.
+    /// Creates a verifier that has only settings and rejects every signature. It answers the handshakes of senders that
+    /// do not sign.
     pub fn keyless(settings: Settings, window: Window) -> Self {
         Self {
             keyed_schemes: Arc::default(),
@@ -134,17 +136,17 @@ impl Verifier {
         }
     }
 
-    /// Gives the configured values beside the secrets.
+    /// Returns the source's settings.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// Gives the tolerated distance of a signed time.
+    /// Returns the tolerance for signed times.
     pub fn window(&self) -> Window {
         self.window
     }
 
-    /// Gives the schemes that can be used with its keys.
+    /// Returns the schemes that are usable with the configured keys.
     pub fn schemes(&self) -> Vec<Scheme> {
         self.keyed_schemes
             .iter()
@@ -152,7 +154,7 @@ impl Verifier {
             .collect()
     }
 
-    /// Gives its secrets, also those that no longer count.
+    /// Returns the secrets, including expired ones.
     pub fn secrets(&self) -> Vec<Secret> {
         let mut all: Vec<Secret> = Vec::new();
         for (secret, _) in self.keyed_schemes.iter().flat_map(|keyed| &keyed.keys) {
@@ -163,7 +165,7 @@ impl Verifier {
         all
     }
 
-    /// Tells whether the URL, as the sender knows it, is part of what is proven.
+    /// Returns whether verification depends on the public URL that the sender called.
     pub fn signs_url(&self) -> bool {
         let has_audience = self.settings.get("audience").is_some();
         let signs = |scheme: &Scheme| {
@@ -183,7 +185,7 @@ impl Verifier {
         self.keyed_schemes.iter().any(|keyed| signs(&keyed.scheme))
     }
 
-    /// Tells whether a key may come from outside of the configuration.
+    /// Returns whether any scheme fetches its keys from a URL.
     pub fn fetches_keys(&self) -> bool {
         self.keyed_schemes
             .iter()
@@ -213,9 +215,9 @@ impl Verify for Verifier {
         now_ms: i64,
         documents: &dyn KeyDocuments,
     ) -> Result<Proof, Rejection> {
-        let opened = Opened::new(*request);
+        let lazy = LazyRequest::new(*request);
         let context = VerificationContext {
-            opened: &opened,
+            lazy: &lazy,
             element: None,
             settings: &self.settings,
         };
@@ -243,7 +245,7 @@ impl Verify for Verifier {
                 },
             }
         }
-        // No scheme is meant for a request like this one.
+        // If no scheme's conditions held, the request counts as malformed.
         Err(furthest.unwrap_or(SignatureProblem::Malformed.into()))
     }
 
@@ -262,7 +264,7 @@ impl Verify for Verifier {
     }
 }
 
-/// Orders rejections by how far they came.
+/// Ranks a rejection by how far verification got.
 fn rank(rejection: &Rejection) -> u8 {
     match rejection {
         Rejection::KeyNeeded(_) => 6,

@@ -1,8 +1,8 @@
-//! Holds a request against the schemes of its source: the signature first, then the time.
+//! The [`Verify`] trait and its results. The signature is checked first, then the time.
 //!
-//! Only this module makes a [`Verified`], so whoever has one has proof. It works on the bytes
-//! that were received and never on a re-printed form, and it does not store the body. A scheme that is
-//! no data can be written in Rust as a [`Verify`].
+//! Only this module creates a [`Verified`], so other code cannot skip verification by accident. Verification uses the
+//! received bytes, never a re-serialized body, and stores nothing. Implement [`Verify`] for a scheme that cannot be
+//! declared as data.
 
 use std::fmt;
 
@@ -15,9 +15,10 @@ use crate::request::Request;
 use crate::scheme::Coverage;
 use crate::timestamp::{SignedTime, Stale};
 
-/// Proves who sent a request; [`crate::Verifier`] does it for schemes that are data.
+/// Authenticates a request's sender. [`crate::Verifier`] implements this for declared schemes.
 pub trait Verify: Send + Sync + fmt::Debug {
-    /// Holds a request against everything that its sender must know, at a time in milliseconds since 1970.
+    /// Checks a request's signature at `now_ms`, in milliseconds since the Unix epoch. Callers should use
+    /// [`Self::verify`], which also rejects stale timestamps.
     fn prove(
         &self,
         request: &Request<'_>,
@@ -25,10 +26,10 @@ pub trait Verify: Send + Sync + fmt::Debug {
         documents: &dyn KeyDocuments,
     ) -> Result<Proof, Rejection>;
 
-    /// Tells what the proof covers.
+    /// Returns how much of the request the signature covers.
     fn coverage(&self) -> Coverage;
 
-    /// Tells whether a time is part of what is proven.
+    /// Returns whether the signature covers a timestamp.
     fn signs_time(&self) -> bool;
 
     /// Verifies a request.
@@ -40,11 +41,11 @@ pub trait Verify: Send + Sync + fmt::Debug {
     ) -> Result<Verified, Rejection> {
         let proof = self.prove(request, now_ms, documents)?;
         match proof
-            .reading
-            .and_then(|reading| Some((reading, reading.stale?)))
+            .signed_time
+            .and_then(|signed_time| Some((signed_time, signed_time.stale?)))
         {
-            Some((reading, reason)) => {
-                Err(Stale::new(request.body.clone(), reading, reason).into())
+            Some((signed_time, reason)) => {
+                Err(Stale::new(request.body.clone(), signed_time, reason).into())
             }
             None => Ok(Verified {
                 body: request.body.clone(),
@@ -54,39 +55,39 @@ pub trait Verify: Send + Sync + fmt::Debug {
     }
 }
 
-/// What was proven about a request.
+/// The result of a successful signature check.
 #[derive(Clone)]
 pub struct Proof {
     pub(crate) signed: Vec<Bytes>,
     pub(crate) coverage: Coverage,
-    pub(crate) reading: Option<SignedTime>,
+    pub(crate) signed_time: Option<SignedTime>,
 }
 
 impl Proof {
-    /// States that these bytes are what the sender signed.
+    /// Records the bytes that the sender signed.
     pub fn new(signed: Vec<Bytes>, coverage: Coverage) -> Self {
         Self {
             signed,
             coverage,
-            reading: None,
+            signed_time: None,
         }
     }
 
-    /// States when it was signed, inside of the tolerated window.
+    /// Records the signed time. The caller must have checked that it is within the tolerance.
     pub fn signed_at(self, signed_at_ms: i64, now_ms: i64) -> Self {
-        let reading = SignedTime {
+        let signed_time = SignedTime {
             signed_at_ms,
             drift_ms: now_ms.saturating_sub(signed_at_ms),
             stale: None,
         };
         Self {
-            reading: Some(reading),
+            signed_time: Some(signed_time),
             ..self
         }
     }
 }
 
-/// A body whose sender is proven, or whose source is declared to prove nothing.
+/// A body that passed verification, or whose source is configured as unsigned.
 pub struct Verified {
     body: Bytes,
     proof: Option<Proof>,
@@ -98,27 +99,27 @@ impl Verified {
         Self { body, proof: None }
     }
 
-    /// Gives the body as it was received.
+    /// Returns the body as it was received.
     pub fn body(&self) -> &Bytes {
         &self.body
     }
 
-    /// Turns into the body as it was received.
+    /// Consumes `self` and returns the body as it was received.
     pub fn into_body(self) -> Bytes {
         self.body
     }
 
-    /// Gives the signed time in milliseconds since 1970, where the scheme signs one.
+    /// Returns the signed time in milliseconds since the Unix epoch, if the scheme signs one.
     pub fn signed_at_ms(&self) -> Option<i64> {
-        Some(self.reading()?.signed_at_ms)
+        Some(self.signed_time()?.signed_at_ms)
     }
 
-    /// Gives how long before now it was signed, where the scheme signs a time.
+    /// Returns the signature's age at verification, if the scheme signs a time.
     pub fn drift_ms(&self) -> Option<i64> {
-        Some(self.reading()?.drift_ms)
+        Some(self.signed_time()?.drift_ms)
     }
 
-    /// Computes the SHA-256 of exactly the signed bytes; of the body where nothing is signed.
+    /// Computes the SHA-256 of the signed bytes, or of the body if the source is unsigned.
     pub fn signed_digest(&self) -> [u8; 32] {
         let mut digest = Sha256::new();
         match &self.proof {
@@ -128,23 +129,23 @@ impl Verified {
         digest.finalize().into()
     }
 
-    /// Tells whether a signature covers every byte of the body.
+    /// Returns whether a signature covers every byte of the body.
     pub fn covers_whole_body(&self) -> bool {
         let proof = self.proof.as_ref();
         proof.is_some_and(|proof| proof.coverage == Coverage::Body)
     }
 
-    /// Tells whether there was a signature at all.
+    /// Returns whether a signature or token was verified.
     pub fn is_signed(&self) -> bool {
         self.proof.is_some()
     }
 
-    fn reading(&self) -> Option<SignedTime> {
-        self.proof.as_ref()?.reading
+    fn signed_time(&self) -> Option<SignedTime> {
+        self.proof.as_ref()?.signed_time
     }
 }
 
-// Bodies hold other people's data and do not belong into a log.
+// Bodies may hold personal data and must stay out of logs.
 impl fmt::Debug for Verified {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Verified")
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn unsigned_bodies_are_known_as_such() {
+    fn unsigned_bodies_are_marked_unsigned() {
         let verified = Verified::unsigned(Bytes::from_static(b"x"));
         assert!(!verified.is_signed() && !verified.covers_whole_body());
         assert_eq!((verified.signed_at_ms(), verified.drift_ms()), (None, None));
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_body_keeps_what_recognises_it() {
+    fn a_stale_rejection_keeps_the_body_and_drift() {
         let Err(Rejection::Stale(stale)) = delivered_at(NOW + 300_001) else {
             panic!("not stale");
         };

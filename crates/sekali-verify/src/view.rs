@@ -1,7 +1,7 @@
-//! Reads values out of a verified delivery: its JSON, form or XML, its headers and its URL.
+//! Reads values from a verified delivery: its JSON, form or XML body, its headers and its URL.
 //!
-//! A [`Decode`] says how the document is found in the body; a [`View`] is one event of the delivery, the whole of
-//! it or an element. Values stay as they are written: nothing is converted here.
+//! A [`Decode`] extracts the document from the body. A [`View`] represents one event, which is the whole delivery or a
+//! batch element. Values are returned as written, without conversion.
 
 use std::borrow::Cow;
 
@@ -16,18 +16,18 @@ use crate::batch::Element;
 use crate::json::{Ambiguous, Json, JsonError};
 use crate::place::{Path, Piece, ValueSource};
 use crate::problem::SignatureProblem;
-use crate::request::{Pairs, Request, only};
+use crate::request::{Pairs, Request, unique_value};
 use crate::structured::{self, dictionary};
 
 mod form;
 mod xml;
 
-/// How the documents are found in the body.
+/// The rules for extracting documents from a body.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decode {
     /// The form field that holds the document.
     pub document: Option<DocumentField>,
-    /// Where an inner document stands.
+    /// Where an embedded document is.
     pub inner: Option<InnerPlace>,
 }
 
@@ -45,18 +45,18 @@ pub struct DocumentField {
     pub xml: bool,
 }
 
-/// A text in the document that is a document itself.
+/// A JSON string that holds an embedded document.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct InnerPlace {
-    /// Where the text stands.
+    /// The path to the string.
     pub json: crate::json::Pointer,
     /// Whether it is base64.
     #[serde(default)]
     pub base64: bool,
 }
 
-/// The bytes of a delivery, decoded as far as its source says.
+/// A delivery's body, decoded according to its source's [`Decode`].
 pub struct Opening<'a> {
     form: Pairs<'a>,
     document: Cow<'a, [u8]>,
@@ -64,7 +64,7 @@ pub struct Opening<'a> {
 }
 
 impl Decode {
-    /// Opens a body: a form is split, and the document in it decoded.
+    /// Decodes a body. If it is a form, parses the fields and extracts the document.
     pub fn open<'a>(&self, request: &Request<'a>) -> Opening<'a> {
         let form: Pairs<'a> = if request.is_form() {
             form::parse(request)
@@ -72,7 +72,7 @@ impl Decode {
             Vec::new()
         };
         let field = self.document.as_ref().and_then(|field| {
-            let text = only(&form, &field.form).ok()??;
+            let text = unique_value(&form, &field.form).ok()??;
             let bytes = if field.base64 {
                 decode_lines(text)?
             } else {
@@ -92,11 +92,11 @@ impl Decode {
         }
     }
 
-    /// Gives the bytes of the inner document of an event.
+    /// Returns the bytes of an event's embedded document.
     pub fn inner_bytes(&self, event: Option<&Json<'_>>) -> Option<Vec<u8>> {
-        let place = self.inner.as_ref()?;
-        let text = event?.get(&place.json).ok()??.as_str()?;
-        if place.base64 {
+        let inner = self.inner.as_ref()?;
+        let text = event?.get(&inner.json).ok()??.as_str()?;
+        if inner.base64 {
             base64::prelude::BASE64_STANDARD.decode(text).ok()
         } else {
             Some(text.as_bytes().to_vec())
@@ -114,23 +114,23 @@ fn decode_lines(text: &str) -> Option<Vec<u8>> {
 }
 
 impl Opening<'_> {
-    /// Reads the document.
+    /// Parses the document as JSON.
     pub fn json(&self) -> Result<Json<'_>, JsonError> {
         Json::parse(&self.document)
     }
 
-    /// Tells whether the body is a form or XML, so that it need not be JSON.
+    /// Returns whether the body is a form or XML, and therefore need not be JSON.
     pub fn is_no_json_by_right(&self) -> bool {
         !self.form.is_empty() || self.xml.is_some()
     }
 
-    /// Gives the document's bytes.
+    /// Returns the document's bytes.
     pub fn document(&self) -> &[u8] {
         &self.document
     }
 }
 
-/// One event of a delivery, as its mapping sees it.
+/// Provides the values of one event to its mapping.
 #[derive(Clone, Copy)]
 pub struct View<'v> {
     headers: &'v HeaderMap,
@@ -143,17 +143,17 @@ pub struct View<'v> {
     unquotes: bool,
 }
 
-/// A text or a number, as written.
+/// A string or a number, as written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scalar<'a> {
-    /// Is a text.
+    /// A string.
     Text(Cow<'a, str>),
-    /// Is a JSON number.
+    /// A JSON number.
     Number(&'a str),
 }
 
 impl Scalar<'_> {
-    /// Gives the text, or the digits.
+    /// Returns the string, or the number's digits.
     pub fn as_text(&self) -> &str {
         match self {
             Self::Text(text) => text,
@@ -162,12 +162,12 @@ impl Scalar<'_> {
     }
 }
 
-/// The reason why a value cannot be read.
+/// Why a value cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unreadable {
-    /// Says that a name occurs twice on the way.
+    /// A name on the path occurs more than once.
     Repeated,
-    /// Says that it is neither a text nor a number.
+    /// The value is neither a string nor a number.
     NoScalar,
 }
 
@@ -178,7 +178,7 @@ impl From<Ambiguous> for Unreadable {
 }
 
 impl<'v> View<'v> {
-    /// Looks at a whole delivery; without a URL where it was stored without one.
+    /// Creates a view of a whole delivery. `url` is `None` if the delivery was stored without its URL.
     pub fn whole(
         headers: &'v HeaderMap,
         url: Option<Request<'v>>,
@@ -197,7 +197,7 @@ impl<'v> View<'v> {
         }
     }
 
-    /// Looks at the JSON document, or at an element of it: `lineage` leads from the document to it.
+    /// Sets the event's JSON and embedded document. `lineage` lists the values from the root down to the event.
     pub fn with_json(self, lineage: &'v [&'v Json<'v>], inner: Option<&'v Json<'v>>) -> Self {
         Self {
             lineage,
@@ -206,7 +206,7 @@ impl<'v> View<'v> {
         }
     }
 
-    /// Looks at an element's bytes.
+    /// Narrows the view to one batch element, whose bytes are `body`.
     pub fn of_element(self, element: &Element, body: &'v [u8]) -> Self {
         Self {
             body,
@@ -215,24 +215,24 @@ impl<'v> View<'v> {
         }
     }
 
-    /// Gives the bytes of the event.
+    /// Returns the event's bytes.
     pub fn body(&self) -> &'v [u8] {
         self.body
     }
 
-    /// Gives the bytes of the document: the body, or what it wraps.
+    /// Returns the document's bytes: the body, or the form field that holds the document.
     pub fn document(&self) -> &'v [u8] {
         self.opening.document()
     }
 
-    /// Gives the event's JSON.
+    /// Returns the event's JSON.
     pub fn json(&self) -> Option<&'v Json<'v>> {
         self.lineage.last().copied()
     }
 
-    /// Gives the value at a place in the JSON, of whatever kind it is.
-    pub fn json_at(&self, place: &ValueSource) -> Result<Option<&'v Json<'v>>, Ambiguous> {
-        let (document, path) = match place {
+    /// Returns the JSON value of any type that a value source selects.
+    pub fn json_at(&self, source: &ValueSource) -> Result<Option<&'v Json<'v>>, Ambiguous> {
+        let (document, path) = match source {
             ValueSource::Body(path) => (self.json(), path),
             ValueSource::Above(levels, path) => (self.above(*levels), path),
             ValueSource::Inner(path) => (self.inner, path),
@@ -249,12 +249,12 @@ impl<'v> View<'v> {
         self.lineage.get(last).copied()
     }
 
-    /// Gives the text or number at a place; nothing where there is nothing, or null.
-    pub fn scalar(&self, place: &ValueSource) -> Result<Option<Scalar<'v>>, Unreadable> {
+    /// Returns the string or number that a value source selects, or `None` if it is missing or null.
+    pub fn scalar(&self, source: &ValueSource) -> Result<Option<Scalar<'v>>, Unreadable> {
         let text = |text: Option<Cow<'v, str>>| Ok(text.map(Scalar::Text));
-        match place {
+        match source {
             ValueSource::Body(_) | ValueSource::Above(..) | ValueSource::Inner(_) => {
-                match self.json_at(place)? {
+                match self.json_at(source)? {
                     None | Some(Json::Null) => Ok(None),
                     Some(Json::Number(number)) => Ok(Some(Scalar::Number(number))),
                     Some(value) => match value.as_str() {
@@ -279,7 +279,8 @@ impl<'v> View<'v> {
                 text(decoded.map_err(|_| Unreadable::NoScalar)?)
             }
             ValueSource::Form(name) => {
-                let value = only(&self.opening.form, name).map_err(|_| Unreadable::Repeated)?;
+                let value =
+                    unique_value(&self.opening.form, name).map_err(|_| Unreadable::Repeated)?;
                 text(value.map(Cow::Borrowed))
             }
             ValueSource::Query(name) => text(self.query(name)?),
@@ -307,8 +308,8 @@ impl<'v> View<'v> {
                     .collect();
                 text(Some(hash(&kept.join(&b'&'))))
             }
-            ValueSource::Hash(place) => text(
-                self.scalar(place)?
+            ValueSource::Hash(source) => text(
+                self.scalar(source)?
                     .map(|value| hash(value.as_text().as_bytes())),
             ),
             ValueSource::Join(pieces) => {
@@ -317,19 +318,19 @@ impl<'v> View<'v> {
         }
     }
 
-    /// Gives the pieces of joined places; none where one is missing without which there is no value.
+    /// Evaluates each piece of a template. Returns `None` if a required value is missing.
     pub fn join(&self, pieces: &[Piece]) -> Result<Option<Vec<String>>, Unreadable> {
         let mut parts = Vec::with_capacity(pieces.len());
         for piece in pieces {
-            let (place, is_optional) = match piece {
+            let (source, is_optional) = match piece {
                 Piece::Text(text) => {
                     parts.push(text.clone());
                     continue;
                 }
-                Piece::Needed(place) => (place, false),
-                Piece::Optional(place) => (place, true),
+                Piece::Needed(source) => (source, false),
+                Piece::Optional(source) => (source, true),
             };
-            match self.scalar(place)? {
+            match self.scalar(source)? {
                 Some(scalar) => parts.push(scalar.as_text().to_owned()),
                 None if is_optional => parts.push(String::new()),
                 None => return Ok(None),
@@ -354,7 +355,7 @@ impl<'v> View<'v> {
 
     fn header(&self, name: &HeaderName) -> Result<Option<&'v str>, Unreadable> {
         let mut values = self.headers.get_all(name).iter();
-        // Two values under one name could be read differently by somebody on the way.
+        // A repeated header is ambiguous: a proxy might have used the other value.
         match (values.next(), values.next()) {
             (_, Some(_)) => Err(Unreadable::Repeated),
             (None, None) => Ok(None),
@@ -396,9 +397,10 @@ fn hash(bytes: &[u8]) -> Cow<'static, str> {
     format!("sha256:{}", hex::encode(Sha256::digest(bytes))).into()
 }
 
-/// Reads the nonce of a request whose signature was proven, whichever of its signatures that was.
+/// Returns the nonce of a verified request, without knowing which of its signatures matched.
 ///
-/// Anybody on the way can add one that proves nothing, with another nonce: all have to have the same, or none.
+/// An intermediary could add an invalid signature with another nonce. So all signatures must have the same nonce, or
+/// all must have none.
 fn nonce(headers: &HeaderMap) -> Result<Option<String>, Unreadable> {
     let inputs = match dictionary(headers, "signature-input") {
         Err(SignatureProblem::Missing) => return Ok(None),

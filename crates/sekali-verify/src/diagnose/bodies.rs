@@ -1,4 +1,4 @@
-//! Bodies that somebody on the way may have changed, changed back.
+//! Reverses the changes that proxies and middleware commonly make to a body.
 
 use std::fmt::Write as _;
 
@@ -8,48 +8,53 @@ use crate::json::{Json, Text};
 
 type BodyVariant = (&'static str, &'static str, Bytes);
 
-const LINE_END: &str =
-    "a line end was added to or taken from the end of the body: pass the raw bytes on";
-const LINE_ENDS: &str = "the line ends of the body were changed: pass the raw bytes on";
-const MARK: &str = "a byte order mark was added to or taken from the body: pass the raw bytes on";
-const PRINTED: &str =
-    "the body was parsed and printed again: verify the raw bytes, before any JSON middleware";
-const DECODED: &str = "the escapes in the body were decoded or written anew: verify the raw bytes";
+const TRAILING_NEWLINE: &str =
+    "a trailing newline was added to or removed from the body: forward the body unchanged";
+const LINE_ENDINGS: &str = "the body's line endings were changed: forward the body unchanged";
+const BYTE_ORDER_MARK: &str =
+    "a byte order mark was added to or removed from the body: forward the body unchanged";
+const RESERIALIZED: &str =
+    "the body was parsed and re-serialized: verify the raw bytes, before any JSON middleware";
+const DECODED: &str = "the JSON escapes in the body were changed: verify the raw bytes";
 
-/// Lists changed bodies, the likeliest first.
+/// Lists candidates for the original body, the likeliest first.
 pub(super) fn variants(body: &Bytes) -> Vec<BodyVariant> {
     let mut all: Vec<BodyVariant> = Vec::new();
     let with = |end: &[u8]| Bytes::from([body, end].concat());
     for end in [&b"\n"[..], b"\r\n"] {
-        all.push(("body_line_end", LINE_END, with(end)));
+        all.push(("body_line_end", TRAILING_NEWLINE, with(end)));
         if let Some(front) = body.strip_suffix(end) {
-            all.push(("body_line_end", LINE_END, Bytes::copy_from_slice(front)));
+            all.push((
+                "body_line_end",
+                TRAILING_NEWLINE,
+                Bytes::copy_from_slice(front),
+            ));
         }
     }
     let text = String::from_utf8_lossy(body);
     all.push((
         "body_line_ends",
-        LINE_ENDS,
+        LINE_ENDINGS,
         text.replace("\r\n", "\n").into(),
     ));
-    let single = text.replace("\r\n", "\n").replace('\n', "\r\n");
-    all.push(("body_line_ends", LINE_ENDS, single.into()));
+    let crlf = text.replace("\r\n", "\n").replace('\n', "\r\n");
+    all.push(("body_line_ends", LINE_ENDINGS, crlf.into()));
     match body.strip_prefix(b"\xef\xbb\xbf") {
-        Some(rest) => all.push(("body_mark", MARK, Bytes::copy_from_slice(rest))),
+        Some(rest) => all.push(("body_mark", BYTE_ORDER_MARK, Bytes::copy_from_slice(rest))),
         None => all.push((
             "body_mark",
-            MARK,
+            BYTE_ORDER_MARK,
             [b"\xef\xbb\xbf", &body[..]].concat().into(),
         )),
     }
     if let Ok(json) = Json::parse(body) {
         for style in Style::ALL {
             for escapes in Escapes::ALL {
-                let code = match escapes {
-                    Escapes::None => ("body_printed_again", PRINTED),
+                let (code, message) = match escapes {
+                    Escapes::None => ("body_printed_again", RESERIALIZED),
                     _ => ("body_escapes", DECODED),
                 };
-                all.push((code.0, code.1, print(&json, style, escapes).into()));
+                all.push((code, message, print(&json, style, escapes).into()));
             }
         }
     }
@@ -57,7 +62,7 @@ pub(super) fn variants(body: &Bytes) -> Vec<BodyVariant> {
     all
 }
 
-/// How printers of JSON use blanks.
+/// The whitespace that a JSON serializer writes.
 #[derive(Clone, Copy)]
 struct Style {
     indent: usize,
@@ -83,11 +88,11 @@ impl Style {
     }
 }
 
-/// What printers of JSON escape beside what they must.
+/// The optional escapes that a JSON serializer writes.
 #[derive(Clone, Copy)]
 enum Escapes {
     None,
-    /// Python and PHP write all but ASCII as `\uXXXX`.
+    /// Python and PHP write non-ASCII characters as `\uXXXX`.
     NotAscii,
     /// PHP escapes slashes as well.
     NotAsciiAndSlash,
@@ -169,8 +174,8 @@ impl Printer {
 
     fn line(&mut self, depth: usize) {
         self.out.push('\n');
-        let blanks = depth * self.style.indent;
-        self.out.extend(std::iter::repeat_n(' ', blanks));
+        let spaces = depth * self.style.indent;
+        self.out.extend(std::iter::repeat_n(' ', spaces));
     }
 
     fn text(&mut self, text: &Text<'_>) {

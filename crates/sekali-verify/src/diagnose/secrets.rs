@@ -1,16 +1,16 @@
-//! Secrets that are the wrong ones, or taken for what they are not.
+//! Detects secrets that have expired or that the sender decodes differently.
 
 use super::{Case, Finding, finding};
 use crate::scheme::{KeyForm, Scheme};
 use crate::secret::Secret;
 
-/// Ways to read a secret: a code, the form of the key, whether a prefix is cut off, and what is said.
+/// Ways to derive a key from a secret: finding code, key form, whether the prefix is stripped, and message.
 const FORMS: [(&str, KeyForm, bool, &str); 5] = [
     (
         "secret_as_text",
         KeyForm::Text,
         false,
-        "the secret's whole text is the key, with its prefix and without decoding it",
+        "the sender uses the whole secret as the key, including its prefix and without decoding it",
     ),
     (
         "secret_base64",
@@ -22,13 +22,13 @@ const FORMS: [(&str, KeyForm, bool, &str); 5] = [
         "secret_base64_after_prefix",
         KeyForm::Base64,
         true,
-        "the secret is base64 behind its prefix and must be decoded",
+        "the secret is base64 after its prefix and must be decoded",
     ),
     (
         "secret_text_after_prefix",
         KeyForm::Text,
         true,
-        "the secret's text without its prefix is the key",
+        "the sender uses the secret without its prefix as the key",
     ),
     (
         "secret_hex",
@@ -39,17 +39,17 @@ const FORMS: [(&str, KeyForm, bool, &str); 5] = [
 ];
 
 impl Case<'_> {
-    pub(super) fn older_secrets(&self) -> Vec<Finding> {
+    pub(super) fn expired_secrets(&self) -> Vec<Finding> {
         let all: Vec<Secret> = self
             .suspect
             .secrets
             .iter()
             .map(|secret| secret.clone().until(None))
             .collect();
-        if self.fits(self.suspect.schemes, &all, &self.request) {
+        if self.verifies(self.suspect.schemes, &all, &self.request) {
             vec![finding(
                 "older_secret",
-                "a secret fits that no longer counts: the provider still signs with it, so extend its `until`",
+                "the provider still signs with an expired secret: extend its `until`",
             )]
         } else {
             Vec::new()
@@ -58,10 +58,10 @@ impl Case<'_> {
 
     pub(super) fn secret_forms(&self) -> Vec<Finding> {
         let mut found = Vec::new();
-        for (code, form, cuts_prefix, sentence) in FORMS {
+        for (code, form, strips_prefix, sentence) in FORMS {
             for secret in self.suspect.secrets {
-                let prefix = String::from_utf8_lossy(secret.reveal()).into_owned();
-                let prefix = prefix.rfind('_').map(|end| prefix[..=end].to_owned());
+                let text = String::from_utf8_lossy(secret.reveal());
+                let prefix = text.rfind('_').map(|end| text[..=end].to_owned());
                 let schemes: Vec<Scheme> = self
                     .suspect
                     .schemes
@@ -71,22 +71,22 @@ impl Case<'_> {
                     })
                     .map(|scheme| Scheme {
                         key: form,
-                        key_prefix: prefix.clone().filter(|_| cuts_prefix),
-                        key_prefix_needed: cuts_prefix,
+                        key_prefix: prefix.clone().filter(|_| strips_prefix),
+                        key_prefix_needed: strips_prefix,
                         ..scheme.clone()
                     })
                     .collect();
-                if self.fits(&schemes, std::slice::from_ref(secret), &self.request) {
+                if self.verifies(&schemes, std::slice::from_ref(secret), &self.request) {
                     found.push(finding(code, sentence));
                 }
             }
         }
-        found.extend(self.secret_line_end());
+        found.extend(self.secret_trailing_whitespace());
         found.truncate(1);
         found
     }
 
-    fn secret_line_end(&self) -> Option<Finding> {
+    fn secret_trailing_whitespace(&self) -> Option<Finding> {
         let with = |end: &str| -> Vec<Secret> {
             self.suspect
                 .secrets
@@ -94,11 +94,11 @@ impl Case<'_> {
                 .map(|secret| Secret::of_any_length(&[secret.reveal(), end.as_bytes()].concat()))
                 .collect()
         };
-        let fits = |end: &&str| self.fits(self.suspect.schemes, &with(end), &self.request);
-        ["\n", "\r\n", " "].iter().find(|end| fits(end)).map(|_| {
+        let verifies = |end: &&str| self.verifies(self.suspect.schemes, &with(end), &self.request);
+        ["\n", "\r\n", " "].iter().find(|end| verifies(end)).map(|_| {
             finding(
                 "secret_blank",
-                "the provider's secret ends with a blank or line end: set it anew at the provider",
+                "the provider's copy of the secret ends with a space or newline: enter it again at the provider",
             )
         })
     }

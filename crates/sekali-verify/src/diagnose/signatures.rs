@@ -1,4 +1,4 @@
-//! Signatures and times that are written otherwise than the scheme says.
+//! Detects signatures and timestamps whose format differs from the scheme's.
 
 use http::{HeaderMap, HeaderValue};
 
@@ -11,7 +11,8 @@ impl Case<'_> {
         let all = |change: &dyn Fn(&Scheme) -> Scheme| -> Vec<Scheme> {
             self.suspect.schemes.iter().map(change).collect()
         };
-        let fits = |schemes: &[Scheme]| self.fits(schemes, self.suspect.secrets, &self.request);
+        let verifies =
+            |schemes: &[Scheme]| self.verifies(schemes, self.suspect.secrets, &self.request);
         for (encoding, name) in [
             (Encoding::Hex, "hexadecimal"),
             (Encoding::Base64, "base64"),
@@ -22,10 +23,10 @@ impl Case<'_> {
                 scheme.signature.encoding = encoding;
                 scheme
             });
-            if fits(&schemes) {
+            if verifies(&schemes) {
                 return vec![finding(
                     "signature_encoding",
-                    format!("the signature is written in {name}"),
+                    format!("the signature is encoded as {name}"),
                 )];
             }
         }
@@ -44,8 +45,11 @@ impl Case<'_> {
                 .schemes
                 .iter()
                 .all(|scheme| scheme.algorithm.is_symmetric());
-            if is_hmac && fits(&schemes) {
-                return vec![finding("algorithm", format!("it was signed with {name}"))];
+            if is_hmac && verifies(&schemes) {
+                return vec![finding(
+                    "algorithm",
+                    format!("the request was signed with {name}"),
+                )];
             }
         }
         let schemes = all(&|scheme: &Scheme| {
@@ -53,10 +57,10 @@ impl Case<'_> {
             scheme.signature.entries.label_optional = true;
             scheme
         });
-        if fits(&schemes) {
+        if verifies(&schemes) {
             vec![finding(
                 "label_missing",
-                "the signature lacks the label in front of it, such as sha256=",
+                "the signature lacks its prefix, such as sha256=",
             )]
         } else {
             Vec::new()
@@ -83,13 +87,13 @@ impl Case<'_> {
                 .or_else(|| text.get(..10).map(str::to_owned))
         };
         let to_millis = |text: &str| Some(format!("{text}000"));
-        let fits = |headers: Option<HeaderMap>| {
+        let verifies = |headers: Option<HeaderMap>| {
             headers.is_some_and(|headers| {
                 let request = Request {
                     headers: &headers,
                     ..self.request
                 };
-                self.fits(self.suspect.schemes, self.suspect.secrets, &request)
+                self.verifies(self.suspect.schemes, self.suspect.secrets, &request)
             })
         };
         let is_numeric = self
@@ -98,10 +102,10 @@ impl Case<'_> {
             .iter()
             .filter_map(|scheme| scheme.time.as_ref())
             .all(|time| time.unit != TimeUnit::Rfc3339);
-        if is_numeric && (fits(changed(&to_seconds)) || fits(changed(&to_millis))) {
+        if is_numeric && (verifies(changed(&to_seconds)) || verifies(changed(&to_millis))) {
             return vec![finding(
                 "timestamp_unit",
-                "the time that was signed is in another unit than the time that was sent (seconds, milliseconds)",
+                "the signed timestamp and the timestamp header use different units (seconds and milliseconds)",
             )];
         }
         Vec::new()

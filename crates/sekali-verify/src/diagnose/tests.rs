@@ -23,13 +23,13 @@ fn verifier(schemes: &[Scheme], secret: &Secret) -> Verifier {
     Verifier::new(schemes, secrets, Settings::default(), WINDOW).unwrap()
 }
 
-struct Setting {
+struct TestSource {
     schemes: Vec<Scheme>,
     secrets: Vec<Secret>,
     others: Vec<(String, Secret)>,
 }
 
-impl Setting {
+impl TestSource {
     fn of(preset: &str, secret_text: &str) -> Self {
         Self {
             schemes: Preset::find(preset).unwrap().schemes.clone(),
@@ -69,15 +69,15 @@ fn signed(preset: &str, secret_text: &str, body: &str) -> HeaderMap {
 }
 
 #[test]
-fn what_fits_is_said_to_fit() {
+fn a_valid_request_has_no_findings() {
     let headers = signed("github", "fake-secret", BODY);
-    let diagnosis = Setting::of("github", "fake-secret").diagnose(&headers, "", BODY);
+    let diagnosis = TestSource::of("github", "fake-secret").diagnose(&headers, "", BODY);
     assert_eq!((diagnosis.code, diagnosis.findings.len()), ("verified", 0));
 }
 
 #[test]
 fn changed_bodies_are_recognized() {
-    let setting = Setting::of("github", "fake-secret");
+    let source = TestSource::of("github", "fake-secret");
     let pretty =
         serde_json::to_string_pretty(&serde_json::json!({"a": 1, "b": ["x", {}]})).unwrap();
     let spaced = "{\"a\": 1, \"b\": [\"x\", {}]}";
@@ -108,7 +108,7 @@ fn changed_bodies_are_recognized() {
     ] {
         let headers = signed("github", "fake-secret", &sent);
         assert_eq!(
-            setting.codes(&headers, &received),
+            source.codes(&headers, &received),
             [code],
             "{sent} {received}"
         );
@@ -134,10 +134,10 @@ fn wrong_forms_of_the_secret_are_recognized() {
         ("github", "fake-secret\n", "fake-secret", "secret_blank"),
     ] {
         let headers = signed(preset, key, BODY);
-        let codes = Setting::of(preset, configured).codes(&headers, BODY);
+        let codes = TestSource::of(preset, configured).codes(&headers, BODY);
         assert_eq!(codes.first(), Some(&code), "{code}");
     }
-    // Stripe takes the whole text, Standard Webhooks what it stands for.
+    // Stripe uses the whole text as the key. Standard Webhooks decodes it.
     let mut schemes = Preset::find("standard-webhooks").unwrap().schemes.clone();
     schemes.truncate(1);
     schemes[0].key = KeyForm::Text;
@@ -146,30 +146,30 @@ fn wrong_forms_of_the_secret_are_recognized() {
     let headers = verifier(&schemes, &secret(&whsec))
         .sign(&body, NOW)
         .unwrap();
-    let codes = Setting::of("standard-webhooks", &whsec).codes(&headers, BODY);
+    let codes = TestSource::of("standard-webhooks", &whsec).codes(&headers, BODY);
     assert_eq!(codes.first(), Some(&"secret_as_text"));
 }
 
 #[test]
 fn secrets_that_are_old_or_of_another_source_are_recognized() {
     let headers = signed("github", "fake-secret", BODY);
-    let mut setting = Setting::of("github", "another-fake-secret");
-    setting
+    let mut source = TestSource::of("github", "another-fake-secret");
+    source
         .others
         .push(("orders".to_owned(), secret("fake-secret")));
-    assert_eq!(setting.codes(&headers, BODY), ["other_source"]);
-    setting.others.clear();
-    setting
+    assert_eq!(source.codes(&headers, BODY), ["other_source"]);
+    source.others.clear();
+    source
         .secrets
         .push(secret("fake-secret").until(Some(NOW - 1)));
-    assert_eq!(setting.codes(&headers, BODY), ["older_secret"]);
+    assert_eq!(source.codes(&headers, BODY), ["older_secret"]);
 }
 
 #[test]
 fn wrong_forms_of_the_signature_are_recognized() {
-    let setting = Setting::of("sentry", "fake-secret");
+    let source = TestSource::of("sentry", "fake-secret");
     let change = |change: &dyn Fn(&mut Scheme)| {
-        let mut schemes = setting.schemes.clone();
+        let mut schemes = source.schemes.clone();
         schemes.iter_mut().for_each(change);
         let body = Bytes::copy_from_slice(BODY.as_bytes());
         verifier(&schemes, &secret("fake-secret"))
@@ -177,10 +177,10 @@ fn wrong_forms_of_the_signature_are_recognized() {
             .unwrap()
     };
     let base64 = change(&|scheme| scheme.signature.encoding = Encoding::Base64);
-    assert_eq!(setting.codes(&base64, BODY), ["signature_encoding"]);
+    assert_eq!(source.codes(&base64, BODY), ["signature_encoding"]);
     let sha1 = change(&|scheme| scheme.algorithm = Algorithm::HmacSha1);
-    assert_eq!(setting.codes(&sha1, BODY), ["algorithm"]);
-    let github = Setting::of("github", "fake-secret");
+    assert_eq!(source.codes(&sha1, BODY), ["algorithm"]);
+    let github = TestSource::of("github", "fake-secret");
     let mut headers = signed("github", "fake-secret", BODY);
     let bare = headers["x-hub-signature-256"].to_str().unwrap()[7..].to_owned();
     headers.insert("x-hub-signature-256", bare.parse().unwrap());
@@ -189,13 +189,13 @@ fn wrong_forms_of_the_signature_are_recognized() {
 
 #[test]
 fn times_are_explained() {
-    let setting = Setting::of("slack", "fake-secret");
-    let schemes = &setting.schemes;
+    let source = TestSource::of("slack", "fake-secret");
+    let schemes = &source.schemes;
     let body = Bytes::copy_from_slice(BODY.as_bytes());
     let late = verifier(schemes, &secret("fake-secret"))
         .sign(&body, NOW - 3_600_000)
         .unwrap();
-    let diagnosis = setting.diagnose(&late, "", BODY);
+    let diagnosis = source.diagnose(&late, "", BODY);
     assert_eq!(
         (diagnosis.code, diagnosis.findings[0].code),
         ("timestamp_expired", "clock")
@@ -206,12 +206,12 @@ fn times_are_explained() {
         "x-slack-request-timestamp",
         "1767225600000".parse().unwrap(),
     );
-    assert_eq!(setting.codes(&headers, BODY), ["timestamp_unit"]);
+    assert_eq!(source.codes(&headers, BODY), ["timestamp_unit"]);
 }
 
 #[test]
 fn proxies_are_recognized() {
-    let setting = Setting::of("square", "fake-secret");
+    let source = TestSource::of("square", "fake-secret");
     let body = Bytes::copy_from_slice(BODY.as_bytes());
     for (called, seen, code) in [
         (
@@ -236,26 +236,26 @@ fn proxies_are_recognized() {
         ),
     ] {
         let request = crate::sign::Outgoing::post(called, HeaderMap::new(), body.clone());
-        let sender = verifier(&setting.schemes, &secret("fake-secret"));
+        let sender = verifier(&source.schemes, &secret("fake-secret"));
         let mut headers = sender.sign_request(request, NOW).unwrap().headers;
         headers.insert("host", "hooks.example.test".parse().unwrap());
-        let found = setting.diagnose(&headers, seen, BODY).findings;
+        let found = source.diagnose(&headers, seen, BODY).findings;
         assert_eq!(found[0].code, code, "{called} {seen}");
     }
 }
 
 #[test]
 fn other_presets_and_missing_headers_are_named() {
-    let setting = Setting::of("shopify", "fake-secret");
+    let source = TestSource::of("shopify", "fake-secret");
     let headers = signed("github", "fake-secret", BODY);
-    let found = setting.diagnose(&headers, "", BODY).findings;
+    let found = source.diagnose(&headers, "", BODY).findings;
     let codes: Vec<&str> = found.iter().map(|finding| finding.code).collect();
     assert_eq!(codes, ["header_missing", "other_preset"]);
     assert!(
         found[0].sentence.contains("x-hub-signature-256") && found[1].sentence.contains("github")
     );
-    let none = setting.diagnose(&HeaderMap::new(), "", BODY).findings;
-    assert!(none[0].sentence.contains("there is none"));
+    let none = source.diagnose(&HeaderMap::new(), "", BODY).findings;
+    assert!(none[0].sentence.contains("no other header"));
 }
 
 #[test]
@@ -267,7 +267,7 @@ fn the_right_signature_is_never_shown() {
     let mut headers = HeaderMap::new();
     headers.insert("x-hub-signature-256", "sha256=00".parse().unwrap());
     for body in [BODY, "{}", ""] {
-        let diagnosis = Setting::of("github", "fake-secret").diagnose(&headers, "", body);
+        let diagnosis = TestSource::of("github", "fake-secret").diagnose(&headers, "", body);
         let shown = format!("{diagnosis:?}");
         assert!(
             !shown.contains(&good) && !shown.contains("fake-secret"),

@@ -1,16 +1,17 @@
-//! URLs that the sender may have called, where a proxy changed what the receiver sees.
+//! Guesses the URL that the sender called before a proxy rewrote it.
 
 use crate::request::{Request, split_authority};
 
 type UrlVariant = (&'static str, &'static str, String);
 
-const SCHEME: &str = "a proxy in front speaks https: set public_url, or list it in trusted_proxies";
+const SCHEME: &str =
+    "a proxy changes the URL scheme: set public_url, or add the proxy to trusted_proxies";
 const HOST: &str =
-    "a proxy in front has another name: set public_url, or list it in trusted_proxies";
-const PATH: &str = "a proxy in front changes the path: set the source's public_url";
-const PORT: &str = "the port is part of what was signed: set public_url";
+    "a proxy changes the host name: set public_url, or add the proxy to trusted_proxies";
+const PATH: &str = "a proxy changes the path: set the source's public_url";
+const PORT: &str = "the port in the signed URL differs: set public_url";
 
-/// Lists other URLs, the likeliest first.
+/// Lists candidates for the original URL, the likeliest first.
 pub(super) fn variants(request: &Request<'_>) -> Vec<UrlVariant> {
     let url = request.url;
     let (front, target) = split_authority(url);

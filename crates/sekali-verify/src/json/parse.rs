@@ -1,13 +1,12 @@
-//! The reader of JSON documents.
+//! A recursive descent parser for JSON, with a depth limit.
 //!
-//! A recursive descent with a limit on its depth. It settles nothing that the grammar leaves open,
-//! and strings are read next door.
+//! It does not resolve ambiguities such as duplicate keys. The `string` module parses strings.
 
 use super::{Json, JsonError, MAX_DEPTH, MAX_VALUES};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Reads one document with nothing but blanks around it.
+/// Parses one document, which may be surrounded only by whitespace.
 pub(super) fn document(text: &[u8]) -> Result<Json<'_>, JsonError> {
     let text = std::str::from_utf8(text).map_err(|_| JsonError::NotUtf8)?;
     let at = if text.as_bytes().starts_with(BYTE_ORDER_MARK) {
@@ -21,19 +20,19 @@ pub(super) fn document(text: &[u8]) -> Result<Json<'_>, JsonError> {
         depth: 0,
         values: 0,
     };
-    parser.skip_blanks();
+    parser.skip_whitespace();
     if parser.peek().is_none() {
         return Err(JsonError::Empty);
     }
     let value = parser.value()?;
-    parser.skip_blanks();
+    parser.skip_whitespace();
     match parser.peek() {
         None => Ok(value),
         Some(_) => Err(parser.syntax()),
     }
 }
 
-/// A place in a document.
+/// A cursor in a document.
 pub(super) struct Parser<'a> {
     pub(super) text: &'a str,
     pub(super) at: usize,
@@ -69,7 +68,7 @@ impl<'a> Parser<'a> {
         }
         self.depth += 1;
         self.at += 1;
-        self.skip_blanks();
+        self.skip_whitespace();
         let value = container(self)?;
         self.depth -= 1;
         Ok(value)
@@ -85,11 +84,11 @@ impl<'a> Parser<'a> {
                 return Err(self.syntax());
             }
             let key = self.string()?;
-            self.skip_blanks();
+            self.skip_whitespace();
             self.expect(b':')?;
-            self.skip_blanks();
+            self.skip_whitespace();
             members.push((key, self.value()?));
-            if self.is_last(b'}')? {
+            if self.eat_comma_or_end(b'}')? {
                 return Ok(Json::Object(members));
             }
         }
@@ -102,17 +101,17 @@ impl<'a> Parser<'a> {
         }
         loop {
             items.push(self.value()?);
-            if self.is_last(b']')? {
+            if self.eat_comma_or_end(b']')? {
                 return Ok(Json::Array(items));
             }
         }
     }
 
-    /// Takes the comma in front of the next element, or the end of the container.
-    fn is_last(&mut self, end: u8) -> Result<bool, JsonError> {
-        self.skip_blanks();
+    /// Consumes a comma or the closing bracket. Returns `true` for the bracket.
+    fn eat_comma_or_end(&mut self, end: u8) -> Result<bool, JsonError> {
+        self.skip_whitespace();
         if self.eat(b',') {
-            self.skip_blanks();
+            self.skip_whitespace();
             return Ok(false);
         }
         self.expect(end)?;
@@ -157,7 +156,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn skip_blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         while let Some(b' ' | b'\t' | b'\n' | b'\r') = self.peek() {
             self.at += 1;
         }
@@ -220,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_say_where() {
+    fn syntax_errors_report_the_offset() {
         assert_eq!(document(b""), Err(JsonError::Empty));
         assert_eq!(document(b"\xef\xbb\xbf \r\n"), Err(JsonError::Empty));
         assert_eq!(document(b"\"\xff\""), Err(JsonError::NotUtf8));

@@ -1,7 +1,7 @@
-//! JSON pointers after RFC 6901.
+//! JSON pointers (RFC 6901).
 //!
-//! They name one value and have no wildcards. Configuration is read with them, so a bad one is
-//! refused when it is parsed and not when the first event comes.
+//! A pointer selects one value and has no wildcards. It is validated when parsed, so a mistake in the configuration is
+//! reported before the first event arrives.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use super::{Ambiguous, Json};
 
-/// A parsed pointer: `""` for the whole document, else `/` in front of each step.
+/// A parsed JSON pointer. Each step starts with `/`, and the empty pointer selects the whole document.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Pointer {
@@ -20,12 +20,12 @@ pub struct Pointer {
 }
 
 impl Pointer {
-    /// Gives the pointer as it was written.
+    /// Returns the pointer as it was written.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// Gives the keys and indexes of the path, unescaped.
+    /// Returns the keys and indexes of the path, unescaped.
     pub fn tokens(&self) -> &[String] {
         &self.steps
     }
@@ -38,7 +38,7 @@ impl Pointer {
         for (index, step) in self.steps.iter().enumerate() {
             let next = match found {
                 Json::Object(members) => {
-                    member(members, step).map_err(|OnDuplicateKey| self.ambiguous(index))?
+                    member(members, step).map_err(|DuplicateKey| self.ambiguous(index))?
                 }
                 Json::Array(items) => array_index(step).and_then(|index| items.get(index)),
                 _ => None,
@@ -51,8 +51,8 @@ impl Pointer {
         Ok(Some(found))
     }
 
-    /// Returns whether the document says that there is no such value: the way there ends at a null, or behind the end of a list.
-    /// An object that only lacks a key says nothing.
+    /// Returns whether the document explicitly clears the value: the path reaches a null, or goes past the end of an
+    /// array. A missing object key does not clear it.
     pub fn is_cleared_in(&self, document: &Json<'_>) -> bool {
         let mut found = document;
         for step in &self.steps {
@@ -69,7 +69,7 @@ impl Pointer {
         *found == Json::Null
     }
 
-    /// Shows the pointer up to the step that is ambiguous.
+    /// Creates the error for a duplicate key at step `index`.
     fn ambiguous(&self, index: usize) -> Ambiguous {
         let ends = self
             .text
@@ -113,33 +113,33 @@ impl fmt::Display for Pointer {
     }
 }
 
-/// The reason why a text is no JSON pointer.
+/// Why a string is not a valid JSON pointer.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PointerError {
-    /// Says that the text names no place.
-    #[error("`{0}` is no JSON pointer: it must start with `/`, as in `/data/id`")]
+    /// The pointer does not start with `/`.
+    #[error("`{0}` is not a JSON pointer: it must start with `/`, as in `/data/id`")]
     NoSlash(String),
-    /// Says that a `~` stands for nothing.
-    #[error("`{0}` is no JSON pointer: after `~` only `0` (for `~`) or `1` (for `/`) may follow")]
+    /// A `~` is not followed by `0` or `1`.
+    #[error("`{0}` is not a JSON pointer: after `~`, write `0` (for `~`) or `1` (for `/`)")]
     BadEscape(String),
 }
 
-struct OnDuplicateKey;
+struct DuplicateKey;
 
 fn member<'j, 'a>(
     members: &'j [(super::Text<'a>, Json<'a>)],
     key: &str,
-) -> Result<Option<&'j Json<'a>>, OnDuplicateKey> {
+) -> Result<Option<&'j Json<'a>>, DuplicateKey> {
     let mut named = members
         .iter()
         .filter(|(name, _)| name.as_bytes() == key.as_bytes());
     match (named.next(), named.next()) {
-        (_, Some(_)) => Err(OnDuplicateKey),
+        (_, Some(_)) => Err(DuplicateKey),
         (first, None) => Ok(first.map(|(_, value)| value)),
     }
 }
 
-/// Leading zeros and signs are no index, as RFC 6901 has it.
+/// RFC 6901 allows neither a sign nor leading zeros in an index.
 fn array_index(step: &str) -> Option<usize> {
     let is_index = step.bytes().all(|byte| byte.is_ascii_digit());
     let is_shortest = step == "0" || !step.starts_with('0');
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_none() {
+    fn missing_values_are_none() {
         let document = Json::parse(br#"{"a":[1,2],"b":null}"#).unwrap();
         for text in [
             "/c",

@@ -1,7 +1,6 @@
-//! The strings of JSON documents, and their escapes.
+//! Parses JSON strings and their escapes.
 //!
-//! Scanned eight bytes at a time and borrowed whole; nothing is copied that has no escape in it.
-//! Half characters are passed on and judged by nobody here.
+//! Strings are scanned eight bytes at a time, and copied only if they contain an escape. Lone surrogates are preserved.
 
 use super::parse::Parser;
 use super::{JsonError, Text};
@@ -73,7 +72,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Finds the first quote, backslash or control character, which all are ASCII.
+/// Finds the first quote, backslash or control character. All are ASCII, so the result is a character boundary.
 fn plain_end(bytes: &[u8], mut at: usize) -> usize {
     const ONES: u64 = u64::MAX / 255;
     while let Some(chunk) = bytes[at..].first_chunk::<8>() {
@@ -98,7 +97,7 @@ fn plain_end(bytes: &[u8], mut at: usize) -> usize {
         .map_or(bytes.len(), |offset| at + offset)
 }
 
-/// Surrogates are no characters; they get the three bytes that UTF-8 would have for them.
+/// Appends a code point as UTF-8, or a lone surrogate as three bytes of WTF-8.
 fn push_code(code: u32, out: &mut Vec<u8>) {
     if let Some(character) = char::from_u32(code) {
         out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
@@ -134,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn pairs_are_joined_and_halves_kept() {
+    fn surrogate_pairs_are_joined_and_lone_surrogates_kept() {
         assert_eq!(string(r#""\ud83d\ude00""#).as_str(), Some("😀"));
         for text in [
             r#""\ud800""#,
@@ -149,13 +148,13 @@ mod tests {
     }
 
     #[test]
-    fn the_scan_finds_every_special_byte_at_every_place() {
+    fn the_scan_finds_every_special_byte_at_every_offset() {
         for special in (0..0x20).chain([b'"', b'\\']) {
-            for place in 0..20 {
+            for offset in 0..20 {
                 let mut bytes = [0xc3, b'!', b'#', b' ', 0xff, 0x80, b'[', b']'].repeat(3);
-                bytes[place] = special;
-                bytes[place + 1] = b'"';
-                assert_eq!(plain_end(&bytes, 0), place, "{special:#x}");
+                bytes[offset] = special;
+                bytes[offset + 1] = b'"';
+                assert_eq!(plain_end(&bytes, 0), offset, "{special:#x}");
             }
         }
         assert_eq!(plain_end(b"plain text", 2), 10);

@@ -1,23 +1,23 @@
 //! The strings of a JSON document.
 //!
-//! Borrowed from the document where they can be; half characters are kept as bytes, so that two
-//! different texts never become equal.
+//! Strings borrow from the document if possible. Lone surrogates are kept as bytes, so that two different strings never
+//! compare equal.
 
 use std::hash::{Hash, Hasher};
 
-/// A JSON string with its escapes resolved; equal where its bytes are, however it was written.
+/// An unescaped JSON string. Equality compares the unescaped bytes.
 #[derive(Clone, Debug)]
 pub enum Text<'a> {
-    /// Borrows a string that has no escapes.
+    /// A string that had no escapes.
     Borrowed(&'a str),
-    /// Owns a string that had escapes.
+    /// A string that had escapes.
     Unescaped(String),
-    /// Holds a string with a lone surrogate, in the bytes of WTF-8.
+    /// A string with a lone surrogate, encoded as WTF-8.
     LoneSurrogate(Vec<u8>),
 }
 
 impl Text<'_> {
-    /// Gives the string, unless half a character is in it.
+    /// Returns the string, or `None` if it contains a lone surrogate.
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::Borrowed(text) => Some(text),
@@ -26,7 +26,7 @@ impl Text<'_> {
         }
     }
 
-    /// Gives the bytes of the string: UTF-8, or WTF-8 where half a character is in it.
+    /// Returns the string as UTF-8, or as WTF-8 if it contains a lone surrogate.
     pub fn as_bytes(&self) -> &[u8] {
         match self {
             Self::Borrowed(text) => text.as_bytes(),
@@ -35,7 +35,7 @@ impl Text<'_> {
         }
     }
 
-    /// Takes resolved bytes; that they are no UTF-8 means that a surrogate stands alone in them.
+    /// Wraps unescaped bytes. Invalid UTF-8 can only come from a lone surrogate.
     pub(super) fn from_unescaped(bytes: Vec<u8>) -> Self {
         match String::from_utf8(bytes) {
             Ok(text) => Self::Unescaped(text),
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equality_is_of_the_bytes() {
+    fn equality_compares_bytes() {
         assert_eq!(Text::Borrowed("a"), Text::Unescaped("a".to_owned()));
         assert_ne!(
             Text::Borrowed("a"),
@@ -72,10 +72,10 @@ mod tests {
     }
 
     #[test]
-    fn half_a_character_is_no_str() {
-        let half = Text::from_unescaped(vec![0xed, 0xa0, 0x80]);
+    fn a_lone_surrogate_is_not_a_str() {
+        let lone = Text::from_unescaped(vec![0xed, 0xa0, 0x80]);
         assert_eq!(
-            (half.as_str(), half.as_bytes()),
+            (lone.as_str(), lone.as_bytes()),
             (None, &[0xed, 0xa0, 0x80][..])
         );
         assert_eq!(Text::from_unescaped(b"ab".to_vec()).as_str(), Some("ab"));

@@ -1,4 +1,4 @@
-//! Writes a value back as compact JSON: numbers as they were read, members in their order.
+//! Serializes a value as compact JSON, preserving number spellings and member order.
 
 use std::fmt;
 
@@ -33,7 +33,7 @@ impl fmt::Display for Json<'_> {
     }
 }
 
-/// Writes a string; half a character cannot be UTF-8 and becomes the replacement character.
+/// Writes a string. UTF-8 cannot encode lone surrogates, so they become replacement characters.
 fn write_text(f: &mut fmt::Formatter<'_>, text: &Text<'_>) -> fmt::Result {
     f.write_str("\"")?;
     for character in String::from_utf8_lossy(text.as_bytes()).chars() {
@@ -52,7 +52,7 @@ mod tests {
     use super::Json;
 
     #[test]
-    fn what_is_written_reads_back_the_same() {
+    fn serialization_round_trips() {
         let text =
             r#"{"a":[1.50,1e2,-0],"b\"\\":"x\ny","c":{"d":null,"e":true},"f":[],"g":{},"é":"😀"}"#;
         let json = Json::parse(text.as_bytes()).unwrap();

@@ -1,4 +1,4 @@
-//! JSON pointers with steps that are found in the document.
+//! JSON pointers extended with steps that depend on the document.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,9 +8,9 @@ use crate::json::{Ambiguous, Json, Pointer};
 /// A JSON pointer whose steps may also be `*`, `-1` or `{/pointer}`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Path {
-    /// Has only plain steps.
+    /// A standard JSON pointer.
     Plain(Pointer),
-    /// Has other steps.
+    /// A path with at least one extended step.
     Free(Vec<PathStep>),
 }
 
@@ -19,18 +19,18 @@ pub enum Path {
 pub enum PathStep {
     /// A member's name or an item's index.
     Key(String),
-    /// The first member through which the rest leads somewhere.
+    /// The first member in which the remaining steps find a value.
     Any,
-    /// The name that stands at this pointer.
+    /// The member whose name is the string at this pointer.
     At(Pointer),
 }
 
 impl Path {
-    /// Finds the value, and the name of the member that it is.
+    /// Returns the member's name and value. The name is empty for a plain pointer.
     ///
     /// # Errors
     ///
-    /// A key on the way that occurs twice in its object is refused.
+    /// Fails if a key on the path occurs twice in its object.
     pub fn find<'j, 'a>(
         &self,
         document: &'j Json<'a>,
@@ -41,7 +41,7 @@ impl Path {
         }
     }
 
-    /// Gives the pointer, where every step is plain.
+    /// Returns the pointer if every step is plain.
     pub fn pointer(&self) -> Option<&Pointer> {
         match self {
             Self::Plain(pointer) => Some(pointer),
@@ -127,7 +127,11 @@ impl FromStr for Path {
                 match after.strip_prefix('/') {
                     Some(after) => rest = after,
                     None if after.is_empty() => return Ok(Self::Free(steps)),
-                    None => return Err(format!("`{text}` has text behind a brace")),
+                    None => {
+                        return Err(format!(
+                            "`{text}` has text after a closing brace; start the next step with `/`"
+                        ));
+                    }
                 }
                 continue;
             }
@@ -149,11 +153,9 @@ impl FromStr for Path {
 
 impl fmt::Display for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self::Free(steps) = self else {
-            return match self {
-                Self::Plain(pointer) => pointer.fmt(f),
-                Self::Free(_) => Ok(()),
-            };
+        let steps = match self {
+            Self::Plain(pointer) => return pointer.fmt(f),
+            Self::Free(steps) => steps,
         };
         for step in steps {
             match step {

@@ -1,4 +1,4 @@
-//! Places as they are written, and back.
+//! Parses and formats value sources.
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,12 +18,12 @@ impl FromStr for ValueSource {
             let (levels, path) = above(text)?;
             return Ok(Self::Above(levels, path));
         }
-        // In these, braces are steps of a path or plain text.
+        // After these prefixes, braces are path steps or plain text. They do not make a template.
         let is_whole = ["literal:", "inner:/", "key:/", "hash:/"]
             .iter()
-            .any(|front| text.starts_with(front));
+            .any(|prefix| text.starts_with(prefix));
         if text.contains('{') && !is_whole {
-            return joined(text);
+            return parse_template(text);
         }
         let (kind, name) = text.split_once(':').ok_or_else(|| unknown(text))?;
         if name.is_empty() {
@@ -31,7 +31,7 @@ impl FromStr for ValueSource {
         }
         let header = || {
             let parsed: Result<HeaderName, _> = name.parse();
-            parsed.map_err(|_| format!("{name} is no header name"))
+            parsed.map_err(|_| format!("{name} is not a valid header name"))
         };
         Ok(match kind {
             "key" => Self::Key(name.parse()?),
@@ -62,7 +62,7 @@ impl FromStr for ValueSource {
 impl fmt::Display for ValueSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let above = |levels: &usize| "../".repeat(*levels);
-        // Only the first slash is ours: a step may be empty.
+        // Strip only one slash, because the first step may be empty.
         let rest = |path: &Path| {
             let text = path.to_string();
             text.strip_prefix('/').unwrap_or_default().to_owned()
@@ -83,11 +83,11 @@ impl fmt::Display for ValueSource {
             Self::Count(levels, path) => write!(f, "count:{}{}", above(levels), rest(path)),
             Self::HashBody => f.write_str("hash:body"),
             Self::HashFormWithout(name) => write!(f, "hash-without:{name}"),
-            Self::Hash(place) => write!(f, "hash:{place}"),
+            Self::Hash(source) => write!(f, "hash:{source}"),
             Self::Join(pieces) => pieces.iter().try_for_each(|piece| match piece {
                 Piece::Text(text) => f.write_str(text),
-                Piece::Needed(place) => write!(f, "{{{place}}}"),
-                Piece::Optional(place) => write!(f, "{{{place}?}}"),
+                Piece::Needed(source) => write!(f, "{{{source}}}"),
+                Piece::Optional(source) => write!(f, "{{{source}?}}"),
             }),
         }
     }
@@ -96,7 +96,7 @@ impl fmt::Display for ValueSource {
 fn unknown(text: &str) -> String {
     format!(
         "{text} is neither a JSON pointer (/a/b) nor one of header:Name, decoded-header:Name, query:name, form:name, \
-         xml:/a/b, tail:0, signature:nonce, key:/a, inner:/a, literal:text, count:../a, hash:body and texts with {{places}} in them"
+         xml:/a/b, tail:0, signature:nonce, key:/a, inner:/a, literal:text, count:../a, hash:body or a template such as {{/a}}:{{/b}}"
     )
 }
 
@@ -109,19 +109,19 @@ fn above(text: &str) -> Result<(usize, Path), String> {
     Ok((levels, format!("/{rest}").parse()?))
 }
 
-fn joined(text: &str) -> Result<ValueSource, String> {
+fn parse_template(text: &str) -> Result<ValueSource, String> {
     let mut pieces = Vec::new();
     let mut rest = text;
-    while let Some((front, after)) = rest.split_once('{') {
-        if !front.is_empty() {
-            pieces.push(Piece::Text(front.to_owned()));
+    while let Some((prefix, after)) = rest.split_once('{') {
+        if !prefix.is_empty() {
+            pieces.push(Piece::Text(prefix.to_owned()));
         }
-        // A place may have braces of its own: `{/payload/{/contains/0}/id}`.
-        let end = closing(after).ok_or_else(|| format!("`{text}` lacks a closing brace"))?;
-        let place = &after[..end];
-        pieces.push(match place.strip_suffix('?') {
-            Some(place) => Piece::Optional(place.parse()?),
-            None => Piece::Needed(place.parse()?),
+        // Braces may nest: `{/payload/{/contains/0}/id}`.
+        let end = closing_brace(after).ok_or_else(|| format!("`{text}` lacks a closing brace"))?;
+        let source = &after[..end];
+        pieces.push(match source.strip_suffix('?') {
+            Some(source) => Piece::Optional(source.parse()?),
+            None => Piece::Needed(source.parse()?),
         });
         rest = &after[end + 1..];
     }
@@ -131,7 +131,7 @@ fn joined(text: &str) -> Result<ValueSource, String> {
     Ok(ValueSource::Join(pieces))
 }
 
-fn closing(text: &str) -> Option<usize> {
+fn closing_brace(text: &str) -> Option<usize> {
     let mut depth = 0;
     for (index, byte) in text.bytes().enumerate() {
         match byte {

@@ -1,7 +1,7 @@
-//! How the types of a provider's events name what they are about.
+//! How a provider's event types name their entities.
 //!
-//! This is for who knows a table by its name and asks which events keep it current, as `sekali init` does. No delivery
-//! is read by it.
+//! `sekali init` uses this to find the event types that update a table, given the table's name. It plays no part in
+//! reading deliveries.
 
 use std::collections::BTreeMap;
 
@@ -9,58 +9,58 @@ use serde::Deserialize;
 
 use crate::json::Pointer;
 
-/// How the types of a provider's events name what they are about; empty where all are about one kind of thing.
+/// Templates for the event types of an entity. Empty if all of the provider's events concern one kind of entity.
 ///
-/// In its types `{thing}` stands for `pull_request`, `{things}` for `pull_requests`, `{Thing}` for `Pull_Request` and
-/// `{THING}` for `PULL_REQUEST`, and `*` for any text.
+/// For a pull request, `{thing}` expands to `pull_request`, `{things}` to `pull_requests`, `{Thing}` to `Pull_Request`
+/// and `{THING}` to `PULL_REQUEST`. `*` matches any text.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct EntityNaming {
-    /// The types that change a thing: not those that end one, where these bring no more than its id.
+    /// The event types that change an entity. Excludes deletions that carry only the id.
     pub changed: Vec<String>,
-    /// The types that end one.
+    /// The event types that delete an entity.
     pub ended: Vec<String>,
-    /// What stands between the words of a name; `_` where it says nothing.
+    /// The separator between the words of a name. The default is `_`.
     pub between: Option<String>,
-    /// What the types call a thing that people call otherwise.
+    /// Maps an entity's common name to its name in event types.
     pub names: BTreeMap<String, String>,
-    /// The types that change things for which `changed` would take too much.
+    /// Replaces `changed` for entities for which it would match too many types.
     pub apart: BTreeMap<String, Vec<String>>,
-    /// Where the thing stands in the body, if not around the id that names the entity.
+    /// The path to the entity in the body. The default is the object that contains the entity id.
     pub at: Option<Pointer>,
 }
 
 impl EntityNaming {
-    /// Lists the types that change a thing, which is named in the singular; none where every event does.
-    pub fn changing(&self, thing: &str) -> Vec<String> {
-        match self.apart.get(thing) {
+    /// Lists the event types that change an entity, given its singular name. Empty if all events do.
+    pub fn changing(&self, entity: &str) -> Vec<String> {
+        match self.apart.get(entity) {
             Some(types) => types.clone(),
-            None => self.named(&self.changed, thing),
+            None => self.expand(&self.changed, entity),
         }
     }
 
-    /// Lists the types that end a thing.
-    pub fn ending(&self, thing: &str) -> Vec<String> {
-        self.named(&self.ended, thing)
+    /// Lists the event types that delete an entity.
+    pub fn ending(&self, entity: &str) -> Vec<String> {
+        self.expand(&self.ended, entity)
     }
 
-    fn named(&self, types: &[String], thing: &str) -> Vec<String> {
-        let name = self.names.get(thing).map_or(thing, String::as_str);
+    fn expand(&self, types: &[String], entity: &str) -> Vec<String> {
+        let name = self.names.get(entity).map_or(entity, String::as_str);
         let between = self.between.as_deref().unwrap_or("_");
-        let (small, large) = (name.replace('_', between), name.to_uppercase());
+        let (lower, upper) = (name.replace('_', between), name.to_uppercase());
         let words: Vec<String> = name.split('_').map(capitalized).collect();
         let forms = [
-            ("{things}", plural(&small)),
-            ("{thing}", small),
+            ("{things}", plural(&lower)),
+            ("{thing}", lower),
             ("{Thing}", words.join(between)),
-            ("{THING}", large.replace('_', between)),
+            ("{THING}", upper.replace('_', between)),
         ];
-        let named = |text: &String| {
+        let expand = |text: &String| {
             forms
                 .iter()
                 .fold(text.clone(), |text, (form, name)| text.replace(*form, name))
         };
-        types.iter().map(named).collect()
+        types.iter().map(expand).collect()
     }
 }
 
@@ -71,7 +71,7 @@ fn capitalized(word: &str) -> String {
     }
 }
 
-/// Gives the singular of an English word, as far as its ending tells it.
+/// Guesses the singular of an English word from its ending.
 pub fn singular(word: &str) -> String {
     let ends = |ends: &[&str]| ends.iter().any(|end| word.ends_with(end));
     match word.strip_suffix("ies") {
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_have_one_and_many() {
+    fn singular_and_plural_round_trip() {
         for (one, many) in [
             ("issue", "issues"),
             ("company", "companies"),
@@ -114,19 +114,19 @@ mod tests {
     }
 
     #[test]
-    fn types_name_a_thing_the_way_of_their_provider() {
-        let things = |text: &str| -> EntityNaming { toml::from_str(text).unwrap() };
+    fn templates_expand_to_the_providers_event_types() {
+        let naming = |text: &str| -> EntityNaming { toml::from_str(text).unwrap() };
         let every = "changed = [\"{thing} {things} {Thing} {THING}.*\"]";
         assert_eq!(
-            things(every).changing("pull_request"),
+            naming(every).changing("pull_request"),
             ["pull_request pull_requests Pull_Request PULL_REQUEST.*"]
         );
-        let joined = things(&format!("between = \"\"\n{every}"));
+        let joined = naming(&format!("between = \"\"\n{every}"));
         assert_eq!(
             joined.changing("pull_request"),
             ["pullrequest pullrequests PullRequest PULLREQUEST.*"]
         );
-        let other = things(
+        let other = naming(
             "changed = [\"{thing}.*\"]\nended = [\"{thing}.deleted\"]\n\
              names = { subscription = \"customer.subscription\" }\napart = { customer = [\"customer.updated\"] }",
         );

@@ -1,17 +1,16 @@
-//! The texts of the presets, read when they are first asked for.
+//! The embedded preset files, each parsed on first use.
 
 use std::sync::OnceLock;
 
 use super::{Preset, PresetRules};
 
-/// One file.
-pub(super) struct File {
+pub(super) struct PresetFile {
     pub(super) name: &'static str,
     text: &'static str,
     read: OnceLock<(Preset, PresetRules)>,
 }
 
-impl File {
+impl PresetFile {
     const fn new(name: &'static str, text: &'static str) -> Self {
         Self {
             name,
@@ -53,8 +52,8 @@ impl File {
 macro_rules! files {
     ($($name:literal),+ $(,)?) => {
         /// All presets, in alphabetical order.
-        pub(super) static FILES: [File; [$($name),+].len()] = [
-            $(File::new($name, include_str!(concat!("../presets/", $name, ".toml")))),+
+        pub(super) static FILES: [PresetFile; [$($name),+].len()] = [
+            $(PresetFile::new($name, include_str!(concat!("../presets/", $name, ".toml")))),+
         ];
     };
 }

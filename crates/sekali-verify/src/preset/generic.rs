@@ -1,4 +1,4 @@
-//! The two schemes for senders that are nobody's product: written down once, used by name.
+//! The two named schemes for custom senders that have no preset.
 
 use std::sync::LazyLock;
 
@@ -33,13 +33,13 @@ impl Scheme {
         &NAMES
     }
 
-    /// Makes the scheme `timestamped`: HMAC-SHA256 over timestamp, dot and raw body.
+    /// Returns the scheme `timestamped`: HMAC-SHA256 over the timestamp, a dot and the raw body.
     pub fn standard() -> Self {
         let [timestamped, _] = &*SCHEMES;
         timestamped.clone()
     }
 
-    /// Makes the scheme `body-hmac`: HMAC-SHA256 over the raw body, without a time.
+    /// Returns the scheme `body-hmac`: HMAC-SHA256 over the raw body, without a timestamp.
     pub fn body_only() -> Self {
         let [_, body_hmac] = &*SCHEMES;
         body_hmac.clone()
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_schemes_stand_in_the_same_order() {
+    fn names_and_schemes_are_in_the_same_order() {
         assert_eq!(Scheme::generic(TIMESTAMPED), Some(&Scheme::standard()));
         assert_eq!(Scheme::generic(BODY_HMAC), Some(&Scheme::body_only()));
         assert_eq!(Scheme::generic("nobody"), None);

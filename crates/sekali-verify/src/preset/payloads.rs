@@ -1,7 +1,8 @@
-//! What a provider's payloads contain: its main objects with their fields, and its largest body.
+//! Describes a provider's payloads: the main objects, their fields, and the maximum body size.
 //!
-//! `sekali init` maps columns by the fields. No delivery is read by them. To describe another provider, add a file to
-//! `src/payloads` and its name to the list here. List only fields that you saw in its API description, SDK or samples.
+//! `sekali init` matches columns to these fields. They play no part in reading deliveries. To describe another
+//! provider, add a file to `src/payloads` and its name to the list here. List only fields that you saw in its API
+//! description, SDK or samples.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -63,12 +64,12 @@ static FILES: &[(&str, &str)] = files![
     "zoom"
 ];
 
-/// What is known about a provider's payloads.
+/// A description of a provider's payloads.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Payloads {
-    /// Where the fields were seen.
+    /// The references that confirm the fields.
     pub confirmed: Vec<String>,
     /// The largest body that the provider sends, if that is more than receivers accept by default.
     pub max_body_bytes: Option<usize>,
@@ -101,19 +102,20 @@ impl fmt::Display for Missing {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct PayloadObject {
-    /// Other names that tables have for it, in the singular.
+    /// Alternative table names for the object, in the singular.
     pub names: Vec<String>,
-    /// What precedes a field's name in its place, such as `/data/object/` or `form:`.
+    /// The prefix that turns a field name into a value source, such as `/data/object/` or `form:`.
     pub at: String,
     /// The field that the preset reads as the entity id.
     pub id: String,
-    /// Whether the entity is another object, such as the payment of a refund. `id` then identifies the row, and no order applies.
+    /// Whether the object belongs to another entity, as a refund belongs to a payment. `id` then identifies the row,
+    /// and no ordering applies.
     pub is_part: bool,
     /// The event types that carry it. Empty if all do.
     pub changed: Vec<String>,
-    /// The event types that delete it. A state, such as cancelled, is a change.
+    /// The event types that delete it. A new state, such as cancelled, counts as a change instead.
     pub ended: Vec<String>,
-    /// Other names that columns have for its fields.
+    /// Maps alternative column names to fields.
     pub aliases: BTreeMap<String, String>,
     text: Vec<String>,
     integer: Vec<String>,
@@ -158,7 +160,7 @@ impl PayloadObject {
 }
 
 impl Preset {
-    /// Returns what is known about the provider's payloads, which may be nothing.
+    /// Returns the description of the provider's payloads, which may be empty.
     pub fn payloads(&self) -> Payloads {
         FILES
             .iter()

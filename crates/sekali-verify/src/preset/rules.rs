@@ -1,23 +1,23 @@
-//! How a preset reads the events that its `[map]` does not fit.
+//! Rules that override a preset's `[map]` for some events.
 //!
-//! What `[map]` yields is released: ids are deduplication keys, entity ids are primary keys, and types are routing keys. So a
-//! correction is a `[[rule]]` on top of it, and the engine can still tell what an event was known by before.
-//! CONTRIBUTING.md says which corrections need a revision.
+//! The results of a released `[map]` must not change: ids are deduplication keys, entity ids are primary keys, and
+//! types are routing keys. A correction is therefore a `[[rule]]` on top of the map, so the engine can still compute an
+//! event's former keys. CONTRIBUTING.md says which corrections need a revision.
 
 use serde::Deserialize;
 
 use crate::place::ValueSources;
 
-/// The part of a preset that goes beyond its map.
+/// A preset's additions to its map.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct PresetRules {
-    /// Whether types are `NAME.action`, so that `NAME` stands for all its actions.
+    /// Whether types have the form `NAME.action`, so that `NAME` matches all its actions.
     pub types_have_actions: bool,
     /// What changes for a source that switches to revision 2, if anything does.
     pub revision_2: Option<String>,
-    /// Every rule that matches an event counts. If two set the same key, the later one wins.
+    /// All rules that match an event apply. If two set the same key, the later one wins.
     #[serde(rename = "rule")]
     pub rules: Vec<MapRule>,
 }
@@ -34,12 +34,12 @@ pub enum Revision {
     /// Events that could be applied in 0.1.0 keep their types and entities.
     #[default]
     First = 1,
-    /// An entity is what one row is about.
+    /// Each entity corresponds to one table row.
     Second,
 }
 
 impl Revision {
-    /// The one that new sources should have.
+    /// The revision that new sources should use.
     pub const NEWEST: Self = Self::Second;
 }
 
@@ -55,14 +55,14 @@ impl TryFrom<i64> for Revision {
     }
 }
 
-/// Replaces places of the map for some events.
+/// Overrides parts of the map for some events.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct MapRule {
-    /// The types that it is for, as the preset's map reads them. All if there are none.
+    /// The event types that the rule applies to, as the preset's map reads them. Empty means all.
     pub types: Vec<String>,
-    /// If set, it is only for events with a value at one of these places.
+    /// If set, the rule applies only to events that have one of these values.
     pub has: Option<ValueSources>,
     /// The revision that it belongs to.
     pub revision: Revision,
@@ -80,11 +80,11 @@ pub struct MapRule {
     pub version: Option<ValueSources>,
     /// Where the time of the event is.
     pub occurred_at: Option<ValueSources>,
-    /// Whether an event without version and time is placed right behind its entity's last one.
+    /// Whether an event without version and time is ordered directly after its entity's latest event.
     pub untimed: bool,
     /// Whether the event undoes an untimed one, even if it happened before that one arrived.
     pub restores: bool,
-    /// What is appended to the event id, after an `@`.
+    /// A value that is appended to the event id, after an `@`.
     pub event_id_suffix: Option<ValueSources>,
     /// Why different events can have equal bodies.
     pub repeats: Option<Repeats>,
@@ -99,7 +99,7 @@ pub enum Repeats {
     AcrossTypes,
     /// A body passes the replay guard under every new id.
     Always,
-    /// Nothing tells a retry from a new event, so every delivery is an event.
+    /// A retry cannot be distinguished from a new event, so every delivery is an event.
     WithoutId,
 }
 

@@ -1,50 +1,50 @@
-//! Algorithms, the forms of their keys, the encodings of signatures, and what these cover.
+//! Signature algorithms, key formats, encodings and coverage.
 
 use serde::Deserialize;
 
-/// The function that makes a signature out of a key and a text.
+/// A signature algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Algorithm {
-    /// Is HMAC with MD5, which some senders have and nobody should choose.
+    /// HMAC-MD5. Some senders use it. Do not choose it for a new one.
     HmacMd5,
-    /// Is HMAC with SHA-1.
+    /// HMAC-SHA1.
     HmacSha1,
-    /// Is HMAC with SHA-256.
+    /// HMAC-SHA256.
     HmacSha256,
-    /// Is HMAC with SHA-384.
+    /// HMAC-SHA384.
     HmacSha384,
-    /// Is HMAC with SHA-512.
+    /// HMAC-SHA512.
     HmacSha512,
-    /// Is the plain MD5 of a text with the secret in it, which proves little.
+    /// Plain MD5 of a text that includes the secret. This is weak.
     Md5,
-    /// Is the plain SHA-1 of a text with the secret in it.
+    /// Plain SHA-1 of a text that includes the secret.
     Sha1,
-    /// Is the SHA-1 of the hexadecimal digits of the MD5 of a text with the secret in it.
+    /// SHA-1 of the hex-encoded MD5 of a text that includes the secret.
     Sha1OfMd5,
-    /// Is the plain SHA-256 of a text with the secret in it.
+    /// Plain SHA-256 of a text that includes the secret.
     Sha256,
-    /// Is the plain SHA-512 of a text with the secret in it.
+    /// Plain SHA-512 of a text that includes the secret.
     Sha512,
-    /// Is Ed25519.
+    /// Ed25519.
     Ed25519,
-    /// Is ECDSA on P-256 with SHA-256, the signature in DER.
+    /// ECDSA on P-256 with SHA-256 and a DER-encoded signature.
     EcdsaP256Sha256,
-    /// Is ECDSA on P-256 with SHA-256, the signature's two numbers one behind the other.
+    /// ECDSA on P-256 with SHA-256 and a fixed-length signature: `r` followed by `s`.
     EcdsaP256Sha256Fixed,
-    /// Is RSA with PKCS#1 v1.5 padding and SHA-1.
+    /// RSA with PKCS#1 v1.5 padding and SHA-1.
     RsaSha1,
-    /// Is RSA with PKCS#1 v1.5 padding and SHA-256.
+    /// RSA with PKCS#1 v1.5 padding and SHA-256.
     RsaSha256,
-    /// Is a JSON Web Token after RFC 7519.
+    /// A JSON Web Token (RFC 7519).
     Jwt,
-    /// Is nothing but the secret itself.
+    /// No signature. The request carries the secret itself.
     Equals,
 }
 
 impl Algorithm {
-    /// Gives the number of bytes of a signature, where it is always the same.
+    /// Returns the signature's length in bytes, if it is fixed.
     pub(crate) fn signature_bytes(self) -> Option<usize> {
         match self {
             Self::HmacMd5 | Self::Md5 => Some(16),
@@ -57,7 +57,7 @@ impl Algorithm {
         }
     }
 
-    /// Tells whether the receiver's secret is also what signs.
+    /// Returns whether the same secret signs and verifies.
     pub fn is_symmetric(self) -> bool {
         !matches!(
             self,
@@ -70,13 +70,13 @@ impl Algorithm {
         )
     }
 
-    /// Tells whether it is a plain hash of a text in which the secret stands.
+    /// Returns whether this is a plain hash of a text that includes the secret.
     pub(crate) fn is_plain_hash(self) -> bool {
-        self.is_extensible() || self == Self::Sha1OfMd5
+        self.allows_length_extension() || self == Self::Sha1OfMd5
     }
 
-    /// Tells whether a signature can be extended to a longer text without the key.
-    pub(crate) fn is_extensible(self) -> bool {
+    /// Returns whether the algorithm is open to length extension attacks.
+    pub(crate) fn allows_length_extension(self) -> bool {
         matches!(self, Self::Md5 | Self::Sha1 | Self::Sha256 | Self::Sha512)
     }
 
@@ -85,12 +85,12 @@ impl Algorithm {
     }
 }
 
-/// The way from the configured secret to the key.
+/// How the key is derived from the configured secret.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum KeyForm {
-    /// Takes the secret's bytes as they are, with any prefix it may have.
+    /// Uses the secret's bytes unchanged, including any prefix.
     #[default]
     Text,
     /// Decodes hexadecimal digits.
@@ -109,7 +109,7 @@ pub enum KeyForm {
     PublicPem,
     /// Takes the key from a JSON Web Key Set.
     Jwks,
-    /// Takes the key from an X.509 certificate at an address.
+    /// Takes the key from an X.509 certificate that is fetched from a URL.
     Certificate,
 }
 
@@ -118,13 +118,13 @@ pub enum KeyForm {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Encoding {
-    /// Is two hexadecimal digits a byte; either case is accepted, lower case is written.
+    /// Hexadecimal. Both cases are accepted, and lower case is written.
     Hex,
-    /// Is standard base64 with padding, in its one canonical form.
+    /// Standard base64 with padding. Only the canonical form is accepted.
     Base64,
-    /// Is base64 for URLs without padding, in its one canonical form.
+    /// URL-safe base64 without padding. Only the canonical form is accepted.
     Base64url,
-    /// Is the text itself.
+    /// Plain text, without an encoding.
     Text,
 }
 
@@ -132,10 +132,10 @@ pub enum Encoding {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Coverage {
-    /// Covers nothing: whoever knows the token may say anything.
+    /// Covers nothing. A sender that knows the token can send any content.
     #[default]
     Nothing,
-    /// Covers the address that was called.
+    /// Covers the URL.
     Url,
     /// Covers some fields of the body.
     Fields,
@@ -144,7 +144,7 @@ pub enum Coverage {
 }
 
 impl Coverage {
-    /// Gives the word for it.
+    /// Returns a short description for users.
     pub fn word(self) -> &'static str {
         match self {
             Self::Nothing => "nothing",

@@ -1,21 +1,30 @@
-//! Whether the parts of a declaration fit each other.
+//! Checks that the parts of a scheme declaration are consistent.
 
-use super::declaration::Unfit;
+use super::declaration::DeclarationError;
 use super::{
     Algorithm, Entries, JwtRules, KeyForm, OutsideKeys, Part, RequestField, Signature, Time,
 };
 
-pub(super) fn check_signed(signed: &[Part], algorithm: Algorithm) -> Result<(), Unfit> {
+pub(super) fn check_signed(signed: &[Part], algorithm: Algorithm) -> Result<(), DeclarationError> {
     let is_fixed = |part: &Part| matches!(part, Part::Literal(_) | Part::Setting(_) | Part::Key);
-    match algorithm.signs_text() {
-        false if !signed.is_empty() => Err(Unfit::SignedUnused),
-        true if signed.iter().all(is_fixed) => Err(Unfit::NothingSigned),
-        true if signed.contains(&Part::Key) != algorithm.is_plain_hash() => Err(Unfit::KeyPart),
-        _ => Ok(()),
+    if algorithm.signs_text() {
+        if signed.iter().all(is_fixed) {
+            return Err(DeclarationError::NothingSigned);
+        }
+        if signed.contains(&Part::Key) != algorithm.is_plain_hash() {
+            return Err(DeclarationError::KeyPart);
+        }
+    } else if !signed.is_empty() {
+        return Err(DeclarationError::SignedUnused);
     }
+    Ok(())
 }
 
-pub(super) fn check_time(time: &Time, signed: &[Part], signature: &Signature) -> Result<(), Unfit> {
+pub(super) fn check_time(
+    time: &Time,
+    signed: &[Part],
+    signature: &Signature,
+) -> Result<(), DeclarationError> {
     let is_covered = match &time.spot {
         RequestField::Claim(_) => true,
         RequestField::Json(pointer) => {
@@ -25,20 +34,20 @@ pub(super) fn check_time(time: &Time, signed: &[Part], signature: &Signature) ->
         _ => false,
     };
     if !is_covered && !signed.contains(&Part::Timestamp) {
-        return Err(Unfit::TimeNotSigned);
+        return Err(DeclarationError::TimeNotSigned);
     }
-    // Without a label it is the first entry, and the signatures are those behind it.
+    // An unlabeled timestamp is the first entry, and the signatures follow it.
     let is_first = !time.entries.separator.is_empty() && time.entries.label.is_empty();
     let is_same = time.spot == signature.spot && time.entries.label == signature.entries.label;
     if is_same && !is_first {
-        Err(Unfit::SameEntry)
+        Err(DeclarationError::SameEntry)
     } else {
         Ok(())
     }
 }
 
-pub(super) fn check_key(algorithm: Algorithm, key: KeyForm) -> Result<(), Unfit> {
-    let fits = match algorithm {
+pub(super) fn check_key(algorithm: Algorithm, key: KeyForm) -> Result<(), DeclarationError> {
+    let is_supported = match algorithm {
         Algorithm::HmacMd5
         | Algorithm::HmacSha1
         | Algorithm::HmacSha256
@@ -66,7 +75,11 @@ pub(super) fn check_key(algorithm: Algorithm, key: KeyForm) -> Result<(), Unfit>
         Algorithm::Jwt => matches!(key, KeyForm::Jwks | KeyForm::Text),
         _ => false,
     };
-    if fits { Ok(()) } else { Err(Unfit::Key) }
+    if is_supported {
+        Ok(())
+    } else {
+        Err(DeclarationError::Key)
+    }
 }
 
 pub(super) fn check_outside(
@@ -74,22 +87,24 @@ pub(super) fn check_outside(
     key: KeyForm,
     jwt: Option<&JwtRules>,
     keys: Option<&OutsideKeys>,
-) -> Result<(), Unfit> {
+) -> Result<(), DeclarationError> {
     if jwt.is_some() != (algorithm == Algorithm::Jwt) {
-        return Err(Unfit::Outside(
-            "`jwt` belongs to the algorithm \"jwt\", and to it alone",
+        return Err(DeclarationError::Other(
+            "`jwt` is required with the algorithm \"jwt\" and not allowed with any other",
         ));
     }
     if key == KeyForm::Certificate && keys.is_none() {
-        return Err(Unfit::Outside(
-            "a certificate needs `keys`, with its address and the allowed hosts",
+        return Err(DeclarationError::Other(
+            "a certificate needs `keys.url` and `keys.hosts`",
         ));
     }
     match keys {
-        Some(_) if !matches!(key, KeyForm::Certificate | KeyForm::Jwks) => Err(Unfit::Outside(
-            "`keys` belongs to the keys \"certificate\" and \"jwks\"",
-        )),
-        Some(keys) if keys.hosts.is_empty() => Err(Unfit::Outside(
+        Some(_) if !matches!(key, KeyForm::Certificate | KeyForm::Jwks) => {
+            Err(DeclarationError::Other(
+                "`keys` is allowed only if `key` is \"certificate\" or \"jwks\"",
+            ))
+        }
+        Some(keys) if keys.hosts.is_empty() => Err(DeclarationError::Other(
             "`keys.hosts` must list the hosts that keys may come from",
         )),
         _ => Ok(()),
@@ -97,13 +112,13 @@ pub(super) fn check_outside(
 }
 
 /// Separators split entries, so a label with one of them could never be found.
-pub(super) fn check_label(entries: &Entries) -> Result<(), Unfit> {
-    let is_fine = |character: char| {
+pub(super) fn check_label(entries: &Entries) -> Result<(), DeclarationError> {
+    let is_allowed = |character: char| {
         (character.is_ascii_graphic() || character == ' ') && !entries.separator.contains(character)
     };
-    if entries.label.chars().all(is_fine) && !entries.label.starts_with(' ') {
+    if entries.label.chars().all(is_allowed) && !entries.label.starts_with(' ') {
         Ok(())
     } else {
-        Err(Unfit::Label)
+        Err(DeclarationError::Label)
     }
 }

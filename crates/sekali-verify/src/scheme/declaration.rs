@@ -1,4 +1,4 @@
-//! Schemes and conditions as they are written, before their parts were held against each other.
+//! Schemes and conditions as written in TOML, and their conversion to validated types.
 
 use http::HeaderName;
 use serde::Deserialize;
@@ -12,9 +12,9 @@ use super::{
 use crate::batch::Pattern;
 use crate::json::Pointer;
 
-/// The reason why a declaration cannot be used.
+/// Why a declaration is invalid.
 #[derive(Debug, Error)]
-pub(crate) enum Unfit {
+pub(crate) enum DeclarationError {
     #[error(
         "`signed` must name the body, the timestamp or another part of the request: literals alone prove nothing"
     )]
@@ -23,37 +23,43 @@ pub(crate) enum Unfit {
     SignedUnused,
     #[error("`time` is set, but `signed` lacks \"timestamp\": an unsigned time proves nothing")]
     TimeNotSigned,
-    #[error("`signed` contains \"timestamp\", but `time` does not say where it stands")]
-    TimeNotPlaced,
+    #[error(
+        "`signed` contains \"timestamp\", but `time` is missing: set it to the timestamp's location"
+    )]
+    TimeMissing,
     #[error("the signature and the time cannot be the same entry")]
     SameEntry,
-    #[error("`label` must be visible ASCII without its own separators")]
-    Label,
-    #[error("one place is needed, and only one: {0}")]
-    Spots(&'static str),
     #[error(
-        "a condition has at most one of is, one_of, absent, setting, in_setting, hex and not_hex"
+        "`label` must be printable ASCII, without a leading space or any character of `separator`"
     )]
-    Tests,
-    #[error("the plain hashes need the secret as the part \"key\", and only they")]
+    Label,
+    #[error("set exactly one of these keys: {0}")]
+    FieldCount(&'static str),
+    #[error(
+        "a condition may set at most one of `is`, `one_of`, `absent`, `setting`, `in_setting`, `hex` and `not_hex`"
+    )]
+    TooManyPredicates,
+    #[error(
+        "\"key\" in `signed` is required with a plain hash algorithm and not allowed with any other"
+    )]
     KeyPart,
-    #[error("`key` does not fit the algorithm")]
+    #[error("the algorithm does not support this `key` format")]
     Key,
-    #[error("`signature` is missing: it says where the signature stands")]
+    #[error("`signature` is missing: set it to the signature's location and encoding")]
     SignatureMissing,
     #[error(
-        "`message` goes with hmac_sha256, ed25519, ecdsa_p256_sha256 or rsa_sha256, and without `signed`, `signature` and `time`"
+        "`message` requires hmac_sha256, ed25519, ecdsa_p256_sha256 or rsa_sha256, and cannot be combined with `signed`, `signature`, `time`, `body_hash`, `each`, `jwt` or `keys`"
     )]
     Message,
     #[error(
-        "a component is the name of a header in lower case, or one of @method, @target-uri, @authority, @scheme, @request-target, @path and @query"
+        "a component must be a lower-case header name, or one of @method, @target-uri, @authority, @scheme, @request-target, @path and @query"
     )]
     Component,
     #[error("{0}")]
-    Outside(&'static str),
+    Other(&'static str),
 }
 
-/// The places that can be written; each table has exactly one of them.
+/// The keys that select a request field. A table must set exactly one.
 #[derive(Debug, Default)]
 pub(crate) struct Fields {
     pub(crate) header: Option<String>,
@@ -68,8 +74,8 @@ pub(crate) struct Fields {
 }
 
 impl Fields {
-    /// Finds the one place that is written.
-    pub(crate) fn spot(self) -> Result<RequestField, Unfit> {
+    /// Returns the selected request field.
+    pub(crate) fn into_field(self) -> Result<RequestField, DeclarationError> {
         const NAMES: &str =
             "header, numbered, query, json, form, claim, tail, method or content_type";
         let header = match self.header {
@@ -89,15 +95,15 @@ impl Fields {
         ];
         let mut written = all.into_iter().flatten();
         match (written.next(), written.next()) {
-            (Some(spot), None) => Ok(spot),
-            _ => Err(Unfit::Spots(NAMES)),
+            (Some(field), None) => Ok(field),
+            _ => Err(DeclarationError::FieldCount(NAMES)),
         }
     }
 }
 
-fn header(name: &str) -> Result<HeaderName, Unfit> {
+fn header(name: &str) -> Result<HeaderName, DeclarationError> {
     name.parse()
-        .map_err(|_| Unfit::Outside("a name is no header name"))
+        .map_err(|_| DeclarationError::Other("`header` is not a valid header name"))
 }
 
 #[derive(Deserialize)]
@@ -125,13 +131,13 @@ pub(super) struct SchemeDeclaration {
 }
 
 impl SchemeDeclaration {
-    /// Completes a scheme after RFC 9421, in which the sender says what is signed and where everything stands.
-    fn message(self, rules: MessageRules) -> Result<Scheme, Unfit> {
+    /// Builds an RFC 9421 scheme. The request itself describes the signed parts, the signature and the time.
+    fn message(self, rules: MessageRules) -> Result<Scheme, DeclarationError> {
         rules.check()?;
         let algorithm = match self.algorithm {
             Algorithm::EcdsaP256Sha256 => Algorithm::EcdsaP256Sha256Fixed,
             known @ (Algorithm::HmacSha256 | Algorithm::Ed25519 | Algorithm::RsaSha256) => known,
-            _ => return Err(Unfit::Message),
+            _ => return Err(DeclarationError::Message),
         };
         check_key(algorithm, self.key)?;
         let others = [
@@ -144,7 +150,7 @@ impl SchemeDeclaration {
             self.keys.is_some(),
         ];
         if others.contains(&true) {
-            return Err(Unfit::Message);
+            return Err(DeclarationError::Message);
         }
         Ok(Scheme {
             when: self.when,
@@ -169,7 +175,7 @@ impl SchemeDeclaration {
     }
 }
 
-/// A place alone.
+/// A table that only selects a request field.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FieldDeclaration {
@@ -181,7 +187,7 @@ pub(crate) struct FieldDeclaration {
 }
 
 impl FieldDeclaration {
-    pub(crate) fn spot(self) -> Result<RequestField, Unfit> {
+    pub(crate) fn into_field(self) -> Result<RequestField, DeclarationError> {
         let fields = Fields {
             header: self.header,
             query: self.query,
@@ -190,7 +196,7 @@ impl FieldDeclaration {
             claim: self.claim,
             ..Fields::default()
         };
-        fields.spot()
+        fields.into_field()
     }
 }
 
@@ -247,9 +253,9 @@ pub(super) struct ConditionDeclaration {
 }
 
 impl TryFrom<ConditionDeclaration> for Condition {
-    type Error = Unfit;
+    type Error = DeclarationError;
 
-    fn try_from(declared: ConditionDeclaration) -> Result<Self, Unfit> {
+    fn try_from(declared: ConditionDeclaration) -> Result<Self, DeclarationError> {
         let tests = [
             declared.is.map(|text| Predicate::OneOf(vec![text])),
             declared.one_of.map(Predicate::OneOf),
@@ -263,7 +269,7 @@ impl TryFrom<ConditionDeclaration> for Condition {
         ];
         let mut written = tests.into_iter().flatten();
         let test = match (written.next(), written.next()) {
-            (_, Some(_)) => return Err(Unfit::Tests),
+            (_, Some(_)) => return Err(DeclarationError::TooManyPredicates),
             (test, None) => test.unwrap_or(Predicate::Present),
         };
         let fields = Fields {
@@ -276,16 +282,16 @@ impl TryFrom<ConditionDeclaration> for Condition {
             ..Fields::default()
         };
         Ok(Self {
-            spot: fields.spot()?,
+            field: fields.into_field()?,
             test,
         })
     }
 }
 
 impl TryFrom<SignatureDeclaration> for Signature {
-    type Error = Unfit;
+    type Error = DeclarationError;
 
-    fn try_from(declared: SignatureDeclaration) -> Result<Self, Unfit> {
+    fn try_from(declared: SignatureDeclaration) -> Result<Self, DeclarationError> {
         let fields = Fields {
             header: declared.header,
             numbered: declared.numbered,
@@ -302,7 +308,7 @@ impl TryFrom<SignatureDeclaration> for Signature {
         };
         check_label(&entries)?;
         Ok(Self {
-            spot: fields.spot()?,
+            spot: fields.into_field()?,
             entries,
             encoding: declared.encoding,
         })
@@ -310,9 +316,9 @@ impl TryFrom<SignatureDeclaration> for Signature {
 }
 
 impl TryFrom<TimeDeclaration> for Time {
-    type Error = Unfit;
+    type Error = DeclarationError;
 
-    fn try_from(declared: TimeDeclaration) -> Result<Self, Unfit> {
+    fn try_from(declared: TimeDeclaration) -> Result<Self, DeclarationError> {
         let fields = Fields {
             header: declared.header,
             json: declared.json,
@@ -326,7 +332,7 @@ impl TryFrom<TimeDeclaration> for Time {
         };
         check_label(&entries)?;
         Ok(Self {
-            spot: fields.spot()?,
+            spot: fields.into_field()?,
             entries,
             unit: declared.unit,
         })
@@ -334,13 +340,15 @@ impl TryFrom<TimeDeclaration> for Time {
 }
 
 impl TryFrom<SchemeDeclaration> for Scheme {
-    type Error = Unfit;
+    type Error = DeclarationError;
 
-    fn try_from(mut declared: SchemeDeclaration) -> Result<Self, Unfit> {
+    fn try_from(mut declared: SchemeDeclaration) -> Result<Self, DeclarationError> {
         if let Some(rules) = declared.message.take() {
             return declared.message(rules);
         }
-        let signature = declared.signature.ok_or(Unfit::SignatureMissing)?;
+        let signature = declared
+            .signature
+            .ok_or(DeclarationError::SignatureMissing)?;
         let signature = Signature::try_from(signature)?;
         let time = declared.time.map(Time::try_from).transpose()?;
         check_signed(&declared.signed, declared.algorithm)?;
@@ -353,7 +361,9 @@ impl TryFrom<SchemeDeclaration> for Scheme {
         )?;
         match &time {
             Some(time) => check_time(time, &declared.signed, &signature)?,
-            None if declared.signed.contains(&Part::Timestamp) => return Err(Unfit::TimeNotPlaced),
+            None if declared.signed.contains(&Part::Timestamp) => {
+                return Err(DeclarationError::TimeMissing);
+            }
             None => {}
         }
         Ok(Self {
@@ -366,7 +376,10 @@ impl TryFrom<SchemeDeclaration> for Scheme {
             signature,
             time,
             url_ports: declared.url_ports,
-            body_hash: declared.body_hash.map(FieldDeclaration::spot).transpose()?,
+            body_hash: declared
+                .body_hash
+                .map(FieldDeclaration::into_field)
+                .transpose()?,
             each: declared.each,
             jwt: declared.jwt,
             keys: declared.keys,

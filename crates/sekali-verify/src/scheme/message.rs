@@ -1,36 +1,36 @@
-//! What a receiver demands of HTTP Message Signatures, whose senders choose by themselves what they sign.
+//! The receiver's requirements for HTTP Message Signatures, in which the sender chooses what to sign.
 
 use serde::Deserialize;
 
-use super::{Coverage, Unfit};
+use super::{Coverage, DeclarationError};
 
-/// What a signature after RFC 9421 must cover and say.
+/// The components and parameters that an RFC 9421 signature must have.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MessageRules {
     /// The components that must be covered, such as `@method` and `content-digest`.
     pub components: Vec<String>,
-    /// The key id that the signature must name, with settings in it.
+    /// The required key id. May contain `{setting}` placeholders.
     pub key_id: Option<String>,
-    /// The tag that it must have.
+    /// The required tag.
     pub tag: Option<String>,
-    /// What it must say about itself beside when it was made.
+    /// The parameters required in addition to `created`.
     #[serde(default)]
     pub parameters: Vec<MessageParameter>,
 }
 
-/// Something that a signature can say about itself, and that is signed with everything else.
+/// A signature parameter. The signature covers its own parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MessageParameter {
-    /// Says until when it counts.
+    /// The time at which the signature expires.
     Expires,
-    /// Is a text that no other signature has.
+    /// A value that is unique to this signature.
     Nonce,
 }
 
 impl MessageRules {
-    /// Tells whether a component has to be covered.
+    /// Returns whether the signature must cover this component.
     pub(crate) fn covers(&self, component: &str) -> bool {
         self.components.iter().any(|name| name == component)
     }
@@ -42,28 +42,32 @@ impl MessageRules {
     }
 
     pub(super) fn coverage(&self) -> Coverage {
-        match self.covers("content-digest") {
-            true => Coverage::Body,
-            false if self.covers_url() || self.covers("@path") => Coverage::Url,
-            false => Coverage::Nothing,
+        if self.covers("content-digest") {
+            Coverage::Body
+        } else if self.covers_url() || self.covers("@path") {
+            Coverage::Url
+        } else {
+            Coverage::Nothing
         }
     }
 
-    pub(super) fn check(&self) -> Result<(), Unfit> {
+    pub(super) fn check(&self) -> Result<(), DeclarationError> {
         let is_known = |name: &String| match name.strip_prefix('@') {
-            Some(derived) => KNOWN.contains(&derived),
-            None => !name.is_empty() && name.bytes().all(is_in_names),
+            Some(derived) => DERIVED_COMPONENTS.contains(&derived),
+            None => !name.is_empty() && name.bytes().all(is_header_name_byte),
         };
-        match self.components.iter().all(is_known) {
-            true if self.components.is_empty() => Err(Unfit::NothingSigned),
-            true => Ok(()),
-            false => Err(Unfit::Component),
+        if self.components.is_empty() {
+            return Err(DeclarationError::NothingSigned);
         }
+        if !self.components.iter().all(is_known) {
+            return Err(DeclarationError::Component);
+        }
+        Ok(())
     }
 }
 
-/// The components of a request that are no headers.
-const KNOWN: [&str; 7] = [
+/// The supported components other than headers.
+const DERIVED_COMPONENTS: [&str; 7] = [
     "method",
     "target-uri",
     "authority",
@@ -73,7 +77,7 @@ const KNOWN: [&str; 7] = [
     "query",
 ];
 
-/// Names of headers are written in lower case there.
-fn is_in_names(byte: u8) -> bool {
+/// Components spell header names in lower case.
+fn is_header_name_byte(byte: u8) -> bool {
     byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte)
 }

@@ -1,54 +1,54 @@
-//! What is demanded of tokens, and where keys may come from that are not configured.
+//! Rules for JSON Web Tokens and for keys that are fetched from a URL.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
 use super::declaration::FieldDeclaration;
-use super::{RequestField, Unfit};
+use super::{DeclarationError, RequestField};
 
-/// The rules for a JSON Web Token after RFC 7519; `exp` and `nbf` always count.
+/// The rules for a JSON Web Token (RFC 7519). `exp` and `nbf` are always checked.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct JwtRules {
-    /// The algorithms that are accepted, of ES256, RS256 and HS256.
+    /// The accepted algorithms, from ES256, RS256 and HS256.
     pub algorithms: Vec<String>,
-    /// The issuers that are accepted; any where the list is empty.
+    /// The accepted issuers. An empty list accepts any issuer.
     #[serde(default)]
     pub issuers: Vec<String>,
-    /// The audience that the token must be for, with settings and `{url}` in it.
+    /// The required audience. May contain `{url}` and `{setting}` placeholders.
     pub audience: Option<String>,
-    /// Further claims and the values they must have, with settings in them.
+    /// Other required claims and their values, which may contain `{setting}` placeholders.
     #[serde(default)]
     pub claims: BTreeMap<String, String>,
-    /// The claim with the SHA-256 of the body in hexadecimal digits.
+    /// The claim that holds the SHA-256 of the body, in hex.
     pub body_hash: Option<String>,
 }
 
-/// Where keys come from that are not configured.
+/// The rules for keys that are fetched from a URL.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "OutsideDeclaration")]
 pub struct OutsideKeys {
-    /// The address of the keys.
+    /// The URL of the key document.
     pub url: KeyUrl,
-    /// The hosts they may come from; `*` stands for any characters of one label, `?` for one letter.
+    /// The allowed hosts. `*` matches any characters within one label, and `?` matches one letter.
     pub hosts: Vec<String>,
-    /// What the path must end with.
+    /// The required suffix of the URL's path.
     pub path_suffix: Option<String>,
-    /// The names of which a certificate must have one; `*.` stands for any labels in front.
+    /// A certificate must have one of these names. `*.` matches any subdomain.
     pub names: Vec<String>,
-    /// Whether a certificate whose issuer does not come with it is trusted for the host that it came from.
+    /// Whether a certificate without its issuer chain is trusted because it came from an allowed host.
     pub alone: bool,
-    /// The members of a JSON object to post, with settings and `{kid}` in them; without it, it is a GET.
+    /// The members of a JSON object to POST. Values may contain `{kid}` and `{setting}` placeholders. Empty means GET.
     pub post: BTreeMap<String, String>,
 }
 
-/// The address of a key document.
+/// The URL of a key document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyUrl {
-    /// Is fixed, with settings in it.
+    /// A fixed URL, which may contain `{setting}` placeholders.
     Fixed(String),
-    /// Stands in the request.
+    /// A URL that is read from the request.
     At(RequestField),
 }
 
@@ -67,19 +67,19 @@ struct OutsideDeclaration {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "an address, or the place where one stands")]
+#[serde(untagged, expecting = "a URL, or the request field that holds one")]
 enum UrlDeclaration {
     Fixed(String),
     At(FieldDeclaration),
 }
 
 impl TryFrom<OutsideDeclaration> for OutsideKeys {
-    type Error = Unfit;
+    type Error = DeclarationError;
 
-    fn try_from(declared: OutsideDeclaration) -> Result<Self, Unfit> {
+    fn try_from(declared: OutsideDeclaration) -> Result<Self, DeclarationError> {
         let url = match declared.url {
             UrlDeclaration::Fixed(text) => KeyUrl::Fixed(text),
-            UrlDeclaration::At(spot) => KeyUrl::At(spot.spot()?),
+            UrlDeclaration::At(field) => KeyUrl::At(field.into_field()?),
         };
         Ok(Self {
             url,

@@ -1,4 +1,4 @@
-//! What declarations are read and which are refused.
+//! Valid and invalid scheme declarations.
 
 use super::*;
 
@@ -29,14 +29,14 @@ fn contradictions_are_refused() {
     let time = "time = { header = \"X-Time\", unit = \"unix_seconds\" }";
     assert!(refusal(&format!("{BODY_ONLY}{time}")).contains("unsigned time"));
     let timed = BODY_ONLY.replace("\"body\"", "\"timestamp\", \"body\"");
-    assert!(refusal(&timed).contains("where it stands"));
+    assert!(refusal(&timed).contains("`time` is missing"));
     let same = format!("{timed}{}", time.replace("X-Time", "x-SIG"));
     assert!(refusal(&same).contains("same entry"));
     assert!(toml::from_str::<Scheme>(&format!("{timed}{time}")).is_ok());
 }
 
 #[test]
-fn texts_that_prove_nothing_are_refused() {
+fn a_scheme_must_sign_part_of_the_request() {
     assert!(refusal(&BODY_ONLY.replace("\"body\"", "")).contains("prove nothing"));
     let literal = BODY_ONLY.replace("\"body\"", "{ literal = \"x\" }");
     assert!(refusal(&literal).contains("prove nothing"));
@@ -60,15 +60,15 @@ fn labels_and_header_names_are_checked() {
             "{label:?}"
         );
     }
-    assert!(refusal(&BODY_ONLY.replace("X-Sig", "X Sig")).contains("no header name"));
+    assert!(refusal(&BODY_ONLY.replace("X-Sig", "X Sig")).contains("not a valid header name"));
     let two = BODY_ONLY.replace("encoding", "query = \"sig\", encoding");
-    assert!(refusal(&two).contains("only one"));
+    assert!(refusal(&two).contains("exactly one"));
 }
 
 #[test]
 fn keys_fit_their_algorithms() {
     let with = |from: &str, to: &str| refusal(&BODY_ONLY.replace(from, to));
-    assert!(with("hmac_sha256", "ed25519").contains("does not fit"));
+    assert!(with("hmac_sha256", "ed25519").contains("does not support"));
     assert!(with("hmac_sha256", "sha256").contains("\"key\""));
     assert!(with("\"body\"", "\"body\", \"key\"").contains("\"key\""));
     assert!(with("hmac_sha256", "equals").contains("no meaning"));
@@ -79,7 +79,7 @@ fn keys_fit_their_algorithms() {
 }
 
 #[test]
-fn conditions_have_one_place_and_one_test() {
+fn conditions_have_one_field_and_one_predicate() {
     let with = |condition: &str| format!("when = [{condition}]\n{BODY_ONLY}");
     for condition in [
         "{ header = \"X-A\" }",
@@ -91,7 +91,7 @@ fn conditions_have_one_place_and_one_test() {
             "{condition}"
         );
     }
-    assert!(refusal(&with("{ is = \"x\" }")).contains("only one"));
+    assert!(refusal(&with("{ is = \"x\" }")).contains("exactly one"));
     let two = "{ header = \"X-A\", is = \"x\", absent = true }";
     assert!(refusal(&with(two)).contains("at most one"));
 }

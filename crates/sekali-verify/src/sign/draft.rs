@@ -1,4 +1,4 @@
-//! A request on its way to a signature: it gets what is signed, and then the signature where the scheme has it.
+//! Adds the signed fields to an outgoing request, and then the signature.
 
 use base64::Engine as _;
 use http::{HeaderName, HeaderValue, header};
@@ -10,7 +10,7 @@ use crate::json::{Json, Pointer, Text};
 use crate::scheme::{Part, RequestField, Scheme};
 use crate::settings::Settings;
 
-/// A request that gets what its scheme signs, and then the signature.
+/// A request that is being signed.
 pub(super) struct Draft<'s> {
     pub(super) request: Outgoing,
     pub(super) scheme: &'s Scheme,
@@ -18,9 +18,9 @@ pub(super) struct Draft<'s> {
 }
 
 impl Draft<'_> {
-    /// Adds what is signed and missing: the time, ids in headers and in the body, the hash of the body.
+    /// Adds the fields that the scheme signs: the time, missing ids in the headers and body, and the body hash.
     pub(super) fn complete(&mut self, id: &str, time: Option<&str>) -> Option<()> {
-        if let (RequestField::Form(_), false) = (&self.scheme.signature.spot, self.is_form()) {
+        if matches!(self.scheme.signature.spot, RequestField::Form(_)) && !self.is_form() {
             self.wrap_in_form()?;
         }
         if let (Some(time), Some(text)) = (&self.scheme.time, time) {
@@ -58,8 +58,8 @@ impl Draft<'_> {
         Some(())
     }
 
-    /// Puts the signatures where the scheme has them.
-    pub(super) fn place(
+    /// Writes the signatures to the scheme's signature field.
+    pub(super) fn insert_signatures(
         &mut self,
         label: &str,
         texts: &[String],
@@ -105,8 +105,8 @@ impl Draft<'_> {
         }
     }
 
-    fn is_in_signature(&self, spot: &RequestField) -> bool {
-        *spot == self.scheme.signature.spot
+    fn is_in_signature(&self, field: &RequestField) -> bool {
+        *field == self.scheme.signature.spot
     }
 
     fn is_form(&self) -> bool {
@@ -184,7 +184,7 @@ impl Draft<'_> {
     }
 }
 
-/// Sets a member to a text, or to a number where a number stood; objects on the way are made.
+/// Sets a member, creating missing parent objects. Digits are written as a number, unless they replace a string.
 fn set<'a>(json: &mut Json<'a>, steps: &[String], text: &'a str) -> Option<()> {
     let Some((step, rest)) = steps.split_first() else {
         let is_number =

@@ -1,4 +1,4 @@
-//! Signs a request after RFC 9421, covering what its receiver demands.
+//! Creates an RFC 9421 signature that covers the components that the receiver requires.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -11,10 +11,10 @@ use crate::scheme::{MessageParameter, MessageRules};
 use crate::settings::Settings;
 use crate::verifier::KeyedScheme;
 
-/// How long a signature counts that has to say it, in seconds.
-const LIFE_S: i64 = 300;
+/// The lifetime of a signature that must have `expires`.
+const LIFETIME_S: i64 = 300;
 
-/// Adds the digest of the body, what else is signed and missing, and the signature.
+/// Adds the content digest, any missing signed headers, and the signature.
 pub(super) fn sign(
     keyed: &KeyedScheme,
     rules: &MessageRules,
@@ -47,7 +47,7 @@ pub(super) fn sign(
     let mut input = format!("({names});created={at_s}");
     for parameter in &rules.parameters {
         input.push_str(&match parameter {
-            MessageParameter::Expires => format!(";expires={}", at_s + LIFE_S),
+            MessageParameter::Expires => format!(";expires={}", at_s + LIFETIME_S),
             MessageParameter::Nonce => format!(";nonce=\"{id}\""),
         });
     }

@@ -1,4 +1,4 @@
-//! Signs a JSON Web Token with the secret that is shared, saying what its receiver asks for.
+//! Creates a JSON Web Token with the required claims, signed with the shared secret.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -11,17 +11,16 @@ use crate::key::Key;
 use crate::scheme::{Algorithm, JwtRules};
 use crate::settings::Settings;
 
-/// For how long a token is good.
-const GOOD_FOR_S: i64 = 300;
+const LIFETIME_S: i64 = 300;
 
 const HEADER: &[u8] = br#"{"alg":"HS256","typ":"JWT"}"#;
 
-/// Makes the token of a request.
 pub(super) fn sign(
     rules: &JwtRules,
     secret: &Bytes,
     settings: &Settings,
-    (request, at_ms): (&Outgoing, i64),
+    request: &Outgoing,
+    at_ms: i64,
 ) -> Option<String> {
     let mut settings = settings.clone();
     settings.insert("url", &request.url);
@@ -38,14 +37,14 @@ pub(super) fn sign(
     }
     let at_s = at_ms / 1000;
     let times =
-        [("iat", at_s), ("exp", at_s + GOOD_FOR_S)].map(|(name, at)| (name, at.to_string()));
+        [("iat", at_s), ("exp", at_s + LIFETIME_S)].map(|(name, at)| (name, at.to_string()));
     let texts = texts
         .iter()
         .map(|(name, text)| (*name, Json::String(Text::Borrowed(text))));
     let times = times.iter().map(|(name, at)| (*name, Json::Number(at)));
-    let claims = texts.chain(times);
     let claims = Json::Object(
-        claims
+        texts
+            .chain(times)
             .map(|(name, json)| (Text::Borrowed(name), json))
             .collect(),
     );
@@ -55,6 +54,7 @@ pub(super) fn sign(
         encode(HEADER),
         encode(claims.to_string().as_bytes())
     );
-    let signature = Key::of_hmac(secret)?.sign(Algorithm::HmacSha256, &[signed.clone().into()])?;
+    let signature =
+        Key::hmac_sha256(secret)?.sign(Algorithm::HmacSha256, &[signed.clone().into()])?;
     Some(format!("{signed}.{}", encode(&signature)))
 }

@@ -1,4 +1,4 @@
-//! The spellings of a date with a time of day.
+//! Parses textual dates and times.
 
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
@@ -21,12 +21,12 @@ pub struct WrittenTime {
 }
 
 impl WrittenTime {
-    /// Reads RFC 3339 and RFC 2822, and these variants of the first: a blank for `T` or before the offset, no seconds, `+0700`,
-    /// `+07`, `UTC`, `GMT`, and no offset.
+    /// Parses RFC 2822 or RFC 3339. The latter may have a space instead of `T` or before the offset, and may omit the
+    /// seconds. Its offset may also be `+0700`, `+07`, `UTC`, `GMT` or absent.
     pub fn parse(text: &str) -> Option<Self> {
         Self::parse_iso(text).or_else(|| {
             let zoned = jiff::fmt::rfc2822::parse(text).ok()?;
-            // The RFC takes every name that it does not know, such as WIB, for UTC.
+            // RFC 2822 treats unknown zone names, such as WIB, as UTC. Refuse them instead.
             let is_known = zoned.offset().seconds() != 0
                 || text.rsplit(' ').next().and_then(parse_offset).is_some();
             is_known.then(|| Self {
@@ -86,7 +86,7 @@ impl WrittenTime {
         })
     }
 
-    /// Returns whether it names its offset.
+    /// Returns whether the time has an explicit offset.
     pub fn has_offset(&self) -> bool {
         self.offset_seconds.is_some()
     }
@@ -96,8 +96,8 @@ impl WrittenTime {
         self.local.date().to_string()
     }
 
-    /// Writes the time in UTC as SQL does, like `2026-01-02 03:04:05.5`. Without an offset of its own it is at `default_offset`,
-    /// such as `+07:00`. Returns `None` if it has neither, or lies after the year 9999.
+    /// Formats the time in UTC for SQL, like `2026-01-02 03:04:05.5`. A time without an offset uses `default_offset`,
+    /// such as `+07:00`. Returns `None` if both are missing, or if the time is after the year 9999.
     pub fn to_utc(&self, default_offset: Option<&str>) -> Option<String> {
         let utc = self.utc(default_offset)?;
         Some(format!("{} {}", utc.date(), utc.time()))

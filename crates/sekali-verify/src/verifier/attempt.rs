@@ -1,4 +1,4 @@
-//! One scheme, tried on one request: the text that was signed, the signature, the key, and then the time.
+//! Verifies one request with one scheme. The signature is checked before the timestamp.
 
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
@@ -9,7 +9,7 @@ use crate::batch::elements;
 use crate::context::{SigningInputs, VerificationContext, with_and_without_port};
 use crate::documents::KeyDocuments;
 use crate::key::Key;
-use crate::outside::{self};
+use crate::outside;
 use crate::problem::{SignatureProblem, TimestampProblem};
 use crate::rejection::Rejection;
 use crate::scheme::{Algorithm, KeyForm, RequestField, Time};
@@ -38,8 +38,8 @@ impl SchemeAttempt<'_> {
             return self.text(context);
         };
         let missing = SignatureProblem::Missing;
-        let json = context.opened.json().ok_or(missing)?;
-        let body = context.opened.request.body;
+        let json = context.lazy.json().ok_or(missing)?;
+        let body = context.lazy.request.body;
         let found = elements(body, std::slice::from_ref(pattern))
             .map_err(|_| SignatureProblem::TooMany)?
             .unwrap_or_default();
@@ -71,20 +71,20 @@ impl SchemeAttempt<'_> {
         let keys = keyed
             .keys
             .iter()
-            .filter(|(secret, _)| secret.counts_at(self.now_ms))
+            .filter(|(secret, _)| secret.is_active_at(self.now_ms))
             .map(|(_, key)| key)
             .chain(&fetched);
-        let known = SigningInputs {
+        let inputs = SigningInputs {
             timestamp: timestamp.as_ref().map_or(b"", |(_, text)| text),
             ..SigningInputs::default()
         };
-        let Some(signed) = self.signed_text(context, known, keys, &signatures)? else {
+        let Some(signed) = self.signed_text(context, inputs, keys, &signatures)? else {
             let is_readable =
                 timestamp.is_none_or(|(time, text)| timestamp::is_readable(&text, time.unit));
             return Err(if is_readable {
                 SignatureProblem::WrongSignature.into()
             } else {
-                // Nobody signs what is no time: the request was put together by hand.
+                // A real sender never signs an invalid timestamp, so report the format as the problem.
                 SignatureProblem::Malformed.into()
             });
         };
@@ -93,7 +93,7 @@ impl SchemeAttempt<'_> {
         if let Some((time, text)) = timestamp {
             if let RequestField::Header(name) = &time.spot
                 && context
-                    .opened
+                    .lazy
                     .request
                     .headers
                     .get_all(name)
@@ -103,21 +103,21 @@ impl SchemeAttempt<'_> {
             {
                 return Err(TimestampProblem::Repeated.into());
             }
-            let reading = timestamp::read(&text, time.unit, self.window, self.now_ms)?;
-            proof.reading = Some(reading);
+            let signed_time = timestamp::read(&text, time.unit, self.window, self.now_ms)?;
+            proof.signed_time = Some(signed_time);
         }
         Ok(proof)
     }
 
-    /// Finds the signed text that one of the signatures belongs to.
+    /// Tries each key and URL spelling. Returns the signed text if a signature matches.
     fn signed_text<'k>(
         &self,
         context: &VerificationContext<'_, '_>,
-        known: SigningInputs<'_>,
+        inputs: SigningInputs<'_>,
         keys: impl Iterator<Item = &'k Key>,
         signatures: &[Vec<u8>],
     ) -> Result<Option<Vec<Bytes>>, Rejection> {
-        let (scheme, request) = (&self.keyed.scheme, &context.opened.request);
+        let (scheme, request) = (&self.keyed.scheme, &context.lazy.request);
         let urls = if scheme.url_ports {
             with_and_without_port(request.url)
         } else {
@@ -125,16 +125,16 @@ impl SchemeAttempt<'_> {
         };
         for key in keys {
             for url in &urls {
-                let known = SigningInputs {
+                let inputs = SigningInputs {
                     url,
                     key: key.plain(),
-                    ..known
+                    ..inputs
                 };
-                let mut signed = context.pieces(&scheme.signed, known)?;
-                if scheme.algorithm.is_extensible() && !is_text(&signed) {
+                let mut signed = context.pieces(&scheme.signed, inputs)?;
+                if scheme.algorithm.allows_length_extension() && !is_utf8(&signed) {
                     return Err(SignatureProblem::Malformed.into());
                 }
-                if key.fits(scheme.algorithm, &signed, signatures) {
+                if key.verifies(scheme.algorithm, &signed, signatures) {
                     if scheme.algorithm == Algorithm::Equals {
                         signed.push(request.body.clone());
                     }
@@ -146,11 +146,11 @@ impl SchemeAttempt<'_> {
     }
 
     fn check_body_hash(&self, context: &VerificationContext<'_, '_>) -> Result<(), Rejection> {
-        let Some(spot) = &self.keyed.scheme.body_hash else {
+        let Some(field) = &self.keyed.scheme.body_hash else {
             return Ok(());
         };
-        let hash = hex::encode(Sha256::digest(context.opened.request.body));
-        let given = context.value(spot)?.ok_or(SignatureProblem::Missing)?;
+        let hash = hex::encode(Sha256::digest(context.lazy.request.body));
+        let given = context.value(field)?.ok_or(SignatureProblem::Missing)?;
         let given = given.to_ascii_lowercase();
         if bool::from(given.as_slice().ct_eq(hash.as_bytes())) {
             Ok(())
@@ -159,7 +159,7 @@ impl SchemeAttempt<'_> {
         }
     }
 
-    /// Gives the key of the certificate that the request names, where the scheme has such keys.
+    /// Returns the key of the request's certificate, if the scheme uses certificates.
     fn fetched_key(&self, context: &VerificationContext<'_, '_>) -> Result<Option<Key>, Rejection> {
         let (KeyForm::Certificate, Some(rules)) = (self.keyed.scheme.key, &self.keyed.scheme.keys)
         else {
@@ -170,20 +170,20 @@ impl SchemeAttempt<'_> {
             return Err(Rejection::KeyNeeded(Box::new(document)));
         };
         let info = outside::certified_key(&pem, rules, self.documents, self.now_ms)?;
-        let key = Key::of_public_info(&info).ok_or(SignatureProblem::UntrustedKey)?;
+        let key = Key::from_spki(&info).ok_or(SignatureProblem::UntrustedKey)?;
         Ok(Some(key))
     }
 }
 
-/// Tells whether pieces are UTF-8.
+/// Returns whether the joined pieces are valid UTF-8, which prevents length extension attacks.
 ///
-/// Whoever knows a plain hash of a key and a text can compute the one of that text with more behind it, but between the
-/// two stands the padding of the hash, which begins with the byte 0x80: no character of UTF-8 does.
-fn is_text(pieces: &[Bytes]) -> bool {
+/// An attacker who knows the plain hash of a key and a text can compute the hash of a longer text. That text must
+/// include the hash's padding, which starts with the byte 0x80. No UTF-8 character starts with that byte.
+fn is_utf8(pieces: &[Bytes]) -> bool {
     std::str::from_utf8(&pieces.concat()).is_ok()
 }
 
-/// Gives the text of the time as it was received; without it there is nothing that could have been signed.
+/// Returns the timestamp as it was received. The signed text needs it, so a missing timestamp is a signature error.
 fn time_text(
     context: &VerificationContext<'_, '_>,
     time: &Time,

@@ -1,4 +1,4 @@
-//! Schemes whose signature is a JSON Web Token: its key, its claims and its dates.
+//! Verifies a JSON Web Token's signature, claims and times.
 
 use bytes::Bytes;
 
@@ -8,7 +8,7 @@ use crate::documents::KeyDocument;
 use crate::json::Json;
 use crate::jwt::{self, Jwt};
 use crate::key::Key;
-use crate::outside::{self};
+use crate::outside;
 use crate::problem::SignatureProblem;
 use crate::rejection::Rejection;
 use crate::scheme::{RequestField, Time};
@@ -16,7 +16,7 @@ use crate::signature;
 use crate::timestamp::{self, SignedTime, StaleReason};
 use crate::verify::Proof;
 
-/// How far the clocks of issuer and receiver of a token may differ.
+/// The allowed clock skew between a token's issuer and the receiver.
 const JWT_LEEWAY_S: i64 = 60;
 
 impl SchemeAttempt<'_> {
@@ -26,7 +26,7 @@ impl SchemeAttempt<'_> {
             SignatureProblem::WrongSignature,
         );
         let (keyed, scheme) = (self.keyed, &self.keyed.scheme);
-        let (Some(rules), request) = (&scheme.jwt, &context.opened.request) else {
+        let (Some(rules), request) = (&scheme.jwt, &context.lazy.request) else {
             return Err(malformed.into());
         };
         let texts = signature::find(context, &scheme.signature, &keyed.label, scheme.algorithm)?;
@@ -38,7 +38,7 @@ impl SchemeAttempt<'_> {
         if !rules.algorithms.contains(&header.algorithm) {
             return Err(wrong.into());
         }
-        if !self.token_fits(context, &token, &header)? {
+        if !self.verify_token_signature(context, &token, &header)? {
             return Err(wrong.into());
         }
         let claims = token.claims().ok_or(malformed)?;
@@ -50,11 +50,11 @@ impl SchemeAttempt<'_> {
         jwt::check_claims(&claims, rules, &settings, request.body)?;
         let signed = vec![Bytes::copy_from_slice(token.signed()), request.body.clone()];
         let mut proof = Proof::new(signed, scheme.coverage());
-        proof.reading = self.token_time(&claims)?;
+        proof.signed_time = self.token_time(&claims)?;
         Ok(proof)
     }
 
-    fn token_fits(
+    fn verify_token_signature(
         &self,
         context: &VerificationContext<'_, '_>,
         token: &Jwt,
@@ -64,18 +64,18 @@ impl SchemeAttempt<'_> {
             .keyed
             .keys
             .iter()
-            .filter(|(secret, _)| secret.counts_at(self.now_ms));
+            .filter(|(secret, _)| secret.is_active_at(self.now_ms));
         let mut has_key = false;
         for (_, key) in active {
-            let fits = match key {
-                Key::Jwks(set) => token.fits_set(header, set),
+            let verifies = match key {
+                Key::Jwks(set) => token.verify_with_key_set(header, set),
                 Key::Plain(secret) => {
-                    Some(header.algorithm == "HS256" && token.fits_secret(secret))
+                    Some(header.algorithm == "HS256" && token.verify_with_secret(secret))
                 }
                 _ => None,
             };
-            has_key |= fits.is_some();
-            if fits == Some(true) {
+            has_key |= verifies.is_some();
+            if verifies == Some(true) {
                 return Ok(true);
             }
         }
@@ -90,26 +90,26 @@ impl SchemeAttempt<'_> {
         let Some(set) = self.documents.find(&document) else {
             return Err(Rejection::KeyNeeded(Box::new(document)));
         };
-        if let Some(fits) = token.fits_set(header, &set) {
-            return Ok(fits);
+        if let Some(verifies) = token.verify_with_key_set(header, &set) {
+            return Ok(verifies);
         }
-        // The key may be newer than the copy.
+        // The key may be newer than the cached key set.
         let newer = KeyDocument {
             is_refresh: true,
             ..document
         };
         match self.documents.find(&newer) {
             Some(set) => token
-                .fits_set(header, &set)
+                .verify_with_key_set(header, &set)
                 .ok_or_else(|| SignatureProblem::UntrustedKey.into()),
             None => Err(Rejection::KeyNeeded(Box::new(newer))),
         }
     }
 
-    /// Judges the dates of a token: its expiry and start always, its issue where the scheme asks for it.
+    /// Checks `exp` and `nbf`, and the scheme's time claim if it has one.
     fn token_time(&self, claims: &Json<'_>) -> Result<Option<SignedTime>, Rejection> {
         let now_s = self.now_ms.div_euclid(1000);
-        let reading = |at_s: i64, stale| {
+        let signed_time = |at_s: i64, stale| {
             let signed_at_ms = at_s.saturating_mul(1000);
             Some(SignedTime {
                 signed_at_ms,
@@ -119,11 +119,11 @@ impl SchemeAttempt<'_> {
         };
         let expiry = jwt::date(claims, "exp");
         if let Some(expiry) = expiry.filter(|expiry| now_s >= expiry.saturating_add(JWT_LEEWAY_S)) {
-            return Ok(reading(expiry, Some(StaleReason::Expired)));
+            return Ok(signed_time(expiry, Some(StaleReason::Expired)));
         }
         let start = jwt::date(claims, "nbf");
         if let Some(start) = start.filter(|start| now_s < start.saturating_sub(JWT_LEEWAY_S)) {
-            return Ok(reading(start, Some(StaleReason::InFuture)));
+            return Ok(signed_time(start, Some(StaleReason::InFuture)));
         }
         let Some(Time {
             spot: RequestField::Claim(name),
@@ -131,7 +131,7 @@ impl SchemeAttempt<'_> {
             ..
         }) = &self.keyed.scheme.time
         else {
-            // Without an expiry the token would be good for ever, and for every body that it does not name.
+            // A token with neither an expiry nor a body hash would be valid forever, for any body.
             let rules = self.keyed.scheme.jwt.as_ref();
             let names_body = rules.is_some_and(|rules| rules.body_hash.is_some());
             return if expiry.is_some() || names_body {

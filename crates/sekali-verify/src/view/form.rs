@@ -1,4 +1,4 @@
-//! The fields of a form, decoded by the character set that the form names.
+//! Decodes form fields using the form's declared character set.
 
 use std::borrow::Cow;
 
@@ -7,8 +7,8 @@ use percent_encoding::percent_decode;
 
 use crate::request::{Pairs, Request};
 
-/// Splits a form. Valid UTF-8 is read as such, whatever the form names: some clients label it ISO-8859-1, and text in
-/// another character set is hardly ever valid UTF-8.
+/// Parses a form. Valid UTF-8 is read as UTF-8 regardless of the declared character set. Some clients mislabel it as
+/// ISO-8859-1, and text in another character set is hardly ever valid UTF-8.
 pub(super) fn parse<'a>(request: &Request<'a>) -> Pairs<'a> {
     let pairs: Pairs<'a> = form_urlencoded::parse(request.body).collect();
     match charset(request, &pairs) {

@@ -1,15 +1,15 @@
-//! The text of one XML element, found by the names on the way to it.
+//! Finds the text of an XML element by its path.
 //!
-//! Only what Braintree sends is needed: elements and text. Entities other than the five of XML, and
-//! document type declarations, are not expanded.
+//! Supports only elements and text, which is all that Braintree sends. Custom entities and document type declarations
+//! are not expanded.
 
 use quick_xml::Reader;
 use quick_xml::events::Event;
 
-/// Deeper documents are not looked at.
+/// The search gives up beyond this nesting depth.
 const MAX_DEPTH: usize = 64;
 
-/// Finds the text of the first element on a path; `*` stands for any name.
+/// Returns the text of the first element at a path. `*` matches any name.
 pub(super) fn find(xml: &str, steps: &[String]) -> Option<String> {
     let mut reader = Reader::from_str(xml);
     let mut open: Vec<String> = Vec::new();

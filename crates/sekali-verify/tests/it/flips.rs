@@ -1,4 +1,4 @@
-//! Properties of every request: what is signed verifies, and nothing else does.
+//! Property tests: signed requests verify, and modified ones do not.
 
 use http::{HeaderMap, HeaderValue};
 use proptest::prelude::*;
@@ -34,7 +34,7 @@ fn is_wrong_signature(outcome: &Result<Verified, Rejection>) -> bool {
 
 proptest! {
     #[test]
-    fn what_is_signed_verifies(
+    fn signed_requests_verify(
         body: Vec<u8>, at_ms in 0..=i64::MAX / 1000, now_ms: i64, text in "[!-~]{8,200}",
     ) {
         for name in Scheme::generic_names() {
@@ -44,19 +44,19 @@ proptest! {
             let verifier = verifier(scheme, &secrets, window);
             let verified = verify_at(&verifier, at_ms, &headers, &body).unwrap();
             prop_assert_eq!(verified.body(), &body);
-            // No now, however far, may end in a panic.
+            // No clock value may cause a panic.
             let _ = verify_at(&verifier, now_ms, &headers, &body);
         }
     }
 
     #[test]
     fn a_flipped_bit_of_the_body_is_refused(
-        body in prop::collection::vec(any::<u8>(), 1..300), place: prop::sample::Index, bit in 0..8u32,
+        body in prop::collection::vec(any::<u8>(), 1..300), offset: prop::sample::Index, bit in 0..8u32,
     ) {
         let headers = sign(&body, 1_767_225_600_000);
         let mut flipped = body;
-        let place = place.index(flipped.len());
-        flipped[place] ^= 1u8 << bit;
+        let offset = offset.index(flipped.len());
+        flipped[offset] ^= 1u8 << bit;
         prop_assert!(is_wrong_signature(&check(&headers, flipped, 0)));
     }
 
@@ -72,25 +72,25 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_bit_of_the_timestamp_is_refused(body: Vec<u8>, place in 0..10usize, bit in 0..8u32) {
+    fn a_flipped_bit_of_the_timestamp_is_refused(body: Vec<u8>, offset in 0..10usize, bit in 0..8u32) {
         let mut headers = sign(&body, 1_767_225_600_000);
         let mut text = headers["x-webhook-timestamp"].as_bytes().to_vec();
-        text[place] ^= 1u8 << bit;
-        // What no header can carry never gets here.
+        text[offset] ^= 1u8 << bit;
+        // An invalid header value never reaches the verifier.
         if let Ok(value) = HeaderValue::from_bytes(&text) {
             headers.insert("x-webhook-timestamp", value);
             let outcome = check(&headers, body, 0);
-            let is_no_time = !text.iter().all(u8::is_ascii_digit);
-            prop_assert!(is_wrong_signature(&outcome) || is_no_time && crate::code(&outcome) == "signature_malformed");
+            let is_invalid_time = !text.iter().all(u8::is_ascii_digit);
+            prop_assert!(is_wrong_signature(&outcome) || is_invalid_time && crate::code(&outcome) == "signature_malformed");
         }
     }
 
     #[test]
-    fn a_flipped_bit_of_the_signature_is_refused(body: Vec<u8>, place in 0..32usize, bit in 0..8u32) {
+    fn a_flipped_bit_of_the_signature_is_refused(body: Vec<u8>, offset in 0..32usize, bit in 0..8u32) {
         let mut headers = sign(&body, 1_767_225_600_000);
         let text = headers["x-webhook-signature"].to_str().unwrap().to_owned();
         let mut bytes = hex::decode(&text[3..]).unwrap();
-        bytes[place] ^= 1u8 << bit;
+        bytes[offset] ^= 1u8 << bit;
         let value = HeaderValue::try_from(format!("v1={}", hex::encode(bytes))).unwrap();
         headers.insert("x-webhook-signature", value);
         prop_assert!(is_wrong_signature(&check(&headers, body, 0)));

@@ -1,19 +1,19 @@
-//! The JSON reader, held against another one.
+//! Compares the JSON parser with `serde_json`.
 
 use proptest::prelude::*;
 use sekali_verify::{Json, JsonError, Pointer, Text};
 use serde_json::Value;
 
-/// Documents that differ on purpose: half characters, and numbers beyond a float.
-fn is_beyond_the_other(json: &Json<'_>) -> bool {
-    let is_half = |text: &Text<'_>| text.as_str().is_none();
+/// The parsers differ on purpose for lone surrogates and for numbers that overflow a float.
+fn is_unsupported_by_serde_json(json: &Json<'_>) -> bool {
+    let has_lone_surrogate = |text: &Text<'_>| text.as_str().is_none();
     match json {
-        Json::String(text) => is_half(text),
+        Json::String(text) => has_lone_surrogate(text),
         Json::Number(text) => text.parse::<f64>().unwrap().is_infinite(),
-        Json::Array(items) => items.iter().any(is_beyond_the_other),
+        Json::Array(items) => items.iter().any(is_unsupported_by_serde_json),
         Json::Object(members) => members
             .iter()
-            .any(|(key, value)| is_half(key) || is_beyond_the_other(value)),
+            .any(|(key, value)| has_lone_surrogate(key) || is_unsupported_by_serde_json(value)),
         Json::Null | Json::Bool(_) => false,
     }
 }
@@ -53,7 +53,7 @@ fn is_same(ours: &Json<'_>, theirs: &Value) -> bool {
 fn agrees(text: &[u8]) {
     let theirs = serde_json::from_slice::<Value>(text);
     match Json::parse(text) {
-        Ok(ours) if is_beyond_the_other(&ours) => {}
+        Ok(ours) if is_unsupported_by_serde_json(&ours) => {}
         Ok(ours) => {
             let theirs = theirs.unwrap_or_else(|error| panic!("only we accept {text:?}: {error}"));
             assert!(
@@ -133,8 +133,8 @@ proptest! {
     ) {
         const SPECIAL: &[u8] = b"{}[]\",:\\ \t\n\r0123456789-+.eEtfnu\x00\x1f\x7f\xc3\xff";
         let mut text = serde_json::to_vec(&value).unwrap();
-        for (place, byte, kind) in edits {
-            let at = place.index(text.len() + 1);
+        for (offset, byte, kind) in edits {
+            let at = offset.index(text.len() + 1);
             let special = SPECIAL[usize::from(byte) % SPECIAL.len()];
             match kind {
                 0 if at < text.len() => text[at] = byte,
@@ -169,7 +169,7 @@ proptest! {
     #[test]
     fn pointers_find_alike(value in document(), other in "(/([a-c0-9é-]|~0|~1){0,2}){0,3}") {
         let text = serde_json::to_vec(&value).unwrap();
-        // Read again: the other reader may lose the last bit of a float.
+        // Parse again, because `serde_json` may lose the last bit of a float.
         let value = serde_json::from_slice(&text).unwrap();
         let ours = Json::parse(&text).unwrap();
         let mut all = vec![other];
@@ -204,7 +204,7 @@ fn unusable_bodies_have_a_reason() {
 }
 
 #[test]
-fn half_a_character_is_kept_but_is_no_text() {
+fn a_lone_surrogate_is_kept_but_is_not_a_str() {
     let text = br#"{"entity_id":"o-1","note":"\ud800","pair":"\ud83d\ude00"}"#;
     let json = Json::parse(text).unwrap();
     let find = |pointer: &str| json.get(&pointer.parse().unwrap()).unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! Tests of the public face of the crate, as an embedding program sees it.
+//! Tests of the crate's public API.
 
 #![expect(clippy::unwrap_used, reason = "a failed step of a test may end it")]
 
@@ -71,7 +71,7 @@ fn verify_at(
     verifier.verify(&Request::post(headers, &body), now_ms, &NoDocuments)
 }
 
-/// Signs with the scheme's own hand.
+/// Signs a body with the crate's own signer.
 fn signed(scheme: &Scheme, secret: &Secret, body: &[u8], at_ms: i64) -> HeaderMap {
     let window = Window {
         past_ms: 0,

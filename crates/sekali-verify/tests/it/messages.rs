@@ -1,4 +1,4 @@
-//! HTTP Message Signatures, held against the examples of RFC 9421, whose keys are public.
+//! Tests HTTP Message Signatures with the examples and published keys of RFC 9421.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Method};
@@ -65,7 +65,7 @@ const CLIENT: Example = Example {
     now_s: 1_618_884_475,
 };
 
-/// Section 4.3: the same request behind a proxy that signed with RSA, beside the client's signature.
+/// Section 4.3: the same request after a proxy added its RSA signature.
 const PROXY: Example = Example {
     scheme: r#"algorithm = "rsa_sha256"
         key = "public_der_base64"
@@ -132,7 +132,7 @@ fn the_examples_of_the_standard_verify() {
 }
 
 #[test]
-fn whatever_was_signed_cannot_be_changed() {
+fn changing_a_signed_header_fails() {
     for example in ALL {
         for name in ["date", "content-type", "content-length", "forwarded"] {
             let mut headers = example.headers();
@@ -167,18 +167,18 @@ fn the_body_is_tied_to_the_signature_by_its_digest() {
 }
 
 #[test]
-fn signatures_end_with_the_window_and_with_their_own_date() {
+fn the_window_and_expires_both_apply() {
     let at = |example: &Example, now_s| example.outcome(&example.headers(), BODY, now_s);
     assert_eq!(at(&CLIENT, CLIENT.now_s + 300), "verified");
     assert_eq!(at(&CLIENT, CLIENT.now_s + 301), "timestamp_expired");
     assert_eq!(at(&CLIENT, CLIENT.now_s - 301), "timestamp_in_future");
-    // It says that it ends after a minute.
+    // This signature expires after a minute.
     assert_eq!(at(&PROXY, 1_618_884_540), "verified");
     assert_eq!(at(&PROXY, 1_618_884_541), "timestamp_expired");
 }
 
 #[test]
-fn a_signature_that_covers_too_little_is_none() {
+fn a_signature_that_covers_too_little_is_refused() {
     let narrow = |scheme| Example { scheme, ..B25 };
     for (text, wanted) in [
         (r#"components = ["content-digest"]"#, "signature_malformed"),
@@ -221,7 +221,7 @@ fn a_signature_that_covers_too_little_is_none() {
 }
 
 #[test]
-fn what_is_signed_here_verifies() {
+fn signed_requests_verify() {
     let text = r#"algorithm = "hmac_sha256"
         message = { components = ["@method", "@target-uri", "content-digest", "x-id"], key_id = "k1", tag = "hooks" }"#;
     let verifier = verifier(scheme(text), "a-long-secret");
@@ -237,49 +237,49 @@ fn what_is_signed_here_verifies() {
     );
 }
 
-/// Knows signatures over the body that say this about themselves.
-fn saying(parameters: &str) -> Verifier {
+/// Creates a verifier that requires the content digest and these signature parameters.
+fn verifier_requiring(parameters: &str) -> Verifier {
     let text = format!(
         "algorithm = \"hmac_sha256\"\nmessage = {{ components = [\"content-digest\"], parameters = [{parameters}] }}"
     );
     verifier(scheme(&text), "a-long-secret")
 }
 
-fn signed_saying(parameters: &str) -> Outgoing {
+fn signed_with(parameters: &str) -> Outgoing {
     let request = Outgoing::post(URL, HeaderMap::new(), Bytes::from_static(BODY));
-    saying(parameters)
+    verifier_requiring(parameters)
         .sign_request(request, 1_618_884_473_000)
         .unwrap()
 }
 
 #[test]
-fn what_a_signature_says_about_itself_can_be_asked_for() {
+fn signature_parameters_can_be_required() {
     let all = ["", r#""nonce""#, r#""expires""#, r#""nonce", "expires""#];
-    for said in all {
-        let signed = signed_saying(said);
+    for sent in all {
+        let signed = signed_with(sent);
         for wanted in all {
-            let verifier = saying(wanted);
+            let verifier = verifier_requiring(wanted);
             let verified = verifier.verify(&signed.request(), 1_618_884_473_000, &NoDocuments);
-            let right = if wanted.split(", ").all(|one| said.contains(one)) {
+            let right = if wanted.split(", ").all(|one| sent.contains(one)) {
                 "verified"
             } else {
                 "signature_malformed"
             };
-            assert_eq!(code(&verified), right, "{wanted} of {said}");
+            assert_eq!(code(&verified), right, "required {wanted}, sent {sent}");
         }
     }
 }
 
 #[test]
-fn nobody_on_the_way_can_add_another_nonce() {
-    let place: ValueSource = "signature:nonce".parse().unwrap();
+fn an_intermediary_cannot_add_another_nonce() {
+    let source: ValueSource = "signature:nonce".parse().unwrap();
     let nonce = |headers: &HeaderMap| {
         let body = Bytes::new();
         let opening = Decode::default().open(&Request::post(headers, &body));
-        let found = View::whole(headers, None, &opening, &body).scalar(&place);
+        let found = View::whole(headers, None, &opening, &body).scalar(&source);
         found.map(|found| found.map(|scalar| scalar.as_text().to_owned()))
     };
-    let signed = signed_saying(r#""nonce""#);
+    let signed = signed_with(r#""nonce""#);
     let own = nonce(&signed.headers).unwrap().unwrap();
     let input = signed.headers["signature-input"].to_str().unwrap();
     assert!(input.ends_with(&format!(";nonce=\"{own}\"")), "{input}");
@@ -290,28 +290,28 @@ fn nobody_on_the_way_can_add_another_nonce() {
             headers: &headers,
             ..signed.request()
         };
-        let verified = saying("").verify(&request, 1_618_884_473_000, &NoDocuments);
+        let verified = verifier_requiring("").verify(&request, 1_618_884_473_000, &NoDocuments);
         assert_eq!(code(&verified), "verified");
         assert_eq!(nonce(&headers), Err(Unreadable::Repeated), "{other}");
     }
-    assert_eq!(nonce(&signed_saying("").headers), Ok(None));
+    assert_eq!(nonce(&signed_with("").headers), Ok(None));
     assert_eq!(nonce(&HeaderMap::new()), Ok(None));
 }
 
 #[test]
-fn rules_that_cannot_be_kept_are_refused() {
+fn invalid_rules_are_refused() {
     for (text, word) in [
         (r#"algorithm = "hmac_sha256""#, "`signature` is missing"),
         (
             r#"algorithm = "hmac_sha512"
             message = { components = ["@method"] }"#,
-            "`message` goes with",
+            "`message` requires",
         ),
         (
             r#"algorithm = "hmac_sha256"
             signed = ["body"]
             message = { components = ["@method"] }"#,
-            "`message` goes with",
+            "`message` requires",
         ),
         (
             r#"algorithm = "hmac_sha256"
@@ -321,12 +321,12 @@ fn rules_that_cannot_be_kept_are_refused() {
         (
             r#"algorithm = "hmac_sha256"
             message = { components = ["@status"] }"#,
-            "a component is",
+            "a component must be",
         ),
         (
             r#"algorithm = "hmac_sha256"
             message = { components = ["Date"] }"#,
-            "a component is",
+            "a component must be",
         ),
         (
             r#"algorithm = "hmac_sha256"

@@ -1,10 +1,11 @@
-//! Ranks are written like the types that their provider sends: one that fits none of them orders nothing, and nobody sees it.
+//! Checks that `rank` patterns use the notation of the provider's event types. A pattern that never matches would
+//! silently have no effect.
 
 use sekali_verify::Preset;
 
 use super::vectors::VECTORS;
 
-/// Lists the types that a provider's vectors have.
+/// Lists the event types in a provider's vectors.
 fn types(preset: &Preset) -> Vec<&'static str> {
     VECTORS
         .iter()
@@ -13,9 +14,9 @@ fn types(preset: &Preset) -> Vec<&'static str> {
         .collect()
 }
 
-/// Tells whether a pattern has the marks and the case of a type.
+/// Returns whether a pattern uses the punctuation and letter case of an event type.
 fn is_written_like(pattern: &str, kind: &str) -> bool {
-    // Inside of a name an underscore is as good as a letter; beside a `*` it parts two names.
+    // An underscore counts as a letter inside a name, and as a separator next to a `*`.
     let has_marks = pattern.split('*').all(|part| {
         let name = part.trim_matches('_');
         let mut marks = name.chars().filter(|c| !c.is_alphanumeric() && *c != '_');
@@ -30,7 +31,7 @@ fn ranks_are_written_like_the_types_that_are_sent() {
     let mut checked = 0;
     for preset in Preset::all().filter(|preset| !preset.rank.is_empty()) {
         let types = types(preset);
-        // No vector of Twilio's is about a message whose state it tells.
+        // No Twilio vector has a message status, which is its event type.
         if types.is_empty() {
             continue;
         }

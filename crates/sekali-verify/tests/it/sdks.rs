@@ -1,4 +1,4 @@
-//! Requests that official SDKs signed, recorded once: every one verifies, and with another body none does.
+//! Recorded requests that official SDKs signed. Each must verify, and must fail if a signed body is changed.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
@@ -46,7 +46,7 @@ fn verifies(recorded: &Value, body: &str) -> bool {
 }
 
 #[test]
-fn what_official_sdks_signed_verifies() {
+fn requests_signed_by_official_sdks_verify() {
     let all: Vec<Value> = serde_json::from_str(include_str!("../../testdata/sdk.json")).unwrap();
     assert!(all.len() >= 18);
     for recorded in &all {

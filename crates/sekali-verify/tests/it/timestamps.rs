@@ -51,7 +51,7 @@ fn the_window_is_two_sided_and_inclusive() {
 }
 
 #[test]
-fn a_wrong_unit_is_named() {
+fn a_wrong_unit_is_reported() {
     let seconds = Scheme::standard();
     assert_eq!(
         outcome(&seconds, &(NOW * 1000).to_string()),
@@ -114,7 +114,7 @@ fn a_number_is_signed_as_it_was_written() {
 }
 
 #[test]
-fn the_signature_is_judged_before_the_time() {
+fn the_signature_is_checked_before_the_time() {
     let good = signature("1767225600");
     for (timestamp, expected) in [
         ("abc", "signature_malformed"),

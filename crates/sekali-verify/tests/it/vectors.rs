@@ -1,6 +1,7 @@
-//! The vectors of all providers: published examples, and requests computed after the official algorithms.
+//! Test vectors for all providers: published examples, and requests computed with the official algorithms.
 //!
-//! Each is proven, asked for a handshake, and read, and everything that its file states is compared.
+//! Each vector goes through handshake detection, verification and mapping. The results are compared with all its
+//! expected values.
 
 use std::sync::LazyLock;
 
@@ -18,7 +19,7 @@ mod read;
 
 use read::Event;
 
-/// All vectors, as they stand in the file.
+/// The vectors of both test data files.
 pub(crate) static VECTORS: LazyLock<Vec<Value>> = LazyLock::new(|| {
     let read = |text: &str| -> Vec<Value> { serde_json::from_str(text).expect("the file is JSON") };
     let known = read(include_str!("../../testdata/vectors.json"));
@@ -26,7 +27,7 @@ pub(crate) static VECTORS: LazyLock<Vec<Value>> = LazyLock::new(|| {
     known.into_iter().chain(made).collect()
 });
 
-/// One vector, ready to be asked.
+/// A vector with its verifier and request.
 struct Case<'v> {
     vector: &'v Value,
     preset: &'static Preset,
@@ -39,7 +40,7 @@ struct Case<'v> {
     documents: Documents,
 }
 
-/// What the key addresses answer.
+/// Returns the same key document for every URL.
 struct Documents {
     text: Option<String>,
 }
@@ -116,7 +117,7 @@ impl<'v> Case<'v> {
             .verify(&self.request(), self.now_ms(), &self.documents)
     }
 
-    /// Goes the way of a request: handshake, proof, event.
+    /// Processes the request as the receiver does: handshake, verification, mapping.
     fn outcome(&self) -> Outcome {
         let request = self.request();
         let handshake = self.verifier.handshake(&self.preset.handshakes, &request);
@@ -124,29 +125,29 @@ impl<'v> Case<'v> {
             if handshake.is_verified()
                 && let Err(rejection) = self.verify()
             {
-                return Outcome::Rejected(word(&rejection));
+                return Outcome::Rejected(outcome_name(&rejection));
             }
             let reply = self
                 .verifier
                 .answer(handshake, &request, self.now_ms(), &self.documents);
             return match reply {
                 Ok(reply) => Outcome::Replied(reply),
-                Err(rejection) => Outcome::Rejected(word(&rejection)),
+                Err(rejection) => Outcome::Rejected(outcome_name(&rejection)),
             };
         }
         match self.verify() {
             Ok(verified) => match read::events(self, verified.body()) {
                 Ok(events) => Outcome::Events(events),
-                Err(word) => Outcome::Unread(word),
+                Err(outcome_name) => Outcome::Unreadable(outcome_name),
             },
-            Err(rejection) => Outcome::Rejected(word(&rejection)),
+            Err(rejection) => Outcome::Rejected(outcome_name(&rejection)),
         }
     }
 }
 
 fn verifier(vector: &Value, preset: &Preset, params: &Value) -> Verifier {
     let mut settings = preset.defaults();
-    // The vectors are of topics that were never configured.
+    // The vectors do not configure their topics, so allow all.
     settings.insert("topics", "*");
     for (name, value) in params.as_object().into_iter().flatten() {
         match value {
@@ -158,34 +159,36 @@ fn verifier(vector: &Value, preset: &Preset, params: &Value) -> Verifier {
             _ => {}
         }
     }
-    let secrets: Vec<Secret> = match &params["secrets"] {
-        Value::Array(all) => all.iter().filter_map(Value::as_str).map(of).collect(),
+    let mut secrets: Vec<Secret> = match &params["secrets"] {
+        Value::Array(all) => all
+            .iter()
+            .filter_map(Value::as_str)
+            .map(to_secret)
+            .collect(),
         _ => Some(text(vector, "secret"))
             .filter(|secret| !secret.is_empty())
-            .map(of)
+            .map(to_secret)
             .into_iter()
             .collect(),
     };
-    // PayPal's and SNS's keys come from outside: what the vector calls secret is a setting.
-    let secrets =
-        match preset.schemes.iter().all(|scheme| scheme.is_asymmetric()) && !secrets.is_empty() {
-            true if Verifier::new(
-                &preset.schemes,
-                &secrets,
-                settings.clone(),
-                window(preset, params),
-            )
-            .is_err() =>
-            {
-                Vec::new()
-            }
-            _ => secrets,
-        };
+    // PayPal's and SNS's keys are fetched. The `secret` of their vectors is really a setting.
+    if preset.schemes.iter().all(|scheme| scheme.is_asymmetric())
+        && !secrets.is_empty()
+        && Verifier::new(
+            &preset.schemes,
+            &secrets,
+            settings.clone(),
+            window(preset, params),
+        )
+        .is_err()
+    {
+        secrets.clear();
+    }
     Verifier::new(&preset.schemes, &secrets, settings, window(preset, params))
         .unwrap_or_else(|problem| panic!("{}: {problem}", text(vector, "id")))
 }
 
-fn of(secret: &str) -> Secret {
+fn to_secret(secret: &str) -> Secret {
     Secret::of_any_length(secret.as_bytes())
 }
 
@@ -219,28 +222,28 @@ fn headers(value: &Value) -> HeaderMap {
     headers
 }
 
-/// What became of a vector.
+/// The result of processing a vector.
 #[derive(Debug)]
 enum Outcome {
     Events(Vec<Event>),
-    Unread(&'static str),
+    Unreadable(&'static str),
     Replied(Reply),
     Rejected(&'static str),
 }
 
 impl Outcome {
-    /// The word that the file has for it.
-    fn word(&self) -> &'static str {
+    /// Returns the outcome's name in the vector files.
+    fn outcome_name(&self) -> &'static str {
         match self {
             Self::Events(_) => "valid",
-            Self::Unread(word) | Self::Rejected(word) => word,
+            Self::Unreadable(outcome_name) | Self::Rejected(outcome_name) => outcome_name,
             Self::Replied(reply) if reply.is_answered => "challenge",
             Self::Replied(_) => "rejected_challenge",
         }
     }
 }
 
-fn word(rejection: &Rejection) -> &'static str {
+fn outcome_name(rejection: &Rejection) -> &'static str {
     match rejection {
         Rejection::Signature(SignatureProblem::Missing) => "missing_header",
         Rejection::Signature(SignatureProblem::Malformed | SignatureProblem::TooMany) => {
@@ -268,11 +271,11 @@ fn every_vector_has_its_outcome() {
     for vector in VECTORS.iter() {
         let case = Case::new(vector);
         let outcome = case.outcome();
-        if !accepted(vector).contains(&outcome.word()) {
+        if !accepted(vector).contains(&outcome.outcome_name()) {
             wrong.push(format!(
                 "{}: {} instead of {:?}",
                 text(vector, "id"),
-                outcome.word(),
+                outcome.outcome_name(),
                 accepted(vector)
             ));
             continue;
@@ -291,7 +294,7 @@ fn every_vector_has_its_outcome() {
     );
 }
 
-/// Compares everything that a vector states.
+/// Lists the differences between the outcome and the vector's expected values.
 fn differences(case: &Case<'_>, outcome: &Outcome) -> Vec<String> {
     let response = &case.vector["response"];
     match outcome {
@@ -323,7 +326,7 @@ fn differ(what: &str, wanted: &Value, given: &Value) -> Vec<String> {
     }
 }
 
-/// The answer to an event is the preset's own.
+/// Compares the preset's answer to an event with the expected response.
 fn answer_differences(preset: &Preset, response: &Value) -> Vec<String> {
     let answer = &preset.answer;
     let mut lines = differ(
@@ -377,17 +380,17 @@ fn reply_differences(reply: &Reply, response: &Value) -> Vec<String> {
 fn every_preset_names_vectors_that_check_it() {
     for preset in Preset::all() {
         let find = |id: &str| VECTORS.iter().find(|vector| text(vector, "id") == id);
-        let of = |id: &str| {
+        let expected_outcome = |id: &str| {
             let vector = find(id).unwrap_or_else(|| panic!("{}: no vector {id}", preset.name));
             assert_eq!(text(vector, "provider"), preset.name, "{id}");
             text(vector, "expect")
         };
         assert!(
-            ["valid", "challenge"].contains(&of(&preset.vectors.id)),
+            ["valid", "challenge"].contains(&expected_outcome(&preset.vectors.id)),
             "{}",
             preset.name
         );
-        let refusal = of(&preset.vectors.refusal);
+        let refusal = expected_outcome(&preset.vectors.refusal);
         assert!(
             !["valid", "challenge"].contains(&refusal),
             "{}",
@@ -405,11 +408,11 @@ fn every_preset_names_vectors_that_check_it() {
 #[test]
 fn every_preset_has_five_vectors_of_which_two_are_refused() {
     for name in Preset::names() {
-        let (taken, refused): (Vec<&Value>, Vec<&Value>) = VECTORS
+        let (valid, refused): (Vec<&Value>, Vec<&Value>) = VECTORS
             .iter()
             .filter(|vector| text(vector, "provider") == name)
             .partition(|vector| ["valid", "challenge"].contains(&text(vector, "expect")));
-        let counts = (taken.len(), refused.len());
+        let counts = (valid.len(), refused.len());
         assert!(
             counts.0 + counts.1 >= 5 && counts.1 >= 2,
             "{name}: {counts:?}"

@@ -1,4 +1,4 @@
-//! For every valid vector: no bit of what is covered, and none of the signature, may change unseen.
+//! For every valid vector, flipping any bit of the signed content or the signature must fail verification.
 
 use bytes::Bytes;
 use http::HeaderValue;
@@ -20,22 +20,21 @@ fn verifies(case: &Case<'_>, request: &Request<'_>) -> bool {
         .is_ok()
 }
 
-/// Those that prove without ambiguity that the whole body is signed.
 fn valid_cases() -> impl Iterator<Item = Case<'static>> {
     let is_valid = |vector: &&serde_json::Value| text(vector, "expect") == "valid";
     VECTORS.iter().filter(is_valid).map(Case::new)
 }
 
-/// Tells whether the signature is over the bytes of the body, and not over what they stand for.
-fn is_over_bytes(case: &Case<'_>) -> bool {
+/// Returns whether the signature covers the raw body rather than a normalized form.
+fn signs_raw_body(case: &Case<'_>) -> bool {
     let is_form = ["twilio", "braintree"].contains(&case.preset.name);
     !is_form && text(case.vector, "variant") != "snap"
 }
 
 #[test]
-fn no_bit_of_a_covered_body_changes_unseen() {
+fn flipping_any_bit_of_a_signed_body_fails() {
     let mut tried = 0;
-    for case in valid_cases().filter(is_over_bytes) {
+    for case in valid_cases().filter(signs_raw_body) {
         if case.verifier.coverage() != Coverage::Body {
             continue;
         }
@@ -56,7 +55,7 @@ fn no_bit_of_a_covered_body_changes_unseen() {
     assert!(tried > 100_000, "only {tried} bits were tried");
 }
 
-/// Where providers put a signature into the body, and how it is written there.
+/// The JSON keys under which providers put a signature in the body.
 const IN_BODY: [&str; 5] = [
     "hmacSignature",
     "signature_key",
@@ -66,14 +65,14 @@ const IN_BODY: [&str; 5] = [
 ];
 
 #[test]
-fn no_bit_of_a_signature_inside_of_the_body_changes_unseen() {
+fn flipping_any_bit_of_a_body_signature_fails() {
     let mut tried = 0;
     for case in valid_cases() {
         let Ok(body) = std::str::from_utf8(&case.body) else {
             continue;
         };
         let inside = ["adyen", "midtrans", "mailgun", "aws-sns"].contains(&case.preset.name);
-        // A parent's signature stands beside the account's own, which fits as well.
+        // This vector has both the parent account's signature and its own, so the other one would still match.
         let is_parent = text(case.vector, "variant") == "parent-signature";
         for name in IN_BODY.iter().filter(|_| inside && !is_parent) {
             let Some((front, rest)) = body.split_once(&format!("\"{name}\"")) else {
@@ -109,14 +108,13 @@ fn no_bit_of_a_signature_inside_of_the_body_changes_unseen() {
 }
 
 #[test]
-fn no_bit_of_a_decoded_signature_changes_unseen() {
+fn flipping_any_bit_of_a_header_signature_fails() {
     let mut tried = 0;
     for case in valid_cases() {
         let id = text(case.vector, "id");
         for (name, value) in &case.headers {
             let text = value.to_str().unwrap_or_default();
-            for start in runs(text) {
-                let (front, run, back) = start;
+            for (front, run, back) in runs(text) {
                 let Some((bytes, encode)) = decode(run) else {
                     continue;
                 };
@@ -128,13 +126,13 @@ fn no_bit_of_a_decoded_signature_changes_unseen() {
                         headers: &headers,
                         ..case.request()
                     };
-                    let still = case
+                    let outcome = case
                         .verifier
                         .verify(&request, case.now_ms(), &case.documents);
-                    // Where one signature of several fits, another may change.
+                    // If a header has several signatures, another one may still match.
                     let has_others = runs(text).len() > 1;
                     assert!(
-                        still.is_err() || has_others || !is_signature(&case, name.as_str()),
+                        outcome.is_err() || has_others || !is_signature(&case, name.as_str()),
                         "{id} bit {bit}"
                     );
                     tried += 1;
@@ -145,7 +143,7 @@ fn no_bit_of_a_decoded_signature_changes_unseen() {
     assert!(tried > 10_000, "only {tried} bits were tried");
 }
 
-/// Only the headers that a scheme takes the signature from.
+/// Returns whether a scheme reads its signature from this header.
 fn is_signature(case: &Case<'_>, name: &str) -> bool {
     case.preset.schemes.iter().any(
         |scheme| matches!(scheme.signature_field(), RequestField::Header(header) if header == name),
@@ -154,7 +152,7 @@ fn is_signature(case: &Case<'_>, name: &str) -> bool {
 
 type Encode = fn(&[u8]) -> String;
 
-/// Finds the long runs of one encoding in a header's text.
+/// Finds long hex or base64 runs in a header value. Returns each with the text before and after it.
 fn runs(text: &str) -> Vec<(&str, &str, &str)> {
     let is_part = |character: char| character.is_ascii_alphanumeric() || "+/=".contains(character);
     let mut found = Vec::new();
@@ -194,7 +192,7 @@ fn other_spellings_of_a_base64_signature_are_refused() {
     for case in valid_cases() {
         for (name, value) in &case.headers {
             let text = value.to_str().unwrap_or_default();
-            // Without its padding, and with bits set that no byte holds.
+            // Try it without padding, with unused trailing bits set, and in the URL-safe alphabet.
             let Some(front) = text.strip_suffix("=") else {
                 continue;
             };
@@ -233,7 +231,7 @@ fn other_spellings_of_a_base64_signature_are_refused() {
     assert!(tried > 20, "only {tried} spellings were tried");
 }
 
-/// Whether one preset's schemes could take the other's requests by right.
+/// Returns whether two presets share a scheme, and may therefore accept each other's requests.
 fn same_scheme(a: &Preset, b: &Preset) -> bool {
     let is_same = |mine: &Scheme, theirs: &Scheme| mine.shape() == theirs.shape();
     a.schemes
@@ -242,7 +240,7 @@ fn same_scheme(a: &Preset, b: &Preset) -> bool {
 }
 
 #[test]
-fn a_signature_of_one_provider_is_none_of_another() {
+fn signatures_do_not_verify_with_other_presets() {
     let mut tried = 0;
     for case in valid_cases() {
         let secrets: Vec<Secret> = [text(case.vector, "secret")]
@@ -262,9 +260,9 @@ fn a_signature_of_one_provider_is_none_of_another() {
             let passes = verifier
                 .verify(&case.request(), case.now_ms(), &case.documents)
                 .is_ok();
-            let by_right = same_scheme(case.preset, other);
+            let shares_scheme = same_scheme(case.preset, other);
             assert!(
-                !passes || by_right,
+                !passes || shares_scheme,
                 "{} passes as {}",
                 text(case.vector, "id"),
                 other.name
@@ -276,7 +274,7 @@ fn a_signature_of_one_provider_is_none_of_another() {
 }
 
 #[test]
-fn an_event_of_its_provider_has_its_provider_s_id() {
+fn events_use_the_providers_id() {
     for preset in Preset::all() {
         let vector = VECTORS
             .iter()

@@ -1,4 +1,4 @@
-//! What is read out of a proven vector, and how it differs from what the vector states.
+//! Reads the events of a verified vector and compares them with the expected values.
 
 use bytes::Bytes;
 use sekali_verify::{Element, EventIds, Json, Scalar, ValueSources, View, all_hold, elements};
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{Case, text};
 
-/// One event, as texts.
+/// The mapped values of one event.
 #[derive(Debug, Default)]
 pub(super) struct Event {
     event_id: Option<String>,
@@ -18,7 +18,7 @@ pub(super) struct Event {
     is_time_readable: bool,
 }
 
-/// Reads every event of a body, or says why one has no id.
+/// Reads every event of a body. Fails if an event has no id.
 pub(super) fn events(case: &Case<'_>, body: &Bytes) -> Result<Vec<Event>, &'static str> {
     let request = case.request();
     let decode = case.preset.map.decode();
@@ -33,17 +33,21 @@ pub(super) fn events(case: &Case<'_>, body: &Bytes) -> Result<Vec<Event>, &'stat
     let whole = View::whole(&case.headers, Some(request), &opening, body);
     let Some(found) = found else {
         let lineage: Vec<&Json<'_>> = json.iter().collect();
-        return Ok(vec![one(case, whole, &lineage)?]);
+        return Ok(vec![read_event(case, whole, &lineage)?]);
     };
     let read = |element: &Element| {
         let lineage = element.lineage(json.as_ref().unwrap());
         let bytes = &opening.document()[element.bytes.clone()];
-        one(case, whole.of_element(element, bytes), &lineage)
+        read_event(case, whole.of_element(element, bytes), &lineage)
     };
     found.iter().map(read).collect()
 }
 
-fn one(case: &Case<'_>, view: View<'_>, lineage: &[&Json<'_>]) -> Result<Event, &'static str> {
+fn read_event(
+    case: &Case<'_>,
+    view: View<'_>,
+    lineage: &[&Json<'_>],
+) -> Result<Event, &'static str> {
     let map = &case.preset.map;
     let bytes = map.decode().inner_bytes(lineage.last().copied());
     let inner = bytes.as_deref().and_then(|bytes| Json::parse(bytes).ok());
@@ -109,7 +113,7 @@ pub(super) fn differences(vector: &Value, events: &[Event]) -> Vec<String> {
         ("occurred_at", &first.occurred_at),
     ];
     for (name, given) in fields {
-        // Okta's vector names the delivery's id beside the elements'.
+        // In Okta's batch vector, `event_id` is the id of the delivery and not of an element.
         let is_stated = vector[name].is_string() && !(name == "event_id" && is_batch_id);
         if is_stated && given.as_deref() != vector[name].as_str() {
             lines.push(format!(
@@ -122,7 +126,7 @@ pub(super) fn differences(vector: &Value, events: &[Event]) -> Vec<String> {
 }
 
 impl Event {
-    /// Tells whether the id is the provider's own and not made from the content.
+    /// Returns whether the id comes from the provider rather than from a content hash.
     pub(super) fn has_own_id(&self) -> bool {
         self.is_from_provider
     }
