@@ -1,7 +1,7 @@
-# PostgreSQL, Redis and three nodes behind each other's backs: `docker compose up`.
+# PostgreSQL, Redis and three Sekali nodes: `docker compose up`.
 #
-# Beside this file: sekali.toml with your sources (`sekali init` writes one) and listen = "0.0.0.0:8686",
-# internal_listen = "0.0.0.0:8687", store.url = "env:DATABASE_URL"; a file .env with POSTGRES_PASSWORD and your secrets.
+# Put sekali.toml next to this file (`sekali init` writes one), with your sources and listen = "0.0.0.0:8686",
+# internal_listen = "0.0.0.0:8687", store.url = "env:DATABASE_URL". Put POSTGRES_PASSWORD and your secrets in .env.
 
 x-node: &node
   image: rust:1-bookworm
@@ -20,7 +20,7 @@ x-node: &node
     postgres:
       condition: service_healthy
   restart: unless-stopped
-  # What is in flight is finished within server.drain (20s).
+  # Longer than server.drain (20s), so that work in flight can finish.
   stop_grace_period: 30s
 
 services:

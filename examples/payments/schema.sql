@@ -1,5 +1,5 @@
 -- The shop's own tables. They are yours: add columns, indexes and triggers as you like.
--- MySQL and MariaDB each run one of the comments at the end of a table. It makes keys that differ in case different keys.
+-- MySQL and MariaDB each run one of the comments at the end of a table. It makes keys case-sensitive.
 create table if not exists orders (
     id      varchar(64) primary key,
     sku     varchar(64) not null,

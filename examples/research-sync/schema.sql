@@ -1,5 +1,5 @@
 -- The table that the research source keeps up to date. It is yours: add columns, indexes and triggers as you like.
--- MySQL and MariaDB each run one of the comments at the end of a table. It makes keys that differ in case different keys.
+-- MySQL and MariaDB each run one of the comments at the end of a table. It makes keys case-sensitive.
 create table if not exists research_documents (
     entity_id              varchar(128) primary key,
     current_source_version bigint       not null,

@@ -1,4 +1,4 @@
-# What somebody has to look at. `promtool check rules alerts.yml` checks a change.
+# Prometheus alert rules. Validate changes with `promtool check rules alerts.yml`.
 groups:
   - name: sekali
     rules:

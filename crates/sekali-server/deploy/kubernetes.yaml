@@ -1,6 +1,6 @@
 # Two receivers in front of one PostgreSQL: kubectl apply -f kubernetes.yaml
 #
-# The database and the secrets stand in a Secret of yours:
+# First create a Secret with the database URL and the webhook secrets:
 #   kubectl create secret generic sekali --from-literal=DATABASE_URL=postgres://… --from-literal=STRIPE_WEBHOOK_SECRET=whsec_…
 apiVersion: v1
 kind: ConfigMap
@@ -43,7 +43,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: sekali
-          # Made with the Dockerfile beside this file.
+          # Built from the Dockerfile in this directory.
           image: sekali:latest
           args: [serve, --config, /config/sekali.toml]
           envFrom:

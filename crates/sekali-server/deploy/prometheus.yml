@@ -1,4 +1,4 @@
-# A part of Prometheus' own configuration: it asks the receiver's internal listener, which is not for the public.
+# Add this to your Prometheus configuration. It scrapes Sekali's internal listener, which must not be public.
 scrape_configs:
   - job_name: sekali
     static_configs:
