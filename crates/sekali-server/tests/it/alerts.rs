@@ -1,4 +1,4 @@
-//! Alerts: told once, by however many nodes, and told as over once they are.
+//! An alert and its resolution are each sent once, however many nodes run.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::support::{
     research_hook,
 };
 
-/// Has alerts written into a file, and looks for them all the time.
+/// Writes alerts to a file, and checks their conditions continuously.
 const ALERTS: &str = r#"
 [alerts]
 every = "1s"
@@ -24,7 +24,7 @@ kind = "file"
 path = "alerts.jsonl"
 "#;
 
-/// Reads what was written: the type of each alert, and what it says.
+/// Returns the type and content of each alert in the file.
 fn told(server: &Server) -> Vec<(String, Value)> {
     let text = std::fs::read_to_string(server.folder().join("alerts.jsonl")).unwrap_or_default();
     text.lines()
@@ -41,7 +41,7 @@ fn types(server: &Server) -> Vec<String> {
 }
 
 #[test]
-fn a_dead_letter_is_told_once_and_so_is_its_end() {
+fn a_dead_letter_alert_fires_once_and_resolves_once() {
     let once = "retry = { base = \"10ms\", cap = \"10ms\", max_attempts = 1 }";
     let mut server = Server::start(&format!("{}{ALERTS}", orders_with(once)));
     server.edit("alter table orders rename to hidden");
@@ -59,7 +59,7 @@ fn a_dead_letter_is_told_once_and_so_is_its_end() {
     server.edit("alter table hidden rename to orders");
     let sent = "select count(*) from webhook_outbox where processing_status = 'processed'";
     eventually("it is noted", || server.count(sent, &[]) == 1);
-    // Whoever forgot everything tells nothing again.
+    // A restart does not repeat the alert.
     server.restart();
     std::thread::sleep(Duration::from_millis(2500));
     assert_eq!(types(&server), ["event_dead_letter.raised"]);
@@ -69,14 +69,14 @@ fn a_dead_letter_is_told_once_and_so_is_its_end() {
     let (name, alert) = told(&server).remove(1);
     assert_eq!(name, "event_dead_letter.resolved");
     let text = alert["text"].as_str().unwrap();
-    assert!(text.starts_with("over: "), "{text}");
-    // Nobody else can tell anything there.
+    assert!(text.starts_with("resolved: "), "{text}");
+    // The internal source accepts no webhooks.
     let forged = research_hook("x", "{}").to("sekali").send(&server);
     assert_eq!(forged.status, 404);
 }
 
 #[test]
-fn what_begins_again_is_told_again_also_where_nobody_wants_to_hear_of_its_end() {
+fn an_alert_fires_again_even_if_resolutions_are_not_sent() {
     let once = "retry = { base = \"10ms\", cap = \"10ms\", max_attempts = 1 }";
     let alerts = ALERTS
         .replace("every = \"1s\"", "every = \"1s\"\nagain = \"1s\"")
@@ -105,7 +105,7 @@ fn what_begins_again_is_told_again_also_where_nobody_wants_to_hear_of_its_end() 
 }
 
 #[test]
-fn a_destination_that_cannot_be_reached_is_told_of_once() {
+fn an_unreachable_destination_raises_one_alert() {
     // Port 9 of this machine: nobody listens there.
     let gone = "[[source.effect]]\nkind = \"message\"\nto = \"gone\"\n[[destination]]\nid = \"gone\"\nkind = \"http\"\n \
         url = \"http://127.0.0.1:9/\"\nsecret = \"env:GONE_SECRET\"\nretry = { base = \"10ms\", cap = \"200ms\", max_attempts = 1000 }\n";
@@ -123,18 +123,18 @@ fn a_destination_that_cannot_be_reached_is_told_of_once() {
 }
 
 #[test]
-fn an_alert_without_a_place_to_go_is_refused_with_its_line() {
+fn an_alert_without_a_destination_is_refused_with_its_line() {
     let alerts = ALERTS.replace("to = \"ops\"", "to = \"nobody\"");
     let start = Start::new(&alerts);
     let says = start.refusal();
-    assert!(says.contains("no destination is called nobody"), "{says}");
+    assert!(says.contains("no destination with the id nobody"), "{says}");
     assert!(
         says.contains("sekali.toml:") && says.contains("alerts.effect[0].to"),
         "{says}"
     );
 }
 
-fn many_nodes_tell_one_thing_once(kind: Kind) {
+fn many_nodes_send_an_alert_once(kind: Kind) {
     let configure = |config: &str| {
         let config = config.replace("cap = \"2s\"", "cap = \"2s\", max_attempts = 1");
         format!("{config}{ALERTS}")
@@ -160,5 +160,5 @@ fn many_nodes_tell_one_thing_once(kind: Kind) {
 }
 
 on_each_server! {
-    many_nodes_tell_one_thing_once;
+    many_nodes_send_an_alert_once;
 }

@@ -1,4 +1,4 @@
-//! The applications of `examples/handing-on`: each credits every payment once, whatever comes twice and whoever crashes.
+//! Each application in `examples/handing-on` credits a payment once, despite duplicates and crashes.
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -88,7 +88,7 @@ impl Drop for Application {
 
 fn start(port: u16) -> Server {
     let config = std::fs::read_to_string(format!("{EXAMPLE}/sekali.toml")).unwrap();
-    // The address of the store is the test's, that of the application stays.
+    // The test replaces the store's URL but keeps the application's.
     let config = config
         .replace("\nurl = \"http", "\n url = \"http")
         .replace(":8001", &format!(":{port}"));
@@ -112,7 +112,7 @@ fn credits_once(language: &'static str) {
                 assert!(send(&server, &body).status < 300);
             }
         });
-        // What was on its way is sent again.
+        // Messages that were in flight are sent again.
         match round {
             0 => application.crash(),
             1 => {

@@ -1,4 +1,4 @@
-//! The command line: what each command prints, its JSON, and its exit codes, most of them beside a running server.
+//! The output and exit codes of each command. Most tests run while a server is up.
 
 use std::io::read_to_string;
 use std::process::{Command, Output};
@@ -17,7 +17,7 @@ mod replays;
 mod send;
 mod streams;
 
-/// What a command printed and how it ended.
+/// The output and exit code of a command.
 struct Ran {
     code: Option<i32>,
     out: String,
@@ -31,7 +31,7 @@ impl Ran {
             .unwrap_or_else(|_| panic!("no JSON: {}{}", self.out, self.err))
     }
 
-    /// Holds that the command ended so, and said so.
+    /// Checks the exit code, and that the output contains `says`.
     fn assert(&self, code: i32, says: &str) {
         let said = format!("{}{}", self.out, self.err);
         assert_eq!(self.code, Some(code), "{said}");

@@ -1,4 +1,4 @@
-//! The console and the API: who gets in, what he sees and changes, and that a page runs nothing of what a sender sent.
+//! The console and its API: authentication, permissions, and escaping of the senders' content.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Command;
@@ -8,22 +8,22 @@ use serde_json::{Value, json};
 
 use crate::support::{Connection, Group, ORDERS, Reply, Server, Start, eventually, hook, order};
 
-mod foreign;
-mod hidden;
+mod cross_site;
+mod redaction;
 mod scripts;
 mod secrets;
 mod stalls;
 
-// The address stands behind a blank, since the others are taken out.
+// The space before `listen` keeps `Start` from removing that line.
 const ADMIN: &str = "\n[admin]\n listen = \"127.0.0.1:0\"\nprivate = [\"/status\"]\n";
 
 /// A server with a console.
-struct Desk {
+struct Console {
     server: Server,
     address: String,
 }
 
-impl Desk {
+impl Console {
     fn start(config: &str) -> Self {
         Self::start_with(config, &[])
     }
@@ -47,7 +47,7 @@ impl Desk {
         Connection::open(&self.address).ask(request, headers, body)
     }
 
-    /// Asks the API.
+    /// Sends a request to the API.
     fn api(&self, request: &str, token: &str, body: &Value) -> Reply {
         let body = if body.is_null() {
             String::new()
@@ -72,13 +72,13 @@ impl Desk {
     }
 }
 
-/// Finds the key that the forms of a page carry.
+/// Returns the CSRF token of a page's forms.
 fn form_key(page: &str) -> String {
     let key = page.split("name=\"form\" value=\"").nth(1).unwrap();
     key.split('"').next().unwrap().to_owned()
 }
 
-/// Has an event fail, another one come with markup in it, and a third with other content under its id.
+/// Sends an event that fails, one that contains markup, and a conflicting duplicate.
 fn some_events(server: &Server) {
     assert_eq!(
         hook("fine", order("o-1", 1, "paid")).send(server).status,
@@ -113,17 +113,20 @@ fn orders() -> String {
 
 #[test]
 fn the_api_asks_for_a_token_and_changes_need_an_operator() {
-    let desk = Desk::start(&orders());
-    some_events(&desk.server);
-    let (viewer, operator) = (desk.token("eve", "viewer"), desk.token("ada", "operator"));
+    let console = Console::start(&orders());
+    some_events(&console.server);
+    let (viewer, operator) = (
+        console.token("eve", "viewer"),
+        console.token("ada", "operator"),
+    );
     for (token, status, code) in [("", 401, "token_unknown"), ("sek_00", 401, "token_unknown")] {
-        let reply = desk.api("GET /api/v1/events", token, &Value::Null);
+        let reply = console.api("GET /api/v1/events", token, &Value::Null);
         assert_eq!(
             (reply.status, reply.json()["code"].as_str()),
             (status, Some(code))
         );
     }
-    let events = desk
+    let events = console
         .api(
             "GET /api/v1/events?status=dead_letter",
             &viewer,
@@ -132,43 +135,47 @@ fn the_api_asks_for_a_token_and_changes_need_an_operator() {
         .json();
     assert_eq!(events["events"][0]["event_id"], "fails");
     let redrive = "POST /api/v1/events/redrive";
-    let refused = desk.api(redrive, &viewer, &json!({}));
+    let refused = console.api(redrive, &viewer, &json!({}));
     assert_eq!(
         (refused.status, refused.json()["code"].as_str()),
         (403, Some("role_insufficient"))
     );
     let why = json!({ "why": "the table is back" });
     assert_eq!(
-        desk.api(redrive, &operator, &why).json(),
+        console.api(redrive, &operator, &why).json(),
         json!({ "count": 1 })
     );
-    desk.server.wait_applied();
-    assert_eq!(desk.server.status("fails"), "processed");
-    let acts = desk.api("GET /api/v1/audit", &viewer, &Value::Null).json();
+    console.server.wait_applied();
+    assert_eq!(console.server.status("fails"), "processed");
+    let acts = console
+        .api("GET /api/v1/audit", &viewer, &Value::Null)
+        .json();
     let act = ["who", "action", "why"].map(|name| acts[0][name].as_str().unwrap_or_default());
     assert_eq!(act, ["ada", "events.redrive", "the table is back"]);
-    let variants = desk
+    let variants = console
         .api("GET /api/v1/variants", &viewer, &Value::Null)
         .json();
     assert_eq!(variants[0]["event_id"], "fine");
     let dismiss = "POST /api/v1/events/fine/variants/1/dismiss";
     assert_eq!(
-        desk.api(dismiss, &operator, &Value::Null).json(),
+        console.api(dismiss, &operator, &Value::Null).json(),
         json!({ "count": 1 })
     );
-    assert_eq!(desk.api(dismiss, &operator, &Value::Null).status, 409);
+    assert_eq!(console.api(dismiss, &operator, &Value::Null).status, 409);
     assert_eq!(
-        desk.api("GET /api/v1/variants", &viewer, &Value::Null)
+        console
+            .api("GET /api/v1/variants", &viewer, &Value::Null)
             .json(),
         json!([])
     );
-    let wrong = desk.api("GET /api/v1/events?limit=0", &viewer, &Value::Null);
+    let wrong = console.api("GET /api/v1/events?limit=0", &viewer, &Value::Null);
     assert_eq!(
         (wrong.status, wrong.json()["code"].as_str()),
         (400, Some("request_invalid"))
     );
     assert_eq!(
-        desk.api("GET /api/v1/events/nobody", &viewer, &Value::Null)
+        console
+            .api("GET /api/v1/events/nobody", &viewer, &Value::Null)
             .status,
         404
     );
@@ -176,10 +183,10 @@ fn the_api_asks_for_a_token_and_changes_need_an_operator() {
 
 #[test]
 fn every_endpoint_is_described_and_answers() {
-    let desk = Desk::start(&orders());
-    some_events(&desk.server);
-    let token = desk.token("ada", "operator");
-    let document = desk
+    let console = Console::start(&orders());
+    some_events(&console.server);
+    let token = console.token("ada", "operator");
+    let document = console
         .api("GET /api/v1/openapi.json", "", &Value::Null)
         .json();
     let paths = document["paths"].as_object().unwrap();
@@ -213,11 +220,11 @@ fn every_endpoint_is_described_and_answers() {
                 },
             );
             let request = format!("{} /api/v1{filled}?{query}", method.to_uppercase());
-            let reply = desk.api(&request, &token, &Value::Null);
+            let reply = console.api(&request, &token, &Value::Null);
             let said = reply.text();
             match method.as_str() {
                 "get" => assert_eq!(reply.status, 200, "{request}: {said}"),
-                // What is missing or in the way is told; nothing fails.
+                // Missing and conflicting resources are reported without a server error.
                 _ => assert!(
                     reply.status < 400
                         || (reply.status < 500 && reply.json()["detail"].is_string()),
@@ -229,79 +236,89 @@ fn every_endpoint_is_described_and_answers() {
 }
 
 #[test]
-fn a_page_asks_for_a_session_and_a_form_for_its_key() {
-    let desk = Desk::start(&orders());
-    some_events(&desk.server);
-    let away = desk.page("/events", "");
+fn a_page_needs_a_session_and_a_form_its_csrf_token() {
+    let console = Console::start(&orders());
+    some_events(&console.server);
+    let away = console.page("/events", "");
     assert_eq!(
         (away.status, away.header("location")),
         (303, Some("/login"))
     );
-    assert_eq!(desk.ask("POST /login", &[], "token=sek_00").status, 401);
-    let cookie = desk.log_in(&desk.token("ada", "operator"));
-    let page = desk.page("/events?status=dead_letter", &cookie).text();
+    assert_eq!(console.ask("POST /login", &[], "token=sek_00").status, 401);
+    let cookie = console.log_in(&console.token("ada", "operator"));
+    let page = console.page("/events?status=dead_letter", &cookie).text();
     let send = |key: &str, cookie: &str| {
         let body = format!("form={key}&why=again");
-        desk.ask("POST /events/redrive", &[("Cookie", cookie)], &body)
+        console
+            .ask("POST /events/redrive", &[("Cookie", cookie)], &body)
             .status
     };
     assert_eq!(send("", &cookie), 403);
-    let viewer = desk.log_in(&desk.token("eve", "viewer"));
+    let viewer = console.log_in(&console.token("eve", "viewer"));
     assert!(
-        !desk
+        !console
             .page("/events?status=dead_letter", &viewer)
             .text()
             .contains("name=\"form\"")
     );
     assert_eq!(send(&form_key(&page), &viewer), 403);
-    assert_eq!(desk.server.status("fails"), "dead_letter");
+    assert_eq!(console.server.status("fails"), "dead_letter");
     assert_eq!(send(&form_key(&page), &cookie), 303);
-    desk.server.wait_applied();
-    assert_eq!(desk.server.status("fails"), "processed");
-    // A token that is taken back takes its sessions along.
+    console.server.wait_applied();
+    assert_eq!(console.server.status("fails"), "processed");
+    // Revoking a token ends its sessions.
     let tokens: Value =
-        serde_json::from_slice(&desk.server.run(&["token", "list", "--json"]).stdout).unwrap();
+        serde_json::from_slice(&console.server.run(&["token", "list", "--json"]).stdout).unwrap();
     let id = tokens[0]["id"].as_str().unwrap();
-    assert!(desk.server.run(&["token", "revoke", id]).status.success());
-    assert_eq!(desk.page("/events", &cookie).status, 303);
-    assert_eq!(desk.page("/events", &viewer).status, 200);
+    assert!(
+        console
+            .server
+            .run(&["token", "revoke", id])
+            .status
+            .success()
+    );
+    assert_eq!(console.page("/events", &cookie).status, 303);
+    assert_eq!(console.page("/events", &viewer).status, 200);
 }
 
 #[test]
-fn a_browser_finds_its_way_and_runs_nothing_that_was_sent() {
-    let desk = Desk::start(&orders());
-    some_events(&desk.server);
+fn a_browser_can_navigate_and_runs_no_injected_script() {
+    let console = Console::start(&orders());
+    some_events(&console.server);
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/console/browser.py");
     let ran = Command::new(python::programs().join("python"))
         .arg(script)
-        .arg(format!("http://{}", desk.address))
-        .args([desk.token("ada", "operator"), desk.token("eve", "viewer")])
+        .arg(format!("http://{}", console.address))
+        .args([
+            console.token("ada", "operator"),
+            console.token("eve", "viewer"),
+        ])
         .arg(concat!(env!("CARGO_TARGET_TMPDIR"), "/console"))
         .output()
         .unwrap();
     let said = String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned();
     assert!(ran.status.success(), "{said}");
-    desk.server.wait_applied();
-    assert_eq!(desk.server.status("fails"), "processed");
+    console.server.wait_applied();
+    assert_eq!(console.server.status("fails"), "processed");
     let accepted = "select count(*) from webhook_variants where decision = 'accepted'";
-    assert_eq!(desk.server.count(accepted, &[]), 1);
+    assert_eq!(console.server.count(accepted, &[]), 1);
 }
 
 #[test]
-fn without_its_table_there_is_no_console() {
+fn the_console_is_off_unless_configured() {
     let server = Server::start(ORDERS);
     assert!(server.log().contains(" admin=none "));
 }
 
 #[test]
-fn the_demo_that_is_kept_opens_onto_a_console_with_its_story() {
+fn a_kept_demo_shows_its_events_in_the_console() {
     let start = Start::new("");
     let mut command = start.command(&["demo", "--keep"]);
     let mut demo = Group::start(&mut command);
     let mut lines = BufReader::new(demo.process().stdout.take().unwrap())
         .lines()
         .map(Result::unwrap)
-        .skip_while(|line| !line.contains("The console tells"));
+        .skip_while(|line| !line.contains("To explore the result in the console"));
     let console = lines.next().unwrap();
     let address = console
         .split("http://")

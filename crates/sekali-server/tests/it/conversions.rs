@@ -8,7 +8,7 @@ on_each_store! {
     times_are_written_in_utc;
     empty_text_ends_a_sale;
     a_number_finds_only_its_own_text_key;
-    check_names_what_never_fits;
+    check_names_values_that_can_never_fit;
     check_names_a_generated_column;
     doctor_names_a_column_that_stays_null;
     an_altered_column_takes_what_it_refused;
@@ -100,7 +100,7 @@ fn a_number_finds_only_its_own_text_key(store: &TestStore) {
     assert_eq!(store.query("select id from t order by id"), "007\nx");
 }
 
-fn check_names_what_never_fits(store: &TestStore) {
+fn check_names_values_that_can_never_fit(store: &TestStore) {
     let columns = "a = 'event:occurred_at', b = 'literal:soon', c = '', d = '/any', e = 'event:received_at', f = 'event:type'";
     let start = start(
         store,

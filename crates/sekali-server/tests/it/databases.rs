@@ -1,4 +1,4 @@
-//! Database servers as people have them: behind poolers, with their default logins, managed by a provider.
+//! Database servers as they are deployed: behind poolers, with default logins, or managed by a cloud provider.
 
 mod logins;
 mod poolers;

@@ -20,7 +20,7 @@ pub(crate) fn run_all(store: &TestStore, folder: &str) {
     let application = Application::start();
     let serve = |example: &str| {
         let read = |file: &str| std::fs::read_to_string(format!("{folder}/{example}/{file}"));
-        // The blank keeps the line, which `Start` would take for the store's.
+        // The leading space keeps `Start` from replacing this line as the store's URL.
         let forward = format!(" url = \"http://127.0.0.1:{}", application.port);
         let config = read("sekali.toml")
             .unwrap()

@@ -1,4 +1,4 @@
-//! An application behind the receiver: asked once for each event, whatever it answers.
+//! Forwarding events to an application, and storing its answers.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -15,7 +15,7 @@ const CACHING: &str = include_str!("../../../../examples/response-caching/sekali
 mod keys;
 mod refusals;
 
-/// The shipped application, on the web server that PHP brings.
+/// The example application, on PHP's built-in web server.
 pub(crate) struct Application {
     process: std::process::Child,
     folder: tempfile::TempDir,
@@ -76,14 +76,14 @@ impl Drop for Application {
 
 pub(crate) const APPLICATION_SECRET: &str = "whsec_bm90LWEtcmVhbC1zZWNyZXQtZm9yLXRlc3Rz";
 
-/// Starts a receiver before the application at a port, with more settings of its source.
+/// Starts a receiver that forwards to `port`, with extra source settings.
 fn start_before(port: u16, settings: &str) -> Server {
     start_with(port, settings, str::to_owned)
 }
 
 /// The same with further changes to the configuration.
 fn start_with(port: u16, settings: &str, edit: impl Fn(&str) -> String) -> Server {
-    // The address of the store is the test's, that of the application stays.
+    // The test replaces the store's URL but keeps the application's.
     let config = CACHING.replace("\nurl = \"http", "\n url = \"http");
     let config = config.replace(":8000", &format!(":{port}"));
     let config = config.replace("mode = \"sync\"", &format!("mode = \"sync\"\n{settings}"));
@@ -91,7 +91,7 @@ fn start_with(port: u16, settings: &str, edit: impl Fn(&str) -> String) -> Serve
     start.env("APPLICATION_SECRET", APPLICATION_SECRET).serve()
 }
 
-/// Only deliveries try it again.
+/// Delays retries so long that only a resend triggers one.
 const PATIENT: &str = "retry = { base = \"1h\", cap = \"1h\" }";
 
 pub(crate) fn event(id: &str) -> String {
@@ -106,7 +106,7 @@ fn an_application_answers_each_event_once() {
     let first = send(&server, event);
     let expected = r#"{"status":"success","message":"Event payment.succeeded processed"}"#;
     assert_eq!((first.status, first.text().as_str()), (200, expected));
-    // Repeated, also while the application is away: the same answer, and nothing is credited again.
+    // A duplicate gets the same answer and credits nothing, even while the application is down.
     assert_eq!(send(&server, event).text(), expected);
     application.end();
     let again = send(&server, event);
@@ -114,7 +114,7 @@ fn an_application_answers_each_event_once() {
     assert_eq!(again.header("content-type"), first.header("content-type"));
     assert_eq!(application.ledger(), [keys::scoped("", "evt_1")]);
 
-    // An event that nobody answered is not lost, and its key not used up.
+    // An event that the application did not answer is kept, and can be retried.
     let other = event.replace("evt_1", "evt_2");
     assert_eq!(send(&server, &other).says(), "503 failed forward_failed");
     let application = Application::on(application.port);
@@ -124,7 +124,7 @@ fn an_application_answers_each_event_once() {
     assert_eq!(application.ledger(), [keys::scoped("", "evt_2")]);
 }
 
-/// An application that gives these answers, one to each request, and says what it was asked.
+/// Starts an application that sends these answers in order. Its thread returns the requests.
 fn scripted(answers: Vec<String>) -> (u16, std::thread::JoinHandle<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -133,7 +133,7 @@ fn scripted(answers: Vec<String>) -> (u16, std::thread::JoinHandle<Vec<String>>)
             let (mut stream, _) = listener.accept().unwrap();
             let mut asked = vec![0; 64 << 10];
             let len = stream.read(&mut asked).unwrap();
-            // Nobody has to read all of it.
+            // The receiver may hang up early.
             let _ = stream.write_all(answer.as_bytes());
             String::from_utf8_lossy(&asked[..len]).to_lowercase()
         };
@@ -156,7 +156,7 @@ fn only_final_answers_of_an_application_are_kept() {
         answer("422 Unprocessable Content", "no such order"),
         answer("200 OK", &long),
         answer("200 OK", &"x".repeat(8 << 20)),
-        // It breaks off.
+        // A truncated answer.
         answer("200 OK", "done").replace("Length: 4", "Length: 9"),
     ]);
     let server = start_with(port, PATIENT, |config| config.replace("final = []", ""));
@@ -172,7 +172,7 @@ fn only_final_answers_of_an_application_are_kept() {
         );
         assert!(reply.header("set-cookie").is_none());
     }
-    // Of an answer that is too long, or not whole, its status is kept.
+    // Only the status is kept of an oversized or truncated answer.
     for id in ["evt_2", "evt_2", "evt_3", "evt_3", "evt_4", "evt_4"] {
         let reply = send(&server, &event.replace("evt_1", id));
         assert_eq!((reply.status, reply.body.len()), (200, 0), "{id}");
@@ -191,7 +191,7 @@ fn only_final_answers_of_an_application_are_kept() {
 }
 
 #[test]
-fn c27_an_application_is_asked_again_when_it_said() {
+fn retry_after_is_honoured() {
     let busy = answer("503 Service Unavailable", "").replace("Set-Cookie: a=b", "Retry-After: 120");
     let (port, application) = scripted(vec![busy]);
     let server = start_before(port, "retry = { base = \"1s\", cap = \"1s\" }");
@@ -221,7 +221,7 @@ fn a_retry_after_date_counts_without_a_date_header() {
 }
 
 #[test]
-fn c33_nobody_is_led_elsewhere() {
+fn redirects_are_not_followed() {
     let elsewhere = TcpListener::bind("127.0.0.1:0").unwrap();
     elsewhere.set_nonblocking(true).unwrap();
     let place = format!("Location: http://{}/", elsewhere.local_addr().unwrap());
@@ -250,7 +250,7 @@ fn c33_nobody_is_led_elsewhere() {
     );
 }
 
-/// An application that begins an answer and never comes to its end.
+/// Starts an application whose answer never ends.
 fn endless(head: &'static str, piece: Vec<u8>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -267,7 +267,7 @@ fn endless(head: &'static str, piece: Vec<u8>) -> u16 {
 }
 
 #[test]
-fn c34_an_answer_without_end_takes_a_bounded_room() {
+fn an_endless_answer_takes_bounded_memory() {
     let mut chunk = b"10000\r\n".to_vec();
     chunk.resize(7 + (64 << 10), b'x');
     chunk.extend(b"\r\n");
@@ -292,7 +292,7 @@ fn c34_an_answer_without_end_takes_a_bounded_room() {
 }
 
 #[test]
-fn c34_what_is_no_answer_is_tried_again() {
+fn an_invalid_answer_is_retried() {
     let junk = "\u{0}\u{1}\u{2}no answer at all\r\n\r\n".to_owned();
     let (port, application) = scripted(vec![junk, String::new(), answer("200 OK", "done")]);
     let server = start_before(port, PATIENT);
@@ -306,7 +306,7 @@ fn c34_what_is_no_answer_is_tried_again() {
     application.join().unwrap();
 }
 
-/// An application that is broken, and counts how often it was asked; it takes so many milliseconds to say so.
+/// Starts an application that counts requests and fails each after `takes_ms`.
 fn broken(takes_ms: &'static AtomicU64, asked: &'static AtomicUsize) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();

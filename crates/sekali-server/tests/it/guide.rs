@@ -1,5 +1,5 @@
-//! Pages of the guide that show a whole run, played as they stand: their files are written, their commands run in one shell,
-//! and what they say comes out has to come out.
+//! Runs the walkthroughs of the guide. Writes a page's files, runs its commands in one shell, and checks the output
+//! that the page shows.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -17,11 +17,11 @@ use tempfile::TempDir;
 
 use crate::support::{Group, PATIENCE};
 
-/// Where the guide has a receiver and an application.
+/// The addresses that the guide uses.
 const RECEIVER: &str = "127.0.0.1:8686";
 const APPLICATION: &str = "127.0.0.1:8001";
 
-/// A page, with the places of this test instead of those that the guide names.
+/// A page, with the guide's addresses replaced by the test's.
 struct Page {
     folder: TempDir,
     places: Vec<(&'static str, String)>,
@@ -46,7 +46,7 @@ impl Page {
             })
     }
 
-    /// Writes a file; a configuration says where it listens, since another test may be where that is usual.
+    /// Writes a file. A config file gets its own ports, since another test may be using the defaults.
     fn write(&self, name: &str, text: &str) {
         let mut text = self.placed(text);
         if name.ends_with("sekali.toml") {
@@ -65,7 +65,7 @@ impl Page {
         format!("\n[server]\nlisten = \"{listen}\"\ninternal_listen = \"127.0.0.1:{internal}\"\n")
     }
 
-    /// Plays all blocks of a page in their order.
+    /// Runs all code blocks of a page in order.
     fn play(&self, page: &str) {
         let folder = self.folder.path();
         let (programs, said) = (folder.join("bin"), folder.join("said"));
@@ -103,7 +103,7 @@ impl Page {
                 ("sh", _) => {
                     let done = format!("block {number} is done");
                     let text = self.placed(&text);
-                    // What the command writes listens where everybody does.
+                    // The generated configuration has the default ports.
                     let moves = if text.contains("sekali init") {
                         format!("cat >> sekali.toml <<'END'\n{}END\n", self.listens())
                     } else {

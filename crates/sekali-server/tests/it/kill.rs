@@ -1,4 +1,4 @@
-//! kill -9 of the real process at random moments under load: nothing that was answered is lost, nothing happens twice.
+//! `kill -9` at random moments under load loses no acknowledged event and applies none twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use super::support::{Connection, Hook, ORDERS, Server, Start, hook, order};
 
-/// How many rounds there are, unless the variable `SEKALI_KILL_ROUNDS` says otherwise.
+/// The default for `SEKALI_KILL_ROUNDS`.
 const ROUNDS: usize = 30;
 /// How often each kind of moment must be hit.
 const MIN_HITS: usize = 5;
-/// How many rounds there may be until they are.
+/// The most rounds to run in order to reach `MIN_HITS`.
 const MAX_ROUNDS: usize = 120;
 const SENDERS: usize = 8;
 
@@ -37,7 +37,7 @@ struct Strike {
     unanswered: usize,
 }
 
-/// What was sent in all rounds, by event id: whether it was answered with 2xx.
+/// Whether each sent event was answered with 2xx, by event id.
 type Sent = Mutex<BTreeMap<String, bool>>;
 
 #[test]
@@ -144,7 +144,7 @@ fn event(id: &str) -> Hook {
     hook(id, order(id, 1, "paid"))
 }
 
-/// Sends again what had no answer, as its sender does.
+/// Resends unanswered events, as a real sender does.
 fn resend_unanswered(server: &Server, sent: &Sent) {
     let mut connection = Connection::open(server.address());
     for (id, answered) in sent

@@ -1,4 +1,4 @@
-//! Nothing that is sent, and nothing around the process, silences or ends it.
+//! Hostile input and exhausted resources neither hang nor crash the process.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -6,6 +6,7 @@ use std::process::Command;
 
 use crate::support::{Connection, Server, Start};
 
+mod bodies;
 mod connections;
 mod database_file;
 mod filters;
@@ -27,7 +28,7 @@ condition = 'def deep: 1 + deep; if .slow then any(range(1e15); false) elif .dee
 statements = ["delete from orders where 1 = 0"]
 "#;
 
-/// Runs the binary behind a line of the shell, in which `"$@"` is the command.
+/// Wraps the binary in a shell line, in which `"$@"` is the command.
 fn wrapped(start: Start, line: &str) -> Start {
     let script = format!(
         "#!/bin/sh\nset -- '{}' \"$@\"\n{line}\n",
@@ -42,7 +43,7 @@ fn wrapped(start: Start, line: &str) -> Start {
     start
 }
 
-/// Has every write to a file fail, as on a full disk, or ends that.
+/// Simulates a full disk by failing every file write, or ends the simulation.
 fn fill_disk(pid: u32, is_full: bool) {
     let limit = if is_full {
         "--fsize=1:"

@@ -1,6 +1,6 @@
-//! Lists on an inbox that holds far more than a list may read, by the databases' own counts of what was read.
+//! Listing a large inbox reads few rows, according to the database's own counters.
 //!
-//! SQLite keeps no such counts for others: the engine's tests count the steps of its machine.
+//! SQLite shows no such counters to other processes. The engine's tests count its VM steps instead.
 
 use std::process::Output;
 
@@ -10,7 +10,7 @@ use crate::support::{Database, Kind, Start, counted, eventually, on_each_server}
 
 const USER: &str = "receiver";
 const EVENTS: i64 = 100_000;
-/// What is read at most where an index names the few events that can match, and where none does.
+/// The most rows to read if an index narrows the search, and if none does.
 const FEW: i64 = 10_000;
 const MOST: i64 = 50_000;
 
@@ -23,15 +23,15 @@ const FILL: &str = "insert into webhook_inbox (source, scope, event_id, event_ty
     case when i % 30000 = 3 then 'constraint' end, case when i % 30000 = 3 then 253402300799000 end from {numbers}";
 
 on_each_server! {
-    c46_lists_read_few_rows_of_a_big_inbox;
+    lists_read_few_rows_of_a_big_inbox;
 }
 
-fn c46_lists_read_few_rows_of_a_big_inbox(kind: Kind) {
+fn lists_read_few_rows_of_a_big_inbox(kind: Kind) {
     check(&Inbox::on_server(kind));
 }
 
 #[test]
-fn c46_lists_find_everything_in_a_big_file() {
+fn lists_find_everything_in_a_big_file() {
     check(&Inbox::in_file());
 }
 
@@ -70,15 +70,15 @@ fn check(inbox: &Inbox) {
         let read = inbox.read() - before;
         assert_eq!(numbers_of(&ran), numbers, "{filter:?}");
         assert!(read < most, "{filter:?} read {read} rows");
-        let goes_on = String::from_utf8_lossy(&ran.stderr).contains("--before 79001 goes on");
+        let goes_on = String::from_utf8_lossy(&ran.stderr).contains("continue with --before 79001");
         assert_eq!(goes_on, most == MOST, "{filter:?}");
     }
 }
 
-/// A full inbox that nobody works on.
+/// A large inbox without workers.
 struct Inbox {
     start: Start,
-    /// The server; a file has none.
+    /// `None` for SQLite.
     database: Option<Database>,
     _folder: Option<TempDir>,
 }
@@ -149,7 +149,7 @@ impl Inbox {
     }
 }
 
-/// Makes the schema.
+/// Creates the schema.
 fn migrated(config: &str) -> Start {
     let start = Start::new("").file("sekali.toml", config);
     let mut migrate = start.command(&["migrate", "--config", "sekali.toml"]);

@@ -1,11 +1,11 @@
-//! The server with a lock in Redis: what Redis does, and that deliveries do not depend on it.
+//! The optional Redis lock. Deliveries succeed even if Redis is down.
 
 use sekali_testkit::redis::Redis;
 
 use crate::support::{ORDERS, Server, Start, at_once, eventually, hook, order};
 
 fn with_lock(url: &str, more: &str) -> String {
-    // Keys at the start of a line are those of the store, which a test's start replaces.
+    // Indent `url`, or `Start` would replace it as the store's.
     format!("{ORDERS}\n[lock]\n  url = \"{url}\"\n{more}\n")
 }
 
@@ -18,7 +18,7 @@ fn is_up(server: &Server) -> bool {
 }
 
 #[test]
-fn a_redis_that_comes_and_goes_is_seen_and_fails_no_delivery() {
+fn a_redis_outage_is_reported_and_fails_no_delivery() {
     let redis = Redis::start(&[]);
     let server = Start::new(&with_lock("env:REDIS_URL", ""))
         .env("REDIS_URL", &redis.url())
@@ -31,7 +31,7 @@ fn a_redis_that_comes_and_goes_is_seen_and_fails_no_delivery() {
     assert_eq!(send(&server, "b"), "202 accepted");
     assert_eq!(server.internal("/readyz").status, 200);
     assert!(
-        server.log().contains("Redis cannot be used"),
+        server.log().contains("Redis is unavailable"),
         "{}",
         server.log()
     );
@@ -40,12 +40,12 @@ fn a_redis_that_comes_and_goes_is_seen_and_fails_no_delivery() {
     assert_eq!(send(&server, "b"), "200 duplicate");
     server.wait_applied();
     let log = server.log();
-    assert_eq!(log.matches("Redis cannot be used").count(), 1, "{log}");
+    assert_eq!(log.matches("Redis is unavailable").count(), 1, "{log}");
     assert_eq!(log.matches("Redis is back").count(), 1, "{log}");
 }
 
 #[test]
-fn a_redis_that_is_not_there_does_not_hold_the_start_up() {
+fn an_unreachable_redis_does_not_delay_the_start() {
     let url = format!(
         "redis://:fake-password@127.0.0.1:{}",
         sekali_testkit::free_port()
@@ -53,14 +53,14 @@ fn a_redis_that_is_not_there_does_not_hold_the_start_up() {
     let server = Server::start(&with_lock(&url, ""));
     assert_eq!(send(&server, "a"), "202 accepted");
     eventually("it is told", || {
-        server.log().contains("Redis cannot be used")
+        server.log().contains("Redis is unavailable")
     });
     assert!(!is_up(&server));
     assert!(!server.log().contains("fake-password"), "{}", server.log());
 }
 
 #[test]
-fn without_a_lock_there_are_no_numbers_of_one() {
+fn without_a_lock_there_are_no_lock_metrics() {
     let server = Server::start(ORDERS);
     assert!(!server.internal("/metrics").text().contains("sekali_lock"));
 }
@@ -69,9 +69,13 @@ fn without_a_lock_there_are_no_numbers_of_one() {
 fn a_lock_that_cannot_work_is_refused_at_the_start() {
     let url = "redis://127.0.0.1:6379";
     for (url, more, says) in [
-        (url, "ttl = \"5s\"", "lock.ttl: must lie from 10s to 30s"),
+        (url, "ttl = \"5s\"", "lock.ttl: must be between 10s and 30s"),
         (url, "timeout = \"10s\"", "lock.timeout"),
-        ("memcached://x", "", "lock.url: write it like redis://"),
+        (
+            "memcached://x",
+            "",
+            "lock.url: expected a URL like redis://",
+        ),
         (
             "env:NOT_THERE",
             "",
@@ -84,7 +88,7 @@ fn a_lock_that_cannot_work_is_refused_at_the_start() {
 }
 
 #[test]
-fn twins_of_a_synchronous_source_meet_at_the_lock() {
+fn concurrent_synchronous_duplicates_meet_at_the_lock() {
     let redis = Redis::start(&[]);
     let synchronous =
         with_lock(&redis.url(), "").replace("id = \"orders\"", "id = \"orders\"\nmode = \"sync\"");

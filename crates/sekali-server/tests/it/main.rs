@@ -1,50 +1,50 @@
-//! Runs the real binary: starts it, sends it what senders send, and looks into its database.
+//! Starts the real binary, sends it webhooks, and inspects its database.
+//!
+//! The engine's tests (`crates/sekali/tests`) cover rules; these cover wiring, processes and real servers.
 
 #![expect(clippy::unwrap_used, reason = "a failed step of a test may end it")]
-#![expect(
-    clippy::print_stdout,
-    reason = "figures and seeds of a run stand in its output"
-)]
+#![expect(clippy::print_stdout, reason = "tests print their figures and seeds")]
 
 mod alerts;
 mod applications;
-mod calm;
-mod cases;
-mod cases_fleet;
-mod cases_late;
-mod cases_queue;
-mod cases_sync;
+mod benchmark;
 mod cli;
 mod console;
 mod conversions;
-mod coverage;
 mod databases;
+mod delivery;
+mod duplicates;
 mod examples;
-mod first_contact;
-mod floors;
 mod forwarded;
-mod graceful;
 mod guide;
-mod handing;
 mod kill;
+mod layers;
 mod limits;
 mod lists;
+mod load;
 mod lock;
-mod mixed;
 mod nodes;
 mod observe;
+mod onboarding;
+mod ordering;
+mod outages;
 mod payments;
 mod plans;
 mod providers;
 mod proxies;
-mod pulled;
+mod pull;
+mod queue;
 mod released;
 mod reload;
+mod requests;
 mod research;
-mod restored;
-mod rivals;
+mod restore;
+mod retention;
+mod retries;
 mod roles;
+mod secrets;
+mod shutdown;
+mod signatures;
 mod support;
+mod synchronous;
 mod traces;
-mod trouble;
-mod waiting;

@@ -1,9 +1,8 @@
-//! Three nodes on one database while things fail, one with its clock ten minutes ahead and one with it ten minutes behind:
-//! nothing that was answered is lost, and nothing happens twice.
+//! Three nodes share a database under faults, and neither lose an acknowledged event nor apply one twice. One node's
+//! clock is ten minutes fast, and another's ten minutes slow.
 //!
-//! Each round is under the load of a provider that sends twins to two nodes at once, repeats itself, and comes again where
-//! it had no good answer. Every event writes a row of its own whose counter a second run would raise, whatever the order
-//! of its entity says about it. What fails is a value of [`Fault`]; a test runs rounds of one of them.
+//! A test runs rounds of one [`Fault`]. Meanwhile, a simulated provider sends duplicates, some to two nodes at once,
+//! and retries failures. Every event increments its own counter regardless of ordering, so a second run would show.
 
 use std::time::{Duration, Instant};
 
@@ -20,11 +19,11 @@ mod provider;
 use fleet::Fleet;
 use provider::Provider;
 
-/// How many rounds of each fault there are, unless the variable `SEKALI_FAULT_ROUNDS` says otherwise.
+/// The default for `SEKALI_FAULT_ROUNDS`.
 const ROUNDS: usize = 3;
 /// How long another node may take beyond the lease to apply what a stopped one held.
 const TAKES_OVER_WITHIN: Duration = Duration::from_secs(5);
-/// How long a database stays away.
+/// How long a database stays down.
 const AWAY: Duration = Duration::from_millis(700);
 
 /// What fails in a round.
@@ -34,11 +33,11 @@ enum Fault {
     Kill,
     /// A node is stopped in the middle of an apply transaction, and goes on after another one applied its event.
     Stop,
-    /// A node is stopped in the middle of an apply transaction, and goes on while another one is at its event.
+    /// A node is stopped in an apply transaction, and resumes while another node is applying its event.
     StopShortly,
     /// The database is taken down, and started again.
     Database,
-    /// Redis is taken down, and started again without anything it knew.
+    /// Redis is restarted and loses its data.
     Redis,
 }
 
@@ -48,7 +47,7 @@ on_each_server! {
     a_node_that_wakes_beside_the_one_that_took_over_commits_nothing;
     restarts_of_the_database_lose_nothing_and_apply_nothing_twice;
     restarts_of_redis_change_nothing;
-    an_event_that_is_held_up_holds_up_no_other;
+    an_event_that_is_blocked_blocks_no_other;
 }
 
 fn kills_of_nodes_lose_nothing_and_apply_nothing_twice(kind: Kind) {
@@ -71,8 +70,8 @@ fn restarts_of_the_database_lose_nothing_and_apply_nothing_twice(kind: Kind) {
     rounds_of(Fault::Database, kind);
 }
 
-/// The tables are as good as empty, and a server would rather read them from one end to the other than by their keys.
-fn an_event_that_is_held_up_holds_up_no_other(kind: Kind) {
+/// The tables are almost empty, so the planner prefers full scans to index lookups.
+fn an_event_that_is_blocked_blocks_no_other(kind: Kind) {
     let fleet = Fleet::start(kind);
     let provider = Provider::new(0);
     let hold = fleet.database.hold();
@@ -95,7 +94,7 @@ fn rounds_of(fault: Fault, kind: Kind) {
     for round in 0..rounds() {
         let provider = Provider::new(round);
         let addresses = fleet.addresses();
-        // Before the load, or others would have to wait for what the stopped node holds beside the event.
+        // Stop the node before the load starts, or its other locks would block other events.
         let stopped = match fault {
             Fault::StopShortly => Some(Stopped::in_transaction(&mut fleet, &provider)),
             _ => None,
@@ -119,7 +118,7 @@ fn rounds_of(fault: Fault, kind: Kind) {
         fleet.wait_applied();
         check::holds(&fleet, &provider);
         let (sent, overtaken) = (provider.summary(), fleet.taken_over());
-        let in_vain = counted::in_vain(&fleet.database);
+        let in_vain = counted::rolled_back_writes(&fleet.database);
         println!(
             "{kind:?}, {fault:?}, round {round}: {sent}; so far {overtaken} taken over, {in_vain} writes in vain"
         );
@@ -186,7 +185,7 @@ fn stop(fleet: &mut Fleet, provider: &Provider) {
     assert_ne!(fleet.applied_by(&stopped.event), user);
 }
 
-/// Wakes a node while another one is at its event, too.
+/// Resumes a node while another node is applying the same event.
 fn wake_shortly(fleet: &mut Fleet, stopped: Stopped) {
     fleet.within("another node has claimed the event", || {
         fleet.attempts(&stopped.event) > 1
@@ -200,7 +199,7 @@ fn wake_shortly(fleet: &mut Fleet, stopped: Stopped) {
     assert_ne!(fleet.applied_by(&stopped.event), Fleet::user(stopped.node));
 }
 
-/// Has an event applied that is held up in the middle; returns it and the node that is at it.
+/// Sends an event whose effect blocks. Returns its id and the node that is applying it.
 fn apply_held(fleet: &Fleet, provider: &Provider) -> (String, usize) {
     let event = provider.send_held(&fleet.addresses());
     let mut holder = None;

@@ -14,7 +14,7 @@ fn typed(kind: &str, entity_id: &str, version: i64) -> String {
     )
 }
 
-/// Lets every kind of delivery and of attempt happen.
+/// Triggers every kind of delivery and attempt.
 fn every_kind() -> Server {
     let settings = "retry = { base = \"10ms\", cap = \"10ms\", max_attempts = 2 }";
     let log = "[log]\nformat = \"json\"\nlevel = \"debug\"\n";
@@ -93,7 +93,7 @@ const NUMBERS: &[(&str, f64)] = &[
 ];
 
 #[test]
-fn metrics_have_every_number_that_is_promised() {
+fn all_promised_metrics_are_exported() {
     let server = every_kind();
     let source = "source=\"orders\"";
     for (line, expected) in NUMBERS {
@@ -118,7 +118,7 @@ fn metrics_have_every_number_that_is_promised() {
     );
 }
 
-/// Finds the names of metrics in a text, without what stands behind the name of their family.
+/// Returns the metric names in a text, without their suffixes.
 fn metrics_in(text: &str) -> BTreeSet<&str> {
     let is_part = |character: char| character.is_ascii_alphanumeric() || character == '_';
     text.split(|character| !is_part(character))
@@ -133,7 +133,7 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
 }
 
 #[test]
-fn alerts_and_dashboard_ask_for_numbers_that_there_are() {
+fn alerts_and_dashboard_use_only_existing_metrics() {
     let hands_on = "[[source.effect]]\nkind = \"message\"\nto = \"log\"\n\
         [[destination]]\nid = \"log\"\nkind = \"file\"\npath = \"log.jsonl\"\n";
     let ends = "secrets = [{ from = \"env:ORDERS_SECRET\", until = \"2100-01-01T00:00:00Z\" }]";
@@ -204,7 +204,7 @@ fn every_line_about_an_event_names_event_entity_and_type() {
     });
     for line in lines(&server) {
         let message = line["message"].as_str().unwrap();
-        // What was refused has become no event; its line may still name what it claimed to be.
+        // A refused delivery is not an event, but its line may name the event that it claimed to be.
         let is_refused = matches!(
             line["outcome"].as_str(),
             Some("rejected_signature" | "rejected_malformed")
@@ -243,7 +243,7 @@ fn a_delivery_that_could_not_be_stored_is_logged_with_its_event() {
 }
 
 #[test]
-fn lines_for_a_person_name_the_event_too() {
+fn text_log_lines_name_the_event_too() {
     let server = Server::start(&format!("{ORDERS}\n[log]\nlevel = \"debug\"\n"));
     let body = typed("created", "o-1", 1);
     assert_eq!(hook("e", body).send(&server).status, 202);
@@ -286,7 +286,7 @@ fn the_demo_ends_in_the_expected_documents() {
     for kind in [
         "event",
         "duplicate",
-        "parallel twin",
+        "concurrent duplicate",
         "late event",
         "forged",
         "tampered",
@@ -297,7 +297,7 @@ fn the_demo_ends_in_the_expected_documents() {
             "{kind}: {said}"
         );
     }
-    // What it left can be looked at, and is not written over by the next one.
+    // The demo's data can be inspected, and the next demo does not overwrite it.
     let listed = start
         .command(&[
             "events",
@@ -317,7 +317,7 @@ fn the_demo_ends_in_the_expected_documents() {
         .output()
         .unwrap();
     assert_eq!(again.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&again.stderr).contains("holds a demo already"));
+    assert!(String::from_utf8_lossy(&again.stderr).contains("already contains a demo"));
 }
 
 #[test]

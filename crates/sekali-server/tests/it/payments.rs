@@ -1,4 +1,4 @@
-//! The shipped example of payments: applied before the gateway is answered, once, whatever it sends.
+//! The payments example. Each payment is applied once, before the gateway is answered.
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 
@@ -54,7 +54,7 @@ fn a_payment_is_applied_before_it_is_answered_and_once() {
     let first = send(&server, &paid);
     assert_eq!(first.says(), "200 processed");
     assert_eq!(shop(&server), ["PAID PENDING", "9"]);
-    // The gateway comes again, and hears the same to the byte.
+    // Retries get the same answer, byte for byte.
     for _ in 0..3 {
         let again = send(&server, &paid);
         assert_eq!((again.status, again.text()), (first.status, first.text()));
@@ -88,7 +88,7 @@ fn a_payment_is_applied_before_it_is_answered_and_once() {
 }
 
 #[test]
-fn twins_of_a_payment_have_one_effect() {
+fn concurrent_duplicates_of_a_payment_have_one_effect() {
     let server = start(EXAMPLE);
     let paid = payment("twin", "o-1", "SUCCESS");
     let says = at_once(16, |_| send(&server, &paid).says());
@@ -112,7 +112,7 @@ fn a_first_try_that_fails_does_not_poison_its_key() {
     assert_eq!(send(&server, &paid).says(), "200 processed");
     assert_eq!(shop(&server), ["PAID PENDING", "9"]);
 
-    // If nobody comes again, a worker finishes it, and the answer is there for whoever comes later.
+    // Without a resend, a worker finishes the event and stores the answer for later duplicates.
     server.edit("alter table inventory rename to elsewhere");
     let other = payment("f", "o-2", "SUCCESS");
     assert_eq!(send(&server, &other).says(), "503 failed effect_failed");
@@ -139,7 +139,7 @@ fn a_payment_whose_process_died_is_taken_up_by_the_next_delivery() {
     assert!(connection.read().is_none());
     server.edit("drop trigger slow");
     server.restart();
-    // A worker may be at it already.
+    // A worker may already be applying it.
     eventually("the payment is applied", || {
         let says = send(&server, &paid).says();
         assert!(
@@ -153,7 +153,7 @@ fn a_payment_whose_process_died_is_taken_up_by_the_next_delivery() {
 }
 
 #[test]
-fn c24_a_a_step_back_is_ignored_and_told() {
+fn a_backward_transition_is_ignored_and_reported() {
     let server = start(EXAMPLE);
     assert_eq!(
         send(&server, &payment("e1", "o-1", "SUCCESS")).says(),
@@ -170,7 +170,7 @@ fn c24_a_a_step_back_is_ignored_and_told() {
 }
 
 #[test]
-fn c24_b_of_two_ends_in_one_moment_one_wins() {
+fn one_of_two_concurrent_final_states_wins() {
     const ROUNDS: usize = 50;
     let server = start(EXAMPLE);
     server.edit("update inventory set stock = 100");
@@ -207,7 +207,7 @@ fn c24_b_of_two_ends_in_one_moment_one_wins() {
 }
 
 #[test]
-fn c24_c_a_replay_takes_no_step_that_is_not_allowed() {
+fn a_replay_makes_no_forbidden_transition() {
     let server = start(EXAMPLE);
     send(&server, &payment("e1", "o-1", "EXPIRED"));
     send(&server, &payment("e2", "o-1", "SUCCESS"));

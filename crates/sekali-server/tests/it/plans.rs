@@ -1,17 +1,18 @@
-//! What the databases touch for an event, whatever went through the queue before, and how PostgreSQL plans for tables that
-//! are young.
+//! Query plans. The pages or rows read per event do not grow with the queue's history.
 //!
-//! It makes its plans while the tables are empty, keeps them, and counts no rows before a minute has passed. What it then
-//! takes for small it would read as a whole, for each batch, while it grows. The server writes each plan to its log.
+//! PostgreSQL caches plans made while the tables are empty, and gathers no statistics for a minute. Such a plan could
+//! scan a growing table for every batch. The tests read the plans from the server's log.
+//!
+//! Tests whose names end in `_in_a_full_inbox` take a minute or more, so `./test` leaves them to `./soak plans`.
 
 use super::support::{
     Connection, Database, Kind, Server, Start, at_once, counted, eventually, hook, order,
 };
 
-mod each;
+mod statements;
 
 const USER: &str = "receiver";
-/// More often than PostgreSQL plans a statement anew for its values.
+/// Enough executions for PostgreSQL to switch to a generic plan.
 const ROUNDS: usize = 30;
 const GROWING: [&str; 7] = [
     "webhook_inbox",
@@ -24,7 +25,7 @@ const GROWING: [&str; 7] = [
 ];
 
 #[test]
-fn a_young_table_is_never_read_as_a_whole() {
+fn a_new_table_is_never_scanned_in_full() {
     let settings = [
         "autovacuum=off",
         "session_preload_libraries=auto_explain",
@@ -38,7 +39,7 @@ fn a_young_table_is_never_read_as_a_whole() {
         .serve();
     for round in 0..ROUNDS {
         let id = format!("e-{round}");
-        // Each is sent twice: what is known is found by other statements than what is new.
+        // Send each event twice, because duplicates use different statements.
         for says in ["202 accepted", "200 duplicate"] {
             let body = order(&format!("o-{}", round % 3), round as i64, "paid");
             let reply = hook(&id, body).send(&server);
@@ -69,7 +70,7 @@ const EVENTS: usize = 1200;
 /// Senders at once, so that events come in batches.
 const SENDERS: usize = 12;
 
-/// The two ways of a source: applied behind the answer, and before it.
+/// Events are applied after the answer, or before it.
 const MODES: [&str; 2] = ["async", "sync"];
 
 fn config(database: &Database, mode: &str) -> String {
@@ -92,7 +93,7 @@ fn apply_some(server: &Server, database: &Database, round: usize) {
     eventually("they are applied", || database.count(pending) == 0);
 }
 
-/// A PostgreSQL server that counts what statements touch, and a receiver for it whose source is of a mode.
+/// Starts PostgreSQL with statement statistics, and prepares a receiver with a source in `mode`.
 fn to_count(mode: &str) -> (Database, Start) {
     let settings = [
         "autovacuum=off",
@@ -129,12 +130,12 @@ fn for_an_event(server: &Server, database: &Database, round: usize) -> i64 {
     (touched(database) - before) / EVENTS as i64
 }
 
-/// Nothing is cleaned up: every version of every row since the start is still there, and so are its entries in the indexes.
+/// Nothing is vacuumed, so every old row version and its index entries remain.
 #[test]
-fn c42_postgres_touches_as_many_pages_after_many_events_as_after_few() {
+fn postgres_touches_no_more_pages_in_a_full_inbox() {
     for mode in MODES {
         let (database, server) = counting(mode);
-        // What somebody's open transaction may see cannot be marked as dead.
+        // An open snapshot keeps old rows from being marked dead.
         let _snapshot = database.snapshot();
         let rounds: Vec<i64> = (0..8)
             .map(|round| for_an_event(&server, &database, round))
@@ -145,7 +146,7 @@ fn c42_postgres_touches_as_many_pages_after_many_events_as_after_few() {
     }
 }
 
-/// What another source has waiting, as a node would have left it there; the statistics are of that time.
+/// Inserts a backlog for another source as a node would, and gathers statistics at that point.
 const ANOTHER: &str = "
     insert into webhook_parcels (source, seqs, events, bytes, received_at)
         select 'another', n, 1, 100, 0 from generate_series(1, 100000) n;
@@ -156,7 +157,7 @@ const ANOTHER: &str = "
     analyze;";
 
 #[test]
-fn what_waits_of_one_source_costs_another_nothing() {
+fn the_backlog_of_one_source_costs_another_nothing() {
     let (database, server) = counting("async");
     let before = for_an_event(&server, &database, 0);
     database.sql(ANOTHER);
@@ -165,9 +166,8 @@ fn what_waits_of_one_source_costs_another_nothing() {
     assert!(beside < before + before / 4, "{before} {beside}");
 }
 
-/// The same by the rows that MariaDB reads.
 #[test]
-fn c42_mariadb_reads_as_many_rows_after_many_events_as_after_few() {
+fn mariadb_reads_no_more_rows_in_a_full_inbox() {
     for mode in MODES {
         let database = Database::start(Kind::MARIADB, &[USER], &[]);
         database.sql(&counted::tables(Kind::MARIADB));
@@ -180,7 +180,7 @@ fn c42_mariadb_reads_as_many_rows_after_many_events_as_after_few() {
             .collect();
         println!("{mode}: rows an event, by round: {rounds:?}");
         let (early, late) = (rounds[1], rounds[7]);
-        // How many events a claim finds depends on the machine; a queue that remembered would give a thousand more each round.
+        // The size of a claim depends on the machine. Reading finished rows would add a thousand each round.
         assert!(late < 2 * early + 20, "{mode}: {rounds:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Every provider from its preset, against the real binary: what it sends, asks and hears.
+//! Every provider preset against the real binary: events, handshakes and answers.
 
 use std::sync::LazyLock;
 
@@ -9,17 +9,17 @@ use crate::support::{Connection, Reply, Server, Start, now_ms};
 
 mod attacks;
 mod batches;
+mod corrections;
 mod explain;
 mod fixture;
 mod handshakes;
 mod keys;
-mod mends;
 mod objects;
 mod pairs;
 mod repeats;
 mod revisions;
 mod round_trip;
-mod starts;
+mod startup;
 mod tables;
 mod unusual;
 
@@ -65,7 +65,7 @@ fn settings(preset: &Preset) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Writes the table of a source that is made from a preset.
+/// Returns the `[[source]]` section for a preset.
 fn table(preset: &Preset, more: &str) -> String {
     let settings: Vec<String> = settings(preset)
         .into_iter()
@@ -141,7 +141,7 @@ fn send(server: &Server, preset: &Preset, request: Outgoing) -> Reply {
     send_as_is(server, &signed)
 }
 
-/// Sends a request as it stands.
+/// Sends a request unchanged.
 fn send_as_is(server: &Server, request: &Outgoing) -> Reply {
     let path = request.url.split("://").nth(1).unwrap_or_default();
     let path = path.find('/').map_or("/", |at| &path[at..]);

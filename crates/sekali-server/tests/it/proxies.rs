@@ -1,4 +1,4 @@
-//! Deliveries through proxies: whose word counts about where they come from.
+//! The client address of a delivery that came through trusted or untrusted proxies.
 
 use crate::support::{Hook, ORDERS, Server, Start, hook, order, orders_with};
 
@@ -29,7 +29,7 @@ fn a_header_of_an_untrusted_peer_is_ignored() {
     let sent = delivery("o-1").header("X-Forwarded-For", "203.0.113.7");
     assert_eq!(sent.send(&server).says(), "202 accepted");
     assert_eq!(address_of(&server, "o-1"), "127.0.0.1");
-    // Whatever addresses it makes up, it is held against the one it has.
+    // The limit applies to the peer's real address, whatever the header claims.
     let first = forged("o-2").header("X-Forwarded-For", "203.0.113.7");
     let second = forged("o-3").header("Forwarded", "for=203.0.113.8");
     assert_eq!(first.send(&server).status, 401);
@@ -37,7 +37,7 @@ fn a_header_of_an_untrusted_peer_is_ignored() {
 }
 
 #[test]
-fn a_header_of_a_trusted_proxy_tells_the_client() {
+fn a_header_of_a_trusted_proxy_identifies_the_client() {
     let server = server("trusted_proxies = [\"127.0.0.1\", \"10.0.0.0/8\"]");
     let chain = "198.51.100.1, 203.0.113.7, 10.0.0.1";
     let sent = delivery("o-1").header("X-Forwarded-For", chain);
@@ -56,7 +56,7 @@ fn a_header_of_a_trusted_proxy_tells_the_client() {
 }
 
 #[test]
-fn a_list_of_addresses_is_held_against_the_client() {
+fn the_allow_list_applies_to_the_client_address() {
     let orders = orders_with("allow_from = [\"203.0.113.0/24\"]");
     let send = |server: &Server, address| {
         let sent = delivery("o-1").header("X-Forwarded-For", address);
@@ -76,7 +76,7 @@ fn a_list_of_addresses_is_held_against_the_client() {
 }
 
 #[test]
-fn addresses_that_cannot_be_meant_are_refused_at_start() {
+fn invalid_addresses_are_refused_at_start() {
     let config = format!("[server]\ntrusted_proxies = [\"10.0.0.1/8\"]\n{ORDERS}");
     let said = Start::new(&config).refusal();
     assert!(said.contains("10.0.0.1/8"), "{said}");

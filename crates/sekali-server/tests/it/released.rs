@@ -1,4 +1,4 @@
-//! Whatever programs could use in the last release still works. `fixtures/released` describes that release.
+//! The interfaces of the last release still work. `fixtures/released` describes them.
 
 use std::collections::BTreeSet;
 
@@ -247,10 +247,10 @@ fn the_example_configurations_still_work() {
 }
 
 on_each_store! {
-    a_database_of_the_release_opens_and_goes_on;
+    a_database_of_the_release_keeps_working;
 }
 
-fn a_database_of_the_release_opens_and_goes_on(store: &TestStore) {
+fn a_database_of_the_release_keeps_working(store: &TestStore) {
     let name = match store.kind {
         None => "sqlite",
         Some(Kind::Postgres) => "postgres",

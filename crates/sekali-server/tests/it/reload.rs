@@ -1,10 +1,10 @@
-//! Changing the configuration of a server that serves.
+//! Reloading the configuration of a running server.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::support::{Connection, ORDERS, Server, eventually, hook, order, orders_with};
 
-/// Changes the configuration, and waits until the log says what came of it.
+/// Changes the configuration, and waits until the result is logged.
 fn reload(server: &Server, config: &str, says: &str) {
     let before = server.log().matches(says).count();
     server.reconfigure(config);
@@ -12,7 +12,7 @@ fn reload(server: &Server, config: &str, says: &str) {
     eventually(says, || server.log().matches(says).count() > before);
 }
 
-const DONE: &str = "the configuration was read anew";
+const DONE: &str = "configuration reloaded";
 
 #[test]
 fn no_request_is_lost_and_no_replay_gets_through_while_the_configuration_changes() {
@@ -66,7 +66,7 @@ fn no_request_is_lost_and_no_replay_gets_through_while_the_configuration_changes
 }
 
 #[test]
-fn what_is_wrong_is_told_and_everything_stays_as_it_was() {
+fn an_invalid_configuration_is_reported_and_changes_nothing() {
     let mut server = Server::start(ORDERS);
     let other = ORDERS.replace("\"orders\"", "\"others\"");
     let both = format!(
@@ -81,7 +81,7 @@ fn what_is_wrong_is_told_and_everything_stays_as_it_was() {
         ),
         both.replace("table = \"orders\"", "table = \"nowhere\""),
     ] {
-        reload(&server, &wrong, "the configuration stays as it was");
+        reload(&server, &wrong, "keeping the previous configuration");
         let known = hook("known", order("o-1", 1, "paid")).send(&server);
         assert!(known.status < 300, "{known:?}");
         let unknown = hook("new", order("o-1", 1, "paid")).to("others");
@@ -93,7 +93,7 @@ fn what_is_wrong_is_told_and_everything_stays_as_it_was() {
     reload(
         &server,
         &format!("{both}[log]\nformat = \"json\""),
-        "change with the next start",
+        "need a restart to take effect",
     );
     server.terminate();
     assert!(server.wait_ended().success());

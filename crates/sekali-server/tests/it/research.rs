@@ -1,4 +1,4 @@
-//! The shipped example, over the wire: its events in any order, more than once, end in the expected documents.
+//! The research example over HTTP. Shuffled and duplicated events produce the expected documents.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ pub(crate) const EVENTS: &str = include_str!("../../../../fixtures/research-even
 const EXPECTED: &str = include_str!("../../../../fixtures/research-events.final.json");
 const CONNECTIONS: usize = 6;
 
-/// What stands in the documents: version, event, content and summary by entity.
+/// Version, event, content and summary by entity.
 type Documents = BTreeMap<String, [String; 4]>;
 
 pub(crate) fn expected() -> Documents {

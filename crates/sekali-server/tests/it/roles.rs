@@ -1,18 +1,18 @@
-//! The roles of `docs/guide/database-roles.md` on the real servers: what each may do is enough, and no more.
+//! Each role in `docs/guide/database-roles.md` has the privileges that it needs, and no more.
 
 use sekali_testkit::mysql::{self, Flavor};
 use sekali_testkit::postgres;
 
 use crate::support::{Connection, ORDERS, Server, Start, eventually, hook, order};
 
-mod place;
+mod database;
 
-use place::Place;
+use database::RoleDatabase;
 
 const TABLE: &str = "create table if not exists orders (entity_id varchar(100) primary key, status varchar(20), version bigint, \
      last_event_id varchar(100) not null)";
 
-/// What a receiver must not be able to do.
+/// Statements that the receiver's role must not be able to run.
 const REFUSED: &[&str] = &[
     "update webhook_payloads set headers = '{}'",
     "update webhook_payloads set body = body",
@@ -32,7 +32,7 @@ const REFUSED: &[&str] = &[
     "drop view sekali_events",
     "create table mine (id bigint)",
 ];
-/// And where an insert asks for no right to change what is there.
+/// More of them for PostgreSQL, whose inserts need no update privilege.
 const REFUSED_ON_POSTGRES: &[&str] = &[
     "update webhook_inbox set entity_id = 'other'",
     "update webhook_inbox set source_version = 9",
@@ -42,7 +42,7 @@ const REFUSED_ON_POSTGRES: &[&str] = &[
     "alter table webhook_payloads disable trigger all",
 ];
 
-/// A source that is asked for its challenge before it is used.
+/// A source with a handshake.
 const DROPBOX: &str = "[[source]]\nid = \"dropbox\"\npreset = \"dropbox\"\nsecrets = [\"env:ORDERS_SECRET\"]\nkeep_rejected = 1\n";
 
 fn configured(url: &str, retention: &str) -> Start {
@@ -71,31 +71,31 @@ fn ran(start: &Start, arguments: &[&str]) -> (Option<i32>, String) {
     )
 }
 
-fn serves_and_cannot_rewrite(place: &Place) {
-    let server: Server = configured(&place.receiver, "").serve();
-    receives(place, &server);
-    commands(place);
-    changes_once(place, &server);
-    let more = match place.kind {
+fn serves_and_cannot_rewrite(db: &RoleDatabase) {
+    let server: Server = configured(&db.receiver, "").serve();
+    receives(db, &server);
+    commands(db);
+    changes_once(db, &server);
+    let more = match db.kind {
         "postgres" => REFUSED_ON_POSTGRES,
         _ => &[],
     };
     for sql in REFUSED.iter().chain(more) {
-        let said = place.ask(&place.receiver, sql).expect_err(sql);
+        let said = db.ask(&db.receiver, sql).expect_err(sql);
         let is_refused = ["permission denied", "must be owner", "command denied"];
         assert!(
             is_refused.iter().any(|text| said.contains(text)),
             "{sql}: {said}"
         );
     }
-    let (log, refused) = (server.log(), "this role may not run store.setup");
+    let (log, refused) = (server.log(), "this database role may not run store.setup");
     assert!(log.contains(refused), "{log}");
     let mut others = log.lines().filter(|line| !line.contains(refused));
     assert!(!others.any(|line| line.contains("denied")), "{log}");
 }
 
-/// Has a server receive what leaves rows of every kind.
-fn receives(place: &Place, server: &Server) {
+/// Sends deliveries that create rows of every kind.
+fn receives(db: &RoleDatabase, server: &Server) {
     let says =
         |id: &str, version, status| hook(id, order("o", version, status)).send(server).says();
     assert_eq!(says("e-1", 1, "new"), "202 accepted");
@@ -113,15 +113,15 @@ fn receives(place: &Place, server: &Server) {
     assert_eq!((asked.status, asked.text().as_str()), (200, "c"));
     for table in ["handshakes", "rejected_requests"] {
         let rows = format!("select count(*) from webhook_{table}");
-        eventually("the request is noted", || place.owned(&rows) == "1");
+        eventually("the request is noted", || db.owned(&rows) == "1");
     }
-    place.wait_applied();
-    assert_eq!(place.owned("select status from orders"), "paid");
+    db.wait_applied();
+    assert_eq!(db.owned("select status from orders"), "paid");
 }
 
-/// Has somebody change something over the API, and repeat that.
-fn changes_once(place: &Place, server: &Server) {
-    let start = configured(&place.receiver, "");
+/// Makes a change through the API, and repeats the request.
+fn changes_once(db: &RoleDatabase, server: &Server) {
+    let start = configured(&db.receiver, "");
     let (_, said) = ran(&start, &["token", "create", "ada", "--role", "operator"]);
     let token = said
         .split_whitespace()
@@ -135,12 +135,12 @@ fn changes_once(place: &Place, server: &Server) {
         assert_eq!(reply.status, 200, "{}", reply.text());
     }
     let replays = "select count(*) from webhook_replays where reason = 'a new column'";
-    assert_eq!(place.owned(replays), "1");
+    assert_eq!(db.owned(replays), "1");
 }
 
-/// Runs the commands of a receiver, and those that are not its.
-fn commands(place: &Place) {
-    let start = configured(&place.receiver, "");
+/// Runs commands as the receiver's role, both allowed and forbidden ones.
+fn commands(db: &RoleDatabase) {
+    let start = configured(&db.receiver, "");
     for (arguments, says) in [
         (&["events", "list"][..], "e-2"),
         (&["events", "show", "e-1"], "duplicate"),
@@ -155,7 +155,7 @@ fn commands(place: &Place) {
                 "--because",
                 "a test",
             ],
-            "is started",
+            "has started",
         ),
         (&["events", "export", "--id", "e-1"], "\"body\""),
         (&["replays", "list"], "a test"),
@@ -167,39 +167,39 @@ fn commands(place: &Place) {
         let is_done = code == Some(0) && said.contains(says);
         assert!(is_done, "{arguments:?}: {said}");
     }
-    place.wait_applied();
+    db.wait_applied();
     for arguments in [
         &["prune"][..],
         &["events", "erase", "e-1", "--yes"],
         &["migrate"],
     ] {
-        let (code, said) = ran(&configured(&place.receiver, OLD), arguments);
-        let is_told = said.contains("denied") && said.contains("lacks a right");
+        let (code, said) = ran(&configured(&db.receiver, OLD), arguments);
+        let is_told = said.contains("denied") && said.contains("lacks a privilege");
         assert!(code == Some(1) && is_told, "{arguments:?}: {said}");
     }
-    assert_eq!(place.owned("select count(*) from webhook_payloads"), "3");
+    assert_eq!(db.owned("select count(*) from webhook_payloads"), "3");
 }
 
-/// Has everything that is finished be old at once.
+/// Expires finished rows immediately.
 const OLD: &str = "payloads = \"0s\"\naudit = \"0s\"\nkeys = \"400d\"";
 
-fn keeps(place: &Place) {
-    let server: Server = configured(&place.receiver, "").serve();
+fn keeps(db: &RoleDatabase) {
+    let server: Server = configured(&db.receiver, "").serve();
     for id in ["e-1", "e-2"] {
         let said = hook(id, order(id, 1, "new")).send(&server).says();
         assert_eq!(said, "202 accepted");
     }
-    place.wait_applied();
-    let keeper = configured(&place.keeper, OLD);
+    db.wait_applied();
+    let keeper = configured(&db.keeper, OLD);
     let (code, said) = ran(&keeper, &["events", "erase", "e-1", "--yes"]);
     assert_eq!(code, Some(0), "{said}");
     let bodies = "select count(*) from webhook_payloads where length(body) > 0";
-    assert_eq!(place.owned(bodies), "1");
+    assert_eq!(db.owned(bodies), "1");
     let (code, said) = ran(&keeper, &["prune"]);
     assert_eq!(code, Some(0), "{said}");
     for table in ["webhook_payloads", "webhook_deliveries"] {
         assert_eq!(
-            place.owned(&format!("select count(*) from {table}")),
+            db.owned(&format!("select count(*) from {table}")),
             "0",
             "{table}"
         );
@@ -208,13 +208,13 @@ fn keeps(place: &Place) {
     assert_ne!(code, Some(0), "{said}");
     let again = hook("e-2", order("e-2", 1, "new")).send(&server).says();
     assert_eq!(again, "200 duplicate", "the key stays");
-    let seen = place
-        .ask(&place.reader, "select count(*) from sekali_events")
+    let seen = db
+        .ask(&db.reader, "select count(*) from sekali_events")
         .unwrap();
     assert_eq!(seen.trim(), "2");
     for table in ["webhook_payloads", "webhook_inbox"] {
-        let said = place
-            .ask(&place.reader, &format!("select * from {table}"))
+        let said = db
+            .ask(&db.reader, &format!("select * from {table}"))
             .expect_err(table);
         assert!(said.contains("denied"), "{said}");
     }
@@ -222,26 +222,26 @@ fn keeps(place: &Place) {
 
 #[test]
 fn the_receiver_serves_and_cannot_rewrite_what_it_received_on_postgres() {
-    serves_and_cannot_rewrite(&Place::postgres());
+    serves_and_cannot_rewrite(&RoleDatabase::postgres());
 }
 
 #[test]
 fn the_receiver_serves_and_cannot_rewrite_what_it_received_on_mariadb() {
-    serves_and_cannot_rewrite(&Place::mysql(Flavor::MariaDb));
+    serves_and_cannot_rewrite(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
 #[test]
 fn the_keeper_removes_and_the_reader_looks_on_postgres() {
-    keeps(&Place::postgres());
+    keeps(&RoleDatabase::postgres());
 }
 
 #[test]
 fn the_keeper_removes_and_the_reader_looks_on_mariadb() {
-    keeps(&Place::mysql(Flavor::MariaDb));
+    keeps(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
 #[test]
-fn a_receiver_on_a_database_without_tables_says_who_makes_them() {
+fn a_receiver_without_tables_says_how_to_create_them() {
     let name = format!("test{}", fastrand::u32(..));
     let (postgres, mariadb) = (
         postgres::server().database(),
@@ -261,7 +261,7 @@ fn a_receiver_on_a_database_without_tables_says_who_makes_them() {
     ] {
         let said = configured(&url, "").refusal();
         assert!(
-            said.contains("run `sekali migrate` with one that may") && said.contains("denied"),
+            said.contains("run `sekali migrate` with a role that may") && said.contains("denied"),
             "{said}"
         );
     }
@@ -269,6 +269,6 @@ fn a_receiver_on_a_database_without_tables_says_who_makes_them() {
 
 #[test]
 fn the_roles_of_the_guide_work_on_mysql() {
-    serves_and_cannot_rewrite(&Place::mysql(Flavor::MySql));
-    keeps(&Place::mysql(Flavor::MySql));
+    serves_and_cannot_rewrite(&RoleDatabase::mysql(Flavor::MySql));
+    keeps(&RoleDatabase::mysql(Flavor::MySql));
 }

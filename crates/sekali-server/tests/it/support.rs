@@ -1,8 +1,7 @@
-//! A running server, the requests that go to it, and the sources it is configured with.
+//! Shared test helpers.
 //!
-//! `start` lays the folder out and starts the process, `server` is that process, `hook` signs and sends, `connection`
-//! speaks HTTP byte by byte so that a test can also speak it wrongly, `config` holds the sources that most tests use, `application` is one behind the server,
-//! `group` is a program that starts others, `database` is a server that a test may stop, `counted` the source that such tests use, and `tls` a server that proves itself.
+//! [`Start`] prepares a folder and starts a [`Server`]. [`Hook`] signs and sends deliveries, and [`Connection`] sends
+//! raw HTTP. [`TestStore`] is a database on a shared server, and [`Database`] is a server that a test may stop.
 
 use std::time::{Duration, Instant};
 
@@ -46,7 +45,7 @@ pub(crate) fn now() -> i64 {
     now_ms() / 1000
 }
 
-/// Returns the number that a variable of the environment asks for, where a longer run is wanted.
+/// Reads a number from an environment variable, with which `./soak` asks for a longer run.
 #[expect(
     clippy::disallowed_methods,
     reason = "a longer run is asked for in the environment"
@@ -59,12 +58,12 @@ pub(crate) fn asked(name: &str, usual: usize) -> usize {
     })
 }
 
-/// Waits until a condition holds; a test fails with `what` where it never does.
+/// Waits until a condition holds. Panics with `what` on timeout.
 pub(crate) fn eventually(what: &str, holds: impl FnMut() -> bool) {
     within(PATIENCE, what, holds);
 }
 
-/// Waits until a condition holds, at most so long; returns how long it took.
+/// Waits up to `limit` until a condition holds, and returns how long that took.
 pub(crate) fn within(limit: Duration, what: &str, mut holds: impl FnMut() -> bool) -> Duration {
     let began = Instant::now();
     while !holds() {
@@ -74,13 +73,13 @@ pub(crate) fn within(limit: Duration, what: &str, mut holds: impl FnMut() -> boo
     began.elapsed()
 }
 
-/// Fails unless a text has a part.
+/// Checks that a text contains a substring.
 #[track_caller]
 pub(crate) fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "no {part:?} in:\n{text}");
 }
 
-/// Shows that a server still takes events: a bad one before must not have harmed it.
+/// Checks that a server still accepts events.
 pub(crate) fn assert_lives(server: &Server, id: &str) {
     let reply = hook(id, order(id, 1, "paid")).send(server);
     assert_eq!(reply.says(), "202 accepted", "after bad input");

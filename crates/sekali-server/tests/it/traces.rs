@@ -1,4 +1,4 @@
-//! Traces: a small collector gets the way of an event, from its delivery to its destination.
+//! A mock collector receives the trace of an event, from receipt to destination.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,7 +47,7 @@ fn attribute<'s>(span: &'s Value, key: &str) -> &'s Value {
 }
 
 #[test]
-fn the_way_of_an_event_is_one_trace() {
+fn an_event_has_one_trace() {
     let collector = Application::answering(0, |_| 200);
     let application = Application::start(Duration::ZERO);
     let mut server = start(&collector, &application, "format = \"json\"");
@@ -56,7 +56,7 @@ fn the_way_of_an_event_is_one_trace() {
         .send(&server);
     assert_eq!(reply.says(), "202 accepted");
     eventually("it is handed on", || application.asked().len() == 1);
-    // What is left is sent at the end.
+    // Shutdown flushes the remaining spans.
     server.terminate();
     server.wait_ended();
     let spans = spans(&collector);
@@ -87,7 +87,7 @@ fn the_way_of_an_event_is_one_trace() {
 }
 
 #[test]
-fn only_a_part_is_traced_and_a_collector_that_is_away_harms_nothing() {
+fn traces_are_sampled_and_an_unreachable_collector_is_harmless() {
     let collector = Application::answering(0, |_| 503);
     let application = Application::start(Duration::ZERO);
     let mut server = start(&collector, &application, "sample = 0.0");

@@ -1,11 +1,11 @@
-//! `check` finds what would keep `serve` from starting, also beside a database that is there already.
+//! `check` finds problems that would keep `serve` from starting, on new and existing databases.
 
 use std::net::TcpListener;
 
 use super::{alone, beside};
 use crate::support::{ORDERS, SCHEMA, Server, Start, hook, order};
 
-/// Lays a further config file, in which something differs.
+/// Writes a copy of the config file with `from` replaced by `to`.
 fn differing(start: Start, name: &str, from: &str, to: &str) -> Start {
     let text = start.read("sekali.toml");
     assert!(text.contains(from), "{from} is not in:\n{text}");
@@ -13,13 +13,13 @@ fn differing(start: Start, name: &str, from: &str, to: &str) -> Start {
 }
 
 #[test]
-fn set_up_statements_are_tried_out_and_taken_back() {
+fn setup_statements_are_run_and_rolled_back() {
     let start = Start::new(ORDERS);
     alone(&start, &["migrate"]).assert(0, "schema up to date");
     let notes = "create table notes (entity_id text primary key, status text, version bigint, last_event_id text);";
     let start = start.file("schema.sql", format!("{SCHEMA}\n{notes}"));
     let start = differing(start, "notes.toml", "\"orders\"\nkey", "\"notes\"\nkey");
-    // A table that had stayed would be in the way of the second.
+    // If the table were not rolled back, the second run would fail.
     for config in ["sekali.toml", "notes.toml", "notes.toml"] {
         alone(&start, &["check", "--config", config]).assert(0, "can be used");
     }
@@ -32,7 +32,7 @@ fn set_up_statements_are_tried_out_and_taken_back() {
 }
 
 #[test]
-fn an_address_of_another_machine_is_refused_and_one_in_use_is_told() {
+fn a_non_local_address_is_refused_and_one_in_use_is_reported() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = listener.local_addr().unwrap().to_string();
     let start = differing(Start::new(ORDERS), "taken.toml", "127.0.0.1:0", &taken);
@@ -52,19 +52,19 @@ fn an_address_of_another_machine_is_refused_and_one_in_use_is_told() {
 }
 
 #[test]
-fn a_log_level_that_is_none_is_refused() {
+fn an_invalid_log_level_is_refused() {
     let start = Start::new("[log]\nlevel = \"sekali=loud\"\n");
     alone(&start, &["check"]).assert(1, "log.level");
     assert!(start.refusal().contains("log.level"));
 }
 
 #[test]
-fn a_configuration_without_sources_is_doubted() {
+fn a_configuration_without_sources_gets_a_warning() {
     alone(&Start::new(""), &["check"]).assert(0, "warning: no source is configured");
 }
 
 #[test]
-fn a_source_with_pending_events_cannot_be_taken_out_in_silence() {
+fn a_source_with_pending_events_cannot_be_removed_silently() {
     let server = Server::start(&format!("{ORDERS}\n[worker]\ncount = 0\n"));
     let reply = hook("waits", order("o-1", 1, "paid")).send(&server);
     assert_eq!(reply.says(), "202 accepted");

@@ -12,8 +12,8 @@ fn init_writes_a_file_that_check_accepts_and_never_overwrites_one() {
     alone(&start, &["check", "--config", "new.toml"]).assert(0, "can be used");
     let written = alone(&start, &["init", "-"]);
     written.assert(0, "[server]");
-    alone(&start, &["init"]).assert(1, "was left as it is");
-    // What was there is the configuration of the orders, still.
+    alone(&start, &["init"]).assert(1, "was not changed");
+    // The existing configuration is unchanged.
     alone(&start, &["check"]).assert(0, "source orders: POST /hooks/orders");
 }
 
@@ -30,7 +30,7 @@ fn serve_without_a_config_file_says_how_to_get_one() {
 }
 
 #[test]
-fn check_accepts_a_good_file_and_makes_nothing() {
+fn check_accepts_a_valid_file_and_creates_nothing() {
     let start = Start::new(ORDERS);
     alone(&start, &["check"]).assert(0, "the configuration can be used");
     let missing = alone(&start, &["events", "list"]);
@@ -89,7 +89,7 @@ fn migrate_makes_the_database_and_may_be_repeated_beside_a_server() {
 }
 
 #[test]
-fn prune_tells_what_it_removed() {
+fn prune_reports_what_it_removed() {
     let retention = "[retention]\npayloads = \"1ms\"\naudit = \"1ms\"\nkeys = \"forever\"\n";
     let server = Server::start(&format!("{ORDERS}\n{retention}"));
     for id in ["a", "b"] {
@@ -121,7 +121,7 @@ fn completions_know_the_sources_of_the_config_file() {
     let start = Start::new(ORDERS);
     alone(&start, &["completions", "zsh"]).assert(0, ":SOURCE:(orders)");
     alone(&start, &["completions", "fish"]).assert(0, r#"-a "orders\t''""#);
-    // What bash does when somebody presses the tabulator there.
+    // Simulates pressing Tab in bash.
     let press = r#"
         COMP_WORDS=(sekali events list --source "")
         COMP_CWORD=4
@@ -134,7 +134,7 @@ fn completions_know_the_sources_of_the_config_file() {
 }
 
 #[test]
-fn wrong_use_is_told_apart_from_failure() {
+fn usage_errors_differ_from_failures() {
     let start = Start::new(ORDERS);
     for arguments in [
         &["nonsense"][..],
@@ -185,17 +185,18 @@ fn init_knows_the_columns_of_a_table() {
     let start = start.env("GITHUB_WEBHOOK_SECRET", "a-fake-secret-of-github");
     alone(&start, &["check", "--config", "github.toml"]).assert(0, "can be used");
     alone(&start, &["init", "x.toml", "--preset", "gihtub"]).assert(1, "is unknown");
-    alone(&start, &[&init[..], &["--table", "a;b"]].concat()).assert(1, "is no name");
+    alone(&start, &[&init[..], &["--table", "a;b"]].concat())
+        .assert(1, "is not a valid table or column name");
 }
 
 #[test]
-fn init_writes_what_runs_a_configuration_that_is_there() {
+fn init_writes_deployment_files_for_an_existing_configuration() {
     let start = Start::new(ORDERS);
     let config = start.read("sekali.toml");
     alone(&start, &["init", "--systemd"]).assert(0, "sekali.service was written");
     assert!(start.read("sekali.service").contains("sekali.toml"));
     let both = alone(&start, &["init", "--systemd", "--docker"]);
-    both.assert(0, "sekali.service is there already and was left as it is");
+    both.assert(0, "sekali.service already exists and was not changed");
     both.assert(0, "compose.yaml was written");
     both.assert(0, "server.listen = \"0.0.0.0:8686\"");
     assert!(start.read("Dockerfile").contains("ENTRYPOINT"));
@@ -203,9 +204,9 @@ fn init_writes_what_runs_a_configuration_that_is_there() {
     let mount = "./schema.sql:/data/schema.sql:ro";
     assert!(start.read("compose.yaml").contains(mount));
     assert_eq!(start.read("sekali.toml"), config);
-    // Who names a provider wants another configuration.
+    // A preset asks for a new configuration.
     let other = ["init", "--docker", "--preset", "stripe"];
-    alone(&start, &other).assert(1, "sekali.toml is there already");
+    alone(&start, &other).assert(1, "sekali.toml already exists");
 }
 
 #[test]
@@ -227,9 +228,10 @@ fn init_makes_a_schema_for_each_file() {
 }
 
 #[test]
-fn doctor_says_what_is_wrong_and_how_it_is_mended() {
+fn doctor_reports_problems_and_their_fixes() {
     let server = Server::start(ORDERS);
-    beside(&server, &["doctor"]).assert(0, "source orders takes what its secret signs");
+    beside(&server, &["doctor"])
+        .assert(0, "source orders accepts a request signed with its secret");
     let around = |url: &str| {
         let text = std::fs::read_to_string(server.folder().join("sekali.toml")).unwrap();
         let text = text.replace("[server]\n", &format!("[server]\npublic_url = \"{url}\"\n"));
@@ -243,8 +245,11 @@ fn doctor_says_what_is_wrong_and_how_it_is_mended() {
         beside(&server, &["doctor", "--config", "around.toml"])
     };
     let asked = around(&server.url(""));
-    asked.assert(1, "fine   source orders is reached at http://127.0.0.1:");
-    asked.assert(1, "WRONG  destination away at 127.0.0.1:9");
-    asked.assert(1, "messages wait meanwhile");
-    around("http://127.0.0.1:9").assert(1, "WRONG  source orders is not reached");
+    asked.assert(
+        1,
+        "ok       source orders is reachable at http://127.0.0.1:",
+    );
+    asked.assert(1, "error    destination away at 127.0.0.1:9");
+    asked.assert(1, "messages stay queued");
+    around("http://127.0.0.1:9").assert(1, "error    source orders is not reachable");
 }

@@ -1,4 +1,4 @@
-//! `entities`: which there are, how one is found, where it stands, its gaps, and a new beginning for it.
+//! `entities`: listing, looking up and resetting entities.
 
 use super::beside;
 use crate::support::{ORDERS, Server, hook, order};
@@ -10,7 +10,7 @@ fn deliver(server: &Server, id: &str, version: i64) {
 }
 
 #[test]
-fn show_tells_where_an_entity_stands_and_what_is_missing() {
+fn show_prints_the_position_and_gaps_of_an_entity() {
     let server = Server::start(ORDERS);
     deliver(&server, "e1", 1);
     deliver(&server, "e5", 5);
@@ -23,7 +23,7 @@ fn show_tells_where_an_entity_stands_and_what_is_missing() {
     assert_eq!(entity["gaps"][0]["from"], 2, "{entity}");
     assert_eq!(entity["gaps"][0]["to"], 4, "{entity}");
     let told = beside(&server, &show);
-    told.assert(0, "stands at   version 5");
+    told.assert(0, "position    version 5");
     told.assert(0, "versions 2 to 4");
     beside(&server, &["entities", "show", "orders", "", "o-2"]).assert(3, "o-2");
     beside(&server, &["entities", "show", "orders"]).assert(2, "");
@@ -37,7 +37,7 @@ fn reset_lets_a_restored_producer_begin_again() {
     assert_eq!(server.status("ignored"), "ignored_out_of_order");
     let reset = ["entities", "reset", "orders", "", "o-1"];
     beside(&server, &reset).assert(1, "--yes");
-    beside(&server, &[&reset[..], &["--yes"]].concat()).assert(0, "stands nowhere");
+    beside(&server, &[&reset[..], &["--yes"]].concat()).assert(0, "was reset");
     deliver(&server, "after", 2);
     assert_eq!(server.status("after"), "processed");
     assert_eq!(server.column("select status from orders", &[]), ["after"]);
@@ -86,7 +86,7 @@ fn list_goes_through_the_entities_of_a_source() {
 }
 
 #[test]
-fn an_entity_is_found_by_its_id_where_only_one_has_it() {
+fn an_entity_is_found_by_its_id_if_that_is_unambiguous() {
     let server = with_types();
     let show = |entity: &[&str]| {
         beside(
@@ -95,8 +95,8 @@ fn an_entity_is_found_by_its_id_where_only_one_has_it() {
         )
     };
     show(&["o-2"]).assert(0, "Entity order o-2 of source orders");
-    show(&["o-1"]).assert(1, "write one of the types order, refund before it");
-    show(&["refund", "o-1"]).assert(0, "stands at   version 2");
+    show(&["o-1"]).assert(1, "put one of these types before it: order, refund");
+    show(&["refund", "o-1"]).assert(0, "position    version 2");
     show(&["invoice", "o-1"]).assert(3, "o-1 has another type: order, refund");
     show(&["o-9"]).assert(3, "the source has entities of the types order, refund");
     let events = beside(&server, &["events", "list", "--entity", "o-1", "--json"]).json();
@@ -114,9 +114,9 @@ fn entities_without_types_are_found_by_their_ids() {
             &[&["entities", "show", "orders"][..], entity].concat(),
         )
     };
-    show(&["o-1"]).assert(0, "stands at   version 1");
-    show(&["order", "o-1"]).assert(3, "o-1 has no type: write only the id");
-    show(&["o-9"]).assert(3, "no entity is known as o-9");
+    show(&["o-1"]).assert(0, "position    version 1");
+    show(&["order", "o-1"]).assert(3, "o-1 has no type: pass only the id");
+    show(&["o-9"]).assert(3, "entity not found: o-9");
     let listed = beside(&server, &["entities", "list", "orders", "--limit", "1"]);
     listed.assert(0, "there may be more: --after '' o-1");
     let behind = ["entities", "list", "orders", "--after", "", "o-1", "--json"];

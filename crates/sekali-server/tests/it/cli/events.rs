@@ -1,4 +1,4 @@
-//! `events`: lists, stories, and another try.
+//! `events`: listing, showing, retrying and erasing events.
 
 use std::io::{BufRead as _, BufReader};
 
@@ -68,7 +68,7 @@ fn list_filters_and_pages() {
 }
 
 #[test]
-fn a_slip_in_the_name_of_a_source_does_not_look_like_one_without_events() {
+fn a_mistyped_source_does_not_look_like_an_empty_one() {
     let server = Server::start(ORDERS);
     let asks = |source| {
         [
@@ -90,7 +90,7 @@ fn a_slip_in_the_name_of_a_source_does_not_look_like_one_without_events() {
 }
 
 #[test]
-fn show_tells_the_whole_story() {
+fn show_prints_the_whole_history() {
     let server = Server::start(ORDERS);
     deliver(&server, "e1", "o-1", 1);
     deliver(&server, "e1", "o-1", 1);
@@ -121,7 +121,7 @@ fn show_tells_the_whole_story() {
         "Event e1 (#1) of source orders",
         "Deliveries",
         "Attempts",
-        "Other content",
+        "Variants: different content",
         "Entity",
     ] {
         told.assert(0, text);
@@ -140,11 +140,11 @@ fn redrive_gives_a_dead_letter_another_try() {
         assert_eq!(server.status(id), "dead_letter");
     }
     server.edit("alter table hidden rename to orders");
-    beside(&server, &["events", "redrive", "--dry-run"]).assert(0, "3 events would get");
+    beside(&server, &["events", "redrive", "--dry-run"]).assert(0, "3 events would be retried");
     assert_eq!(server.status("e1"), "dead_letter");
-    beside(&server, &["events", "redrive", "e1"]).assert(0, "1 events get");
+    beside(&server, &["events", "redrive", "e1"]).assert(0, "1 events will be retried");
     eventually("it is applied", || server.status("e1") == "processed");
-    beside(&server, &["events", "redrive"]).assert(0, "2 events get");
+    beside(&server, &["events", "redrive"]).assert(0, "2 events will be retried");
     server.wait_applied();
     for id in ["e1", "e2", "e3"] {
         assert_eq!(server.status(id), "processed");
@@ -165,7 +165,7 @@ fn redrive_gives_a_dead_letter_another_try() {
 }
 
 #[test]
-fn replay_needs_force_for_what_is_finished_and_the_order_still_counts() {
+fn replaying_a_finished_event_needs_force_and_respects_the_order() {
     let server = Server::start(ORDERS);
     deliver(&server, "old", "o-1", 1);
     deliver(&server, "new", "o-1", 2);
@@ -195,18 +195,18 @@ fn accept_makes_a_variant_an_event_of_its_own_once() {
     beside(&server, &accept).assert(0, &id);
     eventually("it is applied", || server.status(&id) == "processed");
     assert_eq!(server.column("select status from orders", &[]), ["void"]);
-    beside(&server, &accept).assert(4, "accepted before");
+    beside(&server, &accept).assert(4, "already accepted");
     assert_eq!(server.count("select count(*) from webhook_inbox", &[]), 2);
 }
 
 #[test]
-fn erase_takes_the_content_and_leaves_the_key() {
+fn erase_removes_the_content_and_keeps_the_key() {
     let server = Server::start(ORDERS);
     deliver(&server, "e1", "o-1", 1);
     deliver(&server, "e1", "o-1", 2);
     beside(&server, &["events", "erase", "e1"]).assert(1, "--yes");
     assert_eq!(server.status("e1"), "processed");
-    beside(&server, &["events", "erase", "e1", "--yes"]).assert(0, "its key and hashes remain");
+    beside(&server, &["events", "erase", "e1", "--yes"]).assert(0, "its id and hashes remain");
     assert_eq!(server.status("e1"), "erased");
     let bodies = "select (select count(*) from webhook_payloads) + \
         (select count(*) from webhook_variants where body is not null)";
@@ -221,7 +221,7 @@ fn erase_takes_the_content_and_leaves_the_key() {
 }
 
 #[test]
-fn tail_shows_events_as_they_come_and_when_they_stand_elsewhere() {
+fn tail_shows_new_events_and_status_changes() {
     let server = Server::start(ORDERS);
     deliver(&server, "old", "o-1", 1);
     deliver(&server, "newest", "o-1", 2);
@@ -248,29 +248,29 @@ fn tail_shows_events_as_they_come_and_when_they_stand_elsewhere() {
 }
 
 #[test]
-fn a_list_ends_with_where_all_events_stand() {
+fn a_list_ends_with_a_summary_by_status() {
     let server = Server::start(ORDERS);
     deliver(&server, "new", "o-1", 2);
     deliver(&server, "late", "o-1", 1);
     let list = beside(&server, &["events", "list", "--id", "new"]);
-    list.assert(0, "2 in all: 1 ignored_out_of_order, 1 processed");
+    list.assert(0, "2 in total: 1 ignored_out_of_order, 1 processed");
 }
 
 #[test]
-fn redrive_passes_over_a_page_of_which_none_can_be_applied() {
+fn redrive_skips_a_page_of_events_that_cannot_be_applied() {
     let settings =
         "unusable = \"store\"\nretry = { base = \"10ms\", cap = \"10ms\", max_attempts = 1 }";
     let server = Server::start(&orders_with(settings));
     server.edit("alter table orders rename to hidden");
     deliver(&server, "fails", "o-1", 1);
     server.edit("alter table hidden rename to orders");
-    // Nothing can ever come of these, and they fill the newest page.
+    // These can never be applied, and they fill the newest page.
     for number in 0..200 {
         let reply = hook(&format!("empty-{number}"), "{}").send(&server);
         assert!(reply.status < 300, "{}", reply.text());
     }
     let redriven = beside(&server, &["events", "redrive"]);
-    redriven.assert(0, "1 events get another try");
+    redriven.assert(0, "1 events will be retried");
     server.wait_applied();
     assert_eq!(server.status("fails"), "processed");
 }

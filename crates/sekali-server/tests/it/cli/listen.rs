@@ -34,7 +34,7 @@ fn send(server: &Server, id: &str, status: &str) -> String {
 }
 
 #[test]
-fn an_application_gets_what_came_while_nobody_listened_and_can_verify_it() {
+fn an_application_gets_and_verifies_events_from_before_it_listened() {
     let server = start();
     let application = Application::start(Duration::ZERO);
     let from = format!("http://{}/pull/dev", server.internal_address());
@@ -61,7 +61,7 @@ fn an_application_gets_what_came_while_nobody_listened_and_can_verify_it() {
     let mut lines = BufReader::new(listener.0.stdout.take().unwrap()).lines();
     let mut line = || lines.next().unwrap().unwrap();
     assert!(line().starts_with("unknown  first  204 in "));
-    // Who is killed with an event in his hands keeps it for two minutes.
+    // A listener that is killed while it holds an event keeps the lease for two minutes.
     eventually("the other one is passed over", || {
         server.count(OPEN, &[]) == 0
     });

@@ -1,4 +1,4 @@
-//! Output that cannot be written, and output that a terminal must not obey.
+//! Write errors on standard output, and escaping of control characters.
 
 use std::fs::File;
 use std::io::Read as _;

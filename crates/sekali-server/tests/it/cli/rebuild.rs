@@ -1,4 +1,4 @@
-//! `rebuild`: a table with a new column takes the place of the old one beside a running server.
+//! `rebuild` swaps in a table with a new column while the server runs.
 
 use super::beside;
 use crate::support::{ORDERS, Server, hook, order};

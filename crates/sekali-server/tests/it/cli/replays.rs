@@ -29,16 +29,16 @@ fn replays(server: &Server) -> Value {
 }
 
 #[test]
-fn a_new_destination_gets_what_came_before_it() {
+fn a_new_destination_gets_earlier_events() {
     let mut server = start(ORDERS);
     server.reconfigure(&format!("{ORDERS}{JOBS}"));
     server.restart();
     let chosen = ["events", "replay", "--where", ".status != \"new\""];
     let run = |more: &[&str]| beside(&server, &[&chosen, more].concat());
-    run(&["--dry-run"]).assert(0, "2 events are chosen");
+    run(&["--dry-run"]).assert(0, "2 events match");
     run(&["--to", "jobs"]).assert(2, "--because");
     run(&["--to", "nobody", "--because", "x"]).assert(3, "nobody");
-    run(&["--to", "jobs", "--because", "jobs are new"]).assert(0, "of 2 events is started");
+    run(&["--to", "jobs", "--because", "jobs are new"]).assert(0, "of 2 events has started");
     let path = server.folder().join("jobs.jsonl");
     let sent = || std::fs::read_to_string(&path).unwrap_or_default();
     eventually("both are written", || sent().lines().count() == 2);
@@ -51,7 +51,7 @@ fn a_new_destination_gets_what_came_before_it() {
     let replay = replays(&server)[0].take();
     assert_eq!(replay["status"], "done");
     assert_eq!(replay["started_by"], "ana");
-    beside(&server, &["replays", "list"]).assert(0, "hands on to jobs");
+    beside(&server, &["replays", "list"]).assert(0, "delivers to jobs");
     beside(&server, &["events", "show", "b"]).assert(0, "by ana: jobs are new");
     let id = replay["id"].as_str().unwrap();
     beside(&server, &["replays", "cancel", id]).assert(4, "is done");
@@ -59,7 +59,7 @@ fn a_new_destination_gets_what_came_before_it() {
 }
 
 #[test]
-fn a_replay_goes_no_faster_than_it_may_and_survives_a_crash() {
+fn a_replay_keeps_to_its_rate_and_survives_a_crash() {
     let mut server = start(ORDERS);
     let force = [
         "events",
@@ -70,7 +70,7 @@ fn a_replay_goes_no_faster_than_it_may_and_survives_a_crash() {
         "--per-second",
         "1",
     ];
-    beside(&server, &force).assert(0, "of 3 events is started");
+    beside(&server, &force).assert(0, "of 3 events has started");
     eventually("the first is done", || replays(&server)[0]["replayed"] == 1);
     server.kill9();
     server.restart();
@@ -94,7 +94,7 @@ fn a_replay_goes_no_faster_than_it_may_and_survives_a_crash() {
 fn events_are_exported_with_what_was_received() {
     let server = start(ORDERS);
     let out = beside(&server, &["events", "export"]);
-    out.assert(0, "3 events are written");
+    out.assert(0, "3 events exported");
     let exported = lines(&out.out);
     assert_eq!(exported[0]["event_id"], "a");
     assert_eq!(exported[2]["body"]["status"], "sent");
@@ -110,7 +110,7 @@ fn events_are_exported_with_what_was_received() {
         "--output",
         path,
     ];
-    beside(&server, &chosen).assert(0, "1 events are written");
+    beside(&server, &chosen).assert(0, "1 events exported");
     let event = lines(&std::fs::read_to_string(&file).unwrap()).remove(0);
     for (name, value) in [
         ("specversion", "1.0"),

@@ -1,4 +1,4 @@
-//! `send`: signs like the provider, and tells what was answered.
+//! `send` signs events as the provider does, and prints the answers.
 
 use std::io::Write as _;
 use std::net::TcpListener;
@@ -125,7 +125,7 @@ fn a_rate_is_kept() {
     let (client, server) = (client(), Server::start(ORDERS));
     let started = Instant::now();
     send(&client, &server, &["events.jsonl", "--rate", "20"]).assert(0, "10 sent");
-    // The tenth is due after nine twentieths of a second.
+    // The tenth event is due after 450 ms.
     assert!(started.elapsed() >= Duration::from_millis(450));
 }
 
@@ -144,7 +144,7 @@ fn a_source_of_the_config_file_gives_address_scheme_and_secret() {
         &client,
         &[&first[..], &["--source", "nobody", "events.jsonl"]].concat(),
     );
-    ran.assert(3, "no source is known as nobody");
+    ran.assert(3, "source not found: nobody");
 }
 
 #[test]
@@ -165,11 +165,11 @@ fn a_refused_event_and_a_silent_receiver_are_failures() {
     alone(&client(), &[&nowhere[..], &more].concat()).assert(1, "no answer");
     send(&client(), &server, &["missing.jsonl"]).assert(1, "could not read missing.jsonl");
     let empty = client().file("empty.jsonl", "\n");
-    send(&empty, &server, &["empty.jsonl"]).assert(1, "holds no events");
+    send(&empty, &server, &["empty.jsonl"]).assert(1, "contains no events");
 }
 
 #[test]
-fn a_server_has_to_prove_itself_over_https() {
+fn the_server_certificate_is_verified() {
     let server = TlsServer::start(
         TcpListener::bind("127.0.0.1:0").unwrap(),
         r#"{"outcome":"accepted"}"#,
@@ -217,7 +217,7 @@ fn the_receiver_speaks_tls_with_a_certificate_that_may_change() {
         )
     };
     send("one.json").assert(0, "accepted");
-    // A renewal that is cut off in the middle changes nothing.
+    // A partly written certificate is ignored.
     let path = server.folder().join("server.pem");
     std::fs::write(&path, "-----BEGIN").unwrap();
     eventually("the file is looked at again", || {
@@ -227,6 +227,6 @@ fn the_receiver_speaks_tls_with_a_certificate_that_may_change() {
     std::fs::write(&path, &certificate).unwrap();
     eventually("the new one is used", || {
         send("one.json").assert(0, "duplicate");
-        server.log().contains("the new certificate is used")
+        server.log().contains("TLS certificate reloaded")
     });
 }

@@ -74,7 +74,7 @@ def main():
         browser.find_element(By.ID, "why").send_keys("the table is back")
         press(browser, "Redrive")
         browser.get(URL + "/events/1?body")
-        press(browser, "Make it an event of its own")
+        press(browser, "Accept as a separate event")
         browser.get(URL + "/audit")
         for word in ["events.redrive", "the table is back", "variant.accept"]:
             assert word in browser.page_source, f"{word} is not in the record"

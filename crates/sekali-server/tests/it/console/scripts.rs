@@ -1,8 +1,8 @@
-//! What scripts do over the API: ask again after a timeout, search bodies, try a destination out.
+//! API features for scripts: idempotent requests, body search and test deliveries.
 
 use serde_json::{Value, json};
 
-use super::{Desk, form_key, orders, some_events};
+use super::{Console, form_key, orders, some_events};
 use crate::support::Application;
 
 const SECRET: &str = "whsec_bm90LWEtcmVhbC1zZWNyZXQtZm9yLXRlc3Rz";
@@ -17,14 +17,14 @@ fn text(reply: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn whoever_repeats_a_request_under_its_key_changes_nothing_more() {
-    let desk = Desk::start(&orders());
-    some_events(&desk.server);
-    let token = desk.token("ada", "operator");
+fn a_request_repeated_with_its_key_has_no_second_effect() {
+    let console = Console::start(&orders());
+    some_events(&console.server);
+    let token = console.token("ada", "operator");
     let authorization = format!("Bearer {token}");
     let post = |path: &str, key: &str, body: &Value| {
         let headers = [("Authorization", &*authorization), ("Idempotency-Key", key)];
-        desk.ask(&format!("POST /api/v1{path}"), &headers, &body.to_string())
+        console.ask(&format!("POST /api/v1{path}"), &headers, &body.to_string())
     };
     let replay = json!({ "which": { "source": "orders" }, "why": "a new column" });
     let first = post("/replays", "k-1", &replay);
@@ -38,7 +38,8 @@ fn whoever_repeats_a_request_under_its_key_changes_nothing_more() {
         (409, Some("conflict"))
     );
     assert_eq!(
-        desk.server
+        console
+            .server
             .count("select count(*) from webhook_replays", &[]),
         2
     );
@@ -57,8 +58,8 @@ fn whoever_repeats_a_request_under_its_key_changes_nothing_more() {
     );
     assert_eq!(post("/events/redrive", "", &all).status, 400);
     // A second click on a button is the same request.
-    let cookie = desk.log_in(&token);
-    let page = desk.page("/replays?source=orders", &cookie).text();
+    let cookie = console.log_in(&token);
+    let page = console.page("/replays?source=orders", &cookie).text();
     let (key, once) = (
         form_key(&page),
         page.split("name=\"once\" value=\"").nth(1).unwrap(),
@@ -66,24 +67,25 @@ fn whoever_repeats_a_request_under_its_key_changes_nothing_more() {
     let once = once.split('"').next().unwrap();
     let body = format!("form={key}&once={once}&source=orders&why=twice&per_second=200");
     for _ in 0..2 {
-        let sent = desk.ask("POST /replays", &[("Cookie", &*cookie)], &body);
+        let sent = console.ask("POST /replays", &[("Cookie", &*cookie)], &body);
         assert_eq!(sent.status, 303, "{}", sent.text());
     }
     assert_eq!(
-        desk.server
+        console
+            .server
             .count("select count(*) from webhook_replays", &[]),
         3
     );
 }
 
 #[test]
-fn bodies_are_searched_but_not_for_what_is_private() {
-    let desk = Desk::start(&orders());
-    some_events(&desk.server);
-    let token = desk.token("eve", "viewer");
+fn body_search_skips_private_fields() {
+    let console = Console::start(&orders());
+    some_events(&console.server);
+    let token = console.token("eve", "viewer");
     let find = |query: &str| {
         let request = format!("GET /api/v1/events?{query}");
-        desk.api(&request, &token, &Value::Null).json()
+        console.api(&request, &token, &Value::Null).json()
     };
     assert_eq!(text(&find("text=O-3")), ["fails"], "capitals or not");
     assert_eq!(text(&find("text=entity_id")), ["fails", "markup", "fine"]);
@@ -93,11 +95,13 @@ fn bodies_are_searched_but_not_for_what_is_private() {
     assert_eq!((text(&rest), &rest["next"]), (vec!["fine"], &Value::Null));
     assert_eq!(text(&find("text=entity_id&status=dead_letter")), ["fails"]);
     assert_eq!(text(&find("text=paid")), [""; 0], "a private value");
-    let page = desk.page("/events?text=o-3", &desk.log_in(&token)).text();
+    let page = console
+        .page("/events?text=o-3", &console.log_in(&token))
+        .text();
     assert!(page.contains("fails") && !page.contains("markup"), "{page}");
     let searched = "select count(*) from webhook_audit where action = 'events.search'";
-    assert_eq!(desk.server.count(searched, &[]), 7);
-    let preview = desk.api("GET /api/v1/replays/preview?text=x", &token, &Value::Null);
+    assert_eq!(console.server.count(searched, &[]), 7);
+    let preview = console.api("GET /api/v1/replays/preview?text=x", &token, &Value::Null);
     assert_eq!(
         preview.status, 400,
         "a replay of everything would be the answer"
@@ -112,23 +116,23 @@ fn destination(id: &str, port: u16) -> String {
 }
 
 #[test]
-fn twins_of_a_request_send_one_message() {
+fn concurrent_duplicate_requests_send_one_message() {
     let application = Application::start(std::time::Duration::from_millis(200));
     let config = format!("{}\n{}", orders(), destination("there", application.port()));
-    let desk = Desk::start_with(&config, &[("THERE_SECRET", SECRET)]);
-    let token = desk.token("ada", "operator");
+    let console = Console::start_with(&config, &[("THERE_SECRET", SECRET)]);
+    let token = console.token("ada", "operator");
     let authorization = format!("Bearer {token}");
     let headers = [("Authorization", &*authorization), ("Idempotency-Key", "k")];
     std::thread::scope(|scope| {
         for _ in 0..8 {
-            scope.spawn(|| desk.ask("POST /api/v1/destinations/there/test", &headers, ""));
+            scope.spawn(|| console.ask("POST /api/v1/destinations/there/test", &headers, ""));
         }
     });
     assert_eq!(application.asked().len(), 1);
 }
 
 #[test]
-fn a_destination_is_tried_out_beside_what_waits() {
+fn a_test_delivery_bypasses_pending_messages() {
     let application = Application::answering(0, |asked| {
         if asked["body"].contains("sekali.test") {
             204
@@ -138,11 +142,11 @@ fn a_destination_is_tried_out_beside_what_waits() {
     });
     let there = destination("there", application.port());
     let config = format!("{}\n{there}{}", orders(), destination("away", 1));
-    let desk = Desk::start_with(&config, &[("THERE_SECRET", SECRET)]);
-    let token = desk.token("ada", "operator");
+    let console = Console::start_with(&config, &[("THERE_SECRET", SECRET)]);
+    let token = console.token("ada", "operator");
     let test = |id: &str| {
         let request = format!("POST /api/v1/destinations/{id}/test");
-        desk.api(&request, &token, &Value::Null)
+        console.api(&request, &token, &Value::Null)
     };
     let there = test("there").json();
     assert_eq!(
@@ -156,26 +160,33 @@ fn a_destination_is_tried_out_beside_what_waits() {
         "{away}"
     );
     assert_eq!(test("nowhere").status, 404);
-    let run = |id: &str| desk.server.run(&["destinations", "test", id]).status.code();
+    let run = |id: &str| {
+        console
+            .server
+            .run(&["destinations", "test", id])
+            .status
+            .code()
+    };
     assert_eq!(
         [run("there"), run("away"), run("nowhere")],
         [Some(0), Some(1), Some(3)]
     );
-    let cookie = desk.log_in(&token);
-    let key = form_key(&desk.page("/destinations", &cookie).text());
+    let cookie = console.log_in(&token);
+    let key = form_key(&console.page("/destinations", &cookie).text());
     let headers = [("Cookie", &*cookie)];
-    let told = desk.ask(
+    let told = console.ask(
         "POST /destinations/there/test",
         &headers,
         &format!("form={key}"),
     );
     assert!(
-        told.text().contains("there took a message"),
+        told.text().contains("there accepted a message"),
         "{}",
         told.text()
     );
     assert_eq!(
-        desk.server
+        console
+            .server
             .count("select count(*) from webhook_outbox", &[]),
         0
     );

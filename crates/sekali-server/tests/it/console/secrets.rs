@@ -1,13 +1,13 @@
 //! A wrong secret is seen at once.
 
-use super::Desk;
+use super::Console;
 use crate::support::{ORDERS, assert_has, eventually, hook, order};
 
 #[test]
 fn wrong_signatures_are_shown_until_a_delivery_verifies() {
     const SUSPICION: &str = "orders: 5 of 5 deliveries had a wrong signature";
-    let desk = Desk::start(ORDERS);
-    let (server, delivery) = (&desk.server, hook("e", order("o-1", 1, "paid")));
+    let console = Console::start(ORDERS);
+    let (server, delivery) = (&console.server, hook("e", order("o-1", 1, "paid")));
     for _ in 0..5 {
         assert_eq!(
             delivery
@@ -19,11 +19,11 @@ fn wrong_signatures_are_shown_until_a_delivery_verifies() {
         );
     }
     eventually("it is logged", || server.log().contains(SUSPICION));
-    let cookie = desk.log_in(&desk.token("ops", "viewer"));
+    let cookie = console.log_in(&console.token("ops", "viewer"));
     for shown in [
         server.log(),
         server.start.succeeds(&["doctor"]),
-        desk.page("/", &cookie).text(),
+        console.page("/", &cookie).text(),
     ] {
         for part in [SUSPICION, "sekali verify", "keep_rejected"] {
             assert_has(&shown, part);

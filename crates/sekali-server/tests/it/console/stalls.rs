@@ -2,25 +2,25 @@
 
 use std::time::Duration;
 
-use super::Desk;
+use super::Console;
 use crate::support::{ORDERS, assert_has, eventually, hook, order, within};
 
 #[test]
 fn a_stall_is_shown_with_the_databases_error_within_a_minute() {
     const METRIC: &str = "sekali_inbox_stalled{source=\"orders\"}";
     const STALL: &str = "1 event is due and none is being applied";
-    let desk = Desk::start(ORDERS);
-    let server = &desk.server;
+    let console = Console::start(ORDERS);
+    let server = &console.server;
     server.edit("alter table webhook_entities rename to hidden");
     assert_eq!(hook("e", order("o-1", 1, "paid")).send(server).status, 202);
     within(Duration::from_secs(60), "the stall is logged", || {
         server.log().contains(STALL)
     });
-    let cookie = desk.log_in(&desk.token("ops", "operator"));
+    let cookie = console.log_in(&console.token("ops", "operator"));
     for shown in [
         server.log(),
         server.start.fails(&["doctor"]),
-        desk.page("/", &cookie).text(),
+        console.page("/", &cookie).text(),
     ] {
         let line = shown.lines().find(|line| line.contains(STALL));
         assert_has(line.unwrap(), "no such table: webhook_entities");

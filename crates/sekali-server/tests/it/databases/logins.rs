@@ -20,7 +20,7 @@ fn the_default_login_works_with_and_without_tls_on_mysql() {
     let server = MySql::start(Flavor::MySql, &["--innodb-doublewrite=DETECT_ONLY"]);
     let url = server.database();
     for mode in ["DISABLED", "PREFERRED", "REQUIRED", "require"] {
-        // The server remembers logins, and asks less of the next one.
+        // The server caches logins, and would skip the full authentication next time.
         server.sql("", "flush privileges");
         let printed = receiver(&url.replace("disabled", mode), "").succeeds(&["check"]);
         assert_has(

@@ -8,7 +8,7 @@ use crate::support::{Kind, Start, TestStore, assert_has, eventually, hook};
 
 const TRANSACTIONS: &str = "pool_mode = transaction";
 
-/// What a client finds in its session. PgBouncer itself resets the settings that are left out.
+/// Lists the settings left in a session, except those that PgBouncer resets itself.
 const LEFTOVERS: &str = "select name from pg_settings where source = 'session' \
     and name not in ('application_name', 'client_encoding', 'DateStyle', 'TimeZone') \
     union all select name from pg_prepared_statements \

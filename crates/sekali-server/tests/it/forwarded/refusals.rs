@@ -1,4 +1,4 @@
-//! What becomes of an application's no, and of its yes if the event's own effects fail.
+//! Events that the application refuses, or that it accepts while their effects fail.
 
 use super::{APPLICATION_SECRET, CACHING, PATIENT, answer, event, scripted};
 use crate::payments::{SECRET, send};
@@ -58,7 +58,7 @@ fn only_listed_refusals_are_final_and_those_can_be_redriven(store: &TestStore) {
         "1 event",
     );
     store.wait_applied();
-    // A second run of the effect would have met the primary key.
+    // A second run of the effect would have violated the primary key.
     assert_eq!(send(&server, &event("evt_b")).text(), "after all");
     assert_eq!(store.query("select id from ledger order by 1"), "a\nevt_b");
     application.join().unwrap();

@@ -1,4 +1,4 @@
-//! Heads and idle connections of strangers take a bounded part of memory and descriptors.
+//! Request heads and idle connections use a bounded amount of memory and file descriptors.
 
 use super::{unfinished_head, wrapped};
 use crate::support::{Connection, ORDERS, Server, Start, assert_lives, eventually, hook, order};

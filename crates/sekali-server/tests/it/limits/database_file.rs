@@ -1,4 +1,4 @@
-//! The database file is the one that was opened.
+//! An SQLite file that is linked, removed or replaced while the server runs.
 
 use std::fs;
 

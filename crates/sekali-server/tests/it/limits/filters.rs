@@ -45,7 +45,7 @@ fn a_filter_that_runs_out_of_time_is_tried_again_and_then_fails_its_event() {
             &server
                 .start
                 .succeeds(&["events", "export", "--where", ENDLESS]),
-            "slow is left out",
+            "skipped slow",
         );
         self::ending(&server, "quick", "{}");
         server.start.succeeds(&[

@@ -1,4 +1,4 @@
-//! The log may fail.
+//! The server survives a log that cannot be written.
 
 use std::fs::File;
 use std::process::Stdio;

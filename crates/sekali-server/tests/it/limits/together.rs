@@ -1,4 +1,4 @@
-//! All of it at once: idle connections, unfinished heads, slow filters, a disk that fills, and a broker that is away.
+//! All faults at once: idle connections, unfinished heads, slow filters, a full disk and a broker that is down.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What has to hold at the end of a round.
+//! The invariants that are checked after each round.
 
 use std::collections::BTreeMap;
 
@@ -23,18 +23,17 @@ const BACKWARDS: &str = "select later.entity_id from order_writes earlier join o
 const POSITIONS: &str = "select o.entity_id from orders o left join webhook_entities e on e.entity_id = o.entity_id \
     where e.version is null or e.version <> o.version or e.last_event_id <> o.last_event_id";
 
-/// By how much the clocks differ by which deliveries were received in a round, in milliseconds.
+/// The spread of the receive times in a round, in milliseconds. It shows the clock skew.
 const CLOCKS: &str =
     "select max(received_at) - min(received_at) from webhook_inbox where event_id like ";
 
-/// How many writes a fault may take with it: those of a full transaction, which are more than 5 % of a test's few events.
+/// The writes that one fault may roll back. This is a full transaction, which is over 5 % of a test's few events.
 ///
 /// Under this load a transaction is far from full. That leaves room for those of other workers, and for the up to 32 numbers
 /// that PostgreSQL passes over when it crashes.
 const A_FAULT: usize = 64;
 
-/// Checks that every event of a round, all of which were answered with success, was applied exactly once, and that hardly any
-/// work was done in vain in all rounds so far.
+/// Checks that every event of a round was applied exactly once, and that little work was rolled back so far.
 pub(super) fn holds(fleet: &Fleet, provider: &Provider) {
     let database = &fleet.database;
     let lines = |sql: &str| database.lines(sql);
@@ -72,7 +71,7 @@ pub(super) fn holds(fleet: &Fleet, provider: &Provider) {
             "an older version after a newer one"
         );
         let most = inbox.len() / 20 + provider.rounds() * A_FAULT;
-        let in_vain = counted::in_vain(database);
+        let in_vain = counted::rolled_back_writes(database);
         assert!(
             in_vain <= i64::try_from(most).unwrap(),
             "{in_vain} writes were rolled back, {most} may be"

@@ -1,4 +1,4 @@
-//! The database itself has a successor: a PostgreSQL with a standby that its commits wait for, and a Galera cluster.
+//! Database failover: PostgreSQL with a synchronous standby, and a Galera cluster.
 //!
 //! These take minutes and further packages; `./soak` runs them.
 
@@ -37,9 +37,9 @@ fn a_standby_takes_the_place_of_a_killed_primary_and_nothing_is_lost() {
 
 #[test]
 #[ignore = "a long round, which ./soak runs"]
-fn a_killed_member_of_a_cluster_takes_nothing_with_it() {
+fn killing_a_cluster_member_loses_nothing() {
     let database = Database::start_cluster(NODES, &Fleet::users());
-    // Once, since what orders migrations is a lock of the member that a node comes to.
+    // Migrate first, because the migration lock is local to each cluster member.
     let first = database.url_of(Fleet::user(0), 0);
     let start = Start::new("").file("sekali.toml", counted::config(&first));
     let migrated = start.command(&["migrate"]).output().unwrap();

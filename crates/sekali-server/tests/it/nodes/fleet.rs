@@ -9,14 +9,13 @@ use sekali_testkit::redis::Redis;
 use super::{Database, Kind};
 use crate::support::{Connection, Server, Start, counted, within};
 
-/// How many nodes there are.
 pub(super) const NODES: usize = 3;
-/// How often the database is asked.
-const LOOKS_EVERY: Duration = Duration::from_millis(50);
-/// How long anything may take on a machine that has other things to do.
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A timeout that is long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The users the nodes connect as, by which the database tells them apart, and how far their clocks are off, in seconds.
+/// Each node's database user, which identifies it, and its clock offset in seconds.
 const USERS: [(&str, &str); NODES] = [("node_a", "+0"), ("node_b", "+600"), ("node_c", "-600")];
 
 /// Where the nodes listen at present.
@@ -25,7 +24,7 @@ pub(super) type Addresses = Arc<RwLock<Vec<String>>>;
 /// The nodes and their database.
 pub(super) struct Fleet {
     pub(super) database: Database,
-    /// Taken out while it is away.
+    /// `None` while Redis is down.
     pub(super) redis: Option<Redis>,
     nodes: Vec<Server>,
     addresses: Addresses,
@@ -69,7 +68,7 @@ impl Fleet {
         USERS[node].0
     }
 
-    /// Returns where the nodes listen, also once they were started anew.
+    /// Returns the nodes' addresses, which stay current across restarts.
     pub(super) fn addresses(&self) -> Addresses {
         self.addresses.clone()
     }
@@ -89,8 +88,8 @@ impl Fleet {
         within(PATIENCE, what, || {
             let is_true = holds();
             if !is_true {
-                // Each look is a process of its own.
-                std::thread::sleep(LOOKS_EVERY);
+                // Each poll starts a process.
+                std::thread::sleep(POLL_INTERVAL);
             }
             is_true
         });
@@ -122,7 +121,7 @@ impl Fleet {
         self.database.sql(&sql).trim().to_owned()
     }
 
-    /// Tells how often an event was taken over from a node whose lease had run out.
+    /// Counts the takeovers of events whose lease had expired.
     pub(super) fn taken_over(&self) -> i64 {
         let sql = "select count(*) from webhook_attempts where reason = 'lease_expired'";
         self.database.count(sql)
@@ -135,7 +134,7 @@ impl Fleet {
             == 200
     }
 
-    /// Waits until every node sees Redis, or sees that it is away.
+    /// Waits until every node reports Redis as up, or as down.
     pub(super) fn see_redis(&self, is_up: bool) {
         let seen = if is_up { 1.0 } else { 0.0 };
         self.within("every node sees what became of Redis", || {
@@ -145,7 +144,7 @@ impl Fleet {
         });
     }
 
-    /// Has all nodes stop as they should.
+    /// Stops all nodes gracefully.
     pub(super) fn stop(mut self) {
         for node in &self.nodes {
             node.terminate();
@@ -156,12 +155,12 @@ impl Fleet {
         }
         for table in ["webhook_inbox", "webhook_parcels"] {
             let held = format!("select count(*) from {table} where lease_token is not null");
-            assert_eq!(self.database.count(&held), 0, "leases were not given back");
+            assert_eq!(self.database.count(&held), 0, "leases were not released");
         }
     }
 }
 
-/// Returns the table of the lock; keys at the start of a line are those of the store, which a test's start replaces.
+/// Returns the `[lock]` section. Its keys are indented, or `Start` would replace them as the store's.
 fn lock(url: &str) -> String {
     format!("\n[lock]\n  url = \"{url}\"\n")
 }

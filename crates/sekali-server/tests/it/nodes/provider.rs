@@ -1,4 +1,4 @@
-//! The provider: it sends signed events to any of the nodes, some twice, and again until each was answered with success.
+//! A simulated provider. It sends signed events to any node, duplicates some, and retries until each succeeds.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,12 +14,12 @@ const SENDERS: usize = 6;
 const SHARED: usize = 5;
 /// How long the provider waits for an answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-/// How long it rests before it comes again; real ones rest longer.
-const REST: Duration = Duration::from_millis(100);
-/// For how long it comes again.
+/// The pause before a retry. Real providers wait longer.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How long the provider keeps retrying.
 const GIVES_UP_AFTER: Duration = Duration::from_secs(90);
 
-/// What is sent in a round.
+/// The sender of one round's events.
 pub(super) struct Provider {
     round: usize,
     /// In the order in which they are sent, which is not that of their versions.
@@ -37,7 +37,7 @@ pub(super) struct Event {
     pub(super) version: i64,
 }
 
-/// What the counts are of.
+/// The provider's counters.
 #[derive(Clone, Copy)]
 enum Count {
     Accepted,
@@ -76,7 +76,7 @@ impl Provider {
         });
     }
 
-    /// Waits until so much was answered that the fault is in the middle of it.
+    /// Waits until enough events are answered for the fault to hit in the middle of the round.
     pub(super) fn wait_for_progress(&self) {
         crate::support::within(GIVES_UP_AFTER, "the load runs", || {
             self.answered.load(Ordering::SeqCst) >= self.strikes_at
@@ -141,7 +141,7 @@ impl Provider {
         let node = fastrand::usize(..NODES);
         let hook = event.hook();
         match fastrand::u8(..10) {
-            // Twins, to two nodes at once.
+            // Concurrent duplicates, to two nodes.
             0 | 1 => std::thread::scope(|scope| {
                 scope.spawn(|| self.deliver(&hook, node + 1, addresses));
                 self.deliver(&hook, node, addresses);
@@ -180,7 +180,7 @@ impl Provider {
                     status: status @ (200 | 202),
                     ..
                 }) => return status,
-                _ => std::thread::sleep(REST.mul_f64(0.5 + fastrand::f64())),
+                _ => std::thread::sleep(RETRY_PAUSE.mul_f64(0.5 + fastrand::f64())),
             }
             assert!(
                 began.elapsed() < GIVES_UP_AFTER,
@@ -213,7 +213,7 @@ impl Event {
     }
 }
 
-/// Sends once; `None` where there was no answer in time.
+/// Sends once. Returns `None` if no answer came in time.
 fn try_send(hook: &Hook, address: &str) -> Option<Reply> {
     let mut connection = Connection::try_open(address).ok()?;
     connection.set_patience(ANSWER_WITHIN);

@@ -1,4 +1,4 @@
-//! What somebody tries who has no secret, or only one delivery that was captured.
+//! Forgeries by an attacker who has no secret and at most one captured delivery.
 
 use sekali_verify::{Outgoing, Secret, Settings, Verifier, Window};
 use sha2::{Digest as _, Sha256};
@@ -12,7 +12,7 @@ fn with(mut request: Outgoing, name: &'static str, value: &str) -> Outgoing {
 }
 
 #[test]
-fn the_query_of_a_request_is_its_own_whatever_the_public_url_is() {
+fn the_public_url_does_not_replace_the_query() {
     let event_grid = preset("azure-event-grid");
     let body = r#"[{"id":"e-1","eventType":"a","subject":"s","eventTime":"2026-01-01T00:00:00Z","data":{}}]"#;
     let known = "public_url = \"https://hooks.example/hooks/azure-event-grid\"";
@@ -38,7 +38,7 @@ fn the_query_of_a_request_is_its_own_whatever_the_public_url_is() {
 }
 
 #[test]
-fn a_label_makes_no_form_of_signed_json() {
+fn a_content_type_cannot_turn_signed_json_into_a_form() {
     let server = serve(&["slack", "github"].map(preset), "");
     let evil = "%7B%22type%22%3A%22event_callback%22%2C%22event_id%22%3A%22EVIL%22%7D";
     let body =
@@ -59,7 +59,7 @@ fn a_label_makes_no_form_of_signed_json() {
 }
 
 #[test]
-fn a_plain_hash_is_not_extended() {
+fn length_extension_of_a_plain_hash_is_refused() {
     let server = serve(&[preset("hubspot")], "");
     let secret = "fake-secret-of-hubspot";
     // The padding of SHA-256 behind the text, and then anything: only its first byte matters here.
@@ -76,7 +76,7 @@ fn a_plain_hash_is_not_extended() {
     assert!(stored(&server).is_empty());
 }
 
-/// Asks like Notion does, with a token of one's own.
+/// Sends Notion's handshake with any token.
 fn token(server: &Server, token: &str) -> u16 {
     let window = Window {
         past_ms: 1,
@@ -91,11 +91,11 @@ fn token(server: &Server, token: &str) -> u16 {
 }
 
 #[test]
-fn a_stranger_s_token_is_not_taken_beside_the_configured_one() {
+fn an_unknown_token_is_not_accepted_once_one_is_configured() {
     let server = serve(&[preset("notion")], "");
     assert_eq!(token(&server, "secret_of_a_stranger"), 401);
     assert_eq!(token(&server, "fake-secret-of-notion"), 200);
-    // Before there is one, all are shown, and the operator is told that they may be anybody's.
+    // Until a token is configured, all are shown with a warning that they are unverified.
     let server = Server::start("[[source]]\nid = \"notion\"\npreset = \"notion\"\n");
     for name in ["secret_a_0000000", "secret_\u{9b}2J_0000"] {
         assert_eq!(token(&server, name), 200);
@@ -112,7 +112,7 @@ fn a_stranger_s_token_is_not_taken_beside_the_configured_one() {
 }
 
 #[test]
-fn what_stands_beside_a_batch_is_bounded() {
+fn the_envelope_of_a_batch_is_bounded() {
     let server = serve(&[preset("line")], "");
     let junk: Vec<String> = (0..2000).map(|number| format!("\"k{number}\":0")).collect();
     let event =
@@ -129,7 +129,7 @@ fn what_stands_beside_a_batch_is_bounded() {
 }
 
 #[test]
-fn more_values_than_are_read_are_told_as_that() {
+fn too_many_values_are_reported_as_such() {
     let server = serve(&[preset("sentry")], "unusable = \"refuse\"");
     let body = format!("[{}1]", "1,".repeat(600_000));
     let asked = with(request(&server, "sentry", &body), "request-id", "r-1");
@@ -141,7 +141,7 @@ fn more_values_than_are_read_are_told_as_that() {
 }
 
 #[test]
-fn headers_of_strangers_are_kept_up_to_a_bound() {
+fn headers_of_unverified_requests_are_kept_up_to_a_limit() {
     let server = serve(&[preset("cloudevents")], "");
     let element =
         |number| format!(r#"{{"specversion":"1.0","source":"/a","id":"{number}","type":"t"}}"#);
@@ -159,7 +159,7 @@ fn headers_of_strangers_are_kept_up_to_a_bound() {
 }
 
 #[test]
-fn a_url_that_is_signed_and_not_configured_is_told() {
+fn a_signed_url_that_is_not_configured_is_reported() {
     let square = preset("square");
     let said = |more: &str| {
         let ran = serve(&[square], more).run(&["check"]);

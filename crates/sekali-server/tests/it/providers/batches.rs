@@ -1,4 +1,4 @@
-//! Deliveries with several events: each is an event of its own, and one answer stands for all.
+//! Deliveries with several events. Each event is stored separately, and one answer covers all.
 
 use super::{preset, request, send, serve, stored};
 use crate::support::{Reply, Server};
@@ -33,7 +33,7 @@ fn every_element_is_an_event_of_its_own() {
         ["D"],
         "what stands above the element is read as well"
     );
-    // In another grouping, those that are known are known.
+    // Duplicates are recognised in a different batch, too.
     assert_eq!(line(&server, &["c", "d"]).status, 200);
     assert_eq!(stored(&server), ["a", "b", "c", "d"]);
     let outcomes = server.column("select outcome from webhook_deliveries order by id", &[]);
@@ -61,7 +61,7 @@ fn one_element_that_cannot_be_stored_refuses_the_whole_delivery() {
 }
 
 #[test]
-fn adyen_is_told_accepted_for_what_is_stored_and_for_what_is_known() {
+fn adyen_gets_accepted_for_new_and_duplicate_events() {
     let server = serve(&[preset("adyen")], "");
     let item = |reference: &str| {
         format!(
@@ -81,7 +81,7 @@ fn adyen_is_told_accepted_for_what_is_stored_and_for_what_is_known() {
         stored(&server),
         ["p-1:AUTHORISATION:true", "p-2:AUTHORISATION:true"]
     );
-    // One item whose signature is wrong condemns them all.
+    // One wrong signature refuses the whole batch.
     let signed = super::verifier(preset("adyen"))
         .sign_request(request(&server, "adyen", &body.replace("p-2", "p-3")), 0)
         .unwrap();

@@ -66,7 +66,7 @@ fn a_captured_request_is_explained() {
 }
 
 #[test]
-fn bad_captures_are_told() {
+fn bad_captures_are_reported() {
     for (text, says) in [("nonsense", "request line"), ("{}", "HAR"), ("", "empty")] {
         let (code, said) = verify(&client().file("r.txt", text), &["r.txt"]);
         assert_eq!(code, Some(1), "{text}");
@@ -94,7 +94,7 @@ fn requests_that_were_kept_are_explained_with_their_source() {
     };
     for body in ["{\"n\":1}", "{\"n\":2}", "{\"n\":3}"] {
         wrong(body);
-        // They are written behind the answers, each by itself.
+        // Each request is written separately, after its answer.
         let newest =
             "select cast(body as text) from webhook_rejected_requests order by id desc limit 1";
         eventually("it is kept", || server.column(newest, &[]) == [body]);

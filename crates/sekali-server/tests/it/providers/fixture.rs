@@ -35,7 +35,7 @@ pub(super) struct Event {
     replace: BTreeMap<String, String>,
 }
 
-/// Effects on a table of keys and values, the events that are sent, and what has to come of them.
+/// Effects on a key-value table, the events to send, and the expected result.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Case {

@@ -1,4 +1,4 @@
-//! What providers ask at set-up: each gets the reply that it wants, and the question is recorded.
+//! Each provider's setup handshake gets the expected reply and is recorded.
 
 use http::Method;
 use sekali_verify::Outgoing;
@@ -75,7 +75,7 @@ fn signed_challenges_are_echoed_only_to_their_provider() {
 }
 
 #[test]
-fn questions_by_get_are_answered_or_refused() {
+fn get_handshakes_are_answered_or_refused() {
     let more = "settings = { verify_token = \"env:SECRET_META\" }";
     let tables = ["dropbox", "okta", "braintree"]
         .map(|name| super::table(preset(name), ""))
@@ -128,7 +128,7 @@ fn questions_by_get_are_answered_or_refused() {
     );
     assert_recorded(&server, "subscribe", "answered");
     assert_recorded(&server, "subscribe", "refused");
-    // What is no question is not sent with GET.
+    // GET is only for handshakes.
     let plain = get(&server, "dropbox", "");
     assert_eq!(
         (plain.status, plain.header("allow")),
@@ -171,7 +171,7 @@ fn cloudevents_consent_is_given_to_listed_origins() {
 }
 
 #[test]
-fn notion_s_token_is_shown_to_the_operator_and_nobody_else() {
+fn the_notion_token_is_shown_only_to_the_operator() {
     let token = "secret_fake_verification_token";
     let table = "[[source]]\nid = \"notion\"\npreset = \"notion\"\n";
     let server = Server::start(table);
@@ -218,7 +218,7 @@ fn notion_s_token_is_shown_to_the_operator_and_nobody_else() {
 }
 
 #[test]
-fn empty_bodies_and_lists_are_what_some_providers_check_with() {
+fn empty_bodies_and_lists_are_handshakes_for_some_providers() {
     let presets = ["xero", "line", "intercom", "azure-event-grid"].map(preset);
     let server = serve(&presets, "");
     let intent = || {
@@ -271,7 +271,7 @@ fn empty_bodies_and_lists_are_what_some_providers_check_with() {
 }
 
 #[test]
-fn what_a_challenge_is_answered_with_signs_no_payload() {
+fn the_answer_to_a_challenge_cannot_sign_a_payload() {
     let server = serve(&[preset("braintree")], "");
     let challenge = "20f9f8ed05f77439fe955c977e4c8a53";
     let answer = get(&server, "braintree", &format!("?bt_challenge={challenge}")).text();

@@ -1,4 +1,4 @@
-//! Keys that come from outside, from a key server on this machine.
+//! Verification keys that are fetched from a key server, which the tests run locally.
 
 use std::net::TcpListener;
 use std::sync::atomic::Ordering;
@@ -100,12 +100,12 @@ fn a_key_is_fetched_once_and_a_new_one_is_looked_for() {
         send(&server, &stranger, "e-4").says(),
         "401 rejected_signature signature_wrong"
     );
-    // The key is newer than the copy, which may not be fetched anew at once.
+    // The key is newer than the cached key set, which cannot be refetched immediately.
     std::thread::sleep(std::time::Duration::from_millis(1100));
     *keys.document.lock().unwrap() = set(&[&old, &new]);
     assert_eq!(send(&server, &new, "e-5").says(), "202 accepted");
     assert_eq!(keys.requests.load(Ordering::SeqCst), 2);
-    // A flood of unknown ids asks nobody.
+    // A flood of unknown key ids causes no fetch.
     let unknown = Issuer::new("k-9");
     for _ in 0..5 {
         assert_eq!(send(&server, &unknown, "e-6").status, 401);
@@ -115,7 +115,7 @@ fn a_key_is_fetched_once_and_a_new_one_is_looked_for() {
 }
 
 #[test]
-fn a_key_server_that_is_away_is_a_reason_to_come_again_and_never_valid() {
+fn an_unreachable_key_server_asks_for_a_retry_and_never_verifies() {
     let issuer = Issuer::new("k-1");
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -133,7 +133,7 @@ fn a_key_server_that_is_away_is_a_reason_to_come_again_and_never_valid() {
 fn strangers_cause_a_bounded_number_of_fetches() {
     let known = Issuer::new("k-1");
     let keys = TlsServer::start(TcpListener::bind("127.0.0.1:0").unwrap(), &set(&[&known]));
-    // Each key is asked for by its id, as Plaid has it.
+    // Each key is fetched by its id, as with Plaid.
     let config = config(keys.port).replace("hosts =", "post = { id = \"{kid}\" }, hosts =");
     let server = Start::new(&config).file("ca.pem", CA).serve();
     let started = std::time::Instant::now();
@@ -202,7 +202,7 @@ fn subscribe(server: &Server, id: &str, url: &str) {
 }
 
 #[test]
-fn an_address_is_confirmed_only_where_that_is_switched_on() {
+fn an_address_is_confirmed_only_if_enabled() {
     let keys = TlsServer::start(TcpListener::bind("127.0.0.1:0").unwrap(), "");
     let tables = format!(
         "[keys]\nca_file = \"ca.pem\"\nallow_private = true\n{}{}",

@@ -1,4 +1,4 @@
-//! Genuine pairs that look alike are both stored, and what does not fit the mapping is never refused.
+//! Distinct events that look alike are both stored, and a signed event that does not fit the mapping is not refused.
 
 use sekali_verify::CannotSign;
 
@@ -147,7 +147,7 @@ fn every_preset_stores_a_ping_that_it_never_heard_of() {
             ping.body = "hello=world".into();
         }
         let signed = match verifier(preset).sign_request(ping, now_ms()) {
-            // It signs fields that the ping has not.
+            // The scheme signs fields that the ping lacks.
             Err(CannotSign::Body) => continue,
             signed => signed.unwrap(),
         };

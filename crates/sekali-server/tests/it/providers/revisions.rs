@@ -1,4 +1,4 @@
-//! Types and entities that changed between releases. A map of the source's own stands in for the earlier preset.
+//! Types and entities that changed between releases. A custom map simulates the earlier preset.
 
 use super::fixture::{Case, Fixture};
 use crate::support::{Server, assert_has};
@@ -73,7 +73,7 @@ fn a_renamed_entity_starts_at_its_former_position() {
 }
 
 #[test]
-fn rebuild_reads_types_anew_and_does_not_swap_if_they_match_no_effect() {
+fn rebuild_rereads_types_and_does_not_swap_if_they_match_no_effect() {
     let fixture = Fixture::of("github");
     let (server, mut case) = upgraded(
         &fixture,

@@ -48,7 +48,7 @@ fn send(server: &Server, preset: &Preset) -> serde_json::Value {
 }
 
 #[test]
-fn what_send_signs_is_taken_with_the_provider_s_own_answer() {
+fn events_signed_by_send_get_the_answer_that_the_provider_expects() {
     let able: Vec<&'static Preset> = Preset::all().filter(|preset| preset.can_sign()).collect();
     assert!(able.len() >= 95, "only {} presets can sign", able.len());
     let server = serve(&able, "");
@@ -62,7 +62,7 @@ fn what_send_signs_is_taken_with_the_provider_s_own_answer() {
         );
         let again = send(&server, preset);
         let known = preset.answer.status.unwrap_or(200);
-        // Who has no ids sends an event each time, and a time in the body makes another body.
+        // Without ids, each delivery is a new event. A timestamp in the body changes the content.
         let is_known =
             again["answers"][0]["status"] == known || again["answers"][0]["status"] == success;
         assert!(is_known, "{}: {again}", preset.name);

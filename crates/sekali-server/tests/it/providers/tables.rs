@@ -1,4 +1,4 @@
-//! What `init` writes for a table, for every provider: it can be used as it stands, and an event leads to a row.
+//! For every provider, the output of `init` works unchanged and turns an event into a row.
 
 use http::{HeaderName, HeaderValue};
 use sekali::effect::matches_pattern;
@@ -7,7 +7,7 @@ use sekali_verify::{Preset, singular};
 use super::{VECTORS, request, secret, send_as_is, settings, vector, verifier};
 use crate::support::{Server, Start, now_ms};
 
-/// Tables for what the vectors are about, where a provider's types name it.
+/// The table for each vector's entity, if the provider's event types name it.
 const TABLES: &[(&str, &str)] = &[
     ("airwallex", "payment_intents"),
     ("asana", "tasks"),
@@ -69,7 +69,7 @@ const TABLES: &[(&str, &str)] = &[
     ("zoom", "meetings"),
 ];
 
-/// Bodies for providers whose own vector is a greeting, has no time, or is signed by somebody else's key.
+/// Bodies for providers whose vector is a ping, has no time, or is signed with a key that the tests lack.
 const BODIES: &[(&str, &str)] = &[
     (
         "braintree",
@@ -98,7 +98,7 @@ const BODIES: &[(&str, &str)] = &[
     ),
 ];
 
-/// Whose bodies are no JSON: their tables say what happened, and when.
+/// Providers whose bodies are not JSON. Their tables record what happened, and when.
 const WITHOUT_JSON: [&str; 6] = [
     "braintree",
     "duitku",
@@ -108,7 +108,7 @@ const WITHOUT_JSON: [&str; 6] = [
     "twilio",
 ];
 
-/// Whose vector cannot become a row: a push without a project, a session without a target, a feed in XML.
+/// Providers whose vector cannot become a row: a push without a project, a session without a target, an XML feed.
 const WITHOUT_ROW: [&str; 3] = ["gitlab", "okta", "websub"];
 
 fn table_of(name: &str) -> String {
@@ -137,7 +137,7 @@ fn init(start: &Start, preset: &Preset) -> (String, String) {
     (source, start.read(&format!("{name}.sql")))
 }
 
-/// Sends the event of a provider's vector, signed anew.
+/// Signs the event of a provider's vector again, and sends it.
 fn deliver(server: &Server, preset: &Preset) {
     let vector = vector(&preset.vectors.id);
     let own = BODIES.iter().find(|(name, _)| *name == preset.name);
@@ -204,10 +204,10 @@ fn a_table_of_every_provider_is_kept_current_by_what_init_writes() {
 }
 
 #[test]
-fn the_types_of_a_provider_fit_its_things() {
+fn the_types_of_a_provider_fit_its_entities() {
     let named = |preset: &&Preset| !preset.things.changed.is_empty();
-    // All that is known of Square's are test notifications, and Braintree's are about another thing.
-    // Vectors have the types of revision 1, which lack the action for Linear and Sentry.
+    // Square's vectors are only test notifications, and Braintree's are about another entity. Vectors have the types of
+    // revision 1, which lack the action for Linear and Sentry.
     for preset in Preset::all()
         .filter(named)
         .filter(|preset| !["square", "braintree", "linear", "sentry"].contains(&preset.name))

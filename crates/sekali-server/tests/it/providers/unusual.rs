@@ -1,4 +1,4 @@
-//! Senders that are unlike most: that ask without signing, send by GET, or have a second way to sign.
+//! Senders that use unsigned handshakes, GET requests or a second signature scheme.
 
 use http::Method;
 use sekali_verify::{NoDocuments, Verify as _};
@@ -21,7 +21,7 @@ reply = { text = [{ query = "hub.challenge" }] }
 "#;
 
 #[test]
-fn a_source_that_signs_nothing_is_asked_like_any_other() {
+fn an_unsigned_source_answers_handshakes() {
     let server = Start::new(UNSIGNED).serve();
     let asked = |token: &str| {
         let mut asked = request(&server, "feed", "");
@@ -36,14 +36,14 @@ fn a_source_that_signs_nothing_is_asked_like_any_other() {
         send_as_is(&server, &request(&server, "feed", "{}")).status,
         202
     );
-    // What is no question has no method but POST.
+    // Only handshakes may use a method other than POST.
     let mut plain = request(&server, "feed", "");
     plain.method = Method::GET;
     assert_eq!(send_as_is(&server, &plain).status, 405);
 }
 
 #[test]
-fn questions_that_can_never_be_answered_are_refused() {
+fn handshakes_that_can_never_be_answered_are_refused() {
     for (from, to, says) in [
         (
             "settings = { verify_token = \"fake-token\" }",
@@ -53,7 +53,7 @@ fn questions_that_can_never_be_answered_are_refused() {
         (
             "{ query = \"hub.challenge\" }",
             "{ mac = { query = \"hub.challenge\" } }",
-            "there is none",
+            "needs a secret, but the source is unsigned",
         ),
         (
             "unsigned = true",

@@ -1,4 +1,4 @@
-//! An application behind the receiver, which keeps what it was sent.
+//! A mock application that records the requests it receives.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -6,24 +6,23 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// What an application was sent: the headers, the body among them, and what it `answered`.
+/// A recorded request: its headers, plus entries for the body and the `answered` status.
 pub(crate) type Asked = BTreeMap<String, String>;
 
 type Answer = dyn Fn(&Asked) -> u16 + Send + Sync;
 
-/// An application that keeps what it was sent.
 pub(crate) struct Application {
     port: u16,
     asked: Arc<Mutex<Vec<Asked>>>,
 }
 
 impl Application {
-    /// Starts it on a free port; it takes everything, after a time.
+    /// Starts on a free port, and accepts every request after a delay.
     pub(crate) fn start(answers_after: Duration) -> Self {
         Self::at(0, answers_after)
     }
 
-    /// Starts it where somebody expects it.
+    /// Starts on the given port.
     pub(crate) fn at(port: u16, answers_after: Duration) -> Self {
         Self::answering(port, move |_| {
             std::thread::sleep(answers_after);
@@ -31,7 +30,7 @@ impl Application {
         })
     }
 
-    /// Starts one that decides about each request.
+    /// Starts with a function that chooses each answer.
     pub(crate) fn answering(
         port: u16,
         answer: impl Fn(&Asked) -> u16 + Send + Sync + 'static,
@@ -52,7 +51,6 @@ impl Application {
         Self { port, asked }
     }
 
-    /// Returns where it listens.
     pub(crate) fn port(&self) -> u16 {
         self.port
     }

@@ -1,4 +1,4 @@
-//! The sources that most tests use: orders, whose id stands outside of the body, and research documents.
+//! The sources that most tests use: orders, with the event id in a header, and research documents.
 
 /// The secret of [`ORDERS`], in the variable `ORDERS_SECRET`.
 pub(crate) const ORDERS_SECRET: &str = "orders-secret-not-for-production-1";
@@ -67,7 +67,7 @@ end;
 "#
 );
 
-/// Makes the body of an order's event.
+/// Returns the body of an order event.
 pub(crate) fn order(entity_id: &str, version: i64, status: &str) -> String {
     format!(
         r#"{{"entity_id":"{entity_id}","source_version":{version},"occurred_at":"2026-01-02T03:04:05Z","status":"{status}"}}"#

@@ -1,4 +1,4 @@
-//! HTTP/1.1 by hand, so that a test decides about every byte and sees every answer.
+//! A minimal HTTP/1.1 client that lets a test control every byte.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -13,21 +13,18 @@ pub(crate) struct Connection {
 /// An answer.
 #[derive(Debug)]
 pub(crate) struct Reply {
-    /// The status code.
     pub(crate) status: u16,
     /// The headers, names in lower case.
     pub(crate) headers: Vec<(String, String)>,
-    /// The body.
     pub(crate) body: Vec<u8>,
 }
 
 impl Connection {
-    /// Opens a connection.
     pub(crate) fn open(address: &str) -> Self {
         Self::try_open(address).unwrap()
     }
 
-    /// Opens a connection, unless nobody listens.
+    /// Opens a connection, or returns the error.
     pub(crate) fn try_open(address: &str) -> std::io::Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(PATIENCE))?;
@@ -38,25 +35,25 @@ impl Connection {
         })
     }
 
-    /// Sends bytes; tells whether the server still took them.
+    /// Sends bytes. Returns whether the write succeeded.
     pub(crate) fn write(&mut self, bytes: &[u8]) -> bool {
         self.stream.get_mut().write_all(bytes).is_ok()
     }
 
-    /// Says that nothing more comes; answers can still be read.
+    /// Closes the sending half. Answers can still be read.
     pub(crate) fn end_sending(&mut self) {
         let end = std::net::Shutdown::Write;
         self.stream.get_ref().shutdown(end).unwrap();
     }
 
-    /// Waits for an answer at most so long.
+    /// Sets the read timeout.
     pub(crate) fn set_patience(&mut self, patience: std::time::Duration) {
         let stream = self.stream.get_ref();
         stream.set_read_timeout(Some(patience)).unwrap();
         stream.set_write_timeout(Some(patience)).unwrap();
     }
 
-    /// Asks for something, such as `POST /path`.
+    /// Sends a request, such as `POST /path`.
     pub(crate) fn ask(mut self, request: &str, headers: &[(&str, &str)], body: &str) -> Reply {
         let len = body.len();
         let mut text = format!("{request} HTTP/1.1\r\nHost: test\r\nContent-Length: {len}\r\n");
@@ -73,14 +70,14 @@ impl Connection {
         self.read().expect("an answer")
     }
 
-    /// Reads all that still comes.
+    /// Reads until the connection closes.
     pub(crate) fn rest(mut self) -> String {
         let mut bytes = Vec::new();
         self.stream.read_to_end(&mut bytes).unwrap();
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// Reads one answer; `None` where the connection ends without one.
+    /// Reads one answer. Returns `None` if the connection closes first.
     pub(crate) fn read(&mut self) -> Option<Reply> {
         self.read_reply(false)
     }
@@ -140,7 +137,7 @@ impl Reply {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("no JSON: {self:?}"))
     }
 
-    /// Returns what the answer says became of the delivery.
+    /// Returns the outcome of the delivery.
     pub(crate) fn outcome(&self) -> String {
         self.json()["outcome"]
             .as_str()

@@ -1,7 +1,7 @@
 //! A source of orders on a networked database, whose effects would show a second run of an event.
 //!
-//! `order_writes` has a row for each time that an order was written, in that order. `runs` has a row for each event, with
-//! how often it was applied and which user did it, whatever the order of its entity says about the event.
+//! `order_writes` has a row for each write of an order, in sequence. `runs` records how often each event was applied
+//! and by which database user, even if the event was out of order.
 
 use std::time::Duration;
 
@@ -108,10 +108,10 @@ pub(crate) fn config(url: &str) -> String {
     CONFIG.replace("{url}", url)
 }
 
-/// Returns how many writes of orders were rolled back: their numbers are not given again.
+/// Counts the rolled-back writes of orders by the gaps in their sequence numbers.
 ///
-/// Either database takes one number for each, as a trigger inserts them one by one. Those of a cluster count in steps.
-pub(crate) fn in_vain(database: &Database) -> i64 {
+/// Each write uses one number, because a trigger inserts the rows one by one. A cluster counts in larger steps.
+pub(crate) fn rolled_back_writes(database: &Database) -> i64 {
     database.count("select coalesce(max(id), 0) - count(*) from order_writes")
 }
 

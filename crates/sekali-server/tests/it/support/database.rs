@@ -1,7 +1,7 @@
-//! A database server of a test's own, which it may stop, fill and lock, with the users that the nodes connect as.
+//! A private database server that a test may stop, fill and lock.
 //!
-//! It stores durably, as the tests that use it kill it. Statements of a test run as the server's administrator, beside
-//! everything that the users are refused.
+//! The server is durable, because tests kill it. A test's own statements run as the administrator, so limits on the
+//! nodes' users do not affect them.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
@@ -24,7 +24,7 @@ impl Kind {
     pub(crate) const MYSQL: Self = Self::MySql(Flavor::MySql);
 }
 
-/// Makes a test on each kind of server out of each function.
+/// Generates a test for each function on each kind of database server.
 macro_rules! on_each_server {
     ($($name:ident;)*) => {
         mod postgres {
@@ -44,7 +44,7 @@ pub(crate) use on_each_server;
 pub(crate) struct Database {
     kind: Kind,
     port: u16,
-    /// What it is started with beside the usual.
+    /// Extra server settings.
     settings: Vec<&'static str>,
     server: Running,
 }
@@ -56,15 +56,15 @@ enum Running {
     Cluster(Galera),
     /// Stopped; its folder waits for the next start.
     Down(tempfile::TempDir),
-    /// On the way from one to the other.
+    /// A placeholder while the state changes.
     Between,
 }
 
 const NAME: &str = "receiver";
-/// What a statement in a session is that has been held up by [`Hold`].
+/// The key of the advisory lock with which a [`Hold`] blocks statements.
 const LOCK: &str = "4242";
 
-/// A session that lasts until it is dropped, with its locks and what it sees.
+/// A session that keeps its locks and snapshot until it is dropped.
 pub(crate) struct Hold(Child);
 
 impl Database {
@@ -101,12 +101,12 @@ impl Database {
         database
     }
 
-    /// Makes the database and its users.
+    /// Creates the database and its users.
     fn make(&self, users: &[&str]) {
         let database = self;
         match self.kind {
             Kind::Postgres => {
-                // What one of them makes belongs to all.
+                // All users share ownership of the tables.
                 database.run("postgres", "create role owners");
                 database.run("postgres", &format!("create database {NAME} owner owners"));
                 for user in users {
@@ -137,7 +137,7 @@ impl Database {
         }
     }
 
-    /// Returns the URL for a user who comes to a member of a cluster.
+    /// Returns a user's URL for one cluster member.
     pub(crate) fn url_of(&self, user: &str, member: usize) -> String {
         match &self.server {
             Running::Cluster(cluster) => self.url_at(user, cluster.member(member).port()),
@@ -145,12 +145,12 @@ impl Database {
         }
     }
 
-    /// Tells whether numbers that the database gives to rows rise in the order in which they are committed.
+    /// Returns whether generated row numbers increase in commit order.
     pub(crate) fn numbers_rise(&self) -> bool {
         !matches!(self.server, Running::Cluster(_))
     }
 
-    /// Starts a server that follows this one, and that every commit waits for.
+    /// Starts a synchronous standby.
     pub(crate) fn standby(&self) -> Postgres {
         match &self.server {
             Running::Postgres(server) => server.standby(&self.settings),
@@ -171,7 +171,7 @@ impl Database {
         self.url_at(user, self.port)
     }
 
-    /// Returns the URL for a user who comes over another port.
+    /// Returns a user's URL with another port.
     pub(crate) fn url_at(&self, user: &str, port: u16) -> String {
         match self.kind {
             Kind::Postgres => format!("postgres://{user}@127.0.0.1:{port}/{NAME}?sslmode=disable"),
@@ -197,7 +197,7 @@ impl Database {
         }
     }
 
-    /// Moves the rows of a database that nobody uses to another folder, where the server can.
+    /// Moves the data of an unused database to another folder, if the server supports that.
     pub(crate) fn move_rows(&self, place: &Path) {
         let place = place.display();
         let tablespace = format!("create tablespace elsewhere location '{place}'");
@@ -238,7 +238,7 @@ impl Database {
         match &self.server {
             Running::Postgres(server) => server.sql(name, sql),
             Running::MySql(server) => server.sql(name, sql),
-            // What the others committed is on its way to this member still.
+            // Commits of other members may not have reached this one yet.
             Running::Cluster(cluster) => {
                 let sql = format!("set session wsrep_sync_wait = 15; {sql}");
                 cluster.any().sql(name, &sql)
@@ -247,10 +247,10 @@ impl Database {
         }
     }
 
-    /// Takes the server down without a word to anybody: its next start has to recover.
+    /// Crashes the server, so that its next start has to recover.
     pub(crate) fn crash(&mut self) {
         let (folder, _) = match std::mem::replace(&mut self.server, Running::Between) {
-            // Its immediate stop. A kill would leave the processes of its connections behind, which hold up the next start.
+            // Immediate shutdown. A kill would leave backend processes behind, which block the next start.
             Running::Postgres(server) => server.stop("QUIT"),
             Running::MySql(server) => server.kill(),
             Running::Cluster(_) | Running::Down(_) | Running::Between => {
@@ -260,7 +260,7 @@ impl Database {
         self.server = Running::Down(folder);
     }
 
-    /// Starts the server again where it was.
+    /// Restarts the server with the same folder and port.
     pub(crate) fn resume(&mut self) {
         let Running::Down(folder) = std::mem::replace(&mut self.server, Running::Between) else {
             panic!("the server runs");
@@ -275,7 +275,7 @@ impl Database {
         };
     }
 
-    /// Holds up whoever runs [`Self::held_up`].
+    /// Blocks every session that runs [`Self::held_up`].
     pub(crate) fn hold(&self) -> Hold {
         self.session(&self.pick(
             format!("select pg_advisory_lock({LOCK}), 1;\n"),
@@ -283,7 +283,7 @@ impl Database {
         ))
     }
 
-    /// Has a session look at everything as it is now, for as long as the result lives.
+    /// Holds a snapshot until the result is dropped.
     pub(crate) fn snapshot(&self) -> Hold {
         self.session(self.pick(
             "begin isolation level repeatable read;\nselect 1;\n",
@@ -291,7 +291,7 @@ impl Database {
         ))
     }
 
-    /// Has a session that writes nothing keep everybody else from a table, for as long as the result lives.
+    /// Locks a table, without writing, until the result is dropped.
     pub(crate) fn lock(&self, table: &str) -> Hold {
         self.session(&self.pick(
             format!("begin;\nlock table {table} in exclusive mode;\nselect 1;\n"),
@@ -299,7 +299,7 @@ impl Database {
         ))
     }
 
-    /// Opens a session that runs statements, the last of which gives 1, and stays.
+    /// Runs statements in a session that stays open. The last one must return 1.
     fn session(&self, sql: &str) -> Hold {
         let port = self.port.to_string();
         let mut command = match self.kind {
@@ -338,7 +338,7 @@ impl Database {
             Kind::Postgres => format!(
                 "perform pg_advisory_lock_shared({LOCK}); perform pg_advisory_unlock_shared({LOCK});"
             ),
-            // A second lock tells who waits for the first: in a trigger, the list of processes names its definer.
+            // A second lock identifies the waiting user, since the process list shows a trigger's definer instead.
             Kind::MySql(_) => format!(
                 "do get_lock(substring_index(user(), '@', 1), 0); do get_lock('{LOCK}', 60); \
                  do release_lock('{LOCK}'); do release_lock(substring_index(user(), '@', 1));"
@@ -346,7 +346,7 @@ impl Database {
         }
     }
 
-    /// Tells how many sessions of a user are held up.
+    /// Counts a user's blocked sessions.
     pub(crate) fn held_of(&self, user: &str) -> i64 {
         let sql = self.pick(
             "select count(*) from pg_stat_activity where wait_event = 'advisory' and usename = '{}'",
@@ -355,7 +355,7 @@ impl Database {
         self.count(&sql.replace("{}", user))
     }
 
-    /// Tells how many transactions of a user are open in which nothing runs.
+    /// Counts a user's sessions that are idle in a transaction.
     pub(crate) fn idle_of(&self, user: &str) -> i64 {
         let sql = self.pick(
             "select count(*) from pg_stat_activity where state like 'idle in transaction%' and usename = ",

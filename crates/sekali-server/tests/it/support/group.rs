@@ -1,9 +1,9 @@
-//! A program that starts others.
+//! Process groups.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command};
 
-/// A program with all that it starts; they end with the test.
+/// A process and its children, which end with the test.
 pub(crate) struct Group(Child);
 
 impl Group {

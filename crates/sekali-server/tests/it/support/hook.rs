@@ -5,7 +5,7 @@ use sha2::Sha256;
 
 use super::{Connection, ORDERS_SECRET, RESEARCH_SECRET, Reply, Server, now};
 
-/// A delivery on its way to a server. As it is made, it is valid.
+/// A builder for a delivery, which is valid until a test changes it.
 #[derive(Clone, Debug)]
 pub(crate) struct Hook {
     path: String,
@@ -19,7 +19,7 @@ pub(crate) struct Hook {
     is_chunked: bool,
 }
 
-/// Makes a valid delivery to the source of orders.
+/// Creates a valid delivery to the orders source.
 pub(crate) fn hook(id: &str, body: impl AsRef<[u8]>) -> Hook {
     let hook = Hook {
         path: "/hooks/orders".into(),
@@ -36,7 +36,7 @@ pub(crate) fn hook(id: &str, body: impl AsRef<[u8]>) -> Hook {
         .header("Content-Type", "application/json")
 }
 
-/// Makes a valid delivery to the source of research documents.
+/// Creates a valid delivery to the research source.
 pub(crate) fn research_hook(id: &str, body: impl AsRef<[u8]>) -> Hook {
     hook(id, body).to("research").secret(RESEARCH_SECRET)
 }
@@ -90,7 +90,7 @@ impl Hook {
         hook
     }
 
-    /// Leaves a header out, also one of those that prove the body.
+    /// Omits a header, which may be one of the signature headers.
     pub(crate) fn without(mut self, name: &str) -> Self {
         self.without.push(name.to_ascii_lowercase());
         self
@@ -102,13 +102,13 @@ impl Hook {
         self
     }
 
-    /// Returns the good value of the signature header.
+    /// Returns the valid signature header.
     pub(crate) fn good_signature(&self) -> String {
         let body = self.signed_body.as_ref().unwrap_or(&self.body);
         format!("v1={}", sign(&self.secret, &self.timestamp, body))
     }
 
-    /// Renders everything in front of the body.
+    /// Renders the request line and headers.
     pub(crate) fn head(&self) -> Vec<u8> {
         let signature = self
             .signature
@@ -150,7 +150,7 @@ impl Hook {
     /// Sends it over an open connection.
     pub(crate) fn send_on(&self, connection: &mut Connection) -> Option<Reply> {
         let request = [self.head(), self.content()].concat();
-        // A server that has heard enough may close before everything is written; its answer is still there.
+        // The server may answer and close before the whole request is written.
         connection.write(&request);
         connection.read()
     }

@@ -1,10 +1,10 @@
-//! Two nodes on one database of the network.
+//! Two nodes that share a database server.
 
 use std::time::Duration;
 
 use super::{Database, Kind, Server, Start, counted, hook, within};
 
-/// How long anything may take on a machine that has other things to do.
+/// A timeout that is long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PENDING: &str = "select count(*) from webhook_inbox where processing_status in ('received', 'processing', 'failed')";
 
@@ -21,7 +21,7 @@ impl Pair {
         Self::start_after(kind, |_| {})
     }
 
-    /// Starts the nodes after something was done to the database.
+    /// Starts the nodes after `prepare` has run.
     pub(crate) fn start_after(kind: Kind, prepare: impl Fn(&Database)) -> Self {
         Self::configured(kind, prepare, str::to_owned)
     }
@@ -45,7 +45,7 @@ impl Pair {
         }
     }
 
-    /// Sends to one of the nodes; never to be answered with anything but success or a time to come again.
+    /// Sends to one of the nodes. The answer must be a success or a request to retry.
     pub(crate) fn send(&self, number: usize, id: &str, body: impl AsRef<[u8]>) -> String {
         hook(id, body).send(&self.nodes[number % 2]).says()
     }
@@ -58,7 +58,7 @@ impl Pair {
         self.wait_applied_within(PATIENCE);
     }
 
-    /// Waits until nothing is pending, at most so long.
+    /// Waits up to `limit` until nothing is pending.
     pub(crate) fn wait_applied_within(&self, limit: Duration) {
         self.within(limit, "nothing is pending", || self.pending() == 0);
     }

@@ -73,7 +73,7 @@ impl Server {
         Connection::open(self.internal_address()).get(path)
     }
 
-    /// Returns the value of one line of the metrics, 0 where it is not there.
+    /// Returns the value of a metric, or 0 if it is missing.
     pub(crate) fn metric(&self, line: &str) -> f64 {
         let text = self.internal("/metrics").text();
         let value = text.lines().find_map(|found| found.strip_prefix(line));
@@ -105,13 +105,13 @@ impl Server {
             .collect()
     }
 
-    /// Returns where an event stands.
+    /// Returns an event's status.
     pub(crate) fn status(&self, event_id: &str) -> String {
         let sql = "select processing_status from webhook_inbox where event_id = ?";
         self.column(sql, &[&event_id]).join(",")
     }
 
-    /// Tells whether events that were queued together are leased.
+    /// Returns whether any queue chunk is leased.
     pub(crate) fn holds_chunks(&self) -> bool {
         let sql = "select count(*) from webhook_parcels where lease_token is not null";
         self.count(sql, &[]) > 0
@@ -135,7 +135,7 @@ impl Server {
         self.start.command(arguments).output().unwrap()
     }
 
-    /// Starts a command that goes on by itself.
+    /// Starts a command in the background.
     pub(crate) fn spawn(&self, arguments: &[&str]) -> Background {
         Background(self.start.command(arguments).spawn().unwrap())
     }
@@ -175,7 +175,7 @@ impl Server {
     /// Waits until the process has ended.
     pub(crate) fn wait_ended(&mut self) -> ExitStatus {
         let mut ended = None;
-        // It may finish what was begun for as long as `drain`.
+        // Work in flight may take as long as `drain`.
         within(PATIENCE * 3, "the process has ended", || {
             ended = self.process.child.try_wait().unwrap();
             ended.is_some()

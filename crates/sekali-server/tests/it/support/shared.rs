@@ -5,7 +5,7 @@ use tempfile::TempDir;
 
 use super::{Kind, Start, eventually};
 
-/// Makes a test on each store out of each function.
+/// Generates a test for each function on each store.
 macro_rules! on_each_store {
     ($($name:ident;)*) => {
         $(mod $name {

@@ -1,4 +1,4 @@
-//! The start of the process under test: its folder, its config file, its environment, and the line that says it is ready.
+//! Prepares the folder, config file and environment of the process under test, and starts it.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::{ORDERS_SECRET, PATIENCE, RESEARCH_SECRET, SCHEMA, Server};
 
-/// What a server is started with.
+/// A builder for a [`Server`].
 pub(crate) struct Start {
     pub(crate) folder: TempDir,
     env: Vec<(String, String)>,
@@ -18,7 +18,7 @@ pub(crate) struct Start {
 }
 
 impl Start {
-    /// Lays the config file, with free ports and a database, and the set-up statements into a new folder.
+    /// Creates a folder with the setup statements and a config file, to which it adds free ports and a database.
     pub(crate) fn new(config: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let start = Self {
@@ -66,7 +66,7 @@ impl Start {
         printed
     }
 
-    /// Sets a variable of the environment; nothing else but the secrets is in it.
+    /// Sets an environment variable. By default, the environment has only the secrets.
     pub(crate) fn env(mut self, name: &str, value: &str) -> Self {
         self.env.retain(|(known, _)| known != name);
         self.env.push((name.into(), value.into()));

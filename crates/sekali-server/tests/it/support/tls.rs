@@ -1,4 +1,4 @@
-//! A server over TLS on this machine, which gives everybody the same answer.
+//! A local TLS server with a fixed answer.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -10,7 +10,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-/// The authority that vouches for it, under the name `localhost`.
+/// The CA that signed the certificate for `localhost`.
 pub(crate) const CA: &str = include_str!("../../../../../fixtures/tls/ca.pem");
 const CERTIFICATE: &[u8] = include_bytes!("../../../../../fixtures/tls/server.pem");
 const KEY: &[u8] = include_bytes!("../../../../../fixtures/tls/server.key.pem");
@@ -48,7 +48,7 @@ impl TlsServer {
             for stream in listener.incoming().map_while(Result::ok) {
                 let mut stream =
                     StreamOwned::new(ServerConnection::new(config.clone()).unwrap(), stream);
-                // The request is small enough to come at once; who breaks off is no concern of the test.
+                // A request fits in one read. Clients that hang up are ignored.
                 if stream.read(&mut [0; 4096]).is_ok() {
                     requests.fetch_add(1, Ordering::SeqCst);
                     let body = document.lock().unwrap().clone();

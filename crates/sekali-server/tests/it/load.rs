@@ -1,0 +1,6 @@
+//! The server under light, heavy and mixed load.
+
+mod bursts;
+mod idle;
+mod mixed;
+mod sqlite_writers;

@@ -1,0 +1,35 @@
+//! A new user's first problems: existing tables, configuration mistakes and unexpected input.
+
+use crate::support::{Server, Start};
+
+mod init;
+mod input;
+mod messages;
+mod tables;
+
+const SECRET: &str = "a-fake-secret-for-first-contact";
+
+/// Signs a body as a source's provider would, sends it, and returns what `send` printed.
+fn send(server: &Server, source: &str, body: impl AsRef<[u8]>, arguments: &[&str]) -> String {
+    let config = server
+        .start
+        .read("sekali.toml")
+        .replacen("127.0.0.1:0", server.address(), 1);
+    std::fs::write(server.folder().join("send.toml"), config).unwrap();
+    std::fs::write(server.folder().join("body.json"), body).unwrap();
+    let output = server.run(
+        &[
+            &["send", "-c", "send.toml", "--source", source, "body.json"],
+            arguments,
+        ]
+        .concat(),
+    );
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+fn with_preset(preset: &str, more: &str) -> Start {
+    Start::new(&format!(
+        "[[source]]\nid = '{preset}'\npreset = '{preset}'\nrevision = 2\nsecrets = ['env:SECRET']\n{more}"
+    ))
+    .env("SECRET", SECRET)
+}

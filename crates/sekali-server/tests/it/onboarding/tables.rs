@@ -1,0 +1,102 @@
+//! `check` finds tables that cannot take an effect, and the statement that it prints removes the cause.
+
+use super::with_preset;
+use crate::support::{
+    Kind, ORDERS, Start, TestStore, assert_has, hook, on_each_store, order, orders_with,
+};
+
+const COLUMNS: &str = "entity_id varchar(9), status varchar(9), version bigint, last_event_id text";
+
+on_each_store! {
+    a_key_needs_a_whole_unique_index;
+    a_not_null_column_needs_a_value;
+    a_synchronous_answer_reports_a_missing_parent;
+}
+
+fn receiver(store: &TestStore) -> Start {
+    store.receiver(&format!("[check]\naccept = ['loose_key']\n{ORDERS}"), "")
+}
+
+/// Expects a warning, runs the statement in it, and expects no warning any more.
+fn follow_advice(store: &TestStore, receiver: &Start, code: &str) {
+    let printed = receiver.fails(&["check", "--strict"]);
+    assert_has(&printed, &format!("[{code}]"));
+    if store.kind.is_some() {
+        assert_has(
+            &receiver.succeeds(&["check"]),
+            "the configuration can be used",
+        );
+    }
+    let (_, advice) = printed.split_once("run: ").unwrap();
+    store.run(advice.split_once(';').unwrap().0);
+    receiver.succeeds(&["check", "--strict"]);
+}
+
+fn a_key_needs_a_whole_unique_index(store: &TestStore) {
+    let mut indexes = vec![
+        "create index i on orders (entity_id)",
+        "create unique index i on orders (entity_id, version)",
+    ];
+    if !matches!(store.kind, Some(Kind::MySql(_))) {
+        indexes.push("create unique index i on orders (entity_id) where status is null");
+        indexes.push("create unique index i on orders (lower(entity_id))");
+    }
+    for index in indexes {
+        store.run(&format!(
+            "drop table if exists orders; create table orders ({COLUMNS}); {index}"
+        ));
+        follow_advice(store, &receiver(store), "no_unique_key");
+    }
+}
+
+fn a_not_null_column_needs_a_value(store: &TestStore) {
+    store.run(&format!("create table orders ({COLUMNS}, sku text not null, stock int not null default 0, primary key (entity_id))"));
+    let printed = receiver(store).succeeds(&["check"]);
+    assert_has(
+        &printed,
+        "warning: source orders: orders.sku is not null and this effect does not fill it",
+    );
+    assert!(!printed.contains("orders.stock"), "{printed}");
+    if store.kind.is_some() {
+        follow_advice(store, &receiver(store), "unfilled_column");
+    }
+}
+
+fn a_synchronous_answer_reports_a_missing_parent(store: &TestStore) {
+    store.run(&format!(
+        "create table states (name varchar(9) primary key); \
+         create table orders ({COLUMNS}, primary key (entity_id), foreign key (status) references states (name))"
+    ));
+    let server = store.receiver(&orders_with("mode = 'sync'"), "").serve();
+    assert_eq!(
+        hook("e", order("o-1", 1, "paid")).send(&server).says(),
+        "202 accepted waiting_for_row"
+    );
+    store.run("insert into states values ('paid')");
+    store.wait_applied();
+    assert_eq!(store.query("select status from orders"), "paid");
+}
+
+#[test]
+fn row_level_security_needs_a_policy_for_the_role() {
+    let mut store = TestStore::on(Kind::Postgres);
+    store.run(&format!(
+        "create table orders ({COLUMNS}, primary key (entity_id)); alter table orders enable row level security; \
+         create policy own on orders using (status = current_user); create role tenant login; grant all on orders to tenant"
+    ));
+    // The owner is not subject to it.
+    receiver(&store).succeeds(&["check", "--strict"]);
+    store.settings = store.settings.replace("postgres@", "tenant@");
+    follow_advice(&store, &receiver(&store), "row_security");
+}
+
+#[test]
+fn a_body_has_to_fit_into_a_packet() {
+    let store = TestStore::on(Kind::MARIADB);
+    let github = |more| with_preset("github", more).store(&store.settings);
+    assert_has(
+        &github("").fails(&["check", "--strict"]),
+        "set global max_allowed_packet = 39321600",
+    );
+    github("[server]\nmax_body = '5MiB'").succeeds(&["check", "--strict"]);
+}

@@ -1,0 +1,149 @@
+//! Database and network outages. A sender always gets an answer in time: 503 with `Retry-After`, unless the event is
+//! stored. The process recovers without a restart, loses no acknowledged event and applies none twice.
+
+use std::time::Duration;
+
+use sekali_testkit::proxy::Fault;
+
+use super::support::{Kind, on_each_server};
+
+mod connections;
+mod disk;
+mod harness;
+mod start;
+
+use connections::HeldConnections;
+use disk::SmallDisk;
+use harness::Harness;
+
+/// Identifies a commit on the wire: the keyword, or the body of an order that is stored in one statement.
+const COMMIT: &[&str] = &["COMMIT", "{\"entity_id\":"];
+/// How long an outage continues after the refused deliveries.
+const LASTS: Duration = Duration::from_millis(500);
+
+on_each_server! {
+    a_database_that_stops_is_waited_for;
+    a_database_without_a_free_connection_is_waited_for;
+    a_read_only_database_is_waited_for;
+    a_full_disk_is_waited_for;
+    a_slow_or_silent_network_does_not_delay_answers_past_their_limit;
+    cut_or_silently_dropped_connections_are_replaced;
+    a_commit_whose_answer_is_lost_is_neither_acknowledged_nor_done_twice;
+}
+
+fn a_database_that_stops_is_waited_for(kind: Kind) {
+    let mut harness = Harness::start(kind, &[]);
+    for _ in 0..2 {
+        harness.take_some();
+        harness.database.crash();
+        harness.refuse_all("the database is down");
+        std::thread::sleep(LASTS);
+        harness.database.resume();
+        harness.recover();
+    }
+    // Transactions in flight must also notice an immediate restart.
+    harness.take_some();
+    harness.database.crash();
+    harness.database.resume();
+    harness.recover();
+    harness.check();
+}
+
+fn a_database_without_a_free_connection_is_waited_for(kind: Kind) {
+    let settings = match kind {
+        Kind::Postgres => &["max_connections=16", "superuser_reserved_connections=3"][..],
+        Kind::MySql(_) => &["--max-connections=16", "--connect-timeout=120"],
+    };
+    let harness = Harness::start(kind, settings);
+    harness.take_some();
+    let held = HeldConnections::take_all(&harness);
+    harness.refuse_all("others have all connections");
+    drop(held);
+    harness.recover();
+    harness.check();
+}
+
+fn a_read_only_database_is_waited_for(kind: Kind) {
+    let harness = Harness::start(kind, &[]);
+    harness.take_some();
+    harness.set_read_only(true);
+    harness.refuse_all("the database only reads");
+    harness.set_read_only(false);
+    harness.recover();
+    harness.check();
+}
+
+fn a_full_disk_is_waited_for(kind: Kind) {
+    let harness = Harness::start_on_small_disk(kind);
+    harness.take_some();
+    let disk = harness.disk.as_ref().unwrap();
+    disk.fill(&harness.database);
+    harness.refuse_all("the disk is full");
+    disk.free(&harness.database);
+    harness.recover();
+    harness.check();
+}
+
+fn a_slow_or_silent_network_does_not_delay_answers_past_their_limit(kind: Kind) {
+    let harness = Harness::start(kind, &[]);
+    harness.take_some();
+    // Intercontinental latency slows everything down but fails nothing.
+    harness.proxy.spoil(Fault::Delay(Duration::from_millis(40)));
+    harness.take_some();
+    harness.proxy.spoil(Fault::Delay(Duration::from_secs(2)));
+    harness.refuse_all("the network is slow");
+    harness.proxy.resume();
+    harness.recover();
+    harness.proxy.spoil(Fault::Stall);
+    harness.refuse_all("the network is silent");
+    harness.proxy.resume();
+    harness.recover();
+    harness.check();
+}
+
+fn cut_or_silently_dropped_connections_are_replaced(kind: Kind) {
+    let harness = Harness::start(kind, &[]);
+    harness.take_some();
+    harness.send_while(|harness| {
+        for _ in 0..10 {
+            harness.proxy.cut();
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    });
+    harness.recover();
+    harness.proxy.spoil(Fault::Refuse);
+    harness.proxy.cut();
+    harness.refuse_all("connections are closed at once");
+    harness.proxy.resume();
+    harness.recover();
+    harness.proxy.spoil(Fault::Halve);
+    harness.refuse_all("answers break off in the middle");
+    harness.proxy.resume();
+    harness.recover();
+    // Existing connections stay open but silent, even in the middle of a transaction.
+    harness.send_while(|harness| {
+        std::thread::sleep(LASTS);
+        harness.proxy.spoil(Fault::BlackHole);
+    });
+    harness.refuse_all("the network forgets connections");
+    harness.proxy.resume();
+    harness.recover();
+    harness.check();
+}
+
+fn a_commit_whose_answer_is_lost_is_neither_acknowledged_nor_done_twice(kind: Kind) {
+    let harness = Harness::start(kind, &[]);
+    harness.take_some();
+    let lost = harness.proxy.lost();
+    harness.proxy.spoil(Fault::LoseAnswer(COMMIT));
+    let ids = harness.refuse_all("the answer to every commit is lost");
+    assert!(harness.proxy.lost() > lost, "no commit was sent");
+    let stored = ids.iter().filter(|id| harness.is_stored(id)).count();
+    assert!(stored > 0, "no commit reached the database");
+    // Workers lose answers, too; what they applied stays applied.
+    let lost = harness.proxy.lost();
+    harness.within("workers lose answers", || harness.proxy.lost() > lost + 3);
+    harness.proxy.resume();
+    harness.recover();
+    harness.check();
+}

@@ -1,0 +1,159 @@
+//! Plays each preset's cases from `fixtures/providers`, on a new database and on one that the last release wrote.
+
+use std::fs;
+
+use rusqlite::Connection;
+
+use super::fixture::{Case, FIXTURES, Fixture};
+use crate::support::Server;
+
+fn recording(fixture: &Fixture, extension: &str) -> String {
+    format!("{FIXTURES}/released/presets/{}.{extension}", fixture.name)
+}
+
+/// Plays cases, and rebuilds each table afterwards, which must change nothing.
+fn failures(fixture: &Fixture, server: &Server, cases: &[Case]) -> Vec<String> {
+    let failure = |case: &Case| match fixture.play(server, case) {
+        Ok(rows) if rows == case.rows && case.order.is_some() => None,
+        Ok(rows) if rows == case.rows => {
+            server.start.succeeds(&["rebuild", &case.id()]);
+            Some(case.table(server))
+                .filter(|rebuilt| *rebuilt != rows)
+                .map(|rebuilt| format!("rebuilt as {rebuilt:?}"))
+        }
+        other => Some(format!("{other:?}")),
+    };
+    cases
+        .iter()
+        .filter_map(|case| {
+            Some(format!(
+                "{}: {}: {}",
+                fixture.name,
+                case.name,
+                failure(case)?
+            ))
+        })
+        .collect()
+}
+
+/// Lists the presets that have cases of one kind, with those cases.
+fn cases(is_upgrade: bool) -> impl Iterator<Item = (Fixture, Vec<Case>)> {
+    Fixture::all().filter_map(move |mut fixture| {
+        let cases: Vec<_> = fixture
+            .cases
+            .drain(..)
+            .filter(|case| case.before.is_empty() != is_upgrade)
+            .collect();
+        (!cases.is_empty()).then_some((fixture, cases))
+    })
+}
+
+#[test]
+fn every_case_ends_as_its_provider_shows_it() {
+    let mut wrong = Vec::new();
+    for (fixture, cases) in cases(false) {
+        let server = fixture.start(&fixture.config(&cases), &cases).serve();
+        wrong.extend(failures(&fixture, &server, &cases));
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn configurations_and_databases_of_the_release_keep_working() {
+    let dump = fs::read_to_string(format!("{FIXTURES}/released/databases/sqlite.sql")).unwrap();
+    let schema: Vec<&str> = dump
+        .lines()
+        .filter(|line| !line.starts_with("INSERT"))
+        .collect();
+    let mut wrong = Vec::new();
+    for (fixture, cases) in cases(true) {
+        let [mut config, rows] = ["toml", "sql"].map(|extension| {
+            fs::read_to_string(recording(&fixture, extension)).expect(fixture.name)
+        });
+        for case in cases.iter().filter(|case| case.revision.is_some()) {
+            let id = format!("\nid = '{}'\n", case.id());
+            config = config.replace(&id, &format!("{id}revision = 2\n"));
+        }
+        let start = fixture.start(&(config + KEEP_ALL), &cases);
+        Connection::open(start.folder.path().join("sekali.db"))
+            .unwrap()
+            .execute_batch(&(schema.join("\n") + &start.read("schema.sql") + &rows))
+            .unwrap();
+        wrong.extend(failures(&fixture, &start.serve(), &cases));
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Disables retention, because the recordings age.
+const KEEP_ALL: &str = "[retention]\npayloads = 'forever'\naudit = 'forever'\nkeys = 'forever'\n";
+
+#[test]
+fn every_preset_with_rules_has_a_recording() {
+    let lacks = |fixture: &Fixture| {
+        !fixture.preset().rules().rules.is_empty()
+            && !fs::exists(recording(fixture, "sql")).unwrap()
+    };
+    assert_eq!(
+        Fixture::all()
+            .filter(lacks)
+            .map(|fixture| fixture.name)
+            .collect::<Vec<_>>(),
+        [""; 0]
+    );
+}
+
+#[test]
+#[ignore = "writes the recordings that are missing, with the binary in SEKALI_RELEASED"]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the binary is named in the environment"
+)]
+fn record() {
+    for (fixture, mut cases) in
+        cases(true).filter(|(fixture, _)| !fs::exists(recording(fixture, "sql")).unwrap())
+    {
+        cases.iter_mut().for_each(|case| case.revision = None);
+        let config = fixture.config(&cases);
+        let mut start = fixture.start(&config, &cases);
+        start.program = std::env::var_os("SEKALI_RELEASED").unwrap();
+        let server = start.serve();
+        for case in &cases {
+            for name in &case.before {
+                let reply = fixture.deliver(&server, &case.id(), &fixture.event(name), None);
+                assert!(
+                    reply.status < 300,
+                    "{}: {name}: {}",
+                    fixture.name,
+                    reply.text()
+                );
+            }
+        }
+        let rows: String = ["inbox", "payloads", "entities", "positions", "attempts"]
+            .map(|name| format!("webhook_{name}"))
+            .into_iter()
+            .chain(cases.iter().map(Case::id))
+            .flat_map(|table| inserts(&server, &table))
+            .collect();
+        fs::write(recording(&fixture, "toml"), config).unwrap();
+        fs::write(recording(&fixture, "sql"), rows).unwrap();
+    }
+}
+
+fn inserts(server: &Server, table: &str) -> Vec<String> {
+    let literal = |name: String| match &*name {
+        "body" => "'cast(' || quote(cast(body as text)) || ' as blob)'".to_owned(),
+        _ => format!("quote({name})"),
+    };
+    let values: Vec<_> = server
+        .column("select name from pragma_table_info(?)", &[&table])
+        .into_iter()
+        .map(literal)
+        .collect();
+    server.column(
+        &format!(
+            "select 'insert into {table} values (' || concat_ws(', ', {}) || ');\n' from {table}",
+            values.join(", ")
+        ),
+        &[],
+    )
+}

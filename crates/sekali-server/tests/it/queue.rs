@@ -1,0 +1,308 @@
+//! The queue on database servers, with slow effects, backlogs, late commits, contention and a node that dies.
+
+mod leases;
+
+use std::time::Duration;
+
+use crate::support::{
+    Connection, Kind, Pair, asked, at_once, counted, hook, on_each_server, order,
+};
+
+on_each_server! {
+    adjacent_ids_and_shared_entities_cause_no_failures;
+    slow_effects_use_up_no_attempts;
+    an_effect_may_have_more_time_than_others;
+    a_source_with_a_backlog_holds_up_no_other;
+    a_chunk_that_commits_late_is_never_skipped;
+    an_event_that_is_woken_late_is_not_skipped;
+    a_dead_node_does_not_delay_unclaimed_events;
+    a_row_that_is_not_visible_yet_is_read_again;
+}
+
+/// Returns the factor by which the long queues are scaled.
+fn times() -> usize {
+    asked("SEKALI_QUEUE_TIMES", 1)
+}
+
+/// Sends events `PREFIX-0`, `PREFIX-1`, …, each about an entity of its own.
+fn send(pair: &Pair, prefix: &str, events: usize) {
+    for number in 0..events {
+        let id = format!("{prefix}-{number}");
+        assert_eq!(
+            pair.send(number, &id, order(&id, 1, "paid")),
+            "202 accepted"
+        );
+    }
+}
+
+/// Restarts the first node with `workers` workers.
+fn set_to_work(pair: &mut Pair, workers: usize) {
+    let config = counted::config(&pair.database.url(Pair::USERS[0]));
+    let config = config.replace("[worker]", &format!("[worker]\ncount = {workers}"));
+    std::fs::write(pair.nodes[0].folder().join("sekali.toml"), config).unwrap();
+    pair.nodes[0].restart();
+}
+
+fn slow_effects_use_up_no_attempts(kind: Kind) {
+    /// Two on each of the two nodes.
+    const WORKERS: u32 = 4;
+    /// Slack for a busy machine, and for the first claims, which take only one event each.
+    const BESIDE: Duration = Duration::from_secs(20);
+    for (lease, effect, events) in [("30s", 700, 24), ("3s", 200, 60)] {
+        let events = events * times();
+        let settings = format!("lease = \"{lease}\"\neffect_timeout = \"1s\"\n");
+        let usual = "lease = \"3s\"\neffect_timeout = \"9s\"\n";
+        let pair = Pair::configured(kind, |_| {}, |config| config.replace(usual, &settings));
+        send(&pair, &format!("slow{effect}"), events);
+        let all = Duration::from_millis(effect) * u32::try_from(events).unwrap();
+        pair.wait_applied_within(all / WORKERS * 2 + BESIDE);
+        pair.assert_first_attempts(events);
+        let in_vain = counted::rolled_back_writes(&pair.database);
+        assert!(
+            in_vain <= i64::try_from(events / 20).unwrap(),
+            "{in_vain} writes were rolled back"
+        );
+    }
+}
+
+fn an_effect_may_have_more_time_than_others(kind: Kind) {
+    let more = |config: &str| {
+        let short = config.replace("effect_timeout = \"9s\"", "effect_timeout = \"500ms\"");
+        short.replace("table = \"runs\"", "table = \"runs\"\ntimeout = \"5s\"")
+    };
+    let pair = Pair::configured(kind, |_| {}, more);
+    send(&pair, "slow1500", 2);
+    pair.wait_applied();
+    pair.assert_first_attempts(2);
+}
+
+fn a_source_with_a_backlog_holds_up_no_other(kind: Kind) {
+    const BACKLOG: usize = 80;
+    let second = |config: &str| {
+        let (head, source) = config.split_at(config.find("[[source]]").unwrap());
+        let other = source.replacen("\"orders\"", "\"others\"", 1);
+        format!("{head}{source}{other}")
+    };
+    let pair = Pair::configured(kind, |_| {}, second);
+    send(&pair, "slow200", BACKLOG);
+    for number in 0..20 {
+        let id = format!("quick-{number}");
+        let sent = hook(&id, order(&id, 1, "paid")).to("others");
+        assert_eq!(sent.send(&pair.nodes[number % 2]).says(), "202 accepted");
+    }
+    let quick = "select count(*) from runs where event_id like 'quick%'";
+    pair.until("the quick ones are applied", || {
+        pair.database.count(quick) == 20
+    });
+    let left = pair.pending();
+    assert!(
+        left > 20,
+        "the backlog was done first: {left} are left of it"
+    );
+    pair.wait_applied();
+    pair.assert_first_attempts(BACKLOG + 20);
+}
+
+fn a_chunk_that_commits_late_is_never_skipped(kind: Kind) {
+    for seed in 1..=asked("SEKALI_SEEDS", 1) {
+        println!("{kind:?}, seed {seed}");
+        commit_late(kind, seed);
+    }
+}
+
+/// Delays the commits of some queue chunks, while chunks with higher numbers are applied.
+fn commit_late(kind: Kind, seed: usize) {
+    const SENDERS: usize = 24;
+    const EACH: usize = 12;
+    let pair = Pair::start(kind);
+    let rest = commit_delay(kind, seed);
+    pair.database.sql(&match kind {
+        Kind::Postgres => format!(
+            "create function late() returns trigger language plpgsql as $$ begin \
+             perform pg_sleep({rest}); return null; end; $$; \
+             create trigger late after insert on webhook_parcels for each row execute function late();"
+        ),
+        Kind::MySql(_) => format!(
+            "create trigger late after insert on webhook_parcels for each row do sleep({rest})"
+        ),
+    });
+    at_once(SENDERS, |sender| {
+        for number in 0..EACH {
+            let id = format!("e-{sender}-{number}");
+            // Retry after a timeout, as real senders do.
+            pair.until("it is taken", || {
+                let said = pair.send(sender, &id, order(&id, 1, "paid"));
+                let is_taken = ["202 accepted", "200 duplicate"].contains(&said.as_str());
+                assert!(is_taken || said.starts_with("503 "), "{id}: {said}");
+                is_taken
+            });
+        }
+    });
+    pair.wait_applied();
+    pair.assert_first_attempts(SENDERS * EACH);
+}
+
+/// Returns SQL for the delay of a chunk's commit: usually none, sometimes 0.1 s, rarely up to 1.5 s. It depends on the
+/// seed and the chunk's number.
+fn commit_delay(kind: Kind, seed: usize) -> String {
+    let dice = match kind {
+        Kind::Postgres => {
+            format!("('x' || left(md5(concat(new.id, '-{seed}')), 8))::bit(32)::bigint")
+        }
+        Kind::MySql(_) => format!("crc32(concat(new.id, '-{seed}'))"),
+    };
+    format!(
+        "case when {dice} % 10 < 6 then 0 when {dice} % 10 < 8 then 0.1 else {dice} % 16 / 10.0 end"
+    )
+}
+
+/// A worker reads the clock when its transaction begins. After waiting for a lock, it makes other events due at that
+/// past time.
+fn an_event_that_is_woken_late_is_not_skipped(kind: Kind) {
+    let ordered = |config: &str| {
+        let order = "order = { contiguous = true, gap_wait = \"1h\", first_version = 1 }";
+        let config = config.replace("lease = \"3s\"", "lease = \"30s\"");
+        config.replace("scheme = ", &format!("{order}\nscheme = "))
+    };
+    let pair = Pair::configured(kind, |_| {}, ordered);
+    let send = |entity: &str, version| {
+        let id = format!("{entity}-{version}");
+        let said = pair.send(0, &id, order(entity, version, "paid"));
+        assert_eq!(said, "202 accepted", "{id}");
+    };
+    send("held", 1);
+    pair.wait_applied();
+    send("held", 3);
+    pair.until("the third waits for the second", || {
+        let waits =
+            "select count(*) from webhook_inbox where status_reason = 'waiting_for_version'";
+        pair.database.count(waits) == 1
+    });
+    let lock = pair.database.lock("webhook_entities");
+    send("held", 2);
+    // Meanwhile, the other workers advance the queue's low-water mark.
+    std::thread::sleep(Duration::from_millis(2_600));
+    drop(lock);
+    pair.wait_applied();
+    assert_eq!(pair.runs("held-3"), 1);
+}
+
+fn a_dead_node_does_not_delay_unclaimed_events(kind: Kind) {
+    let events = 400 * times();
+    let middle = events / 2;
+    let idle = |config: &str| config.replace("[worker]", "[worker]\ncount = 0");
+    let mut pair = Pair::configured(kind, |_| {}, idle);
+    for number in 0..events {
+        let id = if number == middle {
+            "slow2000-0".to_owned()
+        } else {
+            format!("e-{number}")
+        };
+        assert_eq!(
+            pair.send(number, &id, order(&id, 1, "paid")),
+            "202 accepted"
+        );
+    }
+    set_to_work(&mut pair, 1);
+    // The node stalls for two seconds, holding the slow event and those claimed with it.
+    let nearly = i64::try_from(middle).unwrap() - 100;
+    let (mut last, mut unchanged) = (0, 0);
+    pair.until("it is in the middle", || {
+        let runs = pair.database.count("select count(*) from runs");
+        unchanged = if runs == last { unchanged + 1 } else { 0 };
+        last = runs;
+        runs > nearly && unchanged > 5
+    });
+    pair.nodes[0].kill9();
+    let claimed = "select count(*) from webhook_parcels where lease_token is not null";
+    let claimed = pair.database.count(claimed);
+    assert!((1..200).contains(&claimed), "{claimed} chunks are claimed");
+    pair.nodes[0].restart();
+    pair.wait_applied();
+    let once = "select count(*) from runs where runs = 1";
+    assert_eq!(pair.database.count(once), i64::try_from(events).unwrap());
+    let again = "select count(*) from webhook_inbox where attempts > 1";
+    let again = pair.database.count(again);
+    assert!(
+        again <= claimed,
+        "{again} were taken over, {claimed} were claimed"
+    );
+}
+
+fn a_row_that_is_not_visible_yet_is_read_again(kind: Kind) {
+    let idle = |config: &str| config.replace("[worker]", "[worker]\ncount = 0");
+    // MySQL shows a row to locking reads a moment before plain reads. This prolongs that moment for each of the two
+    // rows.
+    for table in ["webhook_payloads", "webhook_inbox"] {
+        let mut pair = Pair::configured(kind, |_| {}, idle);
+        send(&pair, "e", 4);
+        let database = &pair.database;
+        database.sql(&format!(
+            "create table hidden as select * from {table}; delete from {table}"
+        ));
+        set_to_work(&mut pair, 2);
+        pair.until("the events are claimed", || {
+            let claimed = "select count(*) from webhook_parcels where lease_token is not null";
+            pair.database.count(claimed) > 0
+        });
+        let back = pair.database.pick("overriding system value", "");
+        pair.database
+            .sql(&format!("insert into {table} {back} select * from hidden"));
+        pair.wait_applied();
+        let once = "select count(*) from runs where runs = 1";
+        assert_eq!(pair.database.count(once), 4, "{table}");
+        let given_up = "select count(*) from webhook_attempts where status = 'dead_letter'";
+        assert_eq!(pair.database.count(given_up), 0, "{table}");
+    }
+}
+
+fn adjacent_ids_and_shared_entities_cause_no_failures(kind: Kind) {
+    const SENDERS: usize = 40;
+    const EACH: usize = 25;
+    let pair = Pair::start_after(kind, |database| {
+        // The role's session defaults must not matter.
+        for user in Pair::USERS {
+            database.sql(&match kind {
+                Kind::Postgres => {
+                    format!("alter role {user} set default_transaction_isolation = 'serializable'")
+                }
+                Kind::MySql(_) => "set global transaction isolation level serializable".to_owned(),
+            });
+        }
+    });
+    let refused = at_once(SENDERS, |sender| {
+        let mut connection = Connection::open(pair.nodes[sender % 2].address());
+        let mut refused = Vec::new();
+        for number in 0..EACH {
+            let place = number * SENDERS + sender;
+            // Neighbours in the index come from different senders at once.
+            let id = format!("e-{place:06}");
+            let body = order(
+                &format!("o-{}", place % 10),
+                i64::try_from(place).unwrap(),
+                "paid",
+            );
+            let said = hook(&id, body).send_on(&mut connection).unwrap().says();
+            refused.extend((said != "202 accepted").then_some(said));
+        }
+        refused
+    });
+    assert_eq!(refused.concat(), [""; 0]);
+    pair.wait_applied();
+    let runs = "select count(*) from runs where runs = 1";
+    assert_eq!(
+        pair.database.count(runs),
+        i64::try_from(SENDERS * EACH).unwrap()
+    );
+    // A lease that expired on a slow machine does not count as a failure.
+    let failed = "select message from webhook_attempts where status in ('failed', 'dead_letter') \
+        and reason <> 'lease_expired'";
+    assert_eq!(
+        pair.database.lines(failed),
+        [""; 0],
+        "nobody failed because of another"
+    );
+    let newest = "select min(version) from orders";
+    let least = i64::try_from(SENDERS * EACH - 10).unwrap();
+    assert_eq!(pair.database.count(newest), least);
+}

@@ -1,0 +1,5 @@
+//! Failed effects: retries, dead letters and redrives.
+
+mod jitter;
+mod poison;
+mod resends;

@@ -1,0 +1,4 @@
+//! Secrets are loaded strictly and never revealed.
+
+mod leaks;
+mod loading;

@@ -1,0 +1,6 @@
+//! Signature verification over HTTP. The presets are tested in `providers`.
+
+mod headers;
+mod raw_body;
+mod rotation;
+mod timestamps;
