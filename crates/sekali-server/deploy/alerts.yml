@@ -7,14 +7,14 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: No metrics of {{ $labels.instance }} for two minutes. Senders get no answer, and come again for as long as they do.
+          summary: No metrics from {{ $labels.instance }} for two minutes. Senders may get no answer, and retry only for a limited time.
 
       - alert: SekaliCannotStore
         expr: sum by (instance) (rate(sekali_deliveries_total{outcome="unavailable"}[5m])) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: Deliveries are answered 503, since the database takes nothing. Its log and that of {{ $labels.instance }} say why.
+          summary: Deliveries are answered 503, because the database accepts no writes. Its log and that of {{ $labels.instance }} say why.
 
       - alert: SekaliIsStalled
         expr: max by (source) (sekali_inbox_stalled) > 0
@@ -27,20 +27,20 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Events of {{ $labels.source }} wait for more than five minutes. `sekali events list --source {{ $labels.source }}` shows which.
+          summary: Events of {{ $labels.source }} have waited for more than five minutes. `sekali events list --source {{ $labels.source }}` shows which.
 
       - alert: SekaliHasDeadLetters
         expr: sekali_inbox_dead_letters > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} events of {{ $labels.source }} were given up. `sekali events list --status dead_letter` has the reasons, `events redrive` tries again."
+          summary: "{{ $value }} events of {{ $labels.source }} are dead letters. `sekali events list --status dead_letter` has the reasons, `events redrive` tries again."
 
       - alert: SekaliGetsOtherContent
         expr: sum by (source) (increase(sekali_deliveries_total{outcome="rejected_inconsistent_duplicate"}[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: Known ids of {{ $labels.source }} came again with other content. `sekali events show ID` compares them.
+          summary: Known ids of {{ $labels.source }} arrived again with different content. `sekali events show ID` compares them.
 
       - alert: SekaliRefusesSignatures
         expr: |
@@ -49,13 +49,13 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A fifth of what comes for {{ $labels.source }} is signed wrongly. After a change of the secret, `sekali verify` says why.
+          summary: A fifth of the deliveries to {{ $labels.source }} have a wrong signature. After a change of the secret, `sekali verify` says why.
 
       - alert: SekaliSecretEnds
         expr: sekali_secret_ends_timestamp_seconds - time() < 14 * 24 * 3600
         labels: {severity: warning}
         annotations:
-          summary: A secret of {{ $labels.source }} ends within two weeks. See that the sender signs with the next one by then, and take the old one out.
+          summary: A secret of {{ $labels.source }} expires within two weeks. Switch the sender to the next one, then remove it.
 
       - alert: SekaliAnswersSlowly
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(sekali_received_to_answered_seconds_bucket[5m]))) > 1
@@ -69,11 +69,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Messages for {{ $labels.destination }} wait for more than ten minutes. `sekali destinations` and `sekali messages` say why.
+          summary: Messages for {{ $labels.destination }} have waited for more than ten minutes. `sekali destinations` and `sekali messages` say why.
 
       - alert: SekaliHasDeadMessages
         expr: sekali_outbox_dead_letters > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} messages for {{ $labels.destination }} were given up. `sekali messages` has the reasons, and tries them again."
+          summary: "{{ $value }} messages for {{ $labels.destination }} are dead letters. `sekali messages` has the reasons, and tries them again."

@@ -18,6 +18,7 @@ data:
     [[source]]
     id = "stripe"
     preset = "stripe"
+    revision = 2
     secrets = ["env:STRIPE_WEBHOOK_SECRET"]
 ---
 apiVersion: apps/v1

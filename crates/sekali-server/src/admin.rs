@@ -23,7 +23,7 @@ mod replays;
 mod search;
 mod state;
 
-pub(crate) use auth::make_token;
+pub(crate) use auth::create_token;
 pub(crate) use state::Admin;
 
 /// Returns the routes of the console and the API.

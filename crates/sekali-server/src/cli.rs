@@ -31,8 +31,6 @@ mod token;
 mod traffic;
 mod verify;
 
-pub(crate) use events::parse_time;
-
 /// The exit code for success.
 const DONE: u8 = 0;
 /// The exit code for a failure that has no more specific code.
@@ -86,7 +84,7 @@ impl ConfigArgs {
     /// events.
     pub(crate) fn load_for_source(&self, source: Option<&str>) -> anyhow::Result<Config> {
         let config = self.load()?;
-        if let Some(warning) = source.and_then(|id| config.doubt_source(id)) {
+        if let Some(warning) = source.and_then(|id| config.unknown_source_note(id)) {
             output::note(&warning);
         }
         Ok(config)
@@ -226,17 +224,17 @@ async fn serve(file: ConfigArgs, role: Role) -> anyhow::Result<u8> {
     let config = file.load()?;
     role.check(&config)?;
     let _log = crate::telemetry::start_logs(&config.log)?;
-    let asked_to_stop = run::asked_to_stop()?;
+    let shutdown_signal = run::shutdown_signal()?;
     let reload = Some(run::Reload::new(move || file.reload())?);
     // Open the database before binding: "already served" is a more useful error than "address in use".
-    let mut asked_to_stop = std::pin::pin!(asked_to_stop);
+    let mut shutdown_signal = std::pin::pin!(shutdown_signal);
     let store = tokio::select! {
-        store = run::make_store(&config, true) => store?,
-        () = &mut asked_to_stop => return Ok(DONE),
+        store = run::migrate_store(&config, true) => store?,
+        () = &mut shutdown_signal => return Ok(DONE),
     };
     let listeners = run::Listeners::bind(&config, role).await?;
-    let orders = run::Orders {
-        stop: asked_to_stop,
+    let orders = run::Signals {
+        stop: shutdown_signal,
         reload,
     };
     run::run(config, role, store, listeners, orders).await?;

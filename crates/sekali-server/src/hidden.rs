@@ -9,7 +9,7 @@ use sekali::store::{EventRow, ReadEvents, Story};
 use sekali_verify::Pointer;
 
 /// Removes private values and hashes from an event's history.
-pub(crate) async fn hide_in(
+pub(crate) async fn redact_story(
     story: &mut Story,
     store: &Store,
     paths: &[Pointer],
@@ -36,13 +36,13 @@ pub(crate) async fn hide_in(
     }
     hide_hashes(&mut story.event);
     match &mut story.entity {
-        Some(entity) => hide_in_rows(&mut entity.events, store, paths).await,
+        Some(entity) => redact_rows(&mut entity.events, store, paths).await,
         None => Ok(()),
     }
 }
 
 /// Removes private values and hashes from a list of events.
-pub(crate) async fn hide_in_rows(
+pub(crate) async fn redact_rows(
     rows: &mut [EventRow],
     store: &Store,
     paths: &[Pointer],

@@ -10,6 +10,7 @@ mod cli;
 mod config;
 mod decision;
 mod destination;
+mod format;
 mod hidden;
 mod http;
 mod redrive;

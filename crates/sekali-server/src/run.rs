@@ -113,14 +113,14 @@ pub(crate) async fn open_store(config: &Config) -> anyhow::Result<Store> {
 }
 
 /// Opens the store without requiring or changing its schema, to check a configuration.
-pub(crate) async fn try_store(config: &Config) -> anyhow::Result<Store> {
+pub(crate) async fn open_store_unmigrated(config: &Config) -> anyhow::Result<Store> {
     let mut settings = config.store_settings(StoreSettings::beside)?;
     settings.schema = Schema::Any;
     Ok(Store::open(settings).await?)
 }
 
 /// Opens the store, creates or migrates its schema, and runs the setup statements.
-pub(crate) async fn make_store(config: &Config, exclusive: bool) -> anyhow::Result<Store> {
+pub(crate) async fn migrate_store(config: &Config, exclusive: bool) -> anyhow::Result<Store> {
     let mut settings = config.store_settings(StoreSettings::serving)?;
     settings.exclusive = exclusive;
     if let Some(within) = config.store.connect_within {
@@ -152,7 +152,7 @@ pub(crate) fn is_interrupted(error: &sekali::Error) -> bool {
 }
 
 /// The signals that control a running server.
-pub(crate) struct Orders<S> {
+pub(crate) struct Signals<S> {
     /// Completes when the server should stop.
     pub(crate) stop: S,
     /// Reloads the configuration, if it came from a file.
@@ -165,7 +165,7 @@ pub(crate) async fn run(
     role: Role,
     store: Store,
     listeners: Listeners,
-    orders: Orders<impl Future<Output = ()>>,
+    orders: Signals<impl Future<Output = ()>>,
 ) -> anyhow::Result<()> {
     let tls = config.tls()?.map(Arc::new);
     let process = ProcessState::new(&config, role, store)?;
@@ -202,7 +202,7 @@ pub(crate) async fn run(
             .clone()
             .keep("log summaries", telemetry::report_suppressed_periodically),
     );
-    let Orders { stop, mut reload } = orders;
+    let Signals { stop, mut reload } = orders;
     tokio::pin!(stop);
     let mut former = JoinSet::new();
     loop {
@@ -244,7 +244,7 @@ pub(crate) async fn run(
 ///
 /// The handlers are installed by this call, not by the first poll, so that a signal cannot kill the process halfway
 /// through startup.
-pub(crate) fn asked_to_stop() -> anyhow::Result<impl Future<Output = ()>> {
+pub(crate) fn shutdown_signal() -> anyhow::Result<impl Future<Output = ()>> {
     let listen = |kind| signal(kind).context("could not listen for signals");
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut terminate = listen(SignalKind::terminate())?;

@@ -68,7 +68,7 @@ pub(crate) struct Worker {
     /// The destinations that receive each entity's messages in order.
     pub(crate) in_order: Arc<HashSet<Arc<str>>>,
     /// Notified when there are new messages to deliver.
-    pub(crate) handing: Arc<[Wake]>,
+    pub(crate) delivery_wakes: Arc<[Wake]>,
 }
 
 /// Returns a queue for each source, including retired ones.
@@ -96,7 +96,7 @@ pub(crate) fn lines(sources: &Sources, retired: &[String]) -> Vec<SourceQueue> {
 pub(crate) fn longest_lease(sources: &Sources, limits: &Limits) -> Duration {
     sources
         .iter()
-        .filter_map(|source| source.held_for)
+        .filter_map(|source| source.sync_lease)
         .fold(limits.lease, Duration::max)
 }
 
@@ -222,7 +222,7 @@ impl Worker {
         let usable: Arc<[Prepared]> = usable.into();
         self.apply(&usable, leases).await;
         let sources = usable.iter().map(source_of);
-        self.claims.scheduler.was_at(sources, began.elapsed());
+        self.claims.scheduler.charge_time(sources, began.elapsed());
     }
 }
 

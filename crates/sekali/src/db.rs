@@ -222,13 +222,19 @@ impl Store {
     }
 
     /// Runs a write transaction with admission's priority.
-    pub(crate) async fn write_first<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
+    pub(crate) async fn write_with_priority<T: Transaction>(
+        &self,
+        transaction: T,
+    ) -> Result<T::Output> {
         self.run(transaction, Priority::Admission, CommitMode::Atomic)
             .await
     }
 
     /// Runs a single [`rows::Native`] statement in autocommit mode, with admission's priority.
-    pub(crate) async fn write_at_once<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
+    pub(crate) async fn write_autocommit<T: Transaction>(
+        &self,
+        transaction: T,
+    ) -> Result<T::Output> {
         self.run(transaction, Priority::Admission, CommitMode::Autocommit)
             .await
     }
@@ -310,7 +316,7 @@ impl Store {
     }
 
     /// Marks the store as used by an engine. Returns `true` only for the first call.
-    pub(crate) fn claim_first(&self) -> bool {
+    pub(crate) fn mark_used(&self) -> bool {
         !self.inner.is_used.swap(true, Ordering::Relaxed)
     }
 }

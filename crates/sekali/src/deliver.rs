@@ -240,7 +240,7 @@ impl Relay {
         }
         self.claims
             .scheduler
-            .took(std::iter::repeat_n(destination, len), began.elapsed());
+            .record_cost(std::iter::repeat_n(destination, len), began.elapsed());
     }
 
     /// Records the results of messages. Returns whether that succeeded with all of their leases still held.
@@ -248,7 +248,7 @@ impl Relay {
         let done: HashSet<i64> = settled.iter().map(|settled| settled.seq).collect();
         for _ in 0..SETTLE_TRIES {
             let settle = SettleMessages {
-                left: held(taken).left_after(|seq| done.contains(&seq)),
+                left: held(taken).remainders_after(|seq| done.contains(&seq)),
                 settled: settled.clone(),
                 lease_ms: self.claims.lease_ms(),
             };

@@ -24,7 +24,7 @@ use crate::sources::forward::Forwarder;
 use crate::sources::outbox::Destination;
 use crate::sources::source::{Entrance, Sources};
 use crate::store::{
-    EVENTS, MESSAGES, PendingDestinations, PendingSources, WorkKind, take_over_all,
+    EVENTS, MESSAGES, PendingDestinations, PendingSources, WorkKind, expire_all_leases,
 };
 
 mod emitter;
@@ -99,12 +99,12 @@ impl Engine {
         for warning in store.warnings() {
             tracing::warn!(
                 target: "sekali::engine",
-                event = "database.warning",
+                event = "store.warning",
                 "{warning}"
             );
         }
         check(&store, &options).await?;
-        if store.claim_first() && store.is_alone() {
+        if store.mark_used() && store.is_alone() {
             store.write(TakeOver).await?;
         }
         let wake = Wake::new();
@@ -321,7 +321,7 @@ fn start_tasks(
         shortest_lease: options
             .sources
             .iter()
-            .filter_map(|source| source.held_for)
+            .filter_map(|source| source.sync_lease)
             .fold(limits.lease, Duration::min),
         subscribers: Vec::new(),
         stop: stop.clone(),
@@ -399,7 +399,7 @@ fn worker(
         clock: options.clock.clone(),
         forwarder: options.forwarder.clone(),
         in_order: Arc::new(in_order.map(|destination| destination.id.clone()).collect()),
-        handing: delivery.wakes().into(),
+        delivery_wakes: delivery.wakes().into(),
     }
 }
 
@@ -471,6 +471,6 @@ impl Transaction for TakeOver {
     const STEP: &'static str = "take leases over";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
-        take_over_all(conn).await
+        expire_all_leases(conn).await
     }
 }

@@ -33,36 +33,39 @@ mod stalls;
 mod variants;
 
 pub use crate::compat::store::*;
-pub(crate) use answers::{DeliveryAnswer, KeepAnswers, ReadAnswers};
+pub(crate) use answers::{DeliveryAnswer, ReadAnswers, StoreAnswers};
 pub(crate) use attempts::{Attempt, ReadWaitingSince};
 pub(crate) use claim::{
-    Claim, FairShare, QueueBounds, QueueHead, ReadQueueBounds, ReleaseLeases, Renew, take_over_all,
+    Claim, FairShare, QueueBounds, QueueHead, ReadQueueBounds, ReleaseLeases, Renew,
+    expire_all_leases,
 };
 pub(crate) use deliveries::WriteRejected;
 pub(crate) use destinations::PendingDestinations;
 pub use destinations::{PauseDestination, PausedDestinations, PausedRow, ResumeDestination};
 pub(crate) use entities::{EntityState, lock_entities, read_entity, save_entities};
 pub use handshakes::{HandshakeOutcome, HandshakeRow, ListHandshakes, NoteHandshake};
-pub(crate) use inbox::{Admit, AdmitAtOnce, Admitted, WorkerLease};
+pub(crate) use inbox::{Admit, Admitted, FastAdmit, WorkerLease};
 pub(crate) use leases::{LeaseDeadline, LeasedRows, Leases, ReadLeasedEvents, WaitingDelivery};
 pub(crate) use next_due::{ReadNextDue, WorkKind};
 pub(crate) use outbox::{
-    Before, HeldMessage, NewMessage, NextAttempt, ReadMessages, SettleMessages, SettledMessage,
-    write_messages,
+    HeldMessage, NewMessage, NextAttempt, Predecessor, ReadMessages, SettleMessages,
+    SettledMessage, write_messages,
 };
-pub(crate) use past::{AppliedEffects, PastEvent, ReadHad, ReadPast, find_event, number_of};
+pub(crate) use past::{
+    AppliedEffects, PastEvent, ReadAppliedEffects, ReadPast, find_event, find_event_seq,
+};
 pub(crate) use positions::{
-    PositionRow, conflicting, is_any_waiting, missing_versions, note_positions, waiting_since,
+    PositionRow, conflicting, is_any_waiting, missing_versions, record_positions, waiting_since,
     wake_followers, wake_steps,
 };
 pub use prune::{Cursor, Prune, Pruned, Retention};
-pub(crate) use pull::{ExtendLease, Lend, LendMessages, ReadEnd};
+pub(crate) use pull::{ExtendLease, Lend, LendMessages, ReadAttemptStatus};
 pub(crate) use queue::{EVENTS, MESSAGES, Queue};
 pub use rebuild::SwapTables;
 pub(crate) use rebuild::{EventSummary, NextEntities, history, read_event, recent_until};
 pub use rejected::{FindRejected, KeepRejected, ListRejected, RejectedRow};
 pub use replays::{ChangeReplay, ListReplays, ReplayRow, StartReplay};
-pub(crate) use replays::{Moved, count_replayed, deliver_again, move_replay};
+pub(crate) use replays::{ReplayProgress, advance_replay, count_replayed, deliver_again};
 pub use reports::access::{
     ActRow, AddToken, AuditEntry, CloseSession, FindPerson, ListActs, ListTokens, OpenSession,
     Person, Proves, Recorded, RevokeToken, SecretHash, TokenRow,

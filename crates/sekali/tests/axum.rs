@@ -1,4 +1,4 @@
-//! The library in an axum application: the router, and a route that is given idempotency.
+//! The library embedded in an axum application: the webhook router and the idempotency layer.
 
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
@@ -56,7 +56,7 @@ async fn ask(
     (parts.status, String::from_utf8(body.to_vec()).unwrap())
 }
 
-/// Answers how often it was called.
+/// Answers with the number of times it has been called.
 struct Count(AtomicUsize);
 
 impl Handler for Count {
@@ -97,7 +97,7 @@ async fn a_handler_answers_webhooks_in_an_application() {
     engine.stop(Duration::from_secs(5)).await;
 }
 
-/// Names the account that a token belongs to.
+/// Returns the account that the request's token belongs to.
 fn account(parts: &Parts) -> String {
     let token = parts.headers["authorization"].to_str().unwrap();
     token.split('.').next().unwrap().to_owned()
@@ -113,7 +113,7 @@ async fn a_route_with_idempotency_does_its_work_once() {
     let pay = async move |headers: HeaderMap, body: Bytes| {
         let body: Value = serde_json::from_slice(&body).unwrap();
         let call = counted.fetch_add(1, Ordering::SeqCst) + 1;
-        // What the client proves itself by reaches the route, and is kept nowhere.
+        // The client's credentials reach the route, but are never stored.
         assert!(
             headers["authorization"]
                 .to_str()
@@ -140,7 +140,7 @@ async fn a_route_with_idempotency_does_its_work_once() {
             ("content-type", "application/json"),
         ]
     };
-    // The first try fails, which is no answer; the second is.
+    // The first try fails, so only the second answer is stored.
     let body = r#"{"amount":5,"fails":true}"#;
     let (status, _) = ask(&app, "/payments", &headers("a"), body).await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
@@ -148,7 +148,7 @@ async fn a_route_with_idempotency_does_its_work_once() {
     for _ in 0..3 {
         assert_eq!(ask(&app, "/payments", &headers("a"), body).await, expected);
     }
-    // Whoever got a new token in the meantime is the same client.
+    // A client with a renewed token is still the same client.
     let mut renewed = headers("a");
     renewed[1] = ("authorization", "Bearer fake.2");
     assert_eq!(ask(&app, "/payments", &renewed, body).await, expected);
@@ -156,7 +156,7 @@ async fn a_route_with_idempotency_does_its_work_once() {
     let (status, _) = ask(&app, "/payments", &headers("a"), r#"{"amount":6}"#).await;
     assert_eq!(status, StatusCode::CONFLICT);
     ask(&app, "/payments", &headers("b"), r#"{"amount":6}"#).await;
-    // Nobody reaches what is stored for a route but through it.
+    // A route's stored answers cannot be reached through the webhook router.
     let (status, _) = ask(&hooks, "/hooks/payments", &headers("a"), body).await;
     assert_eq!(status, StatusCode::NOT_FOUND);
     ask(&app, "/payments", &headers("c")[1..], r#"{"amount":6}"#).await;
@@ -174,7 +174,7 @@ async fn a_route_with_idempotency_does_its_work_once() {
 }
 
 #[tokio::test]
-async fn what_a_route_did_while_its_process_stopped_is_kept() {
+async fn a_route_that_finishes_during_shutdown_stores_its_answer() {
     let folder = tempfile::tempdir().unwrap();
     let calls = Arc::new(AtomicUsize::new(0));
     let headers = [("idempotency-key", "k"), ("authorization", "Bearer fake.1")];
@@ -193,7 +193,7 @@ async fn what_a_route_did_while_its_process_stopped_is_kept() {
         let app = Router::new().route("/payments", post(pay)).layer(once);
         let asked = ask(&app, "/payments", &headers, "{}");
         if is_stopped {
-            // The client goes away while its payment is under way.
+            // The client disconnects while its payment is in flight.
             tokio::select! {
                 _ = asked => {}
                 () = began.notified() => {}
@@ -216,7 +216,7 @@ async fn the_example_ships_an_order_once() {
 }
 
 #[tokio::test]
-async fn the_example_of_the_last_release_still_does() {
+async fn the_released_example_ships_an_order_once() {
     assert_ships_once(async |database, secret| {
         released_example::start(database, secret.into())
             .await
@@ -229,7 +229,7 @@ async fn assert_ships_once(start: impl AsyncFn(Database, &'static str) -> (Engin
     const SECRET: &str = "a-secret-of-this-test";
     let postgres = Postgres::start(&[]);
     let url = postgres.database();
-    // An application that has a pool already says so.
+    // An application can pass its existing pool.
     let pool = sqlx::PgPool::connect(&url).await.unwrap();
     let (engine, app) = start(Database::from(&pool), SECRET).await;
     for sql in [

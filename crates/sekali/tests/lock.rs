@@ -1,4 +1,4 @@
-//! The lock against a real Redis, as long as it works and when it does not.
+//! The lock against a real Redis, both healthy and failing.
 
 #![cfg(feature = "redis-lock")]
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use sekali::lock::{Acquired, Lock, LockGuard, LockKey, LockOptions};
 use sekali_testkit::redis::Redis;
 
-/// How long anything may take before a test gives up on it.
+/// The timeout for every wait in a test.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long an answer may take when Redis is away; a machine that has other things to do needs more than the timeout.
+/// The longest that `acquire` may take while Redis is down. It exceeds the lock's timeout to allow for a busy machine.
 const AT_ONCE: Duration = Duration::from_secs(2);
 
 const KEY: LockKey<'_> = LockKey {
@@ -48,7 +48,7 @@ fn held(acquired: Acquired) -> LockGuard {
     }
 }
 
-/// Asks for a lock, which must not take long; tells whether Redis could not say.
+/// Tries to acquire a lock, and returns whether Redis was unavailable. Panics if that takes long.
 async fn is_away(lock: &Lock, event_id: &str) -> bool {
     let asked = Instant::now();
     let acquired = lock.acquire(other_key(event_id)).await;
@@ -79,7 +79,7 @@ async fn one_of_two_nodes_holds_a_lock_and_then_the_other() {
 }
 
 #[tokio::test]
-async fn a_guard_that_is_dropped_lets_go() {
+async fn dropping_the_guard_releases_the_lock() {
     let redis = Redis::start(&[]);
     let lock = on(&redis).await;
     drop(held(lock.acquire(KEY).await));
@@ -87,7 +87,7 @@ async fn a_guard_that_is_dropped_lets_go() {
 }
 
 #[tokio::test]
-async fn of_many_at_once_one_holds_it() {
+async fn exactly_one_concurrent_caller_gets_the_lock() {
     let redis = Redis::start(&[]);
     let lock = on(&redis).await;
     for round in 0..20 {
@@ -107,11 +107,11 @@ async fn of_many_at_once_one_holds_it() {
 }
 
 #[tokio::test]
-async fn a_holder_that_comes_late_does_not_take_the_next_ones_lock() {
+async fn a_late_release_does_not_free_the_next_holders_lock() {
     let redis = Redis::start(&[]);
     let (one, other) = (on(&redis).await, on(&redis).await);
     let late = held(one.acquire(KEY).await);
-    // Its time is over, and somebody else came.
+    // The lock expires, and another node acquires it.
     redis.run(&["del", &stored(&redis).0]);
     let next = held(other.acquire(KEY).await);
     let (_, token) = stored(&redis);
@@ -137,7 +137,7 @@ async fn a_lock_lasts_as_long_as_its_guard() {
 }
 
 #[tokio::test]
-async fn a_lock_that_is_renewed_no_more_ends() {
+async fn a_lock_expires_once_renewal_stops() {
     let redis = Redis::start(&[]);
     let lock = started(LockOptions {
         ttl: Duration::from_secs(10),
@@ -155,7 +155,7 @@ async fn a_lock_that_is_renewed_no_more_ends() {
 }
 
 #[tokio::test]
-async fn a_flushed_redis_forgets_locks_and_guards_say_so() {
+async fn guards_report_locks_lost_to_a_flush() {
     let redis = Redis::start(&[]);
     let lock = started(LockOptions {
         ttl: Duration::from_secs(10),
@@ -170,7 +170,7 @@ async fn a_flushed_redis_forgets_locks_and_guards_say_so() {
 }
 
 #[tokio::test]
-async fn a_redis_that_is_away_is_no_reason_to_wait_and_is_used_again_when_it_is_back() {
+async fn an_unavailable_redis_fails_fast_and_is_used_again_after_recovery() {
     let redis = Redis::start(&[]);
     let lock = on(&redis).await;
     let (folder, port) = redis.kill();
@@ -190,14 +190,14 @@ async fn a_redis_that_is_away_is_no_reason_to_wait_and_is_used_again_when_it_is_
 }
 
 #[tokio::test]
-async fn a_redis_that_was_never_there_is_no_error() {
+async fn the_lock_starts_without_redis() {
     let url = format!("redis://127.0.0.1:{}", sekali_testkit::free_port());
     let lock = Lock::start(LockOptions::new(url)).unwrap();
     assert!(is_away(&lock, "a").await);
 }
 
 #[tokio::test]
-async fn a_redis_that_does_not_answer_counts_as_away() {
+async fn a_hanging_redis_counts_as_unavailable() {
     let redis = Redis::start(&[]);
     let lock = on(&redis).await;
     redis.process().signal("STOP");
@@ -208,22 +208,22 @@ async fn a_redis_that_does_not_answer_counts_as_away() {
 }
 
 #[tokio::test]
-async fn a_redis_that_refuses_to_write_counts_as_away() {
+async fn a_redis_that_refuses_writes_counts_as_unavailable() {
     let redis = Redis::start(&[]);
     let lock = on(&redis).await;
     for (refuse, allow) in [
         (
-            // Full.
+            // Out of memory.
             ["config", "set", "maxmemory", "1"],
             ["config", "set", "maxmemory", "0"],
         ),
         (
-            // A replica of nobody, which only reads.
+            // A read-only replica without a primary.
             ["replicaof", "127.0.0.1", "1", ""],
             ["replicaof", "no", "one", ""],
         ),
         (
-            // Without the right to write.
+            // No permission to write.
             ["acl", "setuser", "default", "-set"],
             ["acl", "setuser", "default", "+set"],
         ),

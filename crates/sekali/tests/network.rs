@@ -1,4 +1,4 @@
-//! Stores behind a network: which servers are taken, how long one is waited for, and what processes tell each other.
+//! Database servers: durability checks, connection and transaction timeouts, and notifications between nodes.
 
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
@@ -20,7 +20,7 @@ use sekali_testkit::mysql::{self, Flavor, MySql};
 use sekali_testkit::postgres::{self, Postgres};
 use sekali_verify::NoDocuments;
 
-/// How long anything may take before a test gives up on it.
+/// The timeout for every wait in a test.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn options(url: &str) -> StoreOptions {
@@ -45,8 +45,8 @@ async fn refused(options: StoreOptions) -> String {
 }
 
 #[tokio::test]
-async fn a_server_that_may_lose_what_it_committed_is_refused_unless_that_is_allowed() {
-    // The servers of tests do not wait for the disk.
+async fn unsafe_durability_is_refused_unless_allowed() {
+    // Test servers do not sync to disk.
     for (url, setting) in [
         (postgres::server().database(), "f"),
         (
@@ -111,7 +111,7 @@ async fn commits_are_durable_whatever_the_role_says() {
 }
 
 #[tokio::test]
-async fn what_waiting_cannot_mend_is_said_at_once_and_without_the_password() {
+async fn permanent_connection_errors_fail_at_once_and_hide_the_password() {
     let (postgres, mariadb) = (postgres::server(), mysql::server(Flavor::MariaDb));
     for url in [
         postgres.url("not_there"),
@@ -135,7 +135,7 @@ async fn what_waiting_cannot_mend_is_said_at_once_and_without_the_password() {
 }
 
 #[tokio::test]
-async fn a_database_that_is_not_there_is_waited_for_with_a_bound() {
+async fn waiting_for_an_unreachable_database_times_out() {
     let url = format!(
         "postgres://me:fake-secret@127.0.0.1:{}/x",
         sekali_testkit::free_port()
@@ -162,7 +162,7 @@ async fn a_database_that_is_not_there_is_waited_for_with_a_bound() {
 }
 
 #[tokio::test]
-async fn a_database_that_comes_up_meanwhile_is_used() {
+async fn a_database_that_starts_during_the_wait_is_used() {
     let server = Postgres::start(&[]);
     let url = server.database();
     let (folder, port) = server.kill();
@@ -198,7 +198,7 @@ impl Transaction for Sleep {
 }
 
 #[tokio::test]
-async fn transactions_that_do_not_end_are_ended_and_use_up_no_connections() {
+async fn hanging_transactions_are_killed_and_leak_no_connections() {
     for (url, sleep, running) in [
         (
             postgres::server().database(),
@@ -220,7 +220,7 @@ async fn transactions_that_do_not_end_are_ended_and_use_up_no_connections() {
             assert!(slept.await.unwrap().is_err());
         }
         let end = Instant::now() + PATIENCE;
-        // Those that end the statements stand before it.
+        // The ping queues behind the requests that kill the statements.
         while let Err(error) = store.read(Ping).await {
             assert!(Instant::now() < end, "{}", chain(&error));
         }
@@ -231,7 +231,7 @@ async fn transactions_that_do_not_end_are_ended_and_use_up_no_connections() {
     }
 }
 
-/// Writes two rows. The first time the server takes the transaction away between them and says nothing.
+/// Writes two rows. On the first run, the transaction is silently rolled back between them.
 struct Twice(AtomicBool);
 
 impl Transaction for Twice {
@@ -256,7 +256,7 @@ impl Transaction for Twice {
 }
 
 #[tokio::test]
-async fn nothing_is_left_of_a_transaction_that_the_server_gave_up_in_its_middle() {
+async fn a_transaction_that_the_server_aborts_midway_is_not_partly_committed() {
     let url = mysql::server(Flavor::MariaDb).database();
     let store = Store::open(options(&url)).await.unwrap();
     let sql = "create table pairs (name varchar(9) primary key)".into();
@@ -264,7 +264,7 @@ async fn nothing_is_left_of_a_transaction_that_the_server_gave_up_in_its_middle(
     store.write(Twice(AtomicBool::new(false))).await.unwrap();
     let pairs = asked(&url, "select group_concat(name order by name) from pairs");
     assert_eq!(pairs.trim(), "one,other");
-    // What is done alone commits by itself again.
+    // Single statements use autocommit again.
     store.read(Ping).await.unwrap();
     let open = "select count(*) from information_schema.innodb_trx t \
         join information_schema.processlist p on p.id = t.trx_mysql_thread_id where p.db = database()";
@@ -302,7 +302,7 @@ async fn node_of(url: &str, workers: usize, source: &str) -> Engine {
         sources: Sources::new(vec![source]).unwrap(),
         retired: Vec::new(),
         limits: Limits {
-            // Only a hint can wake a worker.
+            // Only a notification can wake a worker.
             poll: Duration::from_secs(3600),
             ..Limits::default()
         },

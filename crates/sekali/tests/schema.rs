@@ -1,4 +1,4 @@
-//! The schema on the three databases: the same everywhere, made once however many nodes start, and readable for people.
+//! The schema is the same on all three databases, is created once however many nodes start, and has readable views.
 
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
@@ -10,16 +10,16 @@ use sekali_testkit::postgres;
 use tempfile::TempDir;
 
 const MYSQL: &str = include_str!("../migrations/mysql/0001_inbox.sql");
-/// How many files there are.
+/// The number of migrations.
 const VERSIONS: &str = "10";
-/// What MySQL 8 and 9 reserve and MariaDB does not, or not in every place.
+/// Words that MySQL 8 and 9 reserve, but MariaDB allows in at least some positions.
 const RESERVED: &str = "cube cume_dist dense_rank empty except first_value function grouping groups intersect json_table \
     lag last_value lateral lead library manual nth_value ntile of optimizer_costs over parallel percent_rank qualify rank \
     recursive row row_number rows stored system tablesample virtual window";
 /// How many nodes start at once.
 const NODES: usize = 12;
 
-/// A new database of one kind, and how to ask it.
+/// An empty database for one test.
 struct Place {
     kind: &'static str,
     url: String,
@@ -58,7 +58,7 @@ impl Place {
         Store::open(options).await
     }
 
-    /// Runs a query over a client of its own; null is an empty text.
+    /// Runs a query through a separate client. Null is returned as an empty string.
     fn rows(&self, sql: &str) -> Vec<Vec<String>> {
         if self.kind == "sqlite" {
             let path = self.url.trim_start_matches("sqlite:");
@@ -104,7 +104,7 @@ impl Place {
         }
     }
 
-    /// Lists the columns of every table of ours in their order, and which may be null.
+    /// Lists the columns of Sekali's tables in order. Nullable ones end in `?`.
     fn columns(&self) -> BTreeMap<String, Vec<String>> {
         let sql = match self.kind {
             "sqlite" => {
@@ -123,7 +123,7 @@ impl Place {
         };
         let mut tables: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for row in self.rows(sql) {
-            // What a view may hold is known to one database and guessed by another.
+            // The databases disagree on which columns of a view are nullable.
             let column = if row[0].starts_with("sekali_") {
                 row[1].trim_end_matches('?').to_owned()
             } else {
@@ -131,7 +131,7 @@ impl Place {
             };
             tables.entry(row[0].clone()).or_default().push(column);
         }
-        // SQLite keeps the version in the file's head.
+        // SQLite stores the version in the file header.
         tables.remove("webhook_schema");
         tables
     }
@@ -180,7 +180,7 @@ async fn the_schemas_agree() {
     assert_eq!(columns, mariadb.columns());
     let indexes = sqlite.indexes();
     assert!(indexes.len() >= 12, "{indexes:?}");
-    // There the parcels of a line are found by no order but their own, which is a key for that, and one of them by a hash.
+    // On PostgreSQL, the chunk tables' key is the queue order, and `id` has only a hash index.
     let own = |index: String| match index.split_once("parcels ") {
         Some((table, "id")) => format!("{table}parcels unique id"),
         Some((table, line)) => format!("{table}parcels {}", line.trim_start_matches("unique ")),
@@ -203,7 +203,7 @@ async fn no_name_is_a_reserved_word_of_mysql() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_start_at_once_make_the_schema_once() {
+async fn nodes_that_start_at_once_create_the_schema_once() {
     for place in places() {
         let place = std::sync::Arc::new(place);
         let starts = (0..NODES).map(|_| {
@@ -240,8 +240,8 @@ async fn a_schema_of_a_later_version_is_refused() {
 }
 
 #[tokio::test]
-async fn a_migration_that_was_cut_off_is_finished_by_the_next_start() {
-    // There each statement commits by itself.
+async fn an_interrupted_migration_is_finished_by_the_next_start() {
+    // MySQL commits each DDL statement separately.
     let statements: Vec<&str> = MYSQL
         .split(";\n")
         .filter(|sql| !sql.trim().is_empty())
@@ -271,7 +271,7 @@ async fn a_migration_that_was_cut_off_is_finished_by_the_next_start() {
 }
 
 #[tokio::test]
-async fn views_show_times_for_people() {
+async fn views_show_readable_times() {
     for place in places() {
         place.open(Schema::Make).await.unwrap();
         let hash = match place.kind {

@@ -1,4 +1,5 @@
-//! An upgrade from the first schema, with events in every state: what waits goes on, and what is done stays so.
+//! An upgrade from the first schema, with events in every state. Pending events continue, and finished ones stay
+//! finished.
 
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
@@ -29,10 +30,10 @@ const FIRST: [(&str, &str); 3] = [
     ("mysql", include_str!("../migrations/mysql/0001_inbox.sql")),
 ];
 
-/// Where each application of an event leaves a row.
+/// Gets a row each time an event is applied.
 const APPLIED: &str = "create table applied (id varchar(100) not null);";
 
-/// How a node of the first version left an event: status, attempts, when it is due, the end of its lease, its token.
+/// Event states in the first schema. Each is a status, with its attempts, due time, lease end and lease token.
 const LEFT: &[(&str, &str)] = &[
     ("received", "0, {due}, null, null"),
     ("failed", "3, {due}, null, null"),
@@ -42,7 +43,7 @@ const LEFT: &[(&str, &str)] = &[
     ("ignored_out_of_order", "1, null, null, null"),
 ];
 
-/// How many events there are in each of these states, unless the variable `SEKALI_OLD_EVENTS` says how many there are in all.
+/// Returns the number of events per state. `SEKALI_OLD_EVENTS` overrides the total.
 #[expect(
     clippy::disallowed_methods,
     reason = "a longer run is asked for in the environment"
@@ -54,7 +55,8 @@ fn of_each() -> usize {
     })
 }
 
-/// Writes events as the first version did, as many in each state; they are due one after the other from a time on.
+/// Returns SQL that inserts events as the first version did, spread evenly over the states. They become due one by one,
+/// starting at `due_at`.
 fn events(kind: &str, numbers: Range<usize>, due_at: i64) -> String {
     let hash: String = Sha256::digest(BODY)
         .iter()
@@ -81,7 +83,7 @@ fn events(kind: &str, numbers: Range<usize>, due_at: i64) -> String {
     )
 }
 
-/// Writes a query for the numbers `n` from the first to the last that belong to one state.
+/// Returns a query for one state's event numbers `n` between `first` and `last`.
 fn every(kind: &str, first: usize, last: usize) -> String {
     let step = LEFT.len();
     match kind {
@@ -130,7 +132,7 @@ impl Old {
         }
     }
 
-    /// Counts what a query names behind its `from`.
+    /// Runs `select count(*) from {what}`.
     fn count(&self, what: &str) -> usize {
         let sql = format!("select count(*) from {what}");
         let text = match self.kind {
@@ -181,7 +183,7 @@ async fn start(url: &str) -> Engine {
     Engine::start(store.await.unwrap(), options).await.unwrap()
 }
 
-/// Waits until nothing of so many events is pending. Those that a node held are taken over one by one.
+/// Waits until nothing is pending. The timeout grows with `events`, because leased events are taken over one by one.
 async fn wait_until_done(store: &Store, kind: &str, events: usize) {
     let limit =
         Duration::from_secs(30) + Duration::from_millis(10) * u32::try_from(events).unwrap();
@@ -192,13 +194,13 @@ async fn wait_until_done(store: &Store, kind: &str, events: usize) {
             return;
         }
         assert!(began.elapsed() < limit, "{kind}: events stay pending");
-        // To look at many takes a while, and holds up those who work on them.
+        // Counting many events is slow and delays the workers.
         tokio::time::sleep(Duration::from_millis(10).max(looked.elapsed() * 10)).await;
     }
 }
 
 #[tokio::test]
-async fn events_of_the_first_schema_go_on_where_they_stood() {
+async fn events_of_the_first_schema_continue_after_an_upgrade() {
     for (kind, schema) in FIRST {
         let old = Old::new(kind, schema);
         let (mut of_each, mut events) = (of_each(), of_each() * LEFT.len());
@@ -206,10 +208,10 @@ async fn events_of_the_first_schema_go_on_where_they_stood() {
         let engine = start(&old.url).await;
         let store = engine.store().clone();
         wait_until_done(&store, kind, events).await;
-        // A node of the first version may still run beside; on a file there is none.
+        // A node of the first version may still be running, except on SQLite.
         if kind != "sqlite" {
             let more = LEFT.len() * 10;
-            // Nothing is due any more before the present.
+            // A running node never schedules an event in the past.
             old.write(events..events + more, Clock::System.now_ms() + 1000);
             (of_each, events) = (of_each + 10, events + more);
             engine.wake();
@@ -220,7 +222,7 @@ async fn events_of_the_first_schema_go_on_where_they_stood() {
                 "webhook_inbox where processing_status = '{status}'"
             ))
         };
-        // Those that waited, had failed or were left by a node are applied, beside those that were.
+        // Received, failed and leased events have joined those that were processed already.
         assert_eq!(standing("processed"), 4 * of_each, "{kind}");
         assert_eq!(standing("ignored_out_of_order"), of_each, "{kind}");
         assert_eq!(standing("dead_letter"), of_each, "{kind}");

@@ -1,5 +1,5 @@
-//! The product beside the ceiling, on one store: what is admitted and applied a second, how long answers take at half of it,
-//! what a full inbox and a million events do to it.
+//! Compares Sekali on one store with the ceiling. It measures admission and apply rates, latency at half load, the rate
+//! with a full inbox, and memory after a million events.
 
 use std::time::Duration;
 
@@ -11,17 +11,17 @@ use crate::request::Ids;
 use crate::servers::{Place, Servers, Store};
 use crate::{Result, ceiling, quiet};
 
-/// What is measured, unless the command line says otherwise.
+/// The command-line options of this benchmark.
 pub(crate) struct Options {
     pub(crate) requests: usize,
     pub(crate) rounds: usize,
     /// How long a measurement waits for a quiet machine.
     pub(crate) patience: Duration,
-    /// Rows in the inbox before the run of the full inbox; 0 leaves that run out.
+    /// Rows to prefill for the full-inbox run. 0 skips that run.
     pub(crate) keys: u64,
     /// Whether a million events are sent for the memory figure.
     pub(crate) million: bool,
-    /// Only the answer times at this rate.
+    /// If set, only the latency at this rate is measured.
     pub(crate) half: Option<f64>,
     pub(crate) store: Store,
 }
@@ -84,7 +84,7 @@ async fn bare(requests: usize, round: usize) -> Result<Figures> {
     Ok(Figures::new(&used, requests, &done.latencies))
 }
 
-/// Measures until all events are in the inbox or, where they are applied, until the last one is.
+/// Measures until every event is admitted, and also applied if the mode applies events.
 async fn applied(product: &Product, requests: usize, ids: Ids) -> Result<Figures> {
     let load = Load {
         ids,
@@ -113,7 +113,7 @@ async fn full_inbox(options: &Options, empty: &[f64], servers: &mut Servers) -> 
     Ok(())
 }
 
-/// Measures how long answers take at half of what can be admitted and applied, from the scheduled time.
+/// Measures latency at a fixed rate, counted from each request's scheduled time.
 async fn half_load(per_second: f64, place: Place) -> Result<()> {
     let product = Product::start(Mode::Apply, place, 0)?;
     let load = Load {

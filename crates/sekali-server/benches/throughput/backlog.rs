@@ -1,4 +1,4 @@
-//! What waits when the workers come: how fast they are through it, and how long answers take meanwhile.
+//! Measures how fast workers drain a backlog, and the latency of new deliveries meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,10 +11,10 @@ use crate::report::{Fact, Row, Section};
 use crate::servers::Store;
 use crate::{Result, quiet};
 
-/// Deliveries a second that come meanwhile.
+/// Deliveries per second while the backlog drains.
 const LIGHT: f64 = 300.0;
 
-/// Measures the whole backlog, and a small part of one for comparison.
+/// Measures the full backlog, and a twentieth of it for comparison.
 pub(crate) async fn measure(comparison: &mut Comparison<'_>, section: &mut Section) -> Result<()> {
     for store in [Store::Postgres, Store::MariaDb] {
         let all = comparison.settings.backlog;
@@ -35,7 +35,7 @@ pub(crate) async fn measure(comparison: &mut Comparison<'_>, section: &mut Secti
     Ok(())
 }
 
-/// Admits events without workers, then starts them under a light load; the rate is that of the events that waited.
+/// Admits events without workers, then starts the workers under a light load. The rate counts only the backlog.
 async fn drained(comparison: &mut Comparison<'_>, store: Store, waiting: usize) -> Result<Figures> {
     eprintln!("{store:?}: admit {waiting} events");
     let place = comparison.servers.place(store)?;

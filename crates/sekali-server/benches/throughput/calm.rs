@@ -1,4 +1,4 @@
-//! What an event costs at 1, 10 and 200 deliveries a second, in processor time and disk writes, and what idling costs.
+//! Measures processor time and disk writes per event at 1, 10 and 200 deliveries a second, and the cost of idling.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;

@@ -36,7 +36,7 @@ impl Ceiling {
         })
     }
 
-    /// Tells who used the processors up to now.
+    /// Returns the processor usage so far.
     pub(crate) fn usage(&self) -> Usage {
         Usage::now(self.child.id(), &[])
     }
@@ -49,7 +49,7 @@ impl Drop for Ceiling {
     }
 }
 
-/// Serves until the process is ended.
+/// Serves until the process is killed.
 pub(crate) fn run() -> crate::Result<()> {
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()

@@ -1,4 +1,4 @@
-//! Whether a contender does what it says before it is measured: what is new, repeated, sent twice at once, forged and late.
+//! Checks a contender's correctness before it is measured, with new, repeated, concurrent, forged and late deliveries.
 
 use sekali::Clock;
 
@@ -11,10 +11,10 @@ use crate::servers::{Place, Servers};
 
 /// Events that are sent twice at once.
 const TWINS: std::ops::Range<usize> = 10..40;
-/// A version of the first entity, and an older one that comes behind it.
+/// Events sent one by one. The second is an older version of the first one's entity.
 const IN_TURN: [usize; 3] = [ENTITIES + 1, 1, 2];
 
-/// Sends a few deliveries to an empty contender and asks its database about them.
+/// Sends a few deliveries to a contender with an empty database, and checks its answers and rows.
 pub(crate) async fn check(who: Who, place: &Place, servers: &mut Servers) -> Result<()> {
     let contender = Contender::start(who, place, servers).await?;
     let mut sender = Sender {
@@ -54,7 +54,7 @@ pub(crate) async fn check(who: Who, place: &Place, servers: &mut Servers) -> Res
     expect(who, "a forged delivery", forged, &[401])?;
 
     let events = IN_TURN.len() + TWINS.len();
-    // Refused deliveries are written behind, some time later.
+    // Refused deliveries are written asynchronously, so deliveries are not counted.
     contender.count(events, None).await?;
     if let Some((sql, expected)) = state(who, events) {
         let found = contender.session()?.number(sql)?;
@@ -65,12 +65,12 @@ pub(crate) async fn check(who: Who, place: &Place, servers: &mut Servers) -> Res
     Ok(())
 }
 
-/// Returns a question about what was applied, and its answer.
+/// Returns a query on the resulting rows, and its expected result.
 fn state(who: Who, events: usize) -> Option<(&'static str, usize)> {
     let newest = ENTITIES + 1;
     match who {
         Who::Product(Mode::Admit) => None,
-        // The older version is an event, and no update.
+        // The older version is stored, but updates nothing.
         Who::Product(Mode::Answer) | Who::Peer(Kind::ExpressApply) => {
             Some(("select sum(applied) from counters", events - 1))
         }

@@ -1,5 +1,6 @@
-//! The comparison: everybody is checked, then all lines of a part run in turn, round by round, so that the ratios hold on
-//! a machine that is faster at one time than at another. A section of Markdown comes out of each part.
+//! Runs one part of the comparison and returns its Markdown section.
+//!
+//! The part's cases alternate round by round, so that the ratios hold even if the machine's speed varies.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::report::{Fact, Row, Section};
 use crate::servers::{Place, Servers, Store};
 use crate::{Result, backlog, check, handing, long, quiet, slow};
 
-/// How often a line is measured until nobody disturbs it; the last figures stay, with their mark.
+/// The most tries for a disturbed measurement. The last result is kept, and marked if it was disturbed too.
 const TRIES: usize = 2;
 
 /// How the comparison is run.
@@ -19,11 +20,11 @@ pub(crate) struct Settings {
     pub(crate) within: Duration,
     /// How long a measurement waits for a quiet machine.
     pub(crate) patience: Duration,
-    /// For how many minutes a load is sustained.
+    /// The duration of a sustained load.
     pub(crate) minutes: usize,
     /// Rows of a full inbox.
     pub(crate) keys: u64,
-    /// Events that wait before there are workers.
+    /// Events admitted before the workers start.
     pub(crate) backlog: usize,
 }
 
@@ -46,7 +47,7 @@ impl<'s> Comparison<'s> {
         }
     }
 
-    /// Checks whoever has a line in a part, and measures all lines and what is beyond them; returns the section.
+    /// Checks the part's contenders, measures its cases and its scenario, and returns the section.
     pub(crate) async fn run(&mut self, part: &Part) -> Result<String> {
         let mut section = Section::default();
         for line in &part.lines {
@@ -81,7 +82,7 @@ impl<'s> Comparison<'s> {
         Ok(section.text(part))
     }
 
-    /// Checks a contender, once in a comparison.
+    /// Checks a contender's correctness, once per run and store.
     pub(crate) async fn check(&mut self, who: Who, store: Store) -> Result<()> {
         if !self.checked.contains(&(who, store)) {
             eprintln!("check {who:?} on {store:?}");
@@ -125,7 +126,7 @@ impl<'s> Comparison<'s> {
             return Ok(figures);
         }
         if line.who == Who::Product(Mode::Admit) {
-            // The next line's worker must not find these.
+            // Apply these events now, so that the next case does not inherit a backlog.
             let product = Product::start(Mode::Apply, place.clone(), 0)?;
             product.wait_until_done().await?;
         }
@@ -133,7 +134,7 @@ impl<'s> Comparison<'s> {
         Ok(figures)
     }
 
-    /// Returns the full inbox, which is filled when it is first asked for.
+    /// Returns the full inbox, and fills it on first use.
     fn full(&mut self, store: Store) -> Result<(Place, usize)> {
         if let Some(full) = &self.full {
             return Ok(full.clone());
@@ -150,7 +151,7 @@ impl<'s> Comparison<'s> {
     }
 }
 
-/// Measures what an operator asks of a full inbox: the command, from its start to its end.
+/// Times `sekali events list` on a full inbox, from process start to exit.
 fn lists(place: &Place) -> Result<Vec<Fact>> {
     let product = Product::start(Mode::Admit, place.clone(), 0)?;
     let questions = [

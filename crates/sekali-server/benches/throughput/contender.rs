@@ -1,4 +1,4 @@
-//! Whoever is measured: the product or a peer, on a store, with the load sent to it and its rows counted.
+//! One interface for measuring Sekali or a peer: start it, send load, and count its rows.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -13,49 +13,49 @@ use crate::request::Ids;
 use crate::servers::{Place, Servers};
 use crate::session::Session;
 
-/// For how long is sent without a pause.
+/// The longest stretch of sending without a pause.
 const SPELL: Duration = Duration::from_secs(10);
 
-/// Who is measured.
+/// The receiver to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Who {
     Product(Mode),
     Peer(Kind),
 }
 
-/// One that runs.
+/// A running receiver.
 pub(crate) enum Contender {
     Product(Product),
     Peer(Peer),
 }
 
-/// What is sent.
+/// The load of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Traffic {
     pub(crate) ids: Ids,
-    /// How many of a hundred deliveries repeat an earlier event.
+    /// The percentage of deliveries that repeat an earlier event.
     pub(crate) duplicates: usize,
-    /// For how long.
+    /// How long to send.
     pub(crate) within: Duration,
     /// The number of the first event.
     pub(crate) first: usize,
 }
 
-/// What a run came to.
+/// The results of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Figures {
-    /// Deliveries a second until they were answered and, where they are to be, applied.
+    /// Deliveries per second. The time includes applying, if the contender applies events.
     pub(crate) rate: f64,
     pub(crate) p50: f64,
     pub(crate) p99: f64,
-    /// Processor time a delivery, in microseconds: the receiver's, and that of the servers behind it.
+    /// Processor microseconds per delivery, for the receiver and for its database servers.
     pub(crate) receiver: f64,
     pub(crate) servers: f64,
-    /// Megabytes that the receiver held in the end.
+    /// The receiver's resident megabytes at the end.
     pub(crate) memory: f64,
-    /// Whether others used the processors meanwhile.
+    /// Whether other processes disturbed the measurement.
     pub(crate) is_disturbed: bool,
-    /// The share of the processors that the machine's host took.
+    /// The share of processor time that the hypervisor stole.
     pub(crate) taken: f64,
 }
 
@@ -75,7 +75,7 @@ impl Figures {
         }
     }
 
-    /// Returns all processor time of a delivery.
+    /// Returns the total processor time per delivery.
     pub(crate) fn cost(&self) -> f64 {
         self.receiver + self.servers
     }
@@ -104,7 +104,7 @@ impl Contender {
         }
     }
 
-    /// Checks what came of that many events, and of that many deliveries where they are counted.
+    /// Checks the number of stored events, and of deliveries if given.
     pub(crate) async fn count(&self, events: usize, deliveries: Option<usize>) -> Result<()> {
         match self {
             Self::Product(product) => {
@@ -136,7 +136,7 @@ impl Contender {
         }
     }
 
-    /// Warms it up for a tenth of the time, measures it, and counts its rows; returns the number behind the last event, too.
+    /// Warms up for a tenth of the time, measures, and counts the rows. Also returns the next event number.
     pub(crate) async fn measure(&self, traffic: Traffic) -> Result<(Figures, usize)> {
         let warm = Traffic {
             within: traffic.within / 10,
@@ -150,8 +150,7 @@ impl Contender {
         Ok((figures, traffic.first + done.deliveries()))
     }
 
-    /// Sends for as long as the traffic says, in spells after each of which everything is applied, so that what waits stays
-    /// within bounds.
+    /// Sends in bursts and waits after each until everything is applied, which bounds the backlog.
     pub(crate) async fn run(&self, traffic: Traffic) -> Result<(Figures, Done)> {
         let (started, before) = (Instant::now(), self.usage());
         let mut done = Done::default();

@@ -1,12 +1,11 @@
-//! An inbox with many events in it already, written by SQL: without payloads, as after their retention; half of the ids rise
-//! and half are random.
+//! Prefills an inbox with SQL. The events have no payloads, as after pruning. Half of the ids rise, and half are
+//! random.
 
 use rusqlite::Connection;
 
 use crate::Result;
 use crate::servers::Place;
 
-/// Fills the file of SQLite.
 pub(crate) fn sqlite(path: &std::path::Path, keys: u64) -> Result<()> {
     let db = Connection::open(path)?;
     db.execute_batch(
@@ -18,19 +17,18 @@ pub(crate) fn sqlite(path: &std::path::Path, keys: u64) -> Result<()> {
         select 'research', '', case i % 2 when 0 then printf('evt_%s', lower(hex(randomblob(12)))) else printf('evs_%020d', i) end,
             'research.document.updated', 'research_document', printf('doc_%06d', i % 10000), -i, 1756116930000000000, 0,
             randomblob(32), randomblob(36), 1, ?2, ?2, 'processed', 1 from n";
-    // Received now: what is older than its retention would be removed meanwhile.
+    // Use the current time, or retention would prune the rows during the run.
     db.execute(sql, [keys as i64, sekali::Clock::System.now_ms()])?;
     db.execute_batch(
         "insert into webhook_positions (entity_id, entity_type, source, scope, source_version, seq)
             select entity_id, entity_type, source, scope, source_version, seq from webhook_inbox order by 1, 2, 3, 4, 5, 6;
         pragma wal_checkpoint(truncate)",
     )?;
-    // What was written without waiting for the disk must not be waited for by the first deliveries.
+    // Flush now, so that the first deliveries do not pay for the unsynced fill.
     std::fs::File::open(path)?.sync_all()?;
     Ok(())
 }
 
-/// Fills a database of PostgreSQL.
 pub(crate) fn postgres(place: &Place, keys: u64) {
     let now = sekali::Clock::System.now_ms();
     let (digest, longer) = (
@@ -52,13 +50,13 @@ pub(crate) fn postgres(place: &Place, keys: u64) {
     place.settle();
 }
 
-/// Fills a database of MariaDB. Random ids rise here while they are written, evenly over all there are: an index that is
-/// bigger than the server's memory is slow to write anywhere else than behind its last entry.
+/// Fills a MariaDB inbox. The "random" ids are spread evenly over the key space but inserted in order, because random
+/// inserts are slow once an index outgrows the server's memory.
 pub(crate) fn mariadb(place: &Place, keys: u64) {
     let now = sekali::Clock::System.now_ms();
     let step = u64::MAX / (keys + 1);
     let digest = "unhex(concat(md5(seq), md5(concat('-', seq))))";
-    // What is read to be written elsewhere is not locked at this level.
+    // At this isolation level, `insert … select` does not lock the rows that it reads.
     place.sql(&format!(
         "set session transaction isolation level read committed;
         insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, source_version, occurred_at,

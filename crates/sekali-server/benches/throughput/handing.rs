@@ -1,5 +1,5 @@
-//! Handing on: how long an event takes from its delivery to an application, and how fast messages that waited go to a broker, beside
-//! somebody who does nothing else but publish.
+//! Measures delivery to destinations: the latency to an application, and the rate at which a backlog reaches RabbitMQ
+//! compared with a plain publisher.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,15 +26,15 @@ use crate::request::{Event, Ids};
 use crate::servers::Store;
 use crate::{Result, quiet};
 
-/// Deliveries a second that are handed on as they come.
+/// Events per second in the latency measurement.
 const PER_SECOND: f64 = 1000.0;
-/// Messages that wait for a broker.
+/// The size of the backlog for the broker.
 const MESSAGES: usize = 50_000;
-/// How many messages the plain publisher has confirmed at once.
+/// How many messages the plain publisher sends before it waits for confirmation.
 const BATCH: u64 = 256;
 const QUEUE: &str = "bench";
 const EXCHANGE: &str = "amq.topic";
-/// What the product says about an event of the example.
+/// The headers that Sekali sends with an event of the example.
 const HEADERS: &[(&str, &str)] = &[
     ("x-sekali-source", "research"),
     ("x-sekali-event-id", "evt_00000000000000000042"),
@@ -43,7 +43,6 @@ const HEADERS: &[(&str, &str)] = &[
     ("x-sekali-entity-id", "doc_000042"),
 ];
 
-/// Measures both.
 pub(crate) async fn measure(comparison: &mut Comparison<'_>, section: &mut Section) -> Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let application = To::Http(listener.local_addr()?.port());
@@ -66,7 +65,7 @@ pub(crate) async fn measure(comparison: &mut Comparison<'_>, section: &mut Secti
     Ok(())
 }
 
-/// Measures how long events take to an application.
+/// Measures how long events take to reach an application.
 async fn deliver(
     comparison: &mut Comparison<'_>,
     section: &mut Section,
@@ -104,12 +103,12 @@ async fn deliver(
     Ok(())
 }
 
-/// Measures how fast messages that waited go to a broker.
+/// Measures how fast a backlog of messages reaches a broker.
 async fn relay(comparison: &mut Comparison<'_>, store: Store, to: To) -> Result<Row> {
     let place = comparison.servers.place(store)?;
     let product = Product::start(Mode::HandOn(to), place.clone(), 0)?;
     product.time_of(&["destinations", "pause", "there"]);
-    // Every process looks for that once a second.
+    // The server polls for paused destinations once a second.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let done = Load::new(product.address, MESSAGES).run().await?;
     product.wait_until_done().await?;
@@ -127,7 +126,7 @@ async fn relay(comparison: &mut Comparison<'_>, store: Store, to: To) -> Result<
     ))
 }
 
-/// Waits until so many messages are sent.
+/// Waits until this many messages have been sent.
 async fn sent(product: &Product, messages: usize) -> Result<()> {
     let mut session = product.session()?;
     let sql = "select count(*) from webhook_outbox where processing_status = 'processed'";
@@ -146,7 +145,7 @@ async fn sent(product: &Product, messages: usize) -> Result<()> {
 enum Publish {
     /// An event's body, and nothing else.
     Bodies,
-    /// What the product sends: the broker parses and keeps the headers, and looks whether a queue got it.
+    /// The same as Sekali sends. The broker must parse and store the headers, and check that a queue got the message.
     Messages,
 }
 
@@ -176,9 +175,9 @@ impl Publish {
     }
 }
 
-/// Where a broker keeps what is sent.
+/// The broker queue that receives the messages.
 struct Queue {
-    /// Has to last as long as its channel.
+    /// Must outlive the channel.
     _connection: Connection,
     channel: Channel,
     confirmed: Arc<AtomicU64>,
@@ -212,7 +211,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Publishes as many messages of the same size, and waits for the confirmation of each batch.
+    /// Publishes as many messages as the relay, of the same size, and waits for each batch's confirmation.
     async fn publish(&self, what: Publish) -> Result<Row> {
         let properties = what.properties()?;
         let body = Event::new(0, Ids::Rising).body().to_vec();
@@ -238,7 +237,7 @@ impl Queue {
     }
 }
 
-/// Notes up to which number a broker confirmed.
+/// Records the highest delivery tag that the broker has confirmed.
 struct Heard(Arc<AtomicU64>);
 
 #[async_trait::async_trait]
@@ -264,7 +263,7 @@ impl ChannelCallback for Heard {
     async fn publish_return(&mut self, _: &Channel, _: Return, _: BasicProperties, _: Vec<u8>) {}
 }
 
-/// An application that takes everything.
+/// Runs an application that accepts every request.
 async fn serve(listener: TcpListener) {
     while let Ok((stream, _)) = listener.accept().await {
         tokio::spawn(answer(stream));

@@ -1,5 +1,4 @@
-//! Answer times in a bounded room, however many there are: only how many fell into each span of time is kept, and a span is
-//! a hundredth longer than the one below it.
+//! A fixed-size latency histogram. Each bucket is 1 % wider than the one before.
 
 use std::time::Duration;
 
@@ -7,7 +6,6 @@ const GROWTH: f64 = 1.01;
 /// Enough for ten minutes.
 const SPANS: usize = 2048;
 
-/// The times of some answers.
 #[derive(Clone, Debug)]
 pub(crate) struct Latencies {
     spans: Vec<usize>,
@@ -37,12 +35,12 @@ impl Latencies {
         self.longest = self.longest.max(others.longest);
     }
 
-    /// Returns how many there are.
+    /// Returns the number of samples.
     pub(crate) fn len(&self) -> usize {
         self.spans.iter().sum()
     }
 
-    /// Returns the time within which that share of the answers came, to a hundredth.
+    /// Returns the quantile `share`, accurate to 1 %.
     pub(crate) fn within(&self, share: f64) -> Duration {
         let mut left = (self.len() as f64 * share).ceil() as usize;
         let span = self.spans.iter().position(|count| {

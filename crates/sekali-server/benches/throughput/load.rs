@@ -1,4 +1,4 @@
-//! The load: signed events over keep-alive connections, as fast as they are answered or at a rate.
+//! The load generator. It sends signed events over keep-alive connections, at full speed or at a fixed rate.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use crate::latencies::Latencies;
 use crate::request::{Connection, Event, Ids, Signer};
 
 const CONNECTIONS: usize = 64;
-/// How many requests lie between a repeat and what it repeats, so that the first one is answered by then.
+/// The requests between an event and its duplicate, so that the original has been answered by then.
 const REPEAT_AFTER: usize = 512;
 
 /// One run of requests.
@@ -21,29 +21,29 @@ const REPEAT_AFTER: usize = 512;
 pub(crate) struct Load {
     pub(crate) address: SocketAddr,
     pub(crate) connections: usize,
-    /// How many at most.
+    /// The maximum number of requests.
     pub(crate) requests: usize,
-    /// After how long no more are sent.
+    /// Stops sending after this time.
     pub(crate) within: Option<Duration>,
-    /// No more are sent once it is set.
+    /// Stops sending once set.
     pub(crate) stop: Arc<AtomicBool>,
     pub(crate) ids: Ids,
-    /// The sources that get them, in turn.
+    /// The sources to send to, round-robin.
     pub(crate) sources: Range<usize>,
-    /// How many of a hundred requests repeat an earlier event.
+    /// The percentage of requests that repeat an earlier event.
     pub(crate) duplicates: usize,
     /// Whether each event lacks a field.
     pub(crate) is_partial: bool,
-    /// As fast as possible without.
+    /// `None` sends as fast as possible.
     pub(crate) per_second: Option<f64>,
     /// The number of the first event.
     pub(crate) first: usize,
 }
 
-/// What a run came to.
+/// The result of a load run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Done {
-    /// How many requests repeated none.
+    /// Requests that were not duplicates.
     pub(crate) events: usize,
     pub(crate) latencies: Latencies,
 }
@@ -53,7 +53,7 @@ impl Done {
         self.latencies.len()
     }
 
-    /// Adds what a later run came to.
+    /// Adds the result of a later run.
     pub(crate) fn join(&mut self, later: &Self) {
         self.events += later.events;
         self.latencies.join(&later.latencies);
@@ -61,7 +61,7 @@ impl Done {
 }
 
 impl Load {
-    /// New events with rising ids, as fast as possible.
+    /// Creates a load of new events with rising ids, sent as fast as possible.
     pub(crate) fn new(address: SocketAddr, requests: usize) -> Self {
         Self {
             address,
@@ -108,7 +108,7 @@ impl Load {
             let is_late = self
                 .within
                 .is_some_and(|within| started.elapsed() >= within);
-            // A number that was taken is sent, so that those which were sent have no gap.
+            // Every index that is taken must be sent, so that the sent ones have no gaps.
             let index = if is_late || self.stop.load(Ordering::Relaxed) {
                 self.requests
             } else {
@@ -137,7 +137,7 @@ impl Load {
         }
     }
 
-    /// Tells whether a request repeats an earlier event.
+    /// Returns whether a request repeats an earlier event.
     fn repeats(&self, index: usize) -> bool {
         index >= REPEAT_AFTER && (index * self.duplicates) % 100 < self.duplicates
     }

@@ -1,7 +1,7 @@
-//! What minutes do to a rate, also while an old snapshot is held, which keeps a database from removing what is dead.
+//! Measures the rate after minutes of full load, optionally while an old snapshot blocks vacuuming.
 //!
-//! A machine can be a third faster at one time than at another. An inbox that was kept at the full rate for minutes is
-//! therefore measured in turn with one that is empty, and not only beside its own first minute.
+//! The machine's speed can vary by a third over time. So the aged inbox is compared with an empty one in alternating
+//! runs, and not only with its own first minute.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -19,12 +19,12 @@ use crate::request::Ids;
 use crate::servers::{Place, Store};
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// For how long each is measured in turn.
+/// The duration of each alternating run.
 const TURN: Duration = Duration::from_secs(30);
 const APPLY: Who = Who::Product(Mode::Apply);
 
-/// Measures one store after the other: the first minute of a load, then, after all its minutes, the same inbox and an empty
-/// one in turn.
+/// Measures each store's first minute under load. After the last minute, alternates between that inbox and an empty
+/// one.
 pub(crate) async fn sustained(
     comparison: &mut Comparison<'_>,
     section: &mut Section,
@@ -67,7 +67,7 @@ pub(crate) async fn sustained(
     Ok(())
 }
 
-/// A receiver that is kept at the full rate, and how many events it got.
+/// A receiver under sustained load, and the number of events sent to it.
 struct Old {
     contender: Contender,
     events: usize,
@@ -114,8 +114,8 @@ fn traffic(within: Duration, first: usize) -> Traffic {
     }
 }
 
-/// Fills the memory that caches files, up to the bound that `bench/run` sets: what runs for an hour finds it full, and
-/// making room costs something that an empty one does not show.
+/// Fills the page cache up to the limit that `bench/run` sets. A long-running server has a full cache, and eviction has
+/// a cost that an empty cache would hide.
 fn fill_cache() -> Result<TempDir> {
     const LEN: usize = 4 << 30;
     let folder = TempDir::new_in(option_env!("CARGO_TARGET_TMPDIR").unwrap_or("."))?;

@@ -1,4 +1,4 @@
-//! What the figures were measured on: the machine, and the versions of everything that ran.
+//! Describes the machine and the software versions of a run.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,7 +14,7 @@ const PROGRAMS: [(&str, &str, &str, &str); 6] = [
     ("python3", "python3", "--version", "Python"),
 ];
 
-/// Returns a sentence about it.
+/// Returns the description as one sentence.
 pub(crate) fn describe() -> String {
     let cpus = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let value_of = |name: &str, text: &str| {
@@ -44,7 +44,7 @@ pub(crate) fn describe() -> String {
     )
 }
 
-/// Returns the first number with dots.
+/// Returns the first dotted number in `text`.
 fn version_of(text: &str) -> &str {
     let is_outside = |character: char| !character.is_ascii_digit() && character != '.';
     text.split(is_outside)
@@ -52,7 +52,7 @@ fn version_of(text: &str) -> &str {
         .unwrap_or_default()
 }
 
-/// Returns the peers' own libraries, as they are pinned.
+/// Returns the pinned versions of the peers' libraries.
 fn packages() -> String {
     let peers = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../bench/peers");
     let read = |name: &str| std::fs::read_to_string(peers.join(name)).unwrap_or_default();

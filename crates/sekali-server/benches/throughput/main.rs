@@ -1,10 +1,10 @@
-//! How fast the receiver is: beside the ceiling, a bare axum handler that only verifies and answers; and beside its peers,
-//! handlers that somebody would write by hand.
+//! Throughput benchmarks. Sekali is compared with the ceiling, a bare axum handler that only verifies and answers, and
+//! with its peers, which are typical custom webhook handlers.
 //!
-//! All are separate processes, and this one sends to them in turn over 64 keep-alive connections, so that the ratios hold
-//! on any machine. Every store is counted after its run. Servers of databases are private, with their default settings.
-//! Each measurement waits for a quiet machine (`--patience`: for so many seconds at most), and is marked where others used
-//! the processors meanwhile. The comparison with the peers needs what `bench/run` installs first.
+//! Each receiver is a separate process. This process sends to them in turn over 64 keep-alive connections, so that the
+//! ratios hold on any machine. Rows are counted after every run. Database servers are private and keep their default
+//! durability. Each measurement waits up to `--patience` seconds for a quiet machine, and is marked if other processes
+//! disturbed it. The peers need the packages that `bench/run` installs.
 //!
 //! ```text
 //! cargo bench -p sekali-server --bench throughput -- [--requests N] [--rounds N] [--keys N] [--million] [--store NAME]
@@ -51,7 +51,7 @@ type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 /// How long a server may take to start.
 const START_WITHIN: Duration = Duration::from_secs(120);
 
-/// The words of the command line.
+/// The command-line arguments.
 struct Words(Vec<String>);
 
 impl Words {
@@ -152,7 +152,7 @@ async fn peer(name: &str, settings: &Settings) -> Result<()> {
     Ok(())
 }
 
-/// Compares, prints each section as it is done, and writes it into a page.
+/// Runs the named parts. Prints each finished section, and writes it to `page` if given.
 async fn compare(names: &str, page: Option<&Path>, settings: &Settings) -> Result<()> {
     let parts = parts::all();
     let names: Vec<&str> = match names {

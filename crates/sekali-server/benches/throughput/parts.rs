@@ -1,4 +1,4 @@
-//! What is compared with what: the parts of the comparison, each with its lines and its goals.
+//! The list of parts that `bench/run` can measure, each with its cases and goals.
 
 mod beside;
 mod lasting;
@@ -8,17 +8,17 @@ use crate::product::Mode;
 use crate::request::Ids;
 use crate::servers::Store;
 
-/// One comparison, whose lines run in turn.
+/// One comparison, whose cases run in turn.
 pub(crate) struct Part {
     pub(crate) name: &'static str,
     pub(crate) title: &'static str,
     pub(crate) lines: Vec<Line>,
-    /// What is measured beside the lines, once; its rows come behind theirs.
+    /// An extra measurement that runs once. Its rows follow those of the cases.
     pub(crate) beyond: Option<Beyond>,
     pub(crate) ratios: Vec<Ratio>,
 }
 
-/// What is more than a line.
+/// A measurement with its own procedure.
 #[derive(Clone, Copy)]
 pub(crate) enum Beyond {
     Sustained(&'static [Store]),
@@ -29,7 +29,7 @@ pub(crate) enum Beyond {
     HandingOn,
 }
 
-/// What is measured.
+/// A contender with its store and traffic, which yields one table row.
 #[derive(Clone, Copy)]
 pub(crate) struct Line {
     pub(crate) name: &'static str,
@@ -37,15 +37,15 @@ pub(crate) struct Line {
     pub(crate) store: Store,
     pub(crate) ids: Ids,
     pub(crate) duplicates: usize,
-    /// Whether the inbox is full of other events already.
+    /// Whether the inbox is prefilled.
     pub(crate) is_full: bool,
 }
 
-/// One row beside another: its rate as a multiple, and how many times less processor time it takes.
+/// Compares two rows, given by index, in rate and processor time.
 pub(crate) struct Ratio {
     pub(crate) of: usize,
     pub(crate) over: usize,
-    /// What they have to be at least; none where it is told for comparison.
+    /// The minimum ratios to reach. `None` means that there is no goal.
     pub(crate) rate: Option<f64>,
     pub(crate) cost: Option<f64>,
 }

@@ -1,4 +1,4 @@
-//! The peers: handlers that somebody would write by hand, in `bench/peers`, each run by its `start` script.
+//! The peers are typical custom webhook handlers in `bench/peers`. The `start` script there runs them.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt as _;
@@ -12,10 +12,9 @@ use crate::servers::{Place, Servers, Store};
 use crate::{Result, START_WITHIN};
 
 const PEERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../bench/peers");
-/// How long a peer may take to end when it is told to.
+/// How long a peer may take to shut down.
 const END_WITHIN: Duration = Duration::from_secs(10);
 
-/// Which peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     ExpressInsert,
@@ -42,7 +41,7 @@ impl Kind {
         }
     }
 
-    /// Returns what it keeps its rows in.
+    /// Returns the store that the peer uses.
     pub(crate) fn store(self) -> Store {
         match self {
             Self::Php => Store::MariaDb,
@@ -50,7 +49,7 @@ impl Kind {
         }
     }
 
-    /// Tells whether it applies an event before it answers.
+    /// Returns whether the peer applies an event before it answers.
     pub(crate) fn applies(self) -> bool {
         matches!(self, Self::ExpressApply | Self::Php)
     }
@@ -70,12 +69,12 @@ pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
     pub(crate) kind: Kind,
     pub(crate) place: Place,
-    /// The processes of the servers behind it.
+    /// The process ids of its database servers.
     servers: Vec<u32>,
 }
 
 impl Peer {
-    /// Starts a peer on an empty database, and waits until it refuses what nobody signed.
+    /// Starts a peer on an empty database, and waits until it refuses an unsigned request.
     pub(crate) async fn start(kind: Kind, place: Place, servers: &mut Servers) -> Result<Self> {
         place.sql(&std::fs::read_to_string(
             Path::new(PEERS).join(kind.schema()),
@@ -126,7 +125,7 @@ impl Peer {
         }
     }
 
-    /// Checks that every event is there once.
+    /// Checks that every event is stored once.
     pub(crate) fn count(&self, events: usize) -> Result<()> {
         let sql = match self.kind {
             Kind::ExpressInsert | Kind::FastApiInsert => "select count(*) from events",
@@ -141,7 +140,7 @@ impl Peer {
         }
     }
 
-    /// Tells who used the processors up to now.
+    /// Returns the processor usage so far.
     pub(crate) fn usage(&self) -> Usage {
         Usage::now(self.child.id(), &self.servers)
     }
@@ -153,7 +152,7 @@ impl Drop for Peer {
         let told = Instant::now();
         while let Ok(None) = self.child.try_wait() {
             if told.elapsed() > END_WITHIN {
-                // It leads its group, so that nothing of it is left.
+                // The peer leads its process group, so this also kills its children.
                 let group = format!("-{}", self.child.id());
                 let _ = Command::new("kill").args(["-KILL", "--", &group]).status();
             }

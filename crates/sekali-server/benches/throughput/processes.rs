@@ -1,8 +1,8 @@
-//! What processes cost, and how busy the machine is.
+//! Reads processor time and memory from `/proc`.
 
 use std::collections::HashMap;
 
-/// The flag of the kernel's own threads.
+/// `PF_KTHREAD`, the flag of kernel threads.
 const KERNEL: u64 = 0x20_0000;
 
 /// All processes at one moment.
@@ -12,7 +12,7 @@ struct Process {
     name: String,
     parent: u32,
     is_kernel: bool,
-    /// Processor time, with that of children that ended.
+    /// Processor time, including that of exited children.
     nanos: u64,
 }
 
@@ -30,19 +30,19 @@ impl Processes {
                 .iter()
                 .filter_map(|id| Some((*id, Process::read(*id)?)))
                 .collect();
-            // A process that ends meanwhile moves its time to a parent that has been read already.
+            // Retry if a process exited during the scan. Its time has moved to a parent that was read already.
             if all.len() == ids.len() || tries.next().is_none() {
                 return Self(all);
             }
         }
     }
 
-    /// Returns the seconds of processor time of a process and everything below it.
+    /// Returns the processor seconds of a process and its descendants.
     pub(crate) fn seconds(&self, id: u32) -> f64 {
         self.below(id).map(|id| self.0[&id].nanos).sum::<u64>() as f64 / 1e9
     }
 
-    /// Returns the seconds of the kernel's own threads.
+    /// Returns the processor seconds of kernel threads.
     pub(crate) fn kernel_seconds(&self) -> f64 {
         self.0
             .values()
@@ -52,12 +52,12 @@ impl Processes {
             / 1e9
     }
 
-    /// Returns the memory that a process and everything below it hold; what they share counts once.
+    /// Returns the resident memory of a process and its descendants. Shared pages count once.
     pub(crate) fn resident_bytes(&self, id: u32) -> u64 {
         self.below(id).filter_map(resident_bytes).sum()
     }
 
-    /// Returns the name of the process that used most since an earlier moment.
+    /// Returns the name of the process that used the most processor time since `before`.
     pub(crate) fn busiest_since(&self, before: &Self) -> &str {
         let used = |id: &u32| {
             let earlier = before.0.get(id).map_or(0, |process| process.nanos);
@@ -87,7 +87,8 @@ impl Process {
     fn read(id: u32) -> Option<Self> {
         let text = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
         let (head, rest) = text.rsplit_once(')')?;
-        // Behind the name: the state, the parent, as 9th field of all the flags, and as 14th to 17th the times.
+        // The state and the parent follow the name. In proc(5), the flags are field 9 and the times are fields 14 to
+        // 17.
         let fields: Vec<u64> = rest
             .split_ascii_whitespace()
             .skip(1)
@@ -105,7 +106,7 @@ impl Process {
     }
 }
 
-/// Returns the exact time of a process's living threads. Its own counter only has hundredths of a second.
+/// Returns the exact time of a process's live threads. The process's own counter has only 10 ms resolution.
 fn nanos_of_threads(id: u32) -> u64 {
     std::fs::read_dir(format!("/proc/{id}/task"))
         .into_iter()
@@ -129,7 +130,7 @@ fn resident_bytes(id: u32) -> Option<u64> {
     Some(kilobytes * 1024)
 }
 
-/// Returns for how many seconds this machine's processors worked since its start, and for how many its host had taken them.
+/// Returns the machine's busy and stolen processor seconds since boot.
 pub(crate) fn machine_seconds() -> [f64; 2] {
     let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let line = text.lines().next().unwrap_or_default();
@@ -138,7 +139,7 @@ pub(crate) fn machine_seconds() -> [f64; 2] {
         .skip(1)
         .map(|field| field.parse().unwrap_or(0))
         .collect();
-    // User, nice, system, idle, waiting for the disk, both kinds of interrupts, taken.
+    // The fields are user, nice, system, idle, iowait, irq, softirq and steal.
     let sum = |which: &[usize]| {
         which
             .iter()

@@ -1,4 +1,4 @@
-//! The product: the real binary with the example's configuration, in a folder of its own.
+//! Runs the real Sekali binary with the example's configuration, in a temporary directory.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
@@ -22,17 +22,17 @@ pub(crate) enum Mode {
     Admit,
     /// Stores and applies them.
     Apply,
-    /// The same for events that each lack a random field, whose column keeps its value.
+    /// Like `Apply`, but each event lacks a random field, whose column keeps its value.
     ApplyPartial,
-    /// The same for many sources.
+    /// Like `Apply`, with fifty sources.
     ApplyMany,
-    /// Applies them before it answers, and keeps the answer.
+    /// Applies them before it answers, and stores the answer.
     Answer,
-    /// Applies them and hands them on.
+    /// Applies them and delivers them to a destination.
     HandOn(To),
 }
 
-/// Where events are handed on to, by its port on this machine.
+/// A destination, with its port on localhost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum To {
     Http(u16),
@@ -69,11 +69,10 @@ impl Mode {
     }
 }
 
-/// What requests to the application are signed with.
+/// The secret that signs requests to the application.
 const APPLICATION_SECRET: &str = "whsec_bm90LWEtcmVhbC1zZWNyZXQtZm9yLXRlc3Rz";
-/// How many workers apply.
 pub(crate) const WORKERS: usize = 2;
-/// How long applying may stand still.
+/// How long the workers may go without progress.
 const STAND_STILL: Duration = Duration::from_secs(120);
 
 /// A running server.
@@ -88,7 +87,7 @@ pub(crate) struct Product {
 }
 
 impl Product {
-    /// Starts a server, whose inbox holds `keys` events already where that is not 0.
+    /// Starts a server whose inbox is prefilled with `keys` events.
     pub(crate) fn start(mode: Mode, place: Place, keys: u64) -> Result<Self> {
         let folder = folder(mode, &place)?;
         if keys > 0 {
@@ -113,7 +112,7 @@ impl Product {
         Ok(product)
     }
 
-    /// Ends the server and starts it with workers, which find what it admitted without them.
+    /// Restarts the server with workers, which then find the backlog.
     pub(crate) fn start_workers(&mut self) -> Result<()> {
         self.end();
         self.mode = Mode::Apply;
@@ -139,17 +138,18 @@ impl Product {
         }
     }
 
-    /// Waits until everything that was admitted up to now is applied, where it is to be.
+    /// Waits until every event admitted so far is applied. Returns at once if the mode does not apply events.
     pub(crate) async fn wait_until_done(&self) -> Result<()> {
         if !self.mode.applies() {
             return Ok(());
         }
         let mut session = self.session()?;
-        // Not by number: what a worker takes out of a parcel becomes a new one, and two admissions may end in either order.
+        // Chunk ids cannot be the cutoff. Splitting a chunk creates a new one, and admissions may commit in either
+        // order.
         let newest = "select coalesce(max(received_at), 0) from \
             (select received_at from webhook_inbox order by seq desc limit 1000) newest";
         let newest = session.number(newest)?;
-        // Nothing of it looks at what is done, or the question would cost more the longer the run.
+        // The query must not read finished events, or its cost would grow with the run.
         let pending = format!(
             "select (select count(*) from webhook_parcels where received_at <= {newest}) + (select count(*) \
             from webhook_inbox where next_attempt_at < 253402300799000 and received_at <= {newest})"
@@ -167,12 +167,12 @@ impl Product {
             if moved.elapsed() > STAND_STILL {
                 return Err("events were still waiting".into());
             }
-            // The question takes processor time from what is measured: a twentieth of one processor's at most.
+            // Polling competes with the measurement, so limit it to a twentieth of one processor.
             tokio::time::sleep(Duration::from_millis(2) + asked.elapsed() * 20).await;
         }
     }
 
-    /// Returns the tables that are counted, each with its rising number and the last of it.
+    /// Returns each counted table with its id column and its highest id.
     fn last_rows(&self) -> Result<Vec<(&'static str, &'static str, i64)>> {
         let tables = [
             ("webhook_inbox", "seq"),
@@ -188,7 +188,7 @@ impl Product {
         tables.into_iter().map(last).collect()
     }
 
-    /// Checks that every event came in once, with its payload, and applied where it is to be, and every delivery.
+    /// Checks the number of new events, payloads and attempts, and of deliveries if given.
     pub(crate) fn count(&self, events: usize, deliveries: Option<usize>) -> Result<()> {
         let mut session = self.session()?;
         for (table, id, last) in &self.before {
@@ -206,12 +206,12 @@ impl Product {
         Ok(())
     }
 
-    /// Tells who used the processors up to now.
+    /// Returns the processor usage so far.
     pub(crate) fn usage(&self) -> Usage {
         Usage::now(self.child.id(), &[self.place.server()])
     }
 
-    /// Returns how long a command takes beside the server, from its start to its end.
+    /// Runs a `sekali` command while the server is up, and returns how long it took.
     pub(crate) fn time_of(&self, words: &[&str]) -> Duration {
         let mut command = sekali(&self.folder, words);
         let started = Instant::now();
@@ -226,7 +226,7 @@ impl Drop for Product {
     }
 }
 
-/// Makes a folder with the example's configuration.
+/// Creates a directory with the example's configuration.
 fn folder(mode: Mode, place: &Place) -> Result<TempDir> {
     let folder = TempDir::new_in(option_env!("CARGO_TARGET_TMPDIR").unwrap_or("."))?;
     let schema = match mode {
@@ -305,7 +305,7 @@ fn sekali(folder: &TempDir, words: &[&str]) -> Command {
     command
 }
 
-/// Waits for the line that names the address, and leaves the rest of the log to a thread.
+/// Waits for the log line with the address. A thread discards the rest of the log.
 fn ready(log: std::process::ChildStderr) -> Result<SocketAddr> {
     let mut lines = BufReader::new(log).lines();
     let mut seen = String::new();

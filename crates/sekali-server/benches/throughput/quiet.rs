@@ -1,8 +1,7 @@
-//! Whether somebody else uses the processors: a measurement waits until nobody does, and is told who did meanwhile.
+//! Waits for an idle machine before a measurement, and detects other processes' load during it.
 //!
-//! What takes part is this process and everything below it. The kernel's own threads count with it: they write what it
-//! wrote. Linux books some of the time that a host takes on the processes that wait for it, so that a little more of others'
-//! passes there.
+//! This process and its descendants count as the benchmark. So do kernel threads, which flush its writes. Linux charges
+//! some stolen time to the waiting processes, so slightly more outside load can go unnoticed on a busy host.
 
 use std::time::{Duration, Instant};
 
@@ -12,12 +11,12 @@ mod worked;
 
 use worked::Worked;
 
-/// For how long it has to be quiet.
+/// How long the machine must be quiet.
 const LOOK: Duration = Duration::from_secs(2);
-/// How often it is told what is waited for.
+/// The time between progress messages while waiting.
 const TELL_AGAIN: Duration = Duration::from_secs(30);
 
-/// Waits until the processors are idle, but no longer than that; then the measurement itself shows what it is worth.
+/// Waits up to `patience` for idle processors. If they stay busy, the measurement will be marked as disturbed.
 pub(crate) async fn wait(patience: Duration) {
     let (started, mut told) = (Instant::now(), None::<Instant>);
     loop {
@@ -44,7 +43,7 @@ pub(crate) async fn wait(patience: Duration) {
     }
 }
 
-/// Who used the processors up to a moment, in seconds.
+/// Cumulative processor seconds at one moment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Usage {
     at: Instant,
@@ -53,23 +52,23 @@ pub(crate) struct Usage {
     all: f64,
     own: f64,
     taken: f64,
-    /// The memory that the receiver holds.
+    /// The receiver's resident memory.
     pub(crate) resident_bytes: u64,
 }
 
-/// Who used them between two moments.
+/// Processor usage between two moments.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Used {
-    /// Seconds on the clock.
+    /// Wall-clock seconds.
     pub(crate) took: f64,
-    /// Seconds of processor time: the receiver's, and that of the servers behind it.
+    /// Processor seconds of the receiver and of its database servers.
     pub(crate) receiver: f64,
     pub(crate) servers: f64,
-    /// Whether others used so much that the measurement does not count.
+    /// Whether other processes used enough to invalidate the measurement.
     pub(crate) is_disturbed: bool,
-    /// The share that the machine's host took.
+    /// The share that the hypervisor stole.
     pub(crate) taken: f64,
-    /// The memory that the receiver holds in the end.
+    /// The receiver's resident memory at the end.
     pub(crate) resident_bytes: u64,
 }
 

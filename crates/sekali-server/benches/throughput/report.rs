@@ -1,4 +1,4 @@
-//! The comparison as sections of Markdown, which are written into a page between the lines that mark their places.
+//! Formats results as Markdown, and writes them between the markers of a page.
 
 use std::path::Path;
 
@@ -6,33 +6,33 @@ use crate::Result;
 use crate::contender::Figures;
 use crate::parts::{Part, Ratio};
 
-/// The share of the processors that a host may take before it is told.
+/// Stolen processor time above this share is reported.
 const TAKEN: f64 = 0.05;
 
-/// What a part came to.
+/// The results of one part.
 #[derive(Default)]
 pub(crate) struct Section {
     pub(crate) rows: Vec<Row>,
     pub(crate) facts: Vec<Fact>,
 }
 
-/// What was measured of one line, round by round.
+/// The results of one case, by round.
 pub(crate) struct Row {
     pub(crate) name: String,
     pub(crate) rounds: Vec<Figures>,
 }
 
-/// A figure that stands for itself.
+/// A single figure outside the main table.
 pub(crate) struct Fact {
     pub(crate) name: String,
     pub(crate) values: Vec<f64>,
-    /// What it may be at most; none where it is told for comparison.
+    /// The goal's upper bound. `None` means that there is no goal.
     pub(crate) at_most: Option<f64>,
     pub(crate) is_disturbed: bool,
 }
 
 impl Section {
-    /// Returns the tables of the lines, of their ratios, and of single figures.
+    /// Returns the tables of cases, ratios and single figures.
     pub(crate) fn text(&self, part: &Part) -> String {
         let mut text = format!(
             "### {}\n\n| what | a second | p50 ms | p99 ms | receiver µs | servers µs | receiver MB |\n\
@@ -96,7 +96,7 @@ impl Row {
         }
     }
 
-    /// Returns a row that is measured once.
+    /// Creates a row from a single measurement.
     pub(crate) fn once(name: impl Into<String>, figures: Figures) -> Self {
         Self {
             rounds: vec![figures],
@@ -138,7 +138,7 @@ impl Fact {
     }
 }
 
-/// Returns what stands behind a name that was measured while others used the processors.
+/// Returns the suffix that marks a disturbed measurement.
 pub(crate) fn mark(is_disturbed: bool) -> &'static str {
     if is_disturbed { " †" } else { "" }
 }
@@ -148,7 +148,7 @@ pub(crate) fn goal_text(sign: &str, goal: Option<f64>, is_met: bool) -> String {
     goal.map_or_else(String::new, |goal| format!("{sign} {goal}{missed}"))
 }
 
-/// Writes a section into a page, between the two lines that mark its place.
+/// Replaces the text between a section's two markers in `page`.
 pub(crate) fn write(page: &Path, name: &str, section: &str) -> Result<()> {
     let text = std::fs::read_to_string(page)?;
     let (begin, end) = (
@@ -168,7 +168,7 @@ pub(crate) fn write(page: &Path, name: &str, section: &str) -> Result<()> {
     Ok(())
 }
 
-/// The median of some rounds, the least and the greatest.
+/// The median, minimum and maximum over rounds.
 pub(crate) struct Spread {
     pub(crate) median: f64,
     pub(crate) min: f64,
@@ -186,7 +186,7 @@ impl Spread {
         }
     }
 
-    /// Returns the ratio of the medians, with the least and the greatest of the rounds.
+    /// Returns the ratio of the medians, with the minimum and maximum ratio per round.
     fn ratio(of: &Row, over: &Row, value: impl Fn(&Figures) -> f64) -> Self {
         let rounds = of.rounds.iter().zip(&over.rounds);
         Self {

@@ -1,4 +1,4 @@
-//! One delivery on the wire: a signed event of about 1 KB, written as bytes so that sending costs little, and its answer.
+//! Signed events of about 1 KB, and a minimal HTTP client. Requests are written as raw bytes to keep sending cheap.
 
 use sekali_verify::{Scheme, Secret, Settings, Verifier, Window};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -7,17 +7,17 @@ use tokio::net::TcpStream;
 use crate::Result;
 
 pub(crate) const SECRET: &str = "bench-secret-for-loopback-only";
-/// How many entities the events are about; neighbours in time are about different ones, whatever their ids.
+/// The number of entities. Consecutive events are always about different ones.
 pub(crate) const ENTITIES: usize = 10_000;
 
-/// How event ids follow each other.
+/// How event ids are generated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ids {
     Rising,
     Random,
 }
 
-/// An event; the same number gives the same one.
+/// An event, determined entirely by its number.
 pub(crate) struct Event {
     pub(crate) id: String,
     source: String,
@@ -45,7 +45,7 @@ impl Event {
         &self.body
     }
 
-    /// Takes a random field away. It is renamed, so that the body stays as long as a whole one.
+    /// Removes a random field by renaming it, so that the body keeps its length.
     pub(crate) fn lose_a_field(&mut self) {
         const OPTIONAL: [&str; 5] = ["title", "summary", "authors", "citations", "published_at"];
         let name = OPTIONAL[fastrand::usize(..OPTIONAL.len())];
@@ -54,7 +54,7 @@ impl Event {
             .into();
     }
 
-    /// Has it sent to another source.
+    /// Addresses the event to another source.
     pub(crate) fn to(self, number: usize) -> Self {
         Self {
             source: source(number),
@@ -63,7 +63,7 @@ impl Event {
     }
 }
 
-/// Returns the name of a source; the first is that of the example.
+/// Returns a source's name. Source 0 is the example's.
 pub(crate) fn source(number: usize) -> String {
     match number {
         0 => "research".to_owned(),
@@ -89,7 +89,7 @@ impl Signer {
         })
     }
 
-    /// Writes a request over what the buffer had.
+    /// Replaces the buffer's contents with a signed request.
     pub(crate) fn write(&self, request: &mut Vec<u8>, event: &Event, now_ms: i64) {
         let headers = self.verifier.sign(&event.body, now_ms).unwrap_or_default();
         request.clear();
@@ -145,7 +145,7 @@ impl Connection {
         })
     }
 
-    /// Sends a request and returns the status of its answer, all of which is read.
+    /// Sends a request, reads the whole answer, and returns its status.
     pub(crate) async fn exchange(&mut self, request: &[u8]) -> Result<u16> {
         self.stream.write_all(request).await?;
         let mut len = 0;
@@ -162,7 +162,7 @@ impl Connection {
     }
 }
 
-/// Returns the status once the answer is complete: its head says how long it is, or that it comes in chunks.
+/// Returns the status once the answer is complete, by its content length or its final chunk.
 fn status_of(answer: &[u8]) -> Result<Option<u16>> {
     let Some(head) = answer.windows(4).position(|end| end == b"\r\n\r\n") else {
         return Ok(None);

@@ -1,8 +1,8 @@
-//! The private servers of a run, with the durability that each has by default, and the databases in them.
+//! A run's private database servers, with their default durability.
 //!
-//! Each runs below a process of its own that ends it and removes its folder once this one lets go, however that comes.
-//! A slow disk is a library that is preloaded into that process: it makes every wait for the disk 2 ms longer, and nobody
-//! but the server waits for the disk there.
+//! Each server runs under a supervisor process. The supervisor stops it and removes its directory when the benchmark
+//! ends, even by a crash. A library preloaded into the supervisor simulates a slow disk. It adds 2 ms to every sync,
+//! and only the server syncs there.
 
 use std::cell::Cell;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use crate::Result;
 use crate::session::Session;
 
-/// What events are kept in.
+/// The kind of database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Store {
     Sqlite,
@@ -42,10 +42,10 @@ impl Store {
     }
 }
 
-/// Where a contender keeps its events.
+/// The database of one measurement.
 #[derive(Clone, Debug)]
 pub(crate) enum Place {
-    /// A file of SQLite in the contender's own folder.
+    /// A SQLite file in the contender's directory.
     File,
     Postgres(Database),
     /// MySQL or MariaDB.
@@ -58,11 +58,11 @@ pub(crate) struct Database {
     pub(crate) url: String,
     admin: String,
     name: String,
-    /// The server's process.
+    /// The server's process id.
     server: u32,
 }
 
-/// The servers, each started when it is first asked for.
+/// The servers, each started on first use.
 #[derive(Default)]
 pub(crate) struct Servers {
     postgres: Option<Server>,
@@ -74,16 +74,16 @@ pub(crate) struct Servers {
 
 struct Server {
     child: Child,
-    /// A URL to make databases by.
+    /// The URL for creating databases.
     url: String,
     process: u32,
     made: Cell<u32>,
-    /// Where the library of a slow disk is.
+    /// The directory of the slow-disk library.
     _library: Option<TempDir>,
 }
 
 impl Servers {
-    /// Makes an empty place.
+    /// Creates an empty database.
     pub(crate) fn place(&mut self, store: Store) -> Result<Place> {
         let (server, kind) = match store {
             Store::Sqlite => return Ok(Place::File),
@@ -112,7 +112,7 @@ impl Servers {
         Ok(Place::Postgres(database))
     }
 
-    /// Returns the URL of the Redis server, and its process.
+    /// Returns the Redis server's URL and process id.
     pub(crate) fn redis(&mut self) -> Result<(String, u32)> {
         let server = start(&mut self.redis, "redis", false)?;
         Ok((server.url.clone(), server.process))
@@ -136,21 +136,21 @@ impl Place {
             Self::Postgres(database) => Session::of(postgres::client_of(&database.url)),
             Self::MySql(database) => {
                 let mut client = mysql::client_of(&database.url);
-                // Each answer comes at once.
+                // Print each result immediately.
                 client.arg("--unbuffered");
                 Session::of(client)
             }
         }
     }
 
-    /// Has what earlier runs left in memory written, so that nobody pays for another's rows.
+    /// Forces a checkpoint on PostgreSQL, so that a run does not pay for earlier runs' writes.
     pub(crate) fn settle(&self) {
         if let Self::Postgres(_) = self {
             self.sql("checkpoint");
         }
     }
 
-    /// Removes the database with everything in it.
+    /// Drops the database.
     pub(crate) fn remove(&self) {
         match self {
             Self::File => {}
@@ -163,7 +163,7 @@ impl Place {
         }
     }
 
-    /// Returns the process of the database's server; 0 for a file.
+    /// Returns the server's process id, or 0 for SQLite.
     pub(crate) fn server(&self) -> u32 {
         match self {
             Self::File => 0,
@@ -220,10 +220,10 @@ impl Drop for Server {
     }
 }
 
-/// Compiles the library that makes every wait for the disk longer.
+/// Compiles the library that delays every sync.
 fn slow_disk() -> Result<(TempDir, PathBuf)> {
     let folder = TempDir::new()?;
-    // The server runs as a user of its own, and has to read it.
+    // The server runs as another user, which must be able to read the library.
     std::fs::set_permissions(folder.path(), PermissionsExt::from_mode(0o755))?;
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../bench/slow-fsync.c");
     let file = folder.path().join("slow-fsync.so");
@@ -233,7 +233,7 @@ fn slow_disk() -> Result<(TempDir, PathBuf)> {
     Ok((folder, file))
 }
 
-/// Holds a server until the input ends, and prints its URL and its process first.
+/// Runs the supervisor. It starts a server, prints its URL and process id, and stops it when stdin closes.
 pub(crate) fn hold(kind: &str) -> Result<()> {
     let until_the_end = |url: String, process: &Process| {
         println!("{url} {}", process.id());
@@ -245,7 +245,7 @@ pub(crate) fn hold(kind: &str) -> Result<()> {
             until_the_end(server.url("postgres"), server.process())?;
         }
         "mariadb" => {
-            // By default it has a tenth of the log and of the pages in memory that PostgreSQL has with the system's cache.
+            // MariaDB's default log and buffer pool are a tenth of what PostgreSQL gets with the system's cache.
             let server = MySql::start(
                 Flavor::MariaDb,
                 &["--innodb-buffer-pool-size=1G", "--innodb-log-file-size=1G"],
@@ -264,7 +264,7 @@ pub(crate) fn hold(kind: &str) -> Result<()> {
             until_the_end(server.url("mysql"), server.process())?;
         }
         _ => {
-            // Nothing of it is on disk, which is where it is fastest.
+            // Redis runs without persistence, its fastest setup.
             let server = Redis::start(&[]);
             until_the_end(server.url(), server.process())?;
         }

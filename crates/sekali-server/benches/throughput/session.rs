@@ -1,5 +1,5 @@
-//! A session with a database: for questions that are asked again and again, since a client that is started for each would
-//! cost more than the answer, and for transactions that are held open.
+//! A long-lived database session for open transactions and repeated queries. Starting a client for each query would
+//! cost more than the query.
 
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -32,7 +32,7 @@ impl Session {
         }))
     }
 
-    /// Runs statements that give one number.
+    /// Runs statements that return one number.
     pub(crate) fn number(&mut self, sql: &str) -> Result<i64> {
         match self {
             Self::File(db) => Ok(db.query_row(sql, [], |row| row.get(0))?),

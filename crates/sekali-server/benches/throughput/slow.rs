@@ -1,5 +1,5 @@
-//! Effects that take a while, made by a trigger on the user's table: whether the workers are busy with nothing else, and
-//! whether one source waits for another's.
+//! Measures slow effects, simulated by a trigger on the user's table. The workers should stay fully used, and one
+//! source should not wait for another.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::servers::{Place, Store};
 use crate::{Result, quiet};
 
 const EFFECT: Duration = Duration::from_millis(50);
-/// Deliveries a second to the source that must not wait.
+/// Deliveries per second to the fast source.
 const LIGHT: f64 = 50.0;
 
-/// Measures how many slow events are applied a second, beside what the workers could do.
+/// Measures the rate of slow events against the workers' theoretical maximum.
 pub(crate) async fn effects(comparison: &mut Comparison<'_>, section: &mut Section) -> Result<()> {
     let possible = WORKERS as f64 / EFFECT.as_secs_f64();
     for store in [Store::Postgres, Store::MariaDb] {
@@ -60,7 +60,7 @@ pub(crate) async fn neighbours(
 ) -> Result<()> {
     for store in [Store::Postgres, Store::MariaDb] {
         let (place, product) = start(comparison, store, Mode::ApplyMany).await?;
-        // They last twice as long as the other source is looked at.
+        // The backlog lasts twice as long as the fast source is measured.
         let slow = slow_events(comparison, 2, ENTITIES / 2);
         slow_down(&place, slow);
         Load::new(product.address, slow).run().await?;
@@ -92,7 +92,7 @@ pub(crate) async fn neighbours(
     Ok(())
 }
 
-/// Returns within how many milliseconds 99 of a hundred events of the second source were applied.
+/// Returns the second source's p99 time from received to processed, in milliseconds.
 fn waited_ms(product: &Product, events: usize) -> Result<f64> {
     let waited = format!(
         "select processed_at - received_at from webhook_inbox where source = '{}' order by 1 desc limit 1 offset {}",
@@ -113,14 +113,14 @@ async fn start(
     Ok((place, product))
 }
 
-/// Returns how many slow events keep the workers busy for some times as long as a line is measured.
+/// Returns how many slow events keep the workers busy for `times` rounds, up to `most`.
 fn slow_events(comparison: &Comparison<'_>, times: u32, most: usize) -> usize {
     let busy = comparison.settings.within * times * WORKERS as u32;
     ((busy.as_secs_f64() / EFFECT.as_secs_f64()) as usize).min(most)
 }
 
-/// Has the effects of the events below a number take longer. All of them are about different entities, so that each inserts
-/// its row once.
+/// Slows down the effects of events numbered under `below`. Each has its own entity, so each fires the insert trigger
+/// once.
 fn slow_down(place: &Place, below: usize) {
     let seconds = EFFECT.as_secs_f64();
     let sql = match place {

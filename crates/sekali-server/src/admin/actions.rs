@@ -20,7 +20,7 @@ use super::problem::Problem;
 use super::state::Admin;
 use crate::body::without_private;
 use crate::destination::{TestDelivery, try_out};
-use crate::hidden::hide_in;
+use crate::hidden::redact_story;
 use crate::redrive::{expect_unfinished, redrive_all};
 
 /// The most messages that one transaction redrives.
@@ -120,7 +120,7 @@ impl Admin {
             source: source.map(str::to_owned),
         };
         let mut story = self.store.read(show).await?;
-        hide_in(&mut story, &self.store, &self.settings.private).await?;
+        redact_story(&mut story, &self.store, &self.settings.private).await?;
         Ok(story)
     }
 

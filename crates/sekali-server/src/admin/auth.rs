@@ -22,7 +22,7 @@ const COOKIE: &str = "sekali_session";
 const LOGIN_COOKIE: &str = "sekali_login";
 
 /// Creates a token, and returns its id and secret. Only a hash is stored, so the secret cannot be shown again.
-pub(crate) async fn make_token(
+pub(crate) async fn create_token(
     store: &Store,
     name: &str,
     role: Role,

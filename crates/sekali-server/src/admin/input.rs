@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::problem::Problem;
-use crate::cli::parse_time;
+use crate::format::parse_time;
 
 /// The default page size.
 const DEFAULT_ROWS: i64 = 50;

@@ -17,7 +17,7 @@ use super::actor::Actor;
 use super::input::rows;
 use super::problem::Problem;
 use super::state::Admin;
-use crate::hidden::hide_in_rows;
+use crate::hidden::redact_rows;
 use crate::telemetry::{MinuteTally, Tally};
 
 /// A summary of the receiver's health and traffic.
@@ -209,7 +209,7 @@ impl Admin {
             },
         };
         let mut history = self.store.read(show).await?;
-        hide_in_rows(&mut history.events, &self.store, &self.settings.private).await?;
+        redact_rows(&mut history.events, &self.store, &self.settings.private).await?;
         let changes = if one.changes {
             Some(self.changes(actor, &history).await?)
         } else {

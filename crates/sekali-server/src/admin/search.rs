@@ -11,7 +11,7 @@ use super::input::EventQuery;
 use super::problem::Problem;
 use super::state::Admin;
 use crate::body::pretty;
-use crate::hidden::hide_in_rows;
+use crate::hidden::redact_rows;
 
 /// The most events that are searched for one page.
 const MAX_SCANNED: usize = 1_000;
@@ -29,7 +29,7 @@ impl Admin {
         let private = &self.settings.private;
         let Some(text) = &query.text else {
             let mut page = self.store.read(query.page()?).await?;
-            hide_in_rows(&mut page.events, &self.store, private).await?;
+            redact_rows(&mut page.events, &self.store, private).await?;
             return Ok(page);
         };
         let others = EventQuery {
@@ -81,7 +81,7 @@ impl Admin {
             }
             list.before_seq = found.next;
         }
-        hide_in_rows(&mut found.events, &self.store, private).await?;
+        redact_rows(&mut found.events, &self.store, private).await?;
         Ok(found)
     }
 }

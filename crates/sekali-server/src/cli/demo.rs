@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::output;
 use super::traffic::{SendRate, SendTarget, progress, send};
 use super::{DONE, FAILED};
-use crate::admin::make_token;
+use crate::admin::create_token;
 use crate::config::Config;
 use crate::role::Role;
 use crate::run;
@@ -89,7 +89,7 @@ impl Demo {
         if self.keep {
             print_next_steps(&folder, &server, &traffic).await?;
             output::check()?;
-            run::asked_to_stop()?.await;
+            run::shutdown_signal()?.await;
         }
         let _ = server.stop.send(());
         drop(server.store);
@@ -151,14 +151,14 @@ async fn start(folder: &Path, secret: &str) -> anyhow::Result<DemoServer> {
     }
     let config = Config::load(Some(&path))?;
     let (stop, stopped) = oneshot::channel();
-    let store = run::make_store(&config, true).await?;
+    let store = run::migrate_store(&config, true).await?;
     let served = store.clone();
     let task = tokio::spawn(async move {
         let stop = async {
             // A dropped sender also means stop.
             let _ = stopped.await;
         };
-        let orders = run::Orders { stop, reload: None };
+        let orders = run::Signals { stop, reload: None };
         run::run(config, Role::All, served, listeners, orders).await
     });
     Ok(DemoServer {
@@ -191,7 +191,7 @@ async fn print_next_steps(
     let config = folder.join("sekali.toml");
     let config = config.display();
     let known = traffic.an_event_with_variants();
-    let (_, token) = make_token(&server.store, "demo", reason::Role::Operator, None).await?;
+    let (_, token) = create_token(&server.store, "demo", reason::Role::Operator, None).await?;
     output::line(&format!(
         "\nTo explore the result in the console, open {} and log in with\n\
          \x20 {token}\n\n\

@@ -11,7 +11,7 @@ use sekali::store::{
 
 use super::output::{self, or_dash, time, time_ns};
 use super::{ConfigArgs, DONE};
-use crate::hidden::hide_in_rows;
+use crate::hidden::redact_rows;
 use crate::run;
 
 #[derive(Debug, Subcommand)]
@@ -220,7 +220,7 @@ impl ShowEntityArgs {
             }
             shown => shown?,
         };
-        hide_in_rows(&mut entity.events, &store, config.private()).await?;
+        redact_rows(&mut entity.events, &store, config.private()).await?;
         if self.json {
             output::json(&entity)?
         } else {

@@ -6,7 +6,7 @@ use sekali::store::{CountStatuses, EventPage, EventRow, ShowEvent, StatusCounts,
 
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE};
-use crate::hidden::hide_in_rows;
+use crate::hidden::redact_rows;
 use crate::run;
 
 mod actions;
@@ -20,7 +20,6 @@ mod tail;
 use actions::{Accept, EraseArgs, RedriveArgs};
 use export::Export;
 use filter::FilterArgs;
-pub(crate) use filter::parse_time;
 use replay::Replay;
 use show::ShowEventArgs;
 use tail::TailArgs;
@@ -83,7 +82,7 @@ impl ListEventsArgs {
         let store = run::open_store(&config).await?;
         let list = self.filter.page(self.before, self.limit)?;
         let mut page = store.read(list).await?;
-        hide_in_rows(&mut page.events, &store, config.private()).await?;
+        redact_rows(&mut page.events, &store, config.private()).await?;
         if self.json {
             output::json(&page.events)?;
         } else {

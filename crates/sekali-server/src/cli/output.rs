@@ -12,6 +12,7 @@ use serde::Serialize;
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
 
+pub(super) use crate::format::{or_dash, time, time_ns};
 use crate::unsafe_text::{escape, escape_json};
 
 /// The first failed write to standard output.
@@ -96,20 +97,4 @@ pub(crate) fn table(head: &[&str], rows: Vec<Vec<String>>) {
         table.add_row(row.iter().map(|cell| escape(cell)));
     }
     line(&table.trim_fmt());
-}
-
-/// Formats Unix milliseconds as a UTC timestamp.
-pub(crate) fn time(at_ms: i64) -> String {
-    jiff::Timestamp::from_millisecond(at_ms).map_or_else(|_| at_ms.to_string(), |at| at.to_string())
-}
-
-/// Formats Unix nanoseconds as a UTC timestamp.
-pub(crate) fn time_ns(at_ns: i64) -> String {
-    jiff::Timestamp::from_nanosecond(i128::from(at_ns))
-        .map_or_else(|_| at_ns.to_string(), |at| at.to_string())
-}
-
-/// Formats a value, or returns a dash for `None`.
-pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }

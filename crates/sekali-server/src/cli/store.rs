@@ -32,9 +32,9 @@ pub(crate) async fn check(mut config: Config, is_strict: bool) -> anyhow::Result
             "sqlite:{}",
             scratch.path().join("trial.db").display()
         ));
-        run::make_store(&config, false).await?
+        run::migrate_store(&config, false).await?
     } else {
-        run::try_store(&config).await?
+        run::open_store_unmigrated(&config).await?
     };
     let mut report = Report {
         accept: &config.check.accept,
@@ -226,7 +226,7 @@ fn print_source(source: &Source) {
 
 /// Migrates the database and runs the setup SQL.
 pub(crate) async fn migrate(config: Config) -> anyhow::Result<u8> {
-    let store = run::make_store(&config, false).await?;
+    let store = run::migrate_store(&config, false).await?;
     for warning in store.warnings() {
         output::note(&format!("warning: {warning}"));
     }

@@ -7,7 +7,7 @@ use sekali::store::{ListTokens, RevokeToken, TokenRow};
 
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE};
-use crate::admin::make_token;
+use crate::admin::create_token;
 use crate::run;
 
 #[derive(Debug, Subcommand)]
@@ -57,7 +57,7 @@ impl Create {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         let good_for = self.good_for.map(Into::into);
-        let (id, secret) = make_token(&store, &self.name, self.role, good_for).await?;
+        let (id, secret) = create_token(&store, &self.name, self.role, good_for).await?;
         output::line(&secret);
         output::note(&format!(
             "save this token now, it will not be shown again; its id is {id}"

@@ -278,7 +278,7 @@ impl Config {
     }
 
     /// Returns a note that lists the configured sources, if `id` is neither configured nor retired.
-    pub(crate) fn doubt_source(&self, id: &str) -> Option<String> {
+    pub(crate) fn unknown_source_note(&self, id: &str) -> Option<String> {
         let ids = self.source.iter().map(|source| source.id.as_str());
         let retired = self.retired.iter().map(String::as_str);
         let mut known = ids.clone().chain(retired).chain([ALERTS]);

@@ -48,4 +48,3 @@ impl<const N: usize> EncodeLabelSet for LabelSet<N> {
         Ok(())
     }
 }
-

@@ -238,7 +238,7 @@ fn map_event(
         event_id: Some(event_id.clone()),
     };
     let (mut found, entry) = map_fields(source, lookup, &rules, &raw, arrival.now_ms);
-    let entry = match (entry.map_err(refusal)?, source.held_for) {
+    let entry = match (entry.map_err(refusal)?, source.sync_lease) {
         (Entry::Due, Some(lease)) => {
             Entry::Held(i64::try_from(lease.as_millis()).unwrap_or(i64::MAX))
         }

@@ -22,7 +22,7 @@ use crate::model::reason::{Reason, Status};
 use crate::sources::effect::{Effect, EffectAction, Plan};
 use crate::sources::handler::Event;
 use crate::store::{
-    Attempt, EntityState, PositionRow, Settlement, conflicting, note_positions, settle,
+    Attempt, EntityState, PositionRow, Settlement, conflicting, record_positions, settle,
     wake_followers, wake_steps,
 };
 
@@ -122,9 +122,11 @@ impl<'e> Batch<'e> {
             HashSet::new()
         };
         // Events of one entity find each other by these rows, in this transaction or another.
-        let positions_saved = events.iter().any(|prepared| prepared.source.looks_around());
+        let positions_saved = events
+            .iter()
+            .any(|prepared| prepared.source.needs_entity_history());
         if positions_saved {
-            note_positions(conn, entity_events.iter().map(position_row)).await?;
+            record_positions(conn, entity_events.iter().map(position_row)).await?;
         }
         Ok(Self {
             events,
@@ -427,8 +429,8 @@ impl<'e> Batch<'e> {
             }
             (EffectAction::Handler(handler), Plan::Handler) => {
                 let prepared = &self.events[index];
-                let payload = prepared.payload.clone().unwrap_or_default();
-                let event = Event::of(&prepared.event, decision.is_stale(), payload);
+                let (headers, body) = prepared.payload.clone().unwrap_or_default();
+                let event = Event::of(&prepared.event, decision.is_stale(), headers, body);
                 let seq = prepared.event.seq;
                 let answer = self
                     .writes

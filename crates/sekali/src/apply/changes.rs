@@ -16,7 +16,7 @@ use crate::model::headers;
 use crate::model::private::HIDDEN;
 use crate::sources::effect::{EffectAction, Plan, RowEffect};
 use crate::sources::source::Source;
-use crate::store::{AppliedEffects, ReadHad, ReadPast};
+use crate::store::{AppliedEffects, ReadAppliedEffects, ReadPast};
 
 /// A change that an event made to a column.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -63,7 +63,9 @@ pub async fn changes(
     mut seqs: Vec<i64>,
     without_private: impl Fn(&[u8]) -> Vec<u8>,
 ) -> Result<Vec<ColumnChange>> {
-    let applied = store.read(ReadHad { seqs: seqs.clone() }).await?;
+    let applied = store
+        .read(ReadAppliedEffects { seqs: seqs.clone() })
+        .await?;
     let (mut rows, mut changes) = (RowsByKey::new(), Vec::new());
     while !seqs.is_empty() {
         // A read is limited in bytes, so large bodies need several.

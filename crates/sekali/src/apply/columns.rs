@@ -93,7 +93,7 @@ impl<'e> EntityUpdate<'e> {
                 .new_state()
                 .filter(|_| source.effects[*index].keeps_state())
             {
-                state.stands_in = Some(reached.to_owned());
+                state.machine_state = Some(reached.to_owned());
             }
         }
         if self.standing == Standing::Newer {

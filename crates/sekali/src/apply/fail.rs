@@ -133,7 +133,7 @@ impl Worker {
             entity: event.entity(),
             version: event.position.version,
             has_followers: source.is_some_and(|source| source.ordering.contiguous),
-            left: held(leases).left_after(|seq| seq == event.seq),
+            left: held(leases).remainders_after(|seq| seq == event.seq),
             lease_ms: self.claims.lease_ms(),
         }
     }

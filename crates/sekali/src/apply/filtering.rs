@@ -89,7 +89,10 @@ impl<'w> Filtering<'w> {
             running: JoinSet::new(),
         };
         for (source, events) in filtered {
-            let (sources, budget) = (worker.sources.clone(), filtering.scheduler.longest());
+            let (sources, budget) = (
+                worker.sources.clone(),
+                filtering.scheduler.claim_time_limit(),
+            );
             filtering
                 .running
                 .spawn_blocking(move || (source, PreparedEvents::of(&sources, events, budget)));
@@ -104,7 +107,7 @@ impl<'w> Filtering<'w> {
             Err(_) => {
                 if let Some(turn) = turn {
                     for source in &self.sources {
-                        self.scheduler.rest(source, Duration::ZERO);
+                        self.scheduler.back_off(source, Duration::ZERO);
                     }
                     turn.holding.keep(|source| self.sources.contains(source));
                     turn.is_slow.notify_one();

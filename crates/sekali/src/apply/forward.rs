@@ -13,7 +13,7 @@ use crate::db::Transaction as _;
 use crate::model::error::Failure;
 use crate::model::event::ClaimedEvent;
 use crate::sources::forward::judge;
-use crate::store::{KeepAnswers, Leases};
+use crate::store::{Leases, StoreAnswers};
 
 /// The maximum number of concurrent forwards per claim.
 pub(super) const MAX_CONCURRENT_FORWARDS: u32 = 8;
@@ -33,7 +33,7 @@ impl Worker {
             .iter()
             .map(|prepared| prepared.source.id.clone())
             .collect();
-        let has_time = |_: &Prepared| ready(began.elapsed() < scheduler.longest());
+        let has_time = |_: &Prepared| ready(began.elapsed() < scheduler.claim_time_limit());
         let calls = stream::iter(events)
             .take_while(has_time)
             .map(|prepared| self.forward(prepared));
@@ -42,8 +42,8 @@ impl Worker {
             .collect()
             .await;
         let sources = sources[..results.len()].iter().map(|id| &**id);
-        scheduler.took(sources.clone(), began.elapsed());
-        scheduler.was_at(sources, began.elapsed());
+        scheduler.record_cost(sources.clone(), began.elapsed());
+        scheduler.charge_time(sources, began.elapsed());
         let mut answered = Vec::with_capacity(results.len());
         for result in results {
             match result {
@@ -71,9 +71,9 @@ impl Worker {
             })
             .collect();
         if !answers.is_empty()
-            && let Err(error) = self.claims.store.write(KeepAnswers { answers }).await
+            && let Err(error) = self.claims.store.write(StoreAnswers { answers }).await
         {
-            self.claims.store_failed(KeepAnswers::STEP, &error);
+            self.claims.store_failed(StoreAnswers::STEP, &error);
         }
     }
 

@@ -7,7 +7,7 @@ use crate::model::order::{Standing, TieRule, is_regressed};
 use crate::model::reason::Reason;
 use crate::sources::source::gap_wait_ms;
 use crate::store::{
-    EntityState, find_event, is_any_waiting, missing_versions, number_of, waiting_since,
+    EntityState, find_event, find_event_seq, is_any_waiting, missing_versions, waiting_since,
 };
 
 use super::batch::LockedEntity;
@@ -87,7 +87,7 @@ async fn compare_with_untimed(
         && source.mapping.rules.have_untimed()
         && !remapped.is_untimed
         && let (Some(position), Some(at)) = (&state.position, event.position.occurred_at)
-        && let Some(seq) = number_of(conn, key, &position.event_id).await?
+        && let Some(seq) = find_event_seq(conn, key, &position.event_id).await?
         && let Some(last) = find_event(conn, seq).await?
         && !last.position.is_placed()
         && at / 1_000_000 <= last.received_at

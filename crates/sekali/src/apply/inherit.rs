@@ -9,7 +9,7 @@ use crate::model::error::Result;
 use crate::model::event::EntityKey;
 use crate::model::order::{EqualVersion, Position, Standing, stand};
 use crate::model::reason::Status;
-use crate::store::{EntityState, history, number_of, read_entity};
+use crate::store::{EntityState, find_event_seq, history, read_entity};
 
 /// Upgrades an entity's stored state to the source's revision, before an event is compared with it.
 pub(super) async fn inherit(
@@ -54,12 +54,12 @@ async fn last_under(
     let Some(last) = &state.position else {
         return Ok(None);
     };
-    let seq = number_of(conn, former, &last.event_id).await?;
+    let seq = find_event_seq(conn, former, &last.event_id).await?;
     let last_is_about = is_about(conn, prepared, key, seq).await?;
     // A pruned event may or may not have been about `key`. Its position is harmless, but its state could close the
     // entity permanently.
     if last_is_about.is_none() && former.entity_id != key.entity_id {
-        state.stands_in = None;
+        state.machine_state = None;
     }
     let own = &prepared.event.position;
     if last_is_about != Some(false) {

@@ -131,7 +131,7 @@ fn prepare_for(
         redact(plan, &event.private);
     }
     Ok(Prepared {
-        payload: source.passes_payload().then_some((headers, body)),
+        payload: source.needs_raw_payload().then_some((headers, body)),
         len,
         answer: None,
         took: Duration::ZERO,
@@ -180,12 +180,12 @@ pub(super) fn plans(
             .iter()
             .enumerate()
             .filter(|(_, effect)| is_wanted(effect) && effect.matches(&event.event_type));
-        let plan = |(index, effect): (usize, &Effect)| match effect.is_meant(lookup.view.document())
-        {
-            Ok(true) => Some((index, effect.plan(event, &lookup))),
-            Ok(false) => None,
-            Err(failure) => Some((index, Err(failure))),
-        };
+        let plan =
+            |(index, effect): (usize, &Effect)| match effect.matches_type(lookup.view.document()) {
+                Ok(true) => Some((index, effect.plan(event, &lookup))),
+                Ok(false) => None,
+                Err(failure) => Some((index, Err(failure))),
+            };
         let mut plans = Plans::new();
         for (index, plan) in matching.filter_map(plan) {
             let is_last = is_temporary_failure(&plan);

@@ -17,8 +17,8 @@ use crate::model::reason::{ReplayStatus, Status};
 use crate::queue::wake::Wake;
 use crate::sources::effect::{EffectAction, Filter, Plan};
 use crate::store::{
-    ListReplays, Moved, NextEvents, PastEvent, ReadPast, Redrive, ReplayRow, count_replayed,
-    deliver_again, move_replay,
+    ListReplays, NextEvents, PastEvent, ReadPast, Redrive, ReplayProgress, ReplayRow,
+    advance_replay, count_replayed, deliver_again,
 };
 
 /// The pause after another process committed the batch first.
@@ -125,13 +125,13 @@ impl Worker {
             action
         };
         let chosen = i64::try_from(action.len()).unwrap_or(i64::MAX);
-        let rest_ms = chosen.saturating_mul(1000) / replay.per_second.max(1);
-        let moved = Moved {
+        let pause_ms = chosen.saturating_mul(1000) / replay.per_second.max(1);
+        let moved = ReplayProgress {
             id: replay.id.clone(),
             from: replay.next_seq,
             to,
             is_end: to >= replay.end_seq,
-            rest_ms,
+            pause_ms,
         };
         let batch = ReplayBatch {
             moved: moved.clone(),
@@ -145,7 +145,7 @@ impl Worker {
             return Ok(CONFLICT_BACKOFF);
         }
         self.claims.wake.announce();
-        self.handing.iter().for_each(Wake::announce);
+        self.delivery_wakes.iter().for_each(Wake::announce);
         if moved.is_end {
             tracing::info!(
                 target: "sekali::worker::replay",
@@ -154,7 +154,7 @@ impl Worker {
                 "replay finished"
             );
         }
-        Ok(Duration::from_millis(rest_ms.try_into().unwrap_or(0)))
+        Ok(Duration::from_millis(pause_ms.try_into().unwrap_or(0)))
     }
 
     /// Returns whether any source delivers to this destination.
@@ -287,7 +287,7 @@ fn has_messages(prepared: &Prepared, to: &str) -> bool {
 
 /// Advances a replay's cursor and replays the events that it passes.
 struct ReplayBatch {
-    moved: Moved,
+    moved: ReplayProgress,
     action: ReplayAction,
     /// How many events were skipped during selection.
     skipped: usize,
@@ -303,7 +303,7 @@ impl Transaction for ReplayBatch {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
         let now = conn.now_ms().await.step(Self::STEP)?;
-        if !move_replay(conn, &self.moved, now).await? {
+        if !advance_replay(conn, &self.moved, now).await? {
             return Ok(false);
         }
         let (replayed, refused) = match &self.action {

@@ -90,7 +90,7 @@ impl Worker {
     fn record_cost(&self, events: &[Prepared], took: Duration) {
         self.claims
             .scheduler
-            .took(events.iter().map(source_of), took);
+            .record_cost(events.iter().map(source_of), took);
     }
 
     /// Records an event whose effects failed. For a while, its source shares no transaction with other sources.
@@ -101,7 +101,7 @@ impl Worker {
         failure: &Failure,
         took: Duration,
     ) {
-        self.claims.scheduler.failed(source_of(prepared));
+        self.claims.scheduler.record_failure(source_of(prepared));
         self.fail(&prepared.event, leases, failure, took).await;
     }
 
@@ -150,7 +150,7 @@ impl Worker {
             leases,
             uses_savepoints: round.has_savepoints,
             budget,
-            effects_budget: self.claims.scheduler.longest(),
+            effects_budget: self.claims.scheduler.claim_time_limit(),
             lease_ms: self.claims.lease_ms(),
             effect_timeout: self.claims.limits.effect_timeout,
             longest_effect: longest
@@ -206,7 +206,7 @@ impl Worker {
             self.claims.wake.announce_scheduled();
         }
         if applied.has_messages {
-            self.handing.iter().for_each(Wake::announce);
+            self.delivery_wakes.iter().for_each(Wake::announce);
         }
         self.report(events, &applied.done);
         for rolled_back in &applied.rolled_back {

@@ -52,8 +52,8 @@ impl<'e> Schedule<'e> {
         loop {
             let remaining = &self.events[self.next..];
             // An event that its application has answered is always finished, to avoid a second call.
-            let is_out_of_time =
-                remaining.first()?.answer.is_none() && self.spent > consumer.scheduler.longest();
+            let is_out_of_time = remaining.first()?.answer.is_none()
+                && self.spent > consumer.scheduler.claim_time_limit();
             if is_out_of_time || *consumer.stop.borrow() {
                 return None;
             }
@@ -78,7 +78,7 @@ impl<'e> Schedule<'e> {
         let alike = remaining
             .iter()
             .take_while(|prepared| is_new(prepared) == is_new(&remaining[0]));
-        let len = consumer.scheduler.step(alike.map(source_of));
+        let len = consumer.scheduler.transaction_len(alike.map(source_of));
         self.suspects
             .range(self.next..self.next + len)
             .next()
@@ -113,7 +113,7 @@ fn can_use_savepoints(events: &[Prepared], error: &Error) -> bool {
         _ => return false,
     };
     let mut sources = events.iter().map(|prepared| &prepared.source);
-    !failure.reason.is_interruption() && !sources.any(|source| source.looks_around())
+    !failure.reason.is_interruption() && !sources.any(|source| source.needs_entity_history())
 }
 
 /// Lists the events that may fail the next transaction: the members of a failed group write, or else the failed event

@@ -66,7 +66,7 @@ struct WaitingRequest {
     source: Arc<str>,
     held: Held,
     since: Instant,
-    is_waited: Arc<AtomicBool>,
+    is_caller_waiting: Arc<AtomicBool>,
     answer: oneshot::Sender<Result<Answered>>,
     /// Its share of [`WAITING_BYTES`].
     byte_budget: Option<OwnedSemaphorePermit>,
@@ -88,7 +88,7 @@ impl Applier {
     pub(crate) fn start(worker: &Worker) -> (Self, Vec<JoinHandle<()>>) {
         let (mut queues, mut tasks) = (HashMap::new(), Vec::new());
         for source in worker.sources.iter() {
-            let Some(lease) = source.held_for else {
+            let Some(lease) = source.sync_lease else {
                 continue;
             };
             let mut worker = worker.clone();
@@ -131,7 +131,7 @@ impl Applier {
             source: source.into(),
             held,
             since: Instant::now(),
-            is_waited: caller.0.clone(),
+            is_caller_waiting: caller.0.clone(),
             answer,
             byte_budget: requests
                 .byte_budget
@@ -181,7 +181,9 @@ impl Worker {
                 // One slow forward must not delay the answer to another request.
                 1
             } else {
-                self.claims.scheduler.step(std::iter::repeat(&*source.id))
+                self.claims
+                    .scheduler
+                    .transaction_len(std::iter::repeat(&*source.id))
             };
             let batch = gather(first, waiting, max_len, &in_flight).await;
             let guard = in_flight.enter(batch.len());
@@ -281,7 +283,7 @@ fn leases_of<'w>(batch: impl IntoIterator<Item = &'w WaitingRequest>) -> Leases 
         leases.scheduled.push(held.seq);
         let delivery = WaitingDelivery {
             received_at: held.received_at,
-            is_waited: waiting.is_waited.clone(),
+            is_caller_waiting: waiting.is_caller_waiting.clone(),
             was_taken_over: held.lease.was_taken_over,
         };
         leases.answers.insert(held.seq, delivery);

@@ -19,7 +19,7 @@ use crate::model::order::tick::SequenceValue;
 use crate::model::order::{EqualVersion, Position, Standing, Tie, TieRule, is_tied, stand};
 use crate::model::reason::Reason;
 use crate::sources::source::Source;
-use crate::store::{find_event, number_of};
+use crate::store::{find_event, find_event_seq};
 
 /// An event that is to be compared with its entity's position.
 pub(super) struct PositionedEvent<'p> {
@@ -91,7 +91,7 @@ impl<'p> PositionedEvent<'p> {
                     .and_then(|(event, last)| event.compare(last))
             }
             Some(Sequence::Rises(_)) => {
-                let last = number_of(conn, self.key, last).await?;
+                let last = find_event_seq(conn, self.key, last).await?;
                 let (event, last) = (
                     self.sequence_value(conn, Some(self.seq)).await?,
                     self.sequence_value(conn, last).await?,
@@ -115,7 +115,7 @@ impl<'p> PositionedEvent<'p> {
             }
             (None, _) => {
                 // A pruned event arrived long ago.
-                let last = number_of(conn, self.key, last).await?.unwrap_or(0);
+                let last = find_event_seq(conn, self.key, last).await?.unwrap_or(0);
                 (
                     self.seq.cmp(&last),
                     Reason::EarlierArrival,

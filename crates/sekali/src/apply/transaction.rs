@@ -153,7 +153,7 @@ impl Transaction for Apply {
             attempts: &batch.attempts,
             entities: Some(&states),
             positions: batch.unsaved_positions(),
-            left: &self.leases.left_after(|seq| done.contains(&seq)),
+            left: &self.leases.remainders_after(|seq| done.contains(&seq)),
             until: now.saturating_add(self.lease_ms),
         };
         results.write(conn, now).await?;

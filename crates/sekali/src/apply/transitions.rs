@@ -90,7 +90,7 @@ async fn current_state(
 ) -> Result<Option<String>> {
     let initial = || transition.machine.initial().to_owned();
     let Some(column) = &transition.column else {
-        let stored = state.and_then(|state| state.stands_in.clone());
+        let stored = state.and_then(|state| state.machine_state.clone());
         return Ok(Some(stored.unwrap_or_else(initial)));
     };
     let began = writes.begin_unbuffered(conn, owner.effect).await?;

@@ -366,7 +366,7 @@ impl<'e> Writes<'e> {
             };
             let failure = match result {
                 Ok(WriteOutcome::Done) => continue,
-                Ok(WriteOutcome::MetGuard) => guard_failure(group.effect),
+                Ok(WriteOutcome::BlockedByGuard) => guard_failure(group.effect),
                 Err(error) => group.failure(conn, error)?,
             };
             return Err(match events[..] {

@@ -141,7 +141,7 @@ impl Conn<'_> {
     /// Returns the query for the server's time, or `None` for SQLite and for a manual clock.
     pub(crate) fn clock_query(&self) -> Option<&'static str> {
         match self {
-            _ if self.set_time().is_some() => None,
+            _ if self.manual_time().is_some() => None,
             Self::Sqlite { .. } => None,
             Self::Postgres { .. } => Some(postgres::NOW),
             Self::MySql { .. } => Some(mysql::NOW),
@@ -149,7 +149,7 @@ impl Conn<'_> {
     }
 
     /// Returns the time of the manual clock, if a test uses one.
-    pub(crate) fn set_time(&self) -> Option<i64> {
+    pub(crate) fn manual_time(&self) -> Option<i64> {
         let clock = match self {
             Self::Sqlite { clock, .. } => clock,
             Self::Postgres { wire, .. } | Self::MySql { wire, .. } => wire.clock,

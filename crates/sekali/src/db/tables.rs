@@ -45,7 +45,7 @@ pub(crate) enum WriteOutcome {
     /// The rows were written, or there was nothing to delete.
     Done,
     /// A row had a higher version than its event.
-    MetGuard,
+    BlockedByGuard,
 }
 
 /// A write to a user's table.
@@ -137,8 +137,8 @@ impl Write {
                 .await;
         }
         for row in rows {
-            if self.sqlite.run(self, conn, row, uses_guard).await? == WriteOutcome::MetGuard {
-                return Ok(WriteOutcome::MetGuard);
+            if self.sqlite.run(self, conn, row, uses_guard).await? == WriteOutcome::BlockedByGuard {
+                return Ok(WriteOutcome::BlockedByGuard);
             }
         }
         Ok(WriteOutcome::Done)

@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 
 use super::judge::unattempted;
 use crate::model::reason::{Reason, Status};
-use crate::store::{Before, HeldMessage, NextAttempt, SettledMessage};
+use crate::store::{HeldMessage, NextAttempt, Predecessor, SettledMessage};
 
 /// The delay before a waiting message checks its predecessor again.
 const SOON_MS: i64 = 1000;
@@ -47,7 +47,7 @@ pub(super) fn chains(
     messages.sort_unstable_by_key(|message| message.seq);
     let (mut chains, mut postponed): (Vec<Chain>, Vec<_>) = (Vec::new(), Vec::new());
     for message in messages {
-        let is_open = |before: &Before| !unblocks_successors(before.status, blocks_on_dead);
+        let is_open = |before: &Predecessor| !unblocks_successors(before.status, blocks_on_dead);
         let Some(before) = message.before.filter(is_open) else {
             chains.push(VecDeque::from([message]));
             continue;

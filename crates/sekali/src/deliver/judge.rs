@@ -27,7 +27,7 @@ impl Relay {
                     rest = ?pause,
                     "destination paused after repeated failures; it will be retried automatically"
                 );
-                scheduler.rest(id, pause);
+                scheduler.back_off(id, pause);
             }
             None => {
                 tracing::info!(

@@ -20,7 +20,7 @@ pub(super) fn redacted_error(
     let paths = sources.get(&message.source).map(|source| &source.private);
     let private = match (&message.body, paths) {
         // The paths of private values do not apply to a transformed body.
-        (Some(body), Some(paths)) if !message.is_made => Private::of(body, paths),
+        (Some(body), Some(paths)) if !message.is_transformed => Private::of(body, paths),
         (Some(_), Some(paths)) => Private::of(b"", paths),
         _ => Private::default(),
     };
@@ -46,14 +46,14 @@ pub(super) fn outgoing(message: &HeldMessage, to: &Destination) -> Result<Messag
         .body
         .clone()
         .ok_or_else(|| permanent(Reason::PayloadMissing))?;
-    if message.is_made && to.edit.is_some() {
+    if message.is_transformed && to.edit.is_some() {
         // The transform ran before the destination was configured to omit private values.
         return Err(Answer::refused(
             "cannot remove private values from a message that a transform created; replay its event",
         ));
     }
     let mut headers = headers::read(&message.headers);
-    if message.is_made {
+    if message.is_transformed {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     }
     Ok(Message {

@@ -22,7 +22,7 @@ use crate::queue::claims::{FairScheduler, QueueConsumer, SourceQueue, held};
 use crate::queue::wake::Wake;
 use crate::sources::outbox::{Answer, Message};
 use crate::store::{
-    ExtendLease, HeldMessage, Leases, Lend, LendMessages, PausedDestinations, ReadEnd,
+    ExtendLease, HeldMessage, Leases, Lend, LendMessages, PausedDestinations, ReadAttemptStatus,
     ReadMessages, SettleMessages, SettledMessage,
 };
 
@@ -169,7 +169,7 @@ impl Pull {
         let belongs_here = |message: &HeldMessage| message.destination == destination;
         let Some(message) = seen.held.pop().filter(belongs_here) else {
             let (seq, fence) = (lease.seq, lease.fence);
-            let ended = claims.store.read(ReadEnd { seq, fence }).await?;
+            let ended = claims.store.read(ReadAttemptStatus { seq, fence }).await?;
             let is_same = |status| (status == Status::Processed) == answer.failure.is_none();
             return ended
                 .filter(|status| is_same(*status))
@@ -301,7 +301,7 @@ async fn lend(
     let is_lent = |seq| ready.iter().any(|(message, _)| message.seq == seq);
     let (left, token) = {
         let taken = held(taken);
-        (taken.left_after(is_lent), taken.token.clone())
+        (taken.remainders_after(is_lent), taken.token.clone())
     };
     let to_lend = |(message, _): &(HeldMessage, Message)| Lend {
         seq: message.seq,

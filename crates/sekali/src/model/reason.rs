@@ -244,7 +244,7 @@ impl Reason {
     /// Returns whether only waiting events, failed events and dead letters can have this reason.
     ///
     /// Leaving a reason out of this list only slows down searches for it. They still find every event.
-    pub(crate) fn is_of_unfinished(self) -> bool {
+    pub(crate) fn is_only_for_unfinished(self) -> bool {
         matches!(
             self,
             Self::FieldInvalid

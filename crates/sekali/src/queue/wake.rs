@@ -107,7 +107,7 @@ impl Wake {
         }
         let supervisor = store.supervisor();
         let mut tasks = vec![supervisor.spawn(
-            "sending hints",
+            "sending notifications",
             (self.clone(), store.clone()),
             |(wake, store)| async move {
                 loop {
@@ -121,7 +121,7 @@ impl Wake {
             self.engine.is_listening.store(true, Ordering::Relaxed);
         } else {
             tasks.push(supervisor.spawn(
-                "receiving hints",
+                "receiving notifications",
                 (self.clone(), store.clone(), receivers),
                 |(wake, store, receivers)| async move {
                     store.listen(|event| wake.receive(event, &receivers)).await;
@@ -145,8 +145,8 @@ impl Wake {
 
     fn receive(&self, event: ListenerEvent<'_>, receivers: &[Self]) {
         match event {
-            ListenerEvent::Hint { sender } if sender == self.engine.id => return,
-            ListenerEvent::Hint { .. } | ListenerEvent::Connected => {
+            ListenerEvent::Notification { sender } if sender == self.engine.id => return,
+            ListenerEvent::Notification { .. } | ListenerEvent::Connected => {
                 receivers.iter().for_each(Self::notify_one)
             }
             ListenerEvent::Disconnected => {}

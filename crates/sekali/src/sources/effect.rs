@@ -281,7 +281,7 @@ impl Effect {
     }
 
     /// Evaluates the effect's condition. Returns true if it has none.
-    pub(crate) fn is_meant(&self, body: &[u8]) -> Result<bool, Failure> {
+    pub(crate) fn matches_type(&self, body: &[u8]) -> Result<bool, Failure> {
         let Some(condition) = &self.condition else {
             return Ok(true);
         };
@@ -311,7 +311,7 @@ impl Effect {
     }
 
     /// Returns whether a column would get text that cannot be stored, because it has an unpaired surrogate or a NUL.
-    pub(crate) fn meets_unwritable_text(&self, lookup: &Lookup<'_>) -> bool {
+    pub(crate) fn has_unwritable_text(&self, lookup: &Lookup<'_>) -> bool {
         let is_unwritable = |column: &ColumnConfig| value::is_unwritable(lookup, column);
         match &self.act {
             EffectAction::Row(row) => row.columns().any(is_unwritable),

@@ -243,7 +243,8 @@ impl Event<()> {
     pub(crate) fn of(
         event: &ClaimedEvent,
         is_stale: bool,
-        (headers, body): (HeaderMap, Bytes),
+        headers: HeaderMap,
+        body: Bytes,
     ) -> Self {
         let position = &event.position;
         Self {

@@ -111,7 +111,7 @@ pub struct Source {
     /// Where its events come in.
     pub(crate) entrance: Entrance,
     /// The duration of a synchronous request's lease. `None` for an asynchronous source.
-    pub(crate) held_for: Option<Duration>,
+    pub(crate) sync_lease: Option<Duration>,
     /// How long an event waits for a row that it needs.
     pub(crate) wait_for_row: Duration,
     kept_tables: OnceLock<Vec<KeptTable>>,
@@ -141,7 +141,7 @@ impl Source {
         config.check_order(&effects, &rules)?;
         let mapping = config.mapping(rules);
         let id: Arc<str> = config.id.as_str().into();
-        let held_for = config.held_for(mapping.has_batches())?;
+        let sync_lease = config.sync_lease(mapping.has_batches())?;
         let sender = Arc::new(Sender {
             id: id.clone(),
             answers: config.answers(preset)?,
@@ -183,7 +183,7 @@ impl Source {
             preset,
             forward: config.forward(resolve)?,
             entrance: Entrance::Hook,
-            held_for,
+            sync_lease,
             wait_for_row: config
                 .wait_for_row
                 .map_or(Duration::from_hours(24), Into::into),
@@ -272,7 +272,7 @@ impl Source {
     }
 
     /// Returns whether a forward or a handler needs the raw payload.
-    pub(crate) fn passes_payload(&self) -> bool {
+    pub(crate) fn needs_raw_payload(&self) -> bool {
         let is_handler = |effect: &Effect| effect.kind() == EffectKind::Handler;
         self.forward.is_some() || self.effects.iter().any(is_handler)
     }
@@ -343,7 +343,7 @@ impl Source {
 
     /// Returns whether deliveries are answered only after their events are applied.
     pub fn is_synchronous(&self) -> bool {
-        self.held_for.is_some()
+        self.sync_lease.is_some()
     }
 
     /// Returns whether deliveries are signed.
@@ -405,7 +405,7 @@ impl Source {
     }
 
     /// Returns whether an event may wait for other events of its entity, or be compared with more than the latest one.
-    pub(crate) fn looks_around(&self) -> bool {
+    pub(crate) fn needs_entity_history(&self) -> bool {
         let follows = matches!(self.mapping.sequence, Some(Sequence::Follows(_)));
         let mut effects = self.effects.iter();
         self.ordering.contiguous || follows || effects.any(|effect| effect.machine().is_some())

@@ -84,12 +84,12 @@ static KEEP: Update = Update::new(
 );
 
 /// Stores applications' answers before the events' other effects run. Skips events that have finished meanwhile.
-pub(crate) struct KeepAnswers {
+pub(crate) struct StoreAnswers {
     /// Encoded answers, by event `seq`.
     pub(crate) answers: BTreeMap<i64, Vec<u8>>,
 }
 
-impl Transaction for KeepAnswers {
+impl Transaction for StoreAnswers {
     type Output = ();
     const STEP: &'static str = "store the answers of applications";
 

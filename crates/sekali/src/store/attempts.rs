@@ -38,7 +38,7 @@ static ATTEMPTS: Insert = Insert::new(
         ("message", Kind::Text),
         ("decisions", Kind::Text),
     ],
-    OnConflict::Fails,
+    OnConflict::Fail,
 );
 
 pub(crate) async fn insert_attempts(conn: &mut Conn<'_>, attempts: &[Attempt]) -> Result<()> {

@@ -364,7 +364,7 @@ impl Transaction for ReadQueueBounds {
 }
 
 /// Expires all leases. A process that starts on SQLite is the only one, so no lease can still be in use.
-pub(crate) async fn take_over_all(conn: &mut Conn<'_>) -> Result<u64> {
+pub(crate) async fn expire_all_leases(conn: &mut Conn<'_>) -> Result<u64> {
     let now = conn.now_ms().await.step("expire leases")?;
     let mut expired = 0;
     for queue in [&EVENTS, &MESSAGES] {
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bounds_include_the_newest_open_transaction() {
+    async fn bounds_include_the_newest_open_transaction_on_postgres() {
         let url = sekali_testkit::postgres::server().database();
         let store = Store::open(StoreOptions {
             allow_unsafe_durability: true,

@@ -23,7 +23,7 @@ static DELIVERIES: Insert = Insert::new(
         ("remote_address", Kind::Text),
         ("duration_us", Kind::Int),
     ],
-    OnConflict::Fails,
+    OnConflict::Fail,
 );
 
 /// Builds the insert for admitted deliveries.
@@ -70,7 +70,7 @@ static COUNTS: Insert = Insert::new(
         ("outcome", Kind::Key),
         ("count", Kind::Int),
     ],
-    OnConflict::Adds {
+    OnConflict::Add {
         key: "minute, source, outcome",
         column: "count",
     },

@@ -56,7 +56,7 @@ static PAUSE: Insert = Insert::new(
         ("paused_at", Kind::Int),
         ("reason", Kind::Text),
     ],
-    OnConflict::Becomes {
+    OnConflict::Update {
         key: "id",
         columns: &["reason"],
     },

@@ -18,7 +18,7 @@ pub(crate) struct EntityState {
     /// Whether an operator cleared its position and no event has been applied since.
     pub(crate) was_reset: bool,
     /// Its state machine's current state, if that is stored in this row.
-    pub(crate) stands_in: Option<String>,
+    pub(crate) machine_state: Option<String>,
     /// Which events gave the columns their values, as [`Origins`](crate::model::order::origins::Origins) stores it.
     pub(crate) origins: Option<String>,
     /// Whether this transaction changed it, so that it must be saved.
@@ -36,7 +36,7 @@ static MISSING: Insert = Insert::new(
         ("entity_id", Kind::Key),
         ("updated_at", Kind::Int),
     ],
-    OnConflict::Stays,
+    OnConflict::Ignore,
 );
 
 static LOCK: Select = by_key().locking();
@@ -74,7 +74,7 @@ pub(crate) async fn lock_entities(
             .change(BulkWrite::insert(&MISSING, rows))
             .await
             .step("create entities")?;
-        if !conn.names_new_rows() || inserted != missing.len() as u64 {
+        if !conn.reports_new_rows() || inserted != missing.len() as u64 {
             // Another worker may have created some meanwhile.
             found = select(conn, &LOCK, &keys).await?;
         }
@@ -113,7 +113,7 @@ async fn select(
             position,
             is_deleted: row.int(4)? != 0,
             was_reset: row.opt_int(5)?.is_some(),
-            stands_in: row.opt_text(6)?,
+            machine_state: row.opt_text(6)?,
             origins: row.opt_text(7)?,
             has_moved: false,
         };
@@ -140,7 +140,7 @@ static SAVE: Insert = Insert::new(
         ("updated_at", Kind::Int),
     ],
     // The row exists and is locked. On MySQL an upsert costs half as much as an update joined to a table of keys.
-    OnConflict::Becomes {
+    OnConflict::Update {
         key: "source, scope, entity_type, entity_id",
         columns: &[
             "version",
@@ -175,7 +175,7 @@ pub(super) fn save(states: &BTreeMap<EntityKey, EntityState>, now_ms: i64) -> Bu
             Value::Text(&position.event_id),
             i64::from(state.is_deleted).into(),
             Value::Null(Kind::Int),
-            state.stands_in.as_deref().into(),
+            state.machine_state.as_deref().into(),
             state.origins.as_deref().into(),
             now_ms.into(),
         ]);

@@ -23,7 +23,7 @@ mod exceptions;
 mod fast_path;
 mod known;
 
-pub(crate) use fast_path::AdmitAtOnce;
+pub(crate) use fast_path::FastAdmit;
 
 use known::{ExistingEvent, admit_existing, find_known};
 
@@ -258,7 +258,7 @@ static EVENTS: Insert = Insert::new(
         ("traceparent", Kind::Key),
         ("lease_token", Kind::Key),
     },
-    OnConflict::Stays,
+    OnConflict::Ignore,
 )
 .returning("seq, source, scope, event_id")
 .marked_by("lease_token");
@@ -271,7 +271,7 @@ async fn insert_events(
 ) -> Result<Vec<Option<i64>>> {
     const STEP: &str = "store events";
     // If the database does not return inserted rows, a marker in `lease_token` identifies them. A claim overwrites it.
-    let mark = (!conn.names_new_rows()).then(|| format!("new-{:032x}", fastrand::u128(..)));
+    let mark = (!conn.reports_new_rows()).then(|| format!("new-{:032x}", fastrand::u128(..)));
     let mark = mark.as_deref();
     let fingerprints: Vec<_> = deliveries
         .iter()
@@ -346,7 +346,7 @@ static PAYLOADS: Insert = Insert::new(
         ("headers", Kind::Text),
         ("body", Kind::Bytes),
     ],
-    OnConflict::Fails,
+    OnConflict::Fail,
 );
 
 fn payloads<'d>(stored: &[(i64, &'d Delivery)]) -> BulkWrite<'d> {

@@ -65,7 +65,7 @@ impl LeaseDeadline {
 pub(crate) struct WaitingDelivery {
     pub(crate) received_at: i64,
     /// Whether the request is still waiting. If it was already answered, its delivery row is not updated.
-    pub(crate) is_waited: Arc<AtomicBool>,
+    pub(crate) is_caller_waiting: Arc<AtomicBool>,
     /// Whether the previous lease on its event expired.
     pub(crate) was_taken_over: bool,
 }
@@ -80,7 +80,7 @@ impl Leases {
     pub(crate) fn waited_for(&self, seq: i64) -> Option<i64> {
         let delivery = self.answers.get(&seq)?;
         delivery
-            .is_waited
+            .is_caller_waiting
             .load(Ordering::Relaxed)
             .then_some(delivery.received_at)
     }
@@ -153,7 +153,7 @@ impl Leases {
     }
 
     /// Returns the remainder of each chunk that contains a finished event.
-    pub(crate) fn left_after(&self, is_done: impl Fn(i64) -> bool) -> Vec<ChunkRemainder> {
+    pub(crate) fn remainders_after(&self, is_done: impl Fn(i64) -> bool) -> Vec<ChunkRemainder> {
         self.chunks
             .iter()
             .filter(|(_, seqs)| seqs.iter().any(|seq| is_done(*seq)))

@@ -63,7 +63,7 @@ static NEW: Insert = Insert::new(
         ("next_attempt_at", Kind::Int),
         ("lease_token", Kind::Key),
     ],
-    OnConflict::Fails,
+    OnConflict::Fail,
 )
 .returning("seq, nonce")
 .marked_by("lease_token");
@@ -115,7 +115,7 @@ async fn insert(
     messages: &[NewMessage<'_>],
     now_ms: i64,
 ) -> Result<Vec<Option<i64>>> {
-    let mark = (!conn.names_new_rows()).then(|| format!("new-{:032x}", fastrand::u128(..)));
+    let mark = (!conn.reports_new_rows()).then(|| format!("new-{:032x}", fastrand::u128(..)));
     let nonces: Vec<String> = messages
         .iter()
         .map(|_| format!("{:016x}", fastrand::u64(..)))
@@ -180,14 +180,14 @@ pub(crate) struct HeldMessage {
     /// `None` if the event's payload is no longer stored.
     pub(crate) body: Option<Bytes>,
     /// Whether `body` is the result of a transform.
-    pub(crate) is_made: bool,
+    pub(crate) is_transformed: bool,
     /// The message that must finish first.
-    pub(crate) before: Option<Before>,
+    pub(crate) before: Option<Predecessor>,
 }
 
 /// An earlier message with the same order key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Before {
+pub(crate) struct Predecessor {
     pub(crate) seq: i64,
     pub(crate) status: Status,
     /// Its due time, if it is scheduled.
@@ -253,7 +253,7 @@ impl Transaction for ReadMessages {
             rows.push([(*key).into(), message.seq.into(), 1.into(), blocks.into()]);
         }
         let before = conn.select_all(&PREDECESSOR, &rows, |index, row| {
-            let before = Before {
+            let before = Predecessor {
                 seq: row.int(0)?,
                 status: Status::from_code(&row.text(1)?).unwrap_or(Status::Received),
                 due_at: row.opt_int(2)?,
@@ -289,7 +289,7 @@ fn message(row: &Row<'_>, token: Option<&str>) -> Result<HeldMessage, DbError> {
         traceparent: row.opt_text(14)?,
         headers: row.opt_text(15)?.unwrap_or_default(),
         body: row.opt_bytes(16)?.map(Bytes::from),
-        is_made: row.int(20)? != 0,
+        is_transformed: row.int(20)? != 0,
         before: None,
     })
 }

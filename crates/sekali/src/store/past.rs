@@ -13,7 +13,7 @@ use crate::model::event::{ClaimedEvent, EntityKey};
 use crate::model::reason::Status;
 
 /// Returns the `seq` of the event with this id.
-pub(crate) async fn number_of(
+pub(crate) async fn find_event_seq(
     conn: &mut Conn<'_>,
     key: &EntityKey,
     event_id: &str,
@@ -74,7 +74,7 @@ impl Transaction for ReadPast {
 }
 
 /// Reads the applied effects of each event, by `seq`. The entry is empty if the event's attempts were pruned.
-pub(crate) struct ReadHad {
+pub(crate) struct ReadAppliedEffects {
     pub(crate) seqs: Vec<i64>,
 }
 
@@ -89,7 +89,7 @@ struct StoredDecision {
     columns: Option<Vec<String>>,
 }
 
-impl Transaction for ReadHad {
+impl Transaction for ReadAppliedEffects {
     type Output = HashMap<i64, AppliedEffects>;
     const STEP: &'static str = "read which effects events had";
 

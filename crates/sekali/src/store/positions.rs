@@ -25,14 +25,14 @@ static INSERT: Insert = Insert::new(
         ("source_version", Kind::Int),
         ("seq", Kind::Int),
     ],
-    OnConflict::Stays,
+    OnConflict::Ignore,
 );
 
 /// An index entry: `(entity, version, event seq)`.
 pub(crate) type PositionRow<'k> = (&'k EntityKey, Option<i64>, i64);
 
 /// Adds events to the position index.
-pub(crate) async fn note_positions<'k>(
+pub(crate) async fn record_positions<'k>(
     conn: &mut Conn<'_>,
     events: impl Iterator<Item = PositionRow<'k>>,
 ) -> Result<()> {

@@ -135,12 +135,12 @@ impl Transaction for ExtendLease {
 }
 
 /// Reads the status in which an attempt left its message. Returns `None` if the attempt is unknown or in flight.
-pub(crate) struct ReadEnd {
+pub(crate) struct ReadAttemptStatus {
     pub(crate) seq: i64,
     pub(crate) fence: i64,
 }
 
-impl Transaction for ReadEnd {
+impl Transaction for ReadAttemptStatus {
     type Output = Option<Status>;
     const STEP: &'static str = "read how an attempt ended";
 

@@ -227,13 +227,13 @@ impl Transaction for ChangeReplay {
 
 /// The progress that one batch makes in a replay.
 #[derive(Clone, Debug)]
-pub(crate) struct Moved {
+pub(crate) struct ReplayProgress {
     pub(crate) id: String,
     pub(crate) from: i64,
     pub(crate) to: i64,
     pub(crate) is_end: bool,
     /// The pause before the next batch.
-    pub(crate) rest_ms: i64,
+    pub(crate) pause_ms: i64,
 }
 
 const ADVANCE: &str = "update webhook_replays set next_seq = ?, due_at = ?, status = ?, ended_at = ? \
@@ -241,7 +241,11 @@ const ADVANCE: &str = "update webhook_replays set next_seq = ?, due_at = ?, stat
 
 /// Advances a replay's cursor. Returns `false` if another node did so first, or the replay is not running or not due.
 /// The caller must then skip the batch.
-pub(crate) async fn move_replay(conn: &mut Conn<'_>, moved: &Moved, now_ms: i64) -> Result<bool> {
+pub(crate) async fn advance_replay(
+    conn: &mut Conn<'_>,
+    moved: &ReplayProgress,
+    now_ms: i64,
+) -> Result<bool> {
     let status = if moved.is_end {
         ReplayStatus::Done
     } else {
@@ -249,7 +253,7 @@ pub(crate) async fn move_replay(conn: &mut Conn<'_>, moved: &Moved, now_ms: i64)
     };
     let values = [
         moved.to.into(),
-        now_ms.saturating_add(moved.rest_ms).into(),
+        now_ms.saturating_add(moved.pause_ms).into(),
         Value::Text(status.code()),
         moved.is_end.then_some(now_ms).into(),
         Value::Text(&moved.id),

@@ -1,4 +1,4 @@
-//! Admission: every delivery is stored once or refused with its reason, and a row can only fail itself.
+//! Admission stores each delivery once or refuses it with a reason. A bad row fails only its own delivery.
 
 use sekali::event::{Receipt, Rejected};
 use sekali::{Error, Limits, Outcome, Reason, Result};
@@ -6,7 +6,7 @@ use tokio::task::JoinSet;
 
 use super::support::{Options, Rig, START_MS, docs, source, sources, update};
 
-/// Admits bodies that all wait while the writer is held, in their order.
+/// Queues the bodies behind a blocked writer, so that they share a batch. Returns the receipts in order.
 async fn admit_together(rig: &Rig, bodies: Vec<String>) -> Vec<Result<Receipt>> {
     let held = rig.hold_writer().await;
     let mut admitted = JoinSet::new();
@@ -28,7 +28,7 @@ fn outcomes(receipts: &[Result<Receipt>], wanted: Outcome) -> usize {
 }
 
 #[tokio::test]
-async fn of_fifty_twins_in_one_batch_exactly_one_is_accepted() {
+async fn exactly_one_of_fifty_concurrent_duplicates_is_accepted() {
     let rig = Rig::start(&docs("")).await;
     let receipts = admit_together(&rig, vec![update("e-1", "d", 1); 50]).await;
     assert!(
@@ -78,7 +78,7 @@ async fn a_row_that_the_database_refuses_fails_alone() {
 }
 
 #[tokio::test]
-async fn an_id_counts_within_its_source_and_scope() {
+async fn an_id_is_unique_per_source_and_tenant() {
     let both = format!("{}{}", docs(""), source("other", ""));
     let rig = Rig::start(&both).await;
     let tenant = |tenant: &str| {
@@ -128,7 +128,7 @@ async fn ids_are_compared_as_bytes() {
 }
 
 #[tokio::test]
-async fn rejected_deliveries_have_a_bound_and_are_counted_past_it() {
+async fn rejections_past_the_row_limit_are_only_counted() {
     let limits = Limits {
         rejected_rows_per_minute: 5,
         ..Limits::default()

@@ -1,4 +1,4 @@
-//! What the columns of a user's table do to values: numbers that do not fit them, and ids that they take for one.
+//! Column types in users' tables: numbers that do not fit, and collations that treat different ids as equal.
 
 use super::support::{Options, Rig, sources, store_name};
 
@@ -27,7 +27,7 @@ async fn rig(setup: &'static str) -> Rig {
 }
 
 #[tokio::test]
-async fn a_number_arrives_digit_by_digit_or_is_refused() {
+async fn a_number_is_stored_exactly_or_refused() {
     let table = "create table accounts (id text primary key, whole bigint, part decimal(40,20))";
     let rig = rig(table).await;
     let has_decimals = store_name() != "sqlite";
@@ -64,7 +64,7 @@ async fn a_column_of_text_keeps_every_digit() {
     assert_eq!(rig.column("select part from accounts").await, number);
 }
 
-/// Returns what the checks of the effects say about a table with such a key.
+/// Returns the effect checks' warnings for a table whose key has the SQL type `key`.
 async fn doubts(key: &str) -> Vec<String> {
     let table = format!("create table accounts (id {key} primary key, whole bigint, part bigint)");
     let rig = rig(String::leak(table)).await;
@@ -78,7 +78,7 @@ async fn doubts(key: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_key_that_takes_two_ids_for_one_is_told() {
+async fn a_key_column_that_conflates_ids_gets_a_warning() {
     let (loose, exact): (&[&str], &str) = match store_name().as_str() {
         "sqlite" => (&["text collate nocase", "text collate rtrim"], "text"),
         "postgres" => (&["char(40)"], "varchar(40)"),

@@ -1,11 +1,12 @@
-//! Duplicates, variants, replays and late retries: what is known is never new again, and what differs is kept.
+//! Duplicates, variants, replay attacks and late retries. A known event is never new again, and different content under
+//! its id is kept.
 
 use sekali::{Outcome, Reason};
 use sekali_verify::{SignatureProblem, StaleReason, TimestampProblem};
 
 use super::support::{Refused, Request, Rig, docs, sources, titled, update};
 
-/// A source whose id stands in a header that is not signed.
+/// Returns a source that reads the event id from an unsigned header.
 fn header_id(settings: &str) -> String {
     docs(settings).replace("event_id = \"/id\"", "event_id = \"header:X-Webhook-Id\"")
 }
@@ -22,7 +23,7 @@ const BODY: &str =
     r#"{"id":"e","type":"doc.updated","entity":"d","version":1,"title":"x","sent":1,"n":1}"#;
 
 #[tokio::test]
-async fn the_same_content_in_other_bytes_is_a_duplicate() {
+async fn reformatted_content_is_a_duplicate() {
     let rig = Rig::start(&docs("volatile = [\"/sent\"]")).await;
     rig.accept("docs", BODY).await;
     let same = [
@@ -58,7 +59,7 @@ async fn the_same_content_in_other_bytes_is_a_duplicate() {
 }
 
 #[tokio::test]
-async fn raw_fingerprints_take_other_bytes_for_other_content() {
+async fn raw_fingerprints_treat_reformatted_content_as_a_variant() {
     let rig = Rig::start(&docs("fingerprint = \"raw\"")).await;
     rig.accept("docs", BODY).await;
     assert_eq!(rig.send("docs", BODY).await, Outcome::Duplicate);
@@ -134,7 +135,7 @@ async fn a_known_id_is_never_a_replay() {
 }
 
 #[tokio::test]
-async fn equal_bytes_that_were_signed_at_another_time_are_no_replay() {
+async fn the_same_body_signed_at_another_time_is_not_a_replay() {
     let rig = Rig::start(&header_id("")).await;
     assert_eq!(
         outcome(&rig, named(&rig, "a", BODY)).await,
@@ -202,7 +203,7 @@ async fn a_header_that_contradicts_the_signed_id_is_refused() {
 }
 
 #[tokio::test]
-async fn a_longer_list_of_volatile_paths_counts_for_old_events_too() {
+async fn new_volatile_paths_also_apply_to_stored_events() {
     let rig = Rig::start(&docs("volatile = [\"/sent\"]")).await;
     rig.accept("docs", BODY).await;
     let retried = BODY.replace("\"n\":1", "\"n\":2");
@@ -287,7 +288,7 @@ async fn a_tampered_body_is_refused_by_its_signature() {
 }
 
 #[test]
-fn what_verification_says_is_a_reason_of_the_engine() {
+fn verification_codes_map_to_engine_reasons() {
     let codes = [
         StaleReason::Expired.code(),
         StaleReason::InFuture.code(),

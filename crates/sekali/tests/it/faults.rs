@@ -1,4 +1,4 @@
-//! What goes wrong while applying: an event only ever fails itself, and is tried again or given up.
+//! Failures while applying. Only the faulty event fails, and it is retried or becomes a dead letter.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use sekali::Limits;
 
 use super::support::{Options, Rig, START_MS, docs, source, sources, store_name, titled, update};
 
-/// Has every write of a row with this title refused.
+/// A trigger that refuses to insert a row titled `poison`.
 pub(crate) const REFUSES_POISON: &str = "create trigger poison before insert on docs when new.title = 'poison' begin \
     select raise(abort, 'poison is refused'); end";
 
@@ -64,7 +64,7 @@ async fn a_missing_field_is_a_dead_letter() {
 }
 
 #[tokio::test]
-async fn a_failure_that_may_pass_is_tried_again_in_time() {
+async fn a_transient_failure_is_retried_when_due() {
     let rig = Rig::start(&docs("retry = { base = \"10s\" }")).await;
     rig.script("alter table docs rename to hidden")
         .await
@@ -126,7 +126,7 @@ async fn attempts_are_bounded_and_a_resend_does_not_hide_the_dead_letter() {
 }
 
 #[tokio::test]
-async fn a_damaged_or_lost_payload_is_set_aside() {
+async fn a_damaged_or_lost_payload_is_a_dead_letter() {
     let settings = docs("unusable = \"store\"\nretry = { max_attempts = 2 }");
     let rig = Rig::start(&settings).await;
     let held = |id: &str| {
@@ -138,7 +138,7 @@ async fn a_damaged_or_lost_payload_is_set_aside() {
         rig.accept("docs", held(id)).await;
     }
     let of = |id: &str| format!("seq = (select seq from webhook_inbox where event_id = '{id}')");
-    // On MySQL payloads are append only by grants.
+    // On MySQL only grants make payloads append-only. There is no trigger to drop.
     if !matches!(store_name().as_str(), "mariadb" | "mysql") {
         let change = format!(
             "update webhook_payloads set body = x'7b7d' where {}",
@@ -161,7 +161,7 @@ async fn a_damaged_or_lost_payload_is_set_aside() {
     .await
     .unwrap();
     rig.advance(36_000_000);
-    // What was not seen is not concluded to be gone.
+    // A payload that cannot be read is retried, not assumed to be gone.
     let unseen = rig.settled("c", "failed").await;
     assert_eq!(unseen.reason.as_deref(), Some("payload_unseen"));
     rig.until("b, c and d had their first attempt", async || {
@@ -174,7 +174,7 @@ async fn a_damaged_or_lost_payload_is_set_aside() {
         rig.standing("a").await,
         ("dead_letter".into(), "payload_damaged".into())
     );
-    // Only SQLite lets a text stand where bytes belong.
+    // Only SQLite can store text in a binary column.
     let other = match store_name().as_str() {
         "sqlite" => "payload_unseen",
         _ => "payload_damaged",
@@ -191,7 +191,7 @@ async fn a_damaged_or_lost_payload_is_set_aside() {
     assert_eq!(rig.column("select event from docs").await, "d");
 }
 
-/// Has a write of a row titled `slow` count for longer than any limit.
+/// A trigger that makes inserting a row titled `slow` outlast every timeout.
 pub(crate) const SLOW: &str =
     "create trigger slow after insert on docs when new.title = 'slow' begin select busy(); end";
 
@@ -209,7 +209,7 @@ fn limited(effect_timeout: Duration, apply_budget: Duration) -> Options {
 }
 
 #[tokio::test]
-async fn an_effect_that_takes_too_long_is_interrupted_and_given_up() {
+async fn a_slow_effect_times_out_and_becomes_a_dead_letter() {
     let options = limited(Duration::from_millis(100), Duration::from_millis(20));
     let rig = Rig::with(sources(&docs("retry = { max_attempts = 2 }")), options).await;
     rig.script(SLOW).await.unwrap();
@@ -226,7 +226,7 @@ async fn an_effect_that_takes_too_long_is_interrupted_and_given_up() {
     assert_eq!(rig.column("select event from writes").await, "quick");
 }
 
-/// Sends updates of one entity of another source, and returns the 99th percentile of the answers' times.
+/// Sends updates to the source `other` and returns their p99 latency.
 async fn p99_of_others(rig: &Rig, versions: std::ops::Range<i64>) -> Duration {
     let mut times = Vec::new();
     for version in versions {
@@ -256,7 +256,7 @@ async fn slow_effects_do_not_slow_the_answers_of_other_sources() {
         let id = format!("s-{number}");
         rig.accept("docs", titled(&id, &id, 1, "slow")).await;
     }
-    // The machine's other work may disturb one round; an effect that is waited for takes a second in each of them.
+    // Other load on the machine may disturb one round. Waiting for an effect would cost a second in every round.
     let mut rounds = Vec::new();
     for round in 0..4 {
         rounds.push(p99_of_others(&rig, round * 100..(round + 1) * 100).await);
@@ -269,7 +269,7 @@ async fn slow_effects_do_not_slow_the_answers_of_other_sources() {
     let preempted = rig
         .query("select count(*) from webhook_attempts where reason = 'preempted'")
         .await;
-    // Only where there is one writer is an effect in the way.
+    // Effects block admission only on SQLite, which has a single writer.
     let is_in_the_way = store_name() == "sqlite";
     assert_eq!(preempted[0][0] != "0", is_in_the_way, "{preempted:?}");
 }

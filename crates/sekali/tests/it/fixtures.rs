@@ -1,4 +1,4 @@
-//! The real events of the research source, and the state in which they end.
+//! The research source's real events and their expected final state.
 
 use std::collections::BTreeMap;
 

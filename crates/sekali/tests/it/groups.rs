@@ -1,4 +1,4 @@
-//! Groups: the events of one request are stored together or not at all, and each is answered for.
+//! Requests that carry a group of events. The group is stored atomically, and each event gets its own receipt.
 
 use sekali::event::{Delivery, Receipt};
 use sekali::{Error, Limits, Outcome, Reason, Result};
@@ -12,7 +12,7 @@ fn batches() -> String {
 }
 
 async fn limited(limits: Limits) -> Rig {
-    // What waits is what one transaction leaves.
+    // One transaction at a time makes the batch sizes predictable.
     let limits = Limits {
         admission_batches_at_once: 1,
         ..limits
@@ -24,7 +24,7 @@ async fn limited(limits: Limits) -> Rig {
     Rig::with(sources(&batches()), options).await
 }
 
-/// Signs the array of some bodies.
+/// Signs the bodies as one JSON array.
 fn sign(rig: &Rig, bodies: &[String]) -> Request {
     rig.sign("docs", format!("[{}]", bodies.join(",")))
 }
@@ -33,7 +33,7 @@ fn group(rig: &Rig, bodies: &[String]) -> Vec<Delivery> {
     rig.deliveries("docs", sign(rig, bodies)).unwrap()
 }
 
-/// Admits the array of some bodies.
+/// Admits the bodies as one JSON array.
 async fn admit(rig: &Rig, bodies: &[String]) -> Vec<Receipt> {
     rig.engine
         .admission()
@@ -47,7 +47,7 @@ fn start(rig: &Rig, bodies: &[String]) -> JoinHandle<Result<Vec<Receipt>>> {
     tokio::spawn(async move { admission.admit_all(group).await })
 }
 
-/// Admits groups that all wait behind a first transaction with one event, `plug`.
+/// Queues the groups behind a blocked transaction with the single event `plug`, then admits them.
 async fn admit_together(rig: &Rig, groups: &[Vec<String>]) -> Vec<Result<Vec<Receipt>>> {
     let held = rig.hold_writer().await;
     let plug = start(rig, &[update("plug", "plug", 1)]);
@@ -66,7 +66,7 @@ fn outcomes(receipts: &[Receipt]) -> Vec<Outcome> {
     receipts.iter().map(|receipt| receipt.outcome).collect()
 }
 
-/// Bodies of updates of entities of their own, under the ids `<name>-0`, `<name>-1` …
+/// Returns one update per entity, with the ids `<name>-0`, `<name>-1` and so on.
 fn updates(name: &str, len: usize) -> Vec<String> {
     let update = |number| update(&format!("{name}-{number}"), &format!("{name}-{number}"), 1);
     (0..len).map(update).collect()
@@ -108,7 +108,7 @@ async fn groups_share_a_transaction_and_receipts_keep_their_order() {
     assert_eq!(rig.column("select count(*) from docs").await, "14");
 }
 
-/// Has one row of the event `bad` refused: by the inbox, by the payloads or by the deliveries.
+/// Triggers that refuse the event `bad` in the inbox, the payloads or the deliveries.
 const REFUSALS: [&str; 3] = [
     "create trigger refuses before insert on webhook_inbox when new.event_id like '%bad%' begin \
      select raise(abort, 'refused by the test'); end",
@@ -120,9 +120,9 @@ const REFUSALS: [&str; 3] = [
 ];
 
 #[tokio::test]
-async fn a_group_fails_as_a_whole_and_only_itself() {
+async fn a_group_fails_atomically_without_failing_others() {
     for refusal in REFUSALS {
-        // Rows are written in the order of their keys: before, between and behind the others of the group.
+        // Rows are written in key order. These ids sort first, in the middle and last in the group.
         for bad in ["a-bad", "e-bad", "z-bad"] {
             fails_as_a_whole(refusal, &update(bad, "bad", 1)).await;
         }
@@ -140,7 +140,7 @@ async fn fails_as_a_whole(refusal: &str, bad: &str) {
         update("c-1", "c", 1),
         update("known", "k", 1),
     ];
-    // The last one carries an event of the failing group, and must not be taken for its duplicate.
+    // The last group repeats an event of the failing group. It must not count as a duplicate.
     let groups = [
         updates("m", 2),
         failing.to_vec(),
@@ -195,7 +195,7 @@ async fn a_failing_group_alone_gets_its_error() {
 }
 
 #[tokio::test]
-async fn twins_in_one_group_meet_as_if_they_came_in_two_requests() {
+async fn duplicates_within_a_group_behave_like_separate_requests() {
     let (first, other) = (update("e", "d", 1), titled("e", "d", 1, "other"));
     let bodies = [
         first.clone(),
@@ -241,7 +241,7 @@ async fn twins_in_one_group_meet_as_if_they_came_in_two_requests() {
 }
 
 #[tokio::test]
-async fn of_twins_in_two_groups_of_one_transaction_the_first_is_stored() {
+async fn the_first_duplicate_across_groups_in_a_transaction_is_stored() {
     let rig = Rig::start(&batches()).await;
     let groups = [
         vec![update("x", "x", 1), titled("e", "d", 1, "first")],
@@ -276,7 +276,7 @@ async fn a_repeated_group_is_all_duplicates() {
 }
 
 #[tokio::test]
-async fn a_group_with_more_rows_than_the_limit_goes_alone() {
+async fn a_group_over_the_row_limit_gets_its_own_transaction() {
     let rig = limited(Limits {
         admission_batch_len: 4,
         ..Limits::default()
@@ -300,7 +300,7 @@ async fn a_group_with_more_rows_than_the_limit_goes_alone() {
 }
 
 #[tokio::test]
-async fn a_group_with_more_bytes_than_the_limit_goes_alone() {
+async fn a_group_over_the_byte_limit_gets_its_own_transaction() {
     let rig = limited(Limits {
         admission_batch_bytes: 2 * updates("a", 1)[0].len(),
         ..Limits::default()
@@ -342,7 +342,7 @@ async fn the_queue_counts_groups_and_an_empty_one_does_not_enter_it() {
 }
 
 #[tokio::test]
-async fn of_a_late_group_only_what_is_known_is_a_duplicate() {
+async fn only_known_events_of_a_late_group_are_duplicates() {
     let rig = Rig::start(&batches()).await;
     let changed = titled("b", "b", 1, "changed");
     let late = [update("a", "a", 1), changed, update("new", "n", 1)];

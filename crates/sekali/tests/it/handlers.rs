@@ -1,4 +1,4 @@
-//! Handlers in Rust: their work commits with the mark in the inbox, or not at all.
+//! Rust handlers. Their writes commit together with the event's status, or not at all.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ struct Credit {
     fails: Option<String>,
 }
 
-/// Credits accounts; an event may say how it fails once its work is done.
+/// Credits an account, then fails in the way that the event's `fails` field names.
 struct Ledger;
 
 impl Handler for Ledger {
@@ -48,7 +48,7 @@ impl Handler for Ledger {
             )),
             Some("now") => Err(HandlerError::dead("there is no such account")),
             Some("panic") => panic!("a handler of a test"),
-            // Whoever keeps an error of the database to himself must not have half a transaction committed.
+            // A handler that swallows a database error must not commit half a transaction.
             Some("hidden") => {
                 let _ = tx.execute("update nowhere set amount = 1", &[]).await;
                 Ok(StoredAnswer::ok())
@@ -110,7 +110,7 @@ async fn a_handler_has_its_effect_once() {
 }
 
 #[tokio::test]
-async fn what_fails_leaves_nothing_behind() {
+async fn a_failed_handler_is_rolled_back() {
     let rig = rig().await;
     for (id, fails) in [
         ("dead", "now"),
@@ -131,7 +131,7 @@ async fn what_fails_leaves_nothing_behind() {
         assert_eq!(event.reason.as_deref(), Some(reason), "{id}");
     }
     assert_eq!(balance(&rig).await, "5");
-    // It is tried again when it said, and not before.
+    // The retry happens after the delay that the handler asked for, and not before.
     rig.advance(80_000);
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert_eq!(rig.event("late").await.status, "failed");
@@ -141,7 +141,7 @@ async fn what_fails_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn a_payload_that_is_none_is_given_up() {
+async fn a_payload_that_does_not_deserialize_is_a_dead_letter() {
     let rig = rig().await;
     rig.accept(
         "pay",
@@ -158,7 +158,7 @@ async fn a_payload_that_is_none_is_given_up() {
 }
 
 #[tokio::test]
-async fn a_handler_that_panics_or_hides_an_error_stops_nobody() {
+async fn a_panic_or_swallowed_error_does_not_block_other_events() {
     let rig = rig().await;
     let is_sqlite = super::support::store_name() == "sqlite";
     for (id, fails) in [
@@ -175,7 +175,7 @@ async fn a_handler_that_panics_or_hides_an_error_stops_nobody() {
         let event = rig.settled(id, "failed").await;
         assert_eq!(event.reason.as_deref(), Some("handler_failed"));
     }
-    // SQLite and MySQL go on after a statement that was refused, and the credit before it counts.
+    // SQLite and MySQL continue the transaction after a failed statement, so the earlier credit commits.
     let hidden = if super::support::store_name() == "postgres" {
         "failed"
     } else {
@@ -191,7 +191,7 @@ async fn a_handler_that_panics_or_hides_an_error_stops_nobody() {
 }
 
 #[tokio::test]
-async fn a_handler_that_ends_the_transaction_takes_nothing_with_it() {
+async fn a_handler_that_rolls_back_fails_only_its_own_event() {
     let rig = rig().await;
     for (id, fails) in [
         ("one", ""),
@@ -211,7 +211,7 @@ async fn a_handler_that_ends_the_transaction_takes_nothing_with_it() {
 }
 
 #[tokio::test]
-async fn a_message_that_quotes_a_nul_is_kept_without_it() {
+async fn an_error_message_with_a_nul_can_be_stored() {
     let rig = rig().await;
     let body = credit("e", "").replace("\"amount\":5", "\"amount\":\"a\\u0000b\"");
     rig.accept("pay", body).await;

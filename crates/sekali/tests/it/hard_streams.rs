@@ -1,5 +1,4 @@
-//! Streams of events that are as hard to order as the rules allow, and what must become of them, written down without
-//! the engine's own comparison.
+//! Generates event streams that are hard to order. Their expected results are computed without the engine's comparison.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +10,7 @@ const TYPES: [&str; 3] = ["doc.created", "doc.updated", "doc.deleted"];
 const ENTITIES: usize = 8;
 const EVENTS: usize = 12;
 
-/// A source that maps everything that decides about order; its upsert has no guard of its own.
+/// Returns a source that maps every ordering field. Its upsert has no version guard.
 pub(crate) fn hard(equal_version: &str) -> String {
     format!(
         r#"
@@ -41,7 +40,7 @@ key = {{ entity = "/entity" }}
     )
 }
 
-/// One event; its time is in seconds after the first.
+/// A generated event. `at` is in seconds from the start of the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Event {
     id: String,
@@ -53,7 +52,7 @@ pub(crate) struct Event {
 }
 
 impl Event {
-    /// Where the event stands; tuples compare from left to right, and nothing is lower than something.
+    /// Returns the sort key. Tuples compare from left to right, and `None` sorts first.
     fn position(&self) -> (Option<u32>, Option<u32>, usize, &[u8]) {
         (self.version, self.at, self.rank, self.id.as_bytes())
     }
@@ -77,7 +76,7 @@ impl Event {
     }
 }
 
-/// Events in the order in which they are sent where nothing shuffles them.
+/// Events in their unshuffled sending order.
 pub(crate) struct Stream {
     events: Vec<Event>,
 }
@@ -93,7 +92,7 @@ impl Stream {
             for _ in 0..EVENTS {
                 events.push(random_event(&mut dice, number, unversioned));
             }
-            // The highest position is shared by another id, and on every other entity by another type.
+            // Add a tie at the highest position, with a new id. On every other entity, the type may differ too.
             let of_entity = &events[first..];
             let mut twin = of_entity
                 .iter()
@@ -114,7 +113,7 @@ impl Stream {
         self.events.iter().map(body).collect()
     }
 
-    /// Lists the kinds of trouble that the stream does not hold.
+    /// Lists the kinds of hard case that this stream lacks.
     pub(crate) fn absent_kinds(&self) -> Vec<&'static str> {
         let pairs = |holds: &dyn Fn(&Event, &Event) -> bool| {
             self.events.iter().any(|a| {
@@ -171,7 +170,7 @@ impl Stream {
             .collect()
     }
 
-    /// Finds the greatest event of each entity.
+    /// Returns each entity's event with the highest position.
     pub(crate) fn greatest(&self) -> BTreeMap<String, Event> {
         let mut last: BTreeMap<String, Event> = BTreeMap::new();
         for event in &self.events {
@@ -183,7 +182,7 @@ impl Stream {
         last
     }
 
-    /// Finds the last event of each entity where the first one of equal versions stays.
+    /// Returns each entity's final event if the first arrival wins among equal versions.
     pub(crate) fn first_of_version(&self) -> BTreeMap<String, Event> {
         let mut last: BTreeMap<String, Event> = BTreeMap::new();
         for event in &self.events {
@@ -233,7 +232,7 @@ impl Stream {
         mismatches
     }
 
-    /// Lists ignored events whose reason cannot be theirs in any order of arrival.
+    /// Lists events whose status or reason is impossible in every arrival order.
     pub(crate) async fn wrong_reasons(&self, rig: &Rig) -> Vec<String> {
         let sql = "select event_id, processing_status, status_reason, source_version is not null from webhook_inbox";
         let rows = rig.query(sql).await;
@@ -269,7 +268,7 @@ fn random_event(dice: &mut fastrand::Rng, entity: usize, unversioned: f64) -> Ev
     }
 }
 
-/// Makes an id whose bytes order it differently from its letters.
+/// Returns an id from an alphabet whose byte order differs from its alphabetical order.
 fn random_id(dice: &mut fastrand::Rng) -> String {
     let letters: Vec<char> = "abxyzABXYZ0189-_éß".chars().collect();
     (0..12)

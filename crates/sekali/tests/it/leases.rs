@@ -1,8 +1,8 @@
-//! Leases: work of a process that died is taken over, and work under a lost lease is not kept.
+//! Leases. A dead process's work is taken over, and work done under a lost lease is rolled back.
 
 use super::support::{Rig, START_MS, docs, sources, update};
 
-/// Makes the held event `e` look as if a worker that is gone had claimed it, until 30 s from now.
+/// Stores the scheduled event `e` as if a dead worker had leased it for the next 30 s.
 pub(super) async fn claim_by_a_dead_worker(rig: &Rig) {
     rig.accept(
         "docs",
@@ -18,7 +18,7 @@ pub(super) async fn claim_by_a_dead_worker(rig: &Rig) {
 }
 
 #[tokio::test]
-async fn a_lease_that_ran_out_is_taken_over_and_counted() {
+async fn an_expired_lease_is_taken_over_and_counts_as_an_attempt() {
     let rig = Rig::start(&docs("unusable = \"store\"")).await;
     claim_by_a_dead_worker(&rig).await;
     rig.advance(29_999);
@@ -48,7 +48,7 @@ async fn a_lease_that_ran_out_is_taken_over_and_counted() {
 }
 
 #[tokio::test]
-async fn an_event_whose_workers_always_die_is_given_up() {
+async fn an_event_whose_workers_always_die_is_a_dead_letter() {
     let settings = docs("unusable = \"store\"\nretry = { max_attempts = 1 }");
     let rig = Rig::start(&settings).await;
     claim_by_a_dead_worker(&rig).await;
@@ -62,14 +62,14 @@ async fn an_event_whose_workers_always_die_is_given_up() {
 async fn a_holder_whose_lease_was_taken_over_commits_nothing() {
     let rig = Rig::start(&docs("")).await;
     let until = START_MS + 30_000;
-    // What becomes of an event whose parcel another worker takes over.
+    // Simulates another worker taking over the event's chunk.
     let steals = format!(
         "create trigger steals after insert on docs when new.entity = 'stolen' begin \
          update webhook_inbox set processing_status = 'processing', lease_token = 'other', attempts = 1, \
          lease_until = {until}, next_attempt_at = {until} where event_id = new.event; end"
     );
     rig.script(&steals).await.unwrap();
-    // MariaDB does not find the table in a statement that was prepared before the trigger was made.
+    // MariaDB cannot find the trigger's table from a statement that was prepared before the trigger existed.
     let rig = rig.restart(sources(&docs("")), &[]).await.unwrap();
     let bodies = (0..10).map(|n| update(&format!("e-{n}"), &format!("d-{n}"), 1));
     for body in bodies.chain([update("s", "stolen", 1), update("after", "after", 1)]) {

@@ -1,5 +1,5 @@
-//! Messages that workers fetch: each is in one hand at a time, in order where that is asked for, and comes again where nobody
-//! says what became of it.
+//! Pull destinations. A message is leased to one worker at a time, in order if configured. It is delivered again if the
+//! worker never answers.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Mutex;
@@ -22,7 +22,7 @@ fn ask(most: usize) -> Ask {
     }
 }
 
-/// Starts a rig whose events wait for workers.
+/// Starts a rig with the pull destination `workers`.
 async fn rig(in_order: bool, max_attempts: u32) -> Rig {
     let ms = Duration::from_millis;
     let destination = Destination {
@@ -49,7 +49,7 @@ fn pull(rig: &Rig) -> &Pull {
     rig.engine.pull().unwrap()
 }
 
-/// Fetches messages that are there by now, or will be in a moment.
+/// Fetches messages, waiting up to ten seconds for the first.
 async fn fetch(rig: &Rig, most: usize) -> Vec<Lent> {
     let wait = Duration::from_secs(10);
     let ask = Ask { wait, ..ask(most) };
@@ -67,7 +67,7 @@ async fn standing(rig: &Rig, id: &str) -> (String, i64) {
 }
 
 #[tokio::test]
-async fn a_message_is_in_one_hand_until_it_is_done() {
+async fn a_message_is_leased_to_one_worker_until_it_is_done() {
     let rig = rig(false, 5).await;
     let body = update("e", "d", 1);
     rig.accept("docs", body.clone()).await;
@@ -87,7 +87,7 @@ async fn a_message_is_in_one_hand_until_it_is_done() {
     assert_eq!(standing(&rig, "e").await, ("processing".into(), 1));
     done(&rig, message).await.unwrap();
     assert_eq!(standing(&rig, "e").await, ("processed".into(), 1));
-    // The answer was lost.
+    // The worker repeats its acknowledgement, as if the response had been lost.
     done(&rig, message).await.unwrap();
     let other = Answer::not_now("no");
     let other = pull(&rig).answer("workers", &message.lease, other).await;
@@ -104,7 +104,7 @@ async fn a_message_is_in_one_hand_until_it_is_done() {
 }
 
 #[tokio::test]
-async fn nobody_gets_more_than_he_asked_for() {
+async fn a_fetch_returns_no_more_than_requested() {
     let rig = rig(false, 5).await;
     let held = rig.hold_writer().await;
     let accepting: Vec<_> = (0..30)
@@ -123,7 +123,7 @@ async fn nobody_gets_more_than_he_asked_for() {
 }
 
 #[tokio::test]
-async fn a_lease_that_nobody_answers_runs_out_and_its_worker_is_too_late() {
+async fn an_unanswered_lease_expires_and_late_answers_are_refused() {
     let rig = rig(false, 5).await;
     rig.accept("docs", update("e", "d", 1)).await;
     let first = fetch(&rig, 1).await.remove(0);
@@ -160,7 +160,7 @@ async fn a_lease_that_nobody_answers_runs_out_and_its_worker_is_too_late() {
 }
 
 #[tokio::test]
-async fn what_fails_comes_again_until_it_is_given_up() {
+async fn a_failed_message_is_retried_until_it_is_a_dead_letter() {
     let rig = rig(false, 2).await;
     rig.accept("docs", update("e", "d", 1)).await;
     for expected in ["failed", "dead_letter"] {
@@ -181,7 +181,7 @@ async fn what_fails_comes_again_until_it_is_given_up() {
         );
         rig.advance(5001);
     }
-    // One that never says anything is given up as well.
+    // A message that is never answered also becomes a dead letter.
     rig.accept("docs", update("silent", "d", 2)).await;
     for _ in 0..2 {
         assert_eq!(fetch(&rig, 1).await.len(), 1);
@@ -206,7 +206,7 @@ async fn what_fails_comes_again_until_it_is_given_up() {
 }
 
 #[tokio::test]
-async fn a_worker_that_waits_gets_what_comes_and_nothing_of_a_paused_destination() {
+async fn a_long_poll_gets_new_messages_and_a_paused_destination_has_none() {
     let rig = rig(false, 5).await;
     let wait = Duration::from_secs(10);
     let waiting = pull(&rig).fetch("workers", Ask { wait, ..ask(1) });
@@ -242,7 +242,7 @@ async fn a_worker_that_waits_gets_what_comes_and_nothing_of_a_paused_destination
 }
 
 #[tokio::test]
-async fn workers_that_crash_and_fail_leave_every_entity_in_its_order() {
+async fn entity_order_survives_crashing_and_failing_workers() {
     const ENTITIES: usize = 6;
     const EACH: i64 = 12;
     let rig = rig(true, 100).await;
@@ -267,25 +267,25 @@ async fn workers_that_crash_and_fail_leave_every_entity_in_its_order() {
                 let entity = lent.message.entity_id.clone();
                 let before = highest.lock().unwrap().get(&entity).copied();
                 if before >= Some(lent.fence) {
-                    // It was on its way for longer than its lease lasts: a later holder has a higher number.
+                    // The lease expired in transit, and a later holder already has a higher fencing token.
                     assert!(done(&rig, &lent).await.is_err(), "its lease was lost");
                     continue;
                 }
                 highest.lock().unwrap().insert(entity, lent.fence);
                 match dice.u8(0..8) {
-                    // It died.
+                    // The worker crashes.
                     0 => continue,
                     1 => {
                         let failed = Answer::not_now("once more");
-                        // Where it is too late, it failed all the same.
+                        // If the lease has expired, the attempt has failed anyway.
                         let _ = pull(&rig).answer("workers", &lent.lease, failed).await;
                     }
                     _ => {
-                        // Noted first: once it is done, another one may have the next.
+                        // Record it first. After the acknowledgement, another worker may fetch the next message.
                         let event_id = &lent.message.event_id;
                         finished.lock().unwrap().push(event_id.clone());
                         if done(&rig, &lent).await.is_err() {
-                            // The others were quicker than its lease, and one of them has it now.
+                            // The lease expired, and another worker has the message now.
                             let mut finished = finished.lock().unwrap();
                             let place = finished.iter().position(|id| id == event_id).unwrap();
                             finished.remove(place);

@@ -1,11 +1,11 @@
-//! Lists of events: what chooses them.
+//! Filters for event lists.
 
 use sekali::Reason;
 use sekali::store::{EventFilter, ListEvents};
 
 use super::support::{Rig, START_MS, docs, update};
 
-/// Lists the newest events of those that are meant.
+/// Returns a query for the newest events that match `filter`.
 pub(super) fn newest(limit: i64, filter: EventFilter) -> ListEvents {
     ListEvents {
         filter,
@@ -15,7 +15,7 @@ pub(super) fn newest(limit: i64, filter: EventFilter) -> ListEvents {
 }
 
 #[tokio::test]
-async fn events_are_chosen_by_reason_and_by_when_they_were_received() {
+async fn events_are_filtered_by_reason_and_time_received() {
     let rig = Rig::start(&docs("retry = { max_attempts = 1 }")).await;
     for (id, version) in [("new", 2), ("old", 1)] {
         rig.accept("docs", update(id, "d", version)).await;

@@ -1,4 +1,7 @@
-//! The engine as its callers see it: signed bodies go in through verification and admission, tables come out.
+//! Engine tests: signed bodies go in through verification and admission, and tables come out.
+//!
+//! These tests hold the engine's rules on every store, while the server's tests hold the wiring.
+//! `SEKALI_TEST_STORE` selects the store.
 
 #![expect(clippy::unwrap_used, reason = "a failed step of a test may end it")]
 

@@ -1,10 +1,8 @@
-//! A model of the engine: random deliveries, crashes, lost leases, jumping clocks and restarts on several nodes, and what
-//! has to hold after each of them.
+//! A model test on several nodes, with random deliveries, crashes, lost leases, clock jumps and restarts.
 //!
-//! A run is a sequence of steps that a seed decides. The model is told what was sent and what was answered; it knows
-//! nothing of leases, batches or tables. After each step the invariants of `ARCHITECTURE.md` are asked of the database
-//! ([`invariants`]); at the end, everything that was answered has to be there and the user's table has to be what the
-//! model says, whatever happened in between.
+//! A seed determines the steps of a run. The model knows only the requests and their answers, not leases, batches or
+//! tables. After each step, the database is checked against the [`invariants`] of `ARCHITECTURE.md`. At the end, every
+//! answered event must be stored and the user's table must match the model.
 
 use std::time::Duration;
 
@@ -23,7 +21,7 @@ use events::Events;
 use fuse::Moment;
 use world::World;
 
-/// How many steps a run has.
+/// Steps per run.
 const STEPS: usize = 60;
 
 const MORE_SEEDS: std::ops::Range<u64> = 9_000..9_020;
@@ -35,15 +33,15 @@ enum Step {
     Deliver,
     /// One delivery to every node at the same time.
     Twins,
-    /// A node is gone at a commit, while it has deliveries and events in its hands.
+    /// A node crashes at a commit, with deliveries and events in flight.
     Crash,
-    /// Commits of a node are lost for a moment, and it goes on.
+    /// A node's commits are lost for a moment, but it keeps running.
     Cut,
     /// A worker claims events and never comes back.
     Claim,
     /// The database's clock jumps, forwards or a little backwards.
     Jump,
-    /// A node is stopped as it should be, and started again.
+    /// A node shuts down cleanly and starts again.
     Restart,
     /// A table is rebuilt in place while the nodes write it.
     Rebuild,
@@ -69,7 +67,7 @@ fn step(dice: &mut fastrand::Rng) -> Step {
 fn whatever_happens_every_event_is_applied_once_and_in_order() {
     let mut unheard = [0, 0];
     let usual: Vec<u64> = seeds(3).collect();
-    // On which side of a commit a crash is depends on the machine, too: a few more runs where one was never met.
+    // Timing also decides which side of a commit a crash hits. Run more seeds until both sides have been hit.
     for (number, seed) in usual.iter().copied().chain(MORE_SEEDS).enumerate() {
         if number >= usual.len() && !unheard.contains(&0) {
             break;
@@ -87,7 +85,7 @@ fn whatever_happens_every_event_is_applied_once_and_in_order() {
     );
 }
 
-/// One run; it returns how many deliveries without an answer were lost and stored.
+/// Runs one seed. Returns how many unanswered deliveries were lost and how many were stored.
 fn run(seed: u64) -> [usize; 2] {
     let mut run = Run::new(seed);
     let mut steps = Vec::new();
@@ -97,7 +95,7 @@ fn run(seed: u64) -> [usize; 2] {
         let wrong = [run.take(step), run.wrong()].concat();
         assert_eq!(wrong, [""; 0], "seed {seed}, after {steps:?}");
     }
-    // Whoever had no answer comes again.
+    // Send everything again, as senders do if they got no answer.
     for body in run.events.all() {
         let request = vec![(0, vec![body.clone()])];
         let outcomes = run.world.deliver_all(request.clone());
@@ -146,7 +144,7 @@ impl Run {
         [self.answers.wrong(), broken].concat()
     }
 
-    /// Takes a step; returns what shows only right after it.
+    /// Takes a step, and returns the violations that are only visible right after it.
     fn take(&mut self, step: Step) -> Vec<String> {
         match step {
             Step::Deliver => {
@@ -175,7 +173,7 @@ impl Run {
         Vec::new()
     }
 
-    /// Draws some requests; some of them carry several events.
+    /// Returns random requests. Some carry several events.
     fn requests(&mut self) -> Vec<Request> {
         let request = |dice: &mut fastrand::Rng| {
             let len = [1, 1, 1, 2, 5][dice.usize(..5)];
@@ -186,7 +184,7 @@ impl Run {
         (0..len).map(|_| request(&mut self.dice)).collect()
     }
 
-    /// Draws where and when a node meets trouble, and what it has to do meanwhile.
+    /// Returns random requests, and a fault to inject while they are in flight.
     fn trouble(&mut self) -> (Vec<Request>, usize, (Duration, Moment)) {
         let moment = if self.dice.bool() {
             Moment::Before

@@ -1,4 +1,4 @@
-//! A test that cannot fail proves nothing: each rule of the order is switched off once, and must be missed.
+//! Mutation tests for the permutation tests. Each ordering rule is disabled in turn, and some stream must then fail.
 
 use sekali::Source;
 use sekali::effect::EffectKind;
@@ -8,16 +8,16 @@ use super::hard_streams::{Stream, hard};
 use super::permutations::{sequential_mismatches, shuffled_mismatches};
 use super::support::sources;
 
-/// In how many streams a mutation may hide before it counts as unnoticed.
+/// A mutation must be caught within these seeds.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=8;
 
-/// All rules but one; the source wants them for ever, so they are never freed.
+/// Returns all rules but one. The slice is leaked because the source needs `'static`.
 fn rules_without(left_out: Rule) -> &'static [Rule] {
     let others = RULES.iter().copied().filter(|rule| *rule != left_out);
     Vec::leak(others.collect())
 }
 
-/// Tells whether some stream ends elsewhere than it should with these sources.
+/// Returns whether any stream ends in the wrong state with these sources.
 async fn is_caught(make: impl Fn() -> Vec<Source>) -> bool {
     for seed in SEEDS {
         let stream = Stream::generate(seed);
@@ -29,7 +29,7 @@ async fn is_caught(make: impl Fn() -> Vec<Source>) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_rule_that_is_left_out_is_missed() {
+async fn removing_any_ordering_rule_is_caught() {
     for rule in RULES
         .iter()
         .copied()
@@ -45,7 +45,7 @@ async fn each_rule_that_is_left_out_is_missed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_rule_on_equal_versions_is_missed_where_they_are_ignored() {
+async fn removing_the_equal_version_rule_is_caught_if_ties_are_ignored() {
     for seed in SEEDS {
         let mut sources = sources(&hard("ignore"));
         assert_eq!(sources[0].equal_version, EqualVersion::Ignore);
@@ -59,7 +59,7 @@ async fn the_rule_on_equal_versions_is_missed_where_they_are_ignored() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upsert_without_the_gate_is_noticed() {
+async fn an_upsert_without_the_gate_is_caught() {
     let open =
         hard("tie_break").replace("kind = \"upsert\"", "kind = \"upsert\"\norder = \"none\"");
     assert!(open.contains("order = \"none\""));
@@ -67,7 +67,7 @@ async fn an_upsert_without_the_gate_is_noticed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_delete_that_does_nothing_is_noticed() {
+async fn removing_the_delete_is_caught() {
     let make = || {
         let mut sources = sources(&hard("tie_break"));
         let deletes = sources[0].effects.pop();
@@ -78,7 +78,7 @@ async fn a_delete_that_does_nothing_is_noticed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ties_that_are_ignored_are_noticed_by_the_test_that_breaks_them() {
+async fn disabling_the_tie_break_is_caught() {
     let make = || {
         let mut sources = sources(&hard("tie_break"));
         sources[0].equal_version = EqualVersion::Ignore;

@@ -1,4 +1,4 @@
-//! What operators do: redrive, replay, erase, prune, accept a variant, retire a source, and start only once.
+//! Operator actions (redrive, replay, erase, prune, accept a variant, retire a source) and startup checks.
 
 use std::collections::HashMap;
 
@@ -68,7 +68,7 @@ async fn a_finished_event_is_applied_again_only_by_force() {
 }
 
 #[tokio::test]
-async fn a_replay_of_an_old_event_meets_the_gate() {
+async fn a_replayed_old_event_is_stopped_by_the_gate() {
     let rig = Rig::start(&docs("")).await;
     for version in 1..=3 {
         rig.accept("docs", update(&format!("v{version}"), "d", version))
@@ -87,7 +87,7 @@ async fn a_replay_of_an_old_event_meets_the_gate() {
 }
 
 #[tokio::test]
-async fn an_event_that_is_on_its_way_is_not_redriven() {
+async fn a_pending_event_is_not_redriven() {
     let rig = Rig::start(&docs("unusable = \"store\"")).await;
     rig.accept(
         "docs",
@@ -135,7 +135,7 @@ async fn erasing_removes_the_content_and_keeps_the_key() {
 }
 
 #[tokio::test]
-async fn what_is_left_of_an_erased_event_goes_with_its_key() {
+async fn an_erased_event_is_pruned_with_its_key() {
     let rig = Rig::start(&docs("")).await;
     let seq = rig.accept("docs", update("e", "d", 1)).await;
     rig.send("docs", titled("e", "d", 1, "other")).await;
@@ -164,7 +164,7 @@ async fn what_is_left_of_an_erased_event_goes_with_its_key() {
 }
 
 #[tokio::test]
-async fn each_source_keeps_its_payloads_for_its_own_time() {
+async fn each_source_has_its_own_payload_retention() {
     let rig = Rig::start(&(docs("") + &source("brief", ""))).await;
     for (id, name) in [("a", "docs"), ("b", "brief"), ("c", "docs"), ("d", "brief")] {
         rig.accept(name, update(id, id, 1)).await;
@@ -196,7 +196,7 @@ async fn each_source_keeps_its_payloads_for_its_own_time() {
     assert_eq!(rig.column(kept).await, "a c");
     let attempts = "select count(*) from webhook_attempts";
     assert_eq!(rig.column(attempts).await, "2");
-    // What a walk passed over is met by the next whole one.
+    // Rows that one pass skipped are pruned by the next full pass.
     rig.advance(60_000);
     prune(end.go_on()).await;
     assert_eq!(rig.column(kept).await, "a c");
@@ -205,7 +205,7 @@ async fn each_source_keeps_its_payloads_for_its_own_time() {
 }
 
 #[tokio::test]
-async fn pruning_payloads_makes_no_event_new_again() {
+async fn events_stay_duplicates_after_their_payloads_are_pruned() {
     let rig = Rig::start(&docs("")).await;
     rig.script("create trigger poison before insert on docs when new.title = 'poison' begin select raise(abort, 'x'); end")
         .await
@@ -257,7 +257,7 @@ async fn pruning_payloads_makes_no_event_new_again() {
 }
 
 #[tokio::test]
-async fn an_accepted_variant_is_an_event_of_its_own_and_wins_over_its_equal() {
+async fn an_accepted_variant_is_a_new_event_and_wins_the_tie() {
     let rig = Rig::start(&docs("")).await;
     rig.accept("docs", titled("e", "d", 1, "first")).await;
     let other = titled("e", "d", 1, "second");
@@ -287,7 +287,7 @@ async fn an_accepted_variant_is_an_event_of_its_own_and_wins_over_its_equal() {
 }
 
 #[tokio::test]
-async fn a_source_with_pending_events_is_missed_at_start_unless_it_is_retired() {
+async fn pending_events_of_a_retired_source_become_dead_letters() {
     let rig = Rig::start(&docs("unusable = \"store\"")).await;
     rig.accept(
         "docs",
@@ -328,7 +328,7 @@ async fn a_start_without_a_source_that_has_pending_events_is_refused() {
 }
 
 #[tokio::test]
-async fn a_start_with_an_effect_that_the_schema_lacks_is_refused() {
+async fn a_start_with_an_effect_on_a_missing_column_is_refused() {
     let rig = Rig::start(&docs("")).await;
     let wrong = docs("").replace("title = {", "subject = {");
     let refused = rig.restart(sources(&wrong), &[]).await.err().unwrap();
@@ -339,7 +339,7 @@ async fn a_start_with_an_effect_that_the_schema_lacks_is_refused() {
 }
 
 #[tokio::test]
-async fn a_process_that_only_receives_needs_no_table_of_the_user() {
+async fn a_process_that_only_receives_needs_no_user_table() {
     let options = Options {
         setup: "",
         workers: 0,
@@ -351,7 +351,7 @@ async fn a_process_that_only_receives_needs_no_table_of_the_user() {
 }
 
 #[tokio::test]
-async fn a_source_that_fails_has_the_events_of_others_applied_together() {
+async fn a_failing_source_does_not_split_the_batches_of_others() {
     let options = Options {
         setup: "create table docs (entity text primary key, version bigint, title text, event text); \
             create table strict (entity text primary key, version bigint check (version < 0), title text, event text);",
@@ -375,7 +375,7 @@ async fn a_source_that_fails_has_the_events_of_others_applied_together() {
 }
 
 #[tokio::test]
-async fn a_walk_goes_past_what_must_stay_and_ends_at_what_is_young() {
+async fn pruning_skips_dead_letters_and_stops_at_recent_rows() {
     let rig = Rig::start(&docs("")).await;
     rig.script("create trigger refuse before insert on docs when new.entity like 'bad%' begin select raise(abort, 'no'); end")
         .await
@@ -431,7 +431,7 @@ async fn a_walk_goes_past_what_must_stay_and_ends_at_what_is_young() {
 }
 
 #[tokio::test]
-async fn a_server_says_what_slows_an_inbox_down() {
+async fn undersized_database_settings_get_warnings() {
     let rig = Rig::start(&docs("")).await;
     let strains = rig.engine.store().read(ReadDatabaseWarnings).await.unwrap();
     // The private server of these tests runs with the default sizes.

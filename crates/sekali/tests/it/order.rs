@@ -1,4 +1,4 @@
-//! The order of an entity's events, told by the reasons that stand beside them.
+//! The order of an entity's events, checked through their statuses and reason codes.
 
 use sekali::event::EntityKey;
 use sekali::store::ResetEntity;
@@ -63,7 +63,7 @@ async fn an_older_version_is_skipped_and_says_why() {
 }
 
 #[tokio::test]
-async fn a_tombstone_stops_what_is_older_and_lets_the_newer_through() {
+async fn a_tombstone_blocks_older_events_and_lets_newer_ones_through() {
     let rig = Rig::start(&docs("")).await;
     in_order(
         &rig,
@@ -84,7 +84,7 @@ async fn a_tombstone_stops_what_is_older_and_lets_the_newer_through() {
 }
 
 #[tokio::test]
-async fn a_delete_that_comes_first_stops_the_update_before_it() {
+async fn an_early_delete_blocks_an_older_update() {
     let rig = Rig::start(&docs("")).await;
     in_order(&rig, &[deleted("b", 2), update("a", "d", 1)]).await;
     assert_eq!(rig.standing("b").await, standing("processed", ""));
@@ -144,7 +144,7 @@ async fn a_version_that_repeats_with_the_same_content_is_no_conflict() {
 }
 
 #[tokio::test]
-async fn without_a_content_hash_the_fingerprint_tells_a_conflict() {
+async fn without_a_content_hash_the_fingerprint_detects_a_conflict() {
     let rig = Rig::start(&docs("volatile = [\"/id\", \"/sent\"]")).await;
     in_order(
         &rig,
@@ -200,7 +200,7 @@ async fn an_unversioned_event_does_not_move_a_versioned_entity() {
 }
 
 #[tokio::test]
-async fn a_reset_entity_takes_a_lower_version_over_the_guard_of_its_row() {
+async fn a_reset_entity_accepts_a_lower_version_despite_the_row_guard() {
     let rig = Rig::start(&docs("")).await;
     in_order(&rig, &[update("a", "d", 5)]).await;
     let entity = EntityKey {
@@ -236,7 +236,7 @@ async fn a_reset_entity_takes_a_lower_version_over_the_guard_of_its_row() {
 }
 
 #[tokio::test]
-async fn a_row_that_somebody_else_raised_is_not_touched() {
+async fn a_row_whose_version_was_raised_externally_is_not_touched() {
     let rig = Rig::start(&docs("")).await;
     in_order(&rig, &[update("a", "d", 1)]).await;
     rig.script("update docs set version = 99, title = 'theirs'")
@@ -259,7 +259,7 @@ async fn a_row_that_somebody_else_raised_is_not_touched() {
 }
 
 #[tokio::test]
-async fn a_row_that_only_another_key_of_the_table_meets_is_not_touched() {
+async fn a_row_that_conflicts_on_another_unique_key_is_not_touched() {
     let options = super::support::Options {
         setup: "create table docs (entity text primary key, version bigint, title text, event text); \
             create unique index docs_version on docs (version);",
@@ -267,7 +267,7 @@ async fn a_row_that_only_another_key_of_the_table_meets_is_not_touched() {
     };
     let rig = Rig::with(super::support::sources(&docs("")), options).await;
     in_order(&rig, &[update("a", "one", 1)]).await;
-    // Two that go to the table together, of which one meets the row of another entity.
+    // These two are written together, and the first conflicts with another entity's row.
     rig.accept("docs", update("b", "two", 1)).await;
     rig.accept("docs", update("c", "three", 3)).await;
     rig.drain().await;
@@ -281,7 +281,7 @@ async fn a_row_that_only_another_key_of_the_table_meets_is_not_touched() {
 }
 
 #[tokio::test]
-async fn a_stale_event_has_the_effects_that_do_not_follow_the_order() {
+async fn a_stale_event_still_runs_unordered_effects() {
     let log = "[[source.effect]]\nkind = \"upsert\"\ntable = \"seen\"\nkey = { event = \"event:id\" }\norder = \"none\"\n";
     let options = super::support::Options {
         setup: "create table docs (entity text primary key, version bigint, title text, event text); \

@@ -1,5 +1,5 @@
-//! Handing on: what is written with the effects of an event reaches its destination, in order where that is asked for, whatever
-//! the destination does meanwhile.
+//! Delivery to destinations. A message written with an event's effects arrives despite failures, in order if
+//! configured.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,7 +16,7 @@ use sekali::{Destination, Error, Result};
 
 use super::support::{Options, Rig, docs, sources, titled, update};
 
-/// A destination that does what a test says, and remembers what it took.
+/// A publisher that answers as the test says and records the messages that it accepts.
 pub(super) struct Place<F> {
     answer: F,
     taken: Mutex<Vec<Message>>,
@@ -71,7 +71,7 @@ pub(super) fn destination(id: &str, outlet: Arc<dyn Publisher>) -> Destination {
     }
 }
 
-/// A source that keeps its table in step and hands its events on.
+/// Returns the `docs` source with an extra effect that delivers its events to the destination `there`.
 pub(super) fn handing(more: &str) -> String {
     format!(
         "{}[[source.effect]]\nkind = \"message\"\nto = \"there\"\n{more}\n",
@@ -87,7 +87,7 @@ pub(super) async fn rig(text: &str, destinations: Vec<Destination>) -> Rig {
     Rig::with(sources(text), options).await
 }
 
-/// Lets time pass until nothing waits for a destination.
+/// Advances the clock until the outbox has no pending message.
 pub(super) async fn sent(rig: &Rig) {
     rig.drain().await;
     rig.until("nothing waits in the outbox", async || {
@@ -111,7 +111,7 @@ async fn change(rig: &Rig, act: MessageAct) -> Result<usize> {
 }
 
 #[tokio::test]
-async fn an_event_is_handed_on_once_it_is_applied() {
+async fn an_event_is_delivered_once_it_is_applied() {
     let place = Place::new(takes);
     let more = "topic = \"docs.{event:type}.{/entity}\"";
     let rig = rig(&handing(more), vec![destination("there", place.clone())]).await;
@@ -129,11 +129,11 @@ async fn an_event_is_handed_on_once_it_is_applied() {
     let story = rig.story("e").await;
     assert_eq!(story.messages[0].id, message.id);
     assert_eq!(story.messages[0].status, "processed");
-    // What came late is handed on, too, and says so.
+    // A late event is delivered too, marked as stale.
     rig.accept("docs", update("late", "d", 0)).await;
     sent(&rig).await;
     assert!(place.taken()[1].is_stale);
-    // Applied again on purpose, it is another message.
+    // A forced redrive creates a new message.
     let seqs = vec![rig.event("e").await.seq];
     let again = Redrive {
         seqs,
@@ -147,7 +147,7 @@ async fn an_event_is_handed_on_once_it_is_applied() {
 }
 
 #[tokio::test]
-async fn an_event_that_is_not_applied_is_not_handed_on() {
+async fn an_event_that_is_not_applied_is_not_delivered() {
     let place = Place::new(takes);
     let text = format!(
         "{}[[source.effect]]\nkind = \"sql\"\nstatements = [\"insert into docs (entity) values ('d')\"]\n",
@@ -161,7 +161,7 @@ async fn an_event_that_is_not_applied_is_not_handed_on() {
 }
 
 #[tokio::test]
-async fn what_is_made_of_the_payload_is_sent_or_given_up_by_itself() {
+async fn a_transform_sets_the_body_or_fails_only_its_message() {
     let place = Place::new(takes);
     let more = "transform = \"{entity, next: (.version + 1)}\"";
     let rig = rig(&handing(more), vec![destination("there", place.clone())]).await;
@@ -182,7 +182,7 @@ async fn a_filter_that_fails_on_a_large_value_fails_only_its_message() {
     let place = Place::new(takes);
     let more = "transform = \".note.text\"";
     let rig = rig(&handing(more), vec![destination("there", place.clone())]).await;
-    // What jq says about it quotes all of it.
+    // jq's error message quotes the whole value.
     let note = "x".repeat(200_000);
     let body = update("e", "d", 1).replace('}', &format!(r#","note":"{note}"}}"#));
     rig.accept("docs", body).await;
@@ -192,7 +192,7 @@ async fn a_filter_that_fails_on_a_large_value_fails_only_its_message() {
 }
 
 #[tokio::test]
-async fn a_message_that_can_never_be_sent_opens_no_way_past_the_one_before() {
+async fn an_unsendable_message_does_not_let_later_ones_overtake() {
     let place = Place::new(|message: &Message| match message.attempt {
         1 => Answer::not_now("once more"),
         _ => Answer::taken(None),
@@ -214,7 +214,7 @@ async fn a_message_that_can_never_be_sent_opens_no_way_past_the_one_before() {
 }
 
 #[tokio::test]
-async fn what_is_erased_is_not_sent_any_more() {
+async fn an_erased_event_is_no_longer_sent() {
     let place = Place::new(|_: &Message| Answer::not_now("later"));
     let rig = rig(
         &handing("transform = \".title\""),
@@ -239,7 +239,7 @@ async fn what_is_erased_is_not_sent_any_more() {
 }
 
 #[tokio::test]
-async fn a_message_is_sent_again_under_its_id_until_it_is_given_up() {
+async fn a_message_is_retried_under_the_same_id_until_it_is_a_dead_letter() {
     let ids = Arc::new(Mutex::new(Vec::new()));
     let seen = ids.clone();
     let place = Place::new(move |message: &Message| {
@@ -269,7 +269,7 @@ async fn a_message_is_sent_again_under_its_id_until_it_is_given_up() {
 }
 
 #[tokio::test]
-async fn messages_about_one_entity_go_one_after_the_other_whatever_fails() {
+async fn messages_of_one_entity_stay_in_order_despite_failures() {
     const ENTITIES: usize = 8;
     const EACH: i64 = 25;
     let dice = Mutex::new(fastrand::Rng::with_seed(11));
@@ -308,7 +308,7 @@ async fn messages_about_one_entity_go_one_after_the_other_whatever_fails() {
 }
 
 #[tokio::test]
-async fn those_behind_a_message_that_was_given_up_go_or_wait_as_configured() {
+async fn a_dead_letter_blocks_later_messages_only_if_configured() {
     for blocks in [false, true] {
         let place = Place::new(|message: &Message| match message.event_id.as_str() {
             "v2" => Answer::refused("never"),
@@ -352,7 +352,7 @@ impl Publisher for Hangs {
 }
 
 #[tokio::test]
-async fn a_destination_that_hangs_holds_up_no_other() {
+async fn a_hanging_destination_does_not_block_others() {
     let place = Place::new(takes);
     let text = format!(
         "{}[[source.effect]]\nkind = \"message\"\nto = \"nowhere\"\n",
@@ -374,7 +374,7 @@ async fn a_destination_that_hangs_holds_up_no_other() {
 }
 
 #[tokio::test]
-async fn an_outage_uses_up_the_attempts_of_few() {
+async fn an_outage_uses_up_few_attempts() {
     const EVENTS: usize = 200;
     let began = Instant::now();
     let place = Place::new(move |_: &Message| match began.elapsed() {
@@ -400,7 +400,7 @@ async fn a_paused_destination_gets_nothing_until_it_is_resumed() {
     let reason = Some("they move".to_owned());
     let pause = PauseDestination { id: id(), reason };
     store.write(pause).await.unwrap();
-    // The relay looks from time to time.
+    // The relay only notices the pause at its next poll.
     tokio::time::sleep(Duration::from_millis(200)).await;
     rig.accept("docs", update("e", "d", 1)).await;
     rig.drain().await;
@@ -414,7 +414,7 @@ async fn a_paused_destination_gets_nothing_until_it_is_resumed() {
 }
 
 #[tokio::test]
-async fn messages_to_a_destination_that_is_configured_no_more_are_given_up_on_request() {
+async fn messages_to_a_removed_destination_block_startup_unless_it_is_retired() {
     for retired in [&["there"][..], &[]] {
         let place = Place::new(|_: &Message| Answer::unavailable("nobody is there"));
         let mut rig = rig(&handing(""), vec![destination("there", place)]).await;

@@ -1,4 +1,4 @@
-//! A panic ends no task for good.
+//! Background tasks recover from panics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +22,7 @@ impl Observer for Faulty {
 }
 
 #[tokio::test]
-async fn admission_and_workers_go_on_after_a_panic() {
+async fn admission_and_workers_recover_from_a_panic() {
     let mut rig = Rig::with(
         sources(&docs("")),
         Options {

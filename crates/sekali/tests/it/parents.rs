@@ -4,7 +4,7 @@ use crate::support::{Options, Rig, START_MS, docs, sources, store_name, titled, 
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// How the constraint may be declared on this run's store.
+/// Returns the foreign key options that this run's store supports.
 fn declarations() -> &'static [&'static str] {
     match store_name().as_str() {
         "mariadb" | "mysql" => &[""],
@@ -78,7 +78,7 @@ async fn the_order_of_arrival_does_not_decide_whether_a_row_exists() {
 }
 
 #[tokio::test]
-async fn pauses_double_up_to_a_minute_and_end_after_a_day() {
+async fn the_backoff_doubles_up_to_a_minute_and_ends_after_a_day() {
     let rig = start("", "", &[titled("child", "c", 1, "never")]).await;
     for seconds in [1, 2, 4, 8, 16, 32, 60, 60] {
         waits_until(&rig, "child", rig.clock.now_ms() + seconds * 1000).await;
@@ -93,7 +93,7 @@ async fn pauses_double_up_to_a_minute_and_end_after_a_day() {
         "waiting_for_row constraint"
     );
 
-    // A redriven event gets the whole time again.
+    // A redrive restarts the waiting period.
     let redrive = sekali::store::Redrive {
         seqs: vec![seq],
         force: false,
@@ -104,7 +104,7 @@ async fn pauses_double_up_to_a_minute_and_end_after_a_day() {
 }
 
 #[tokio::test]
-async fn with_no_time_to_wait_it_is_a_dead_letter_at_once() {
+async fn a_zero_wait_makes_an_orphan_a_dead_letter_at_once() {
     for declaration in declarations() {
         let rig = start(
             declaration,

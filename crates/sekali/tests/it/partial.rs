@@ -19,7 +19,7 @@ secrets = ["test"]
 map = { event_id = "/id", event_type = "/type", entity_id = "/entity", version = "/version" }
 "#;
 
-/// An effect that moves the entity and writes no contact.
+/// An effect that advances the entity without writing a contact.
 const VIEWS: &str = r#"
 [[source.effect]]
 kind = "sql"
@@ -31,7 +31,7 @@ fn config(settings: &str) -> String {
     format!("{SOURCE}{settings}{}{VIEWS}", contacts::EFFECTS)
 }
 
-/// Starts an engine whose table is `contacts::TABLE` with a text replaced.
+/// Starts an engine on `contacts::TABLE`. `change` is a `[from, to]` replacement in the table's definition.
 async fn start(config: &str, change: Option<[&str; 2]>) -> Rig {
     let [from, to] = change.unwrap_or_default();
     let setup = (contacts::TABLE.replace(from, to) + crate::support::DOCS).leak();
@@ -68,7 +68,7 @@ async fn any_order_of_arrival_ends_in_the_same_rows_as_replay_and_rebuild_do() {
             fastrand::Rng::with_seed(seed),
         );
         let events: Vec<_> = (0..300).map(|number| {
-            // Some ids come with two contents, and many versions with two ids.
+            // Some ids have a variant, and many versions are shared by two ids.
             let id = format!("e{}", number % 280);
             let kind = ["doc.deleted", "doc.viewed", "doc.viewed"].get(dice.usize(..9)).unwrap_or(&"doc.updated");
             let body = json!({
@@ -206,7 +206,7 @@ async fn an_event_waits_for_a_row_that_it_cannot_create() {
 }
 
 #[tokio::test]
-async fn a_row_of_the_user_keeps_what_no_event_says() {
+async fn an_existing_row_keeps_columns_that_no_event_sets() {
     let rig = start(
         &config("").replace("/data/email", "/data/emails/0/address"),
         Some(["bio text", "bio text, own text not null"]),

@@ -1,4 +1,4 @@
-//! Statements of the user and state machines: the payments of an order, whatever arrives in whatever order.
+//! SQL effects and state machines, with an order's payments as the example.
 
 use std::collections::BTreeSet;
 
@@ -90,7 +90,7 @@ fn step(id: &str, status: &str) -> String {
 #[tokio::test]
 async fn statements_have_their_effect_once() {
     let rig = rig(STATEMENTS).await;
-    // One payment that is sent twice, and told of by two events.
+    // One payment, reported by two events. The first is sent twice.
     for body in [paid("e1", ""), paid("e1", ""), paid("e2", r#","at":null"#)] {
         rig.send("pay", body).await;
         rig.drain().await;
@@ -109,7 +109,7 @@ async fn statements_have_their_effect_once() {
 }
 
 #[tokio::test]
-async fn a_value_is_never_read_as_a_statement() {
+async fn parameters_cannot_inject_sql() {
     let rig = rig(STATEMENTS).await;
     let body = r#"{"id":"x","type":"payment.succeeded","order":"a' or '1'='1","total":"'; drop table orders; --","pieces":1}"#;
     rig.accept("pay", body.to_owned()).await;
@@ -122,7 +122,7 @@ async fn a_value_is_never_read_as_a_statement() {
 }
 
 #[tokio::test]
-async fn what_is_no_value_of_its_parameter_is_given_up() {
+async fn a_parameter_of_the_wrong_type_is_a_dead_letter() {
     let rig = rig(STATEMENTS).await;
     let body = paid("odd", "").replace("\"pieces\":2", "\"pieces\":\"two\"");
     rig.accept("pay", body).await;
@@ -161,7 +161,7 @@ async fn a_condition_sees_the_document_that_a_form_holds() {
 }
 
 #[tokio::test]
-async fn a_request_that_ends_before_it_sees_its_receipt_leaves_the_event_to_the_workers() {
+async fn a_cancelled_sync_request_leaves_its_event_to_the_workers() {
     let source = payments(STATEMENTS).replace("id = \"pay\"", "id = \"pay\"\nmode = \"sync\"");
     let rig = Rig::with(sources(&source), options()).await;
     let delivery = rig
@@ -169,7 +169,7 @@ async fn a_request_that_ends_before_it_sees_its_receipt_leaves_the_event_to_the_
         .unwrap();
     let mut admitted = Box::pin(rig.engine.admission().admit(delivery));
     assert!(admitted.as_mut().now_or_never().is_none());
-    // The receipt lies there, and nobody has looked at it.
+    // The receipt is ready, but the request never polls for it.
     rig.until("it is stored", async || {
         rig.column("select processing_status from webhook_inbox")
             .await
@@ -180,7 +180,7 @@ async fn a_request_that_ends_before_it_sees_its_receipt_leaves_the_event_to_the_
     rig.settled("left", "processed").await;
 }
 
-/// Lists every order of some things.
+/// Returns every permutation of `items`.
 fn orders<T: Clone>(things: &[T]) -> Vec<Vec<T>> {
     if things.is_empty() {
         return vec![Vec::new()];
@@ -198,10 +198,10 @@ fn orders<T: Clone>(things: &[T]) -> Vec<Vec<T>> {
 }
 
 #[tokio::test]
-async fn steps_end_the_same_in_every_order_of_arrival() {
+async fn transitions_reach_the_same_state_in_every_arrival_order() {
     for settings in [String::new(), MIRROR.to_owned()] {
         let mut ends = BTreeSet::new();
-        // A payment that failed first, and was paid back later.
+        // A payment that fails, then succeeds, and is refunded later.
         for order in orders(&["FAILED", "SUCCESS", "REFUND"]) {
             let rig = rig(&format!("{STEPS}{settings}")).await;
             for status in &order {
@@ -226,7 +226,7 @@ async fn steps_end_the_same_in_every_order_of_arrival() {
 }
 
 #[tokio::test]
-async fn a_late_event_does_not_bring_a_state_back() {
+async fn a_late_event_does_not_reopen_a_state() {
     let rig = rig(&format!("{STEPS}{MIRROR}")).await;
     for (id, status) in [
         ("e1", "EXPIRED"),
@@ -255,12 +255,12 @@ async fn a_late_event_does_not_bring_a_state_back() {
         rig.column("select status from orders order by id").await,
         "expired pending"
     );
-    // Only the step that was taken had its statements run.
+    // Only the transition that was taken ran its statements.
     assert_eq!(rig.column("select n from stock order by id").await, "11 10");
 }
 
 #[tokio::test]
-async fn a_state_in_a_column_leaves_the_one_that_is_kept_here_alone() {
+async fn a_state_in_a_user_column_is_independent_of_the_entity_state() {
     let own = STEPS.replace("kind =", "when = [\"payment.*\"]\nkind =");
     let shipped = r#"
 [[source.effect]]
@@ -289,7 +289,7 @@ column = "status"
 }
 
 #[tokio::test]
-async fn a_step_waits_for_its_time_and_costs_no_attempt() {
+async fn an_early_transition_waits_and_costs_no_attempt() {
     let rig = rig(&format!("{STEPS}wait = \"1h\"")).await;
     rig.accept("pay", step("back", "REFUND")).await;
     rig.until("it waits", async || {
@@ -313,7 +313,7 @@ async fn a_step_waits_for_its_time_and_costs_no_attempt() {
         "paid"
     );
 
-    // One whose time never comes is ignored in the end.
+    // A transition that never becomes possible is ignored after the wait.
     let other = step("never", "REFUND").replace("\"order\":\"a\"", "\"order\":\"b\"");
     rig.accept("pay", other).await;
     rig.until("it waits", async || {
@@ -330,7 +330,7 @@ async fn a_step_waits_for_its_time_and_costs_no_attempt() {
 }
 
 #[tokio::test]
-async fn a_row_that_comes_later_is_waited_for() {
+async fn a_transition_waits_for_its_row() {
     let rig = rig(&format!("{STEPS}{MIRROR}wait = \"1h\"")).await;
     let early =
         |id: &str| step(id, "SUCCESS").replace("\"order\":\"a\"", &format!("\"order\":\"{id}\""));
@@ -360,7 +360,7 @@ async fn a_row_that_comes_later_is_waited_for() {
 }
 
 #[tokio::test]
-async fn a_statement_that_the_database_refuses_is_told_at_the_start() {
+async fn an_invalid_statement_is_reported_at_startup() {
     let rig = rig(STATEMENTS).await;
     let wrong = STATEMENTS.replace("update stock", "update shelves");
     let error = rig
@@ -377,7 +377,7 @@ async fn a_statement_that_the_database_refuses_is_told_at_the_start() {
 }
 
 #[tokio::test]
-async fn amounts_arrive_digit_by_digit_or_are_refused() {
+async fn amounts_are_stored_exactly_or_refused() {
     let effect = r#"
 [[source.effect]]
 kind = "sql"
@@ -414,7 +414,7 @@ parameters = { id = "event:id", amount = { from = "/amount", type = "decimal" } 
             "{amount}"
         );
     }
-    // There an exact amount belongs into a column of text.
+    // On SQLite, an exact amount needs a text column.
     if super::support::store_name() != "sqlite" {
         let text = if super::support::store_name() == "postgres" {
             "text"
@@ -431,7 +431,7 @@ parameters = { id = "event:id", amount = { from = "/amount", type = "decimal" } 
     }
 }
 
-/// Follows a stream of states the slow way: whatever cannot be yet is tried again after each step.
+/// Returns a stream's final state by a naive method: every early transition is retried after each step.
 fn followed(machine: &Machine, stream: &[&str]) -> String {
     let (mut state, mut waiting) = (machine.initial().to_owned(), Vec::new());
     for next in stream {

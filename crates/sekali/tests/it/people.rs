@@ -1,4 +1,4 @@
-//! What the console asks the store, on every database: who somebody is, what he changes, and where things stand.
+//! The store's queries for the console: tokens, sessions, the audit log, entities and table descriptions.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ async fn person(rig: &Rig, proves: Proves) -> Option<Person> {
 }
 
 #[tokio::test]
-async fn a_token_opens_sessions_and_takes_them_along() {
+async fn sessions_end_when_closed_expired_or_their_token_is_revoked() {
     let rig = Rig::start(SOURCE).await;
     let store = rig.engine.store();
     let (token, session, other) = ([1; 32], [2; 32], [3; 32]);
@@ -73,7 +73,7 @@ async fn a_token_opens_sessions_and_takes_them_along() {
     assert!(person(&rig, Proves::Token(other)).await.is_some());
     rig.clock.advance(13 * 3600 * 1000);
     assert!(person(&rig, Proves::Token(other)).await.is_none());
-    // Whoever opens one takes those away that are over.
+    // Opening a session deletes the expired ones.
     store.write(open).await.unwrap();
     let revoke = RevokeToken { id: "a".to_owned() };
     store.write(revoke.clone()).await.unwrap();
@@ -84,7 +84,7 @@ async fn a_token_opens_sessions_and_takes_them_along() {
 }
 
 #[tokio::test]
-async fn a_change_and_its_line_are_there_together_or_not_at_all() {
+async fn a_change_and_its_audit_entry_commit_together() {
     let rig = Rig::start(SOURCE).await;
     let store = rig.engine.store();
     rig.accept("pay", body("e", "order", "o", "first")).await;
@@ -128,7 +128,7 @@ async fn a_change_and_its_line_are_there_together_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn things_are_found_by_id_and_listed_by_type() {
+async fn entities_are_found_by_id_and_listed_by_type() {
     let rig = Rig::start(SOURCE).await;
     let store = rig.engine.store();
     for (number, (kind, thing)) in [
@@ -176,7 +176,7 @@ async fn things_are_found_by_id_and_listed_by_type() {
 }
 
 #[tokio::test]
-async fn a_table_tells_its_columns() {
+async fn describing_a_table_lists_its_columns() {
     let rig = Rig::start(SOURCE).await;
     let store = rig.engine.store();
     let make = "create table things (id varchar(40) primary key, name varchar(40) not null, n integer default 7, note text)";
@@ -200,7 +200,7 @@ async fn a_table_tells_its_columns() {
         .map(told)
         .collect();
     let name = |name: &str| name.to_owned();
-    // SQLite lets a key be null that is no number.
+    // SQLite allows null in a primary key that is not an integer.
     let is_sqlite = super::support::store_name() == "sqlite";
     assert_eq!(
         columns,

@@ -1,4 +1,4 @@
-//! Any order of the same events, with any repetition, from several connections: one final state.
+//! The same events reach one final state in any order, with any repetition, over several connections.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub(crate) async fn deliver_shuffled(
     outcomes
 }
 
-/// Lists the events that were not accepted exactly once, or of which a copy was no duplicate.
+/// Lists the events that were not accepted exactly once with every other copy a duplicate.
 pub(crate) fn badly_answered(outcomes: &HashMap<String, Vec<Outcome>>) -> Vec<String> {
     let is_bad = |outcomes: &Vec<Outcome>| {
         let count = |wanted| outcomes.iter().filter(|found| **found == wanted).count();
@@ -62,7 +62,7 @@ pub(crate) fn badly_answered(outcomes: &HashMap<String, Vec<Outcome>>) -> Vec<St
         .collect()
 }
 
-/// The seeds of a run; the variable `SEKALI_SEEDS` says how many there are in a longer one.
+/// Returns the seeds to run. `SEKALI_SEEDS` overrides their number.
 #[expect(
     clippy::disallowed_methods,
     reason = "a longer run is asked for in the environment"
@@ -101,7 +101,7 @@ async fn real_events_in_any_order_end_in_the_expected_state() {
     }
 }
 
-/// Fails where a kind of hard event is in none of a run's streams; one of them may do without.
+/// Asserts that every kind of hard case occurs in at least one of the streams.
 fn assert_every_kind(seeds: std::ops::RangeInclusive<u64>) {
     let absent = seeds.map(|seed| Stream::generate(seed).absent_kinds());
     let in_all = absent.reduce(|in_all, absent| {
@@ -148,7 +148,7 @@ pub(crate) async fn shuffled_mismatches(
     mismatches
 }
 
-/// Delivers a stream one by one and compares with a fold in that order, in which the first of equal versions stays.
+/// Delivers a stream one event at a time, and expects the first arrival to win among equal versions.
 pub(crate) async fn sequential_mismatches(
     sources: Vec<sekali::Source>,
     stream: &Stream,

@@ -1,4 +1,4 @@
-//! What presets ask of admission and of the workers, on every store.
+//! Preset rules that depend on admission or the workers.
 
 use sekali::Outcome::{self, Accepted, Duplicate, Replay};
 use sekali::identify::restore;

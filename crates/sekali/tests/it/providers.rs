@@ -1,4 +1,4 @@
-//! Sources made from presets, and sources that are proven by code of their own.
+//! Sources built from presets, and sources with a custom verifier.
 
 use std::sync::Arc;
 
@@ -60,13 +60,13 @@ fn two_messages_with_one_token_are_two_events() {
         ids.extend(events.into_iter().map(|event| event.event_id));
     }
     assert_eq!(ids, ["m-1", "m-2"]);
-    // Without its keys nothing is valid.
+    // Verification fails without the key set.
     let body = Bytes::from_static(b"{}");
     let refused = source.verify(&Request::post(&headers, &body), now_ms, &NoDocuments);
     assert!(matches!(refused, Err(Rejection::KeyNeeded(_))));
 }
 
-/// Believes whoever says the magic word.
+/// Accepts any request that has the magic word.
 #[derive(Debug)]
 struct MagicWord;
 
@@ -101,7 +101,7 @@ impl Verify for MagicWord {
 }
 
 #[test]
-fn a_source_can_be_proven_by_code_of_ones_own() {
+fn a_source_can_use_a_custom_verifier() {
     let source = build("id = \"own\"\nunsigned = true\nmap = { event_id = \"/id\" }");
     assert!(!source.is_signed());
     let source = source.verified_by(Arc::new(MagicWord));
@@ -127,7 +127,7 @@ fn a_source_can_be_proven_by_code_of_ones_own() {
 }
 
 #[test]
-fn what_a_source_says_replaces_what_its_preset_says() {
+fn source_settings_override_the_preset() {
     let source = build(
         "id = \"s\"\npreset = \"stripe\"\nsecrets = [\"x\"]\nunusable = \"refuse\"\nvolatile = []\n\
          answer = { status = 200, refused = 403 }\n[map]\nevent_id = \"/data/id\"\n",
@@ -176,7 +176,7 @@ fn joined_ids_that_are_too_long_become_their_digest() {
     let long = "x".repeat(300);
     let digest = id(&long, "y").unwrap();
     assert!(digest.starts_with("sha256:") && digest.len() == 71);
-    // Where one part ends and the next begins is part of it.
+    // The digest covers the boundary between the parts.
     assert_ne!(
         id(&format!("{long}:"), "y").unwrap(),
         id(&long, ":y").unwrap()

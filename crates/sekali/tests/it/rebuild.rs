@@ -1,4 +1,4 @@
-//! Rebuilding a table: from the stored events comes what the workers made of them as they arrived, also while they go on.
+//! Rebuilding a table from stored events produces the same rows as the workers did, even while they keep running.
 
 use sekali::store::SwapTables;
 use sekali::{Error, Rebuild, Sources};
@@ -26,7 +26,7 @@ async fn rows(rig: &Rig, table: &str) -> Vec<Vec<String>> {
     rig.query(&sql).await
 }
 
-/// Sends events of some entities in any order, deletes among them.
+/// Sends random updates and deletes.
 async fn stream(rig: &Rig, dice: &mut fastrand::Rng, events: usize) {
     for _ in 0..events {
         let (entity, version) = (format!("d{}", dice.u8(0..40)), dice.i64(1..30));
@@ -40,7 +40,7 @@ async fn stream(rig: &Rig, dice: &mut fastrand::Rng, events: usize) {
 }
 
 #[tokio::test]
-async fn a_table_comes_out_as_it_was_and_takes_the_place_of_the_old_one() {
+async fn a_rebuilt_table_matches_and_replaces_the_old_one() {
     let rig = Rig::start(&docs("")).await;
     let mut dice = fastrand::Rng::with_seed(7);
     stream(&rig, &mut dice, 400).await;
@@ -51,7 +51,7 @@ async fn a_table_comes_out_as_it_was_and_takes_the_place_of_the_old_one() {
     assert_eq!((whole.entities, whole.incomplete), (40, 0));
     assert!(rows(&rig, "docs").await.len() > 10);
     assert_eq!(rows(&rig, "fresh").await, rows(&rig, "docs").await);
-    // More comes before the swap, which only the next pass can know.
+    // More events arrive before the swap. Only the next pass sees them.
     stream(&rig, &mut dice, 200).await;
     rig.drain().await;
     let expected = rows(&rig, "docs").await;
@@ -73,7 +73,7 @@ async fn a_table_comes_out_as_it_was_and_takes_the_place_of_the_old_one() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_rebuilt_is_told() {
+async fn invalid_targets_and_incomplete_entities_are_reported() {
     let rig = Rig::start(&docs("")).await;
     rig.accept("docs", update("e", "d", 1)).await;
     rig.drain().await;
@@ -86,7 +86,7 @@ async fn what_cannot_be_rebuilt_is_told() {
         assert!(matches!(refused, Some(Error::Config { .. })), "{refused:?}");
     }
     rig.script(FRESH).await.unwrap();
-    // What the effects need by now, old events do not have.
+    // The effect now needs a field that old events lack.
     let needs_more = docs("").replace("from = \"/title\", optional = true", "from = \"/missing\"");
     let into_fresh = rebuild_with(&rig, &needs_more, "docs", "fresh")
         .await

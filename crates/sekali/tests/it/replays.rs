@@ -1,4 +1,4 @@
-//! Replays: events are applied again or handed on anew, each once, however many processes are at it, and no newer state is undone.
+//! Replays apply or deliver each stored event once more, however many processes run. They never undo newer state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,7 +80,7 @@ async fn old_events_are_applied_again_and_undo_nothing() {
 }
 
 #[tokio::test]
-async fn what_is_finished_is_passed_over_without_force() {
+async fn finished_events_are_skipped_without_force() {
     let rig = Rig::start(&docs("retry = { max_attempts = 1 }")).await;
     rig.accept("docs", update("done", "d", 1)).await;
     rig.drain().await;
@@ -103,7 +103,7 @@ async fn what_is_finished_is_passed_over_without_force() {
 }
 
 #[tokio::test]
-async fn a_destination_gets_all_of_the_past_in_its_order() {
+async fn a_replay_to_a_destination_delivers_past_events_in_order() {
     let place = Place::new(takes);
     let ordered = sekali::Destination {
         in_order: true,

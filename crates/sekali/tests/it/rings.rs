@@ -1,4 +1,4 @@
-//! Handshakes and rejected requests: the newest of each source are kept, and none longer than the audit trail.
+//! Handshakes and rejected requests. Only each source's newest are kept, and no longer than the audit retention.
 
 use sekali::Reason;
 use sekali::store::{
@@ -94,7 +94,7 @@ async fn a_secret_is_read_and_never_printed() {
 }
 
 #[tokio::test]
-async fn what_a_handshake_brings_has_a_bound() {
+async fn handshake_details_and_secrets_have_a_size_limit() {
     let rig = Rig::start(&docs("")).await;
     for (at_ms, len) in [(1, 2048), (2, 2049)] {
         let bounded = NoteHandshake {
@@ -129,7 +129,7 @@ async fn keep(rig: &Rig, requests: impl IntoIterator<Item = KeepRejected>) {
     }
 }
 
-/// The numbers of the rejected requests that are listed.
+/// Lists the rejected requests by the numbers that `rejected` gave them.
 async fn listed(rig: &Rig, source: Option<&str>) -> Vec<i64> {
     let list = ListRejected {
         source: source.map(Into::into),
@@ -158,7 +158,7 @@ async fn the_newest_rejected_requests_of_a_source_are_kept() {
 }
 
 #[tokio::test]
-async fn a_rejected_request_is_found_as_it_came() {
+async fn a_rejected_request_is_stored_unchanged() {
     let rig = Rig::start(&docs("")).await;
     keep(&rig, (1..=2).map(|number| rejected("docs", number, 5))).await;
     let list = ListRejected {
@@ -200,7 +200,7 @@ async fn prune(rig: &Rig, audit_ms: Option<i64>) -> Pruned {
 }
 
 #[tokio::test]
-async fn both_end_with_the_audit_trail() {
+async fn handshakes_and_rejected_requests_follow_the_audit_retention() {
     let rig = Rig::start(&docs("")).await;
     for number in 0..5 {
         note(&rig, handshake("docs", START_MS + number)).await;

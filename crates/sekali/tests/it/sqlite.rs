@@ -1,4 +1,4 @@
-//! What holds of a file of SQLite alone, which one process serves.
+//! Rules that apply only to SQLite, where a single process serves the file.
 
 use sekali::store::Erase;
 use sekali::{Store, StoreOptions};
@@ -21,7 +21,7 @@ async fn the_process_that_starts_takes_leases_over_at_once() {
 }
 
 #[tokio::test]
-async fn only_one_process_serves_a_file_and_others_write_beside_it() {
+async fn only_one_process_serves_a_file_but_others_can_write() {
     let rig = Rig::start(&docs("")).await;
     let open = |exclusive| {
         Store::open(StoreOptions {

@@ -1,4 +1,4 @@
-//! Events that are due while none is applied.
+//! Stall detection: events are due, but none is being applied.
 
 use sekali::store::{Stall, read_stalls};
 
@@ -9,7 +9,7 @@ async fn stalls(rig: &Rig) -> Vec<Stall> {
 }
 
 #[tokio::test]
-async fn a_stall_has_the_databases_error_and_ends_with_its_cause() {
+async fn a_stall_reports_the_database_error_and_ends_with_its_cause() {
     for table in ["webhook_entities", "webhook_attempts"] {
         let rig = Rig::start(&docs("")).await;
         rig.script(&format!("alter table {table} rename to hidden"))
@@ -61,7 +61,7 @@ async fn events_without_a_worker_are_stalled_after_half_a_minute() {
 }
 
 #[tokio::test]
-async fn an_event_that_waits_for_its_retry_is_no_stall() {
+async fn an_event_that_waits_for_its_retry_is_not_a_stall() {
     let rig = Rig::start(&docs("retry = { base = \"1000h\", cap = \"1000h\" }")).await;
     rig.script("alter table docs rename to hidden")
         .await

@@ -1,4 +1,4 @@
-//! The user's statements for many events at once: with the result of one event after the other, whatever they touch.
+//! Users' SQL statements, run for a batch of events, have the same result as if the events ran one by one.
 
 use futures_util::future::join_all;
 
@@ -20,7 +20,7 @@ event_type = "/type"
 entity_id = "/id"
 "#;
 
-/// How many events come at once.
+/// How many events are sent at once.
 const EVENTS: usize = 24;
 
 async fn rig(effects: &str) -> Rig {
@@ -34,7 +34,7 @@ async fn rig(effects: &str) -> Rig {
     rig
 }
 
-/// Sends events that are about an entity each, at once, so that they go through the queue together.
+/// Sends one event per entity, all at once, so that they are queued together.
 async fn send(rig: &Rig, type_of: impl Fn(usize) -> &'static str) {
     send_many(rig, EVENTS, type_of).await;
 }
@@ -76,7 +76,7 @@ parameters.id = "/id"
 }
 
 #[tokio::test]
-async fn an_event_that_fails_takes_no_other_with_it() {
+async fn a_failing_event_does_not_fail_others() {
     let rig = rig(r#"
 [[source.effect]]
 kind = "sql"
@@ -91,7 +91,7 @@ statements = ["insert into places (id, place) select :id, count(*) from places"]
 parameters.id = "/id"
 "#)
     .await;
-    // There are ten pieces, and twelve are sold.
+    // Ten items are in stock, and twelve are sold.
     send(&rig, |number| ["sold", "counted"][number % 2]).await;
     assert_eq!(rig.column("select n from stock").await, "0");
     assert_eq!(count(&rig, "told").await, "10");
@@ -102,7 +102,7 @@ parameters.id = "/id"
 }
 
 #[tokio::test]
-async fn the_outcome_of_each_event_is_its_own() {
+async fn each_event_gets_its_own_outcome() {
     let rig = rig(r#"
 [[source.effect]]
 kind = "sql"
@@ -127,7 +127,7 @@ parameters.id = "/id"
 }
 
 #[tokio::test]
-async fn an_event_that_fails_leaves_the_others_their_outcomes() {
+async fn a_failing_event_does_not_change_the_outcomes_of_others() {
     let rig = rig(r#"
 [[source.effect]]
 kind = "sql"
@@ -142,7 +142,7 @@ when = ["broken"]
 statements = ["update stock set n = -1 where id = 'all'"]
 "#)
     .await;
-    // Many, so that some of each kind meet in a transaction.
+    // Enough events that both kinds share a transaction.
     send_many(&rig, 200, |number| match number % 20 {
         19 => "broken",
         _ => "sold",
@@ -155,7 +155,7 @@ statements = ["update stock set n = -1 where id = 'all'"]
 }
 
 #[tokio::test]
-async fn a_statement_may_give_rows() {
+async fn a_statement_may_return_rows() {
     let rig = rig(r#"
 [[source.effect]]
 kind = "sql"
@@ -167,9 +167,9 @@ parameters.id = "/id"
     assert_eq!(count(&rig, "told").await, EVENTS.to_string());
 }
 
-/// Two sources with the same statement for the same state, one of which has another statement with more parameters.
+/// Two sources share a statement. One of them also has a second statement with an extra parameter.
 #[tokio::test]
-async fn the_same_text_may_stand_beside_more_parameters() {
+async fn the_same_statement_works_with_different_parameter_sets() {
     let machine = r#"
 [[source.effect]]
 kind = "transition"
@@ -192,9 +192,8 @@ on.paid = ["update stock set n = n - 1 where id = 'all' and :id <> ''"]
     assert_eq!(rig.column("select n from stock").await, "6");
 }
 
-/// What comes before another event in a batch has its effects before it, although another effect.
 #[tokio::test]
-async fn effects_of_other_events_pass_nobody() {
+async fn different_effects_in_a_batch_run_in_event_order() {
     let rig = rig(r#"
 [[source.effect]]
 kind = "sql"
@@ -210,7 +209,7 @@ parameters.id = "/id"
 "#)
     .await;
     send(&rig, |number| ["made", "counted"][number % 2]).await;
-    // Each that counts came behind one more of those that make.
+    // Each `counted` event follows one more `made` event.
     let mut expected: Vec<String> = (1..EVENTS)
         .step_by(2)
         .map(|number| format!("e{number}-{}", number.div_ceil(2)))

@@ -1,4 +1,4 @@
-//! An engine in a folder of its own, whose clock is moved by hand.
+//! The test rig: an engine with its own database and a manual clock.
 
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
@@ -28,10 +28,10 @@ pub(crate) use wire::{Refused, Request};
 
 /// 2026-12-01T00:00:00Z.
 pub(crate) const START_MS: i64 = 1_796_083_200_000;
-/// How long anything may take before a test gives up on it.
+/// The timeout for every wait in a test.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What a rig is made of beside its sources.
+/// A rig's settings, apart from its sources.
 pub(crate) struct Options {
     pub(crate) setup: &'static str,
     pub(crate) workers: usize,
@@ -46,7 +46,7 @@ impl Default for Options {
             setup: DOCS,
             workers: 1,
             limits: Limits {
-                // What a transaction takes can be told from what the one before left.
+                // One transaction at a time makes the batch sizes predictable.
                 admission_batches_at_once: 1,
                 poll,
                 ..Limits::default()
@@ -56,7 +56,7 @@ impl Default for Options {
     }
 }
 
-/// Remembers how many deliveries each admission transaction took, and how many events each one that applied some.
+/// Records the size of every admission and apply transaction.
 #[derive(Default)]
 pub(crate) struct Batches {
     admitted: Mutex<Vec<usize>>,
@@ -65,17 +65,17 @@ pub(crate) struct Batches {
 }
 
 impl Batches {
-    /// The length of each, in their order.
+    /// Returns the sizes of the admission batches, in order.
     pub(crate) fn lens(&self) -> Vec<usize> {
         self.admitted.lock().unwrap().clone()
     }
 
-    /// The lengths of those that applied events.
+    /// Returns the sizes of the committed apply batches.
     pub(crate) fn applied(&self) -> Vec<usize> {
         self.applied.lock().unwrap().clone()
     }
 
-    /// The lengths of those that were done in vain.
+    /// Returns the sizes of the apply batches that were rolled back.
     pub(crate) fn rolled_back(&self) -> Vec<usize> {
         self.rolled_back.lock().unwrap().clone()
     }
@@ -105,7 +105,7 @@ impl Observer for Batches {
     }
 }
 
-/// A running engine with its folder and its clock.
+/// A running engine with its database and its clock.
 pub(crate) struct Rig {
     pub(crate) engine: Engine,
     pub(crate) clock: Clock,
@@ -116,15 +116,15 @@ pub(crate) struct Rig {
     place: Place,
 }
 
-/// A database of its own, on the store that the tests are run for.
+/// An empty database for one test.
 pub(crate) struct Place {
     pub(crate) database: Database,
-    /// The folder of a file.
+    /// The directory of the SQLite file.
     _dir: Option<TempDir>,
 }
 
 impl Place {
-    /// Makes one on the store that `SEKALI_TEST_STORE` names: `sqlite`, `postgres`, `mariadb` or `mysql`.
+    /// Creates a database on the store that `SEKALI_TEST_STORE` names: `sqlite`, `postgres`, `mariadb` or `mysql`.
     pub(crate) fn new() -> Self {
         let (database, dir) = match store_name().as_str() {
             "sqlite" => {
@@ -149,7 +149,7 @@ impl Place {
     }
 }
 
-/// Returns the name of the store that the tests are run for.
+/// Returns the name of the store under test.
 #[expect(
     clippy::disallowed_methods,
     reason = "the store is chosen for a whole run"
@@ -159,7 +159,7 @@ pub(crate) fn store_name() -> String {
 }
 
 impl Rig {
-    /// Starts an engine with the `docs` table, one worker and the sources of a text.
+    /// Starts an engine with the `docs` table, one worker and the sources in the TOML `text`.
     pub(crate) async fn start(text: &str) -> Self {
         Self::with(sources(text), Options::default()).await
     }
@@ -196,7 +196,7 @@ impl Rig {
         }
     }
 
-    /// Stops the engine and starts another one on the same file.
+    /// Stops the engine and starts a new one on the same database.
     pub(crate) async fn restart(self, sources: Vec<Source>, retired: &[&str]) -> Result<Self> {
         self.engine.stop(PATIENCE).await;
         let store = open(&self.place, &self.clock).await;
@@ -225,7 +225,7 @@ impl Rig {
         .await;
     }
 
-    /// Waits until an event stands there.
+    /// Waits until an event has `status`.
     pub(crate) async fn settled(&self, id: &str, status: &str) -> EventRow {
         self.until(&format!("{id} is {status}"), async || {
             self.event(id).await.status == status
@@ -234,7 +234,7 @@ impl Rig {
         self.event(id).await
     }
 
-    /// Waits until something holds, within bounds.
+    /// Waits until `holds` returns true. Panics after the timeout.
     pub(crate) async fn until(&self, what: &str, mut holds: impl AsyncFnMut() -> bool) {
         let started = Instant::now();
         while !holds().await {
@@ -250,7 +250,7 @@ impl Rig {
         }
     }
 
-    /// Moves the clock and has the worker look.
+    /// Advances the clock and wakes the workers.
     pub(crate) fn advance(&self, by_ms: i64) {
         self.clock.advance(by_ms);
         self.engine.wake();
@@ -286,7 +286,7 @@ async fn open(place: &Place, clock: &Clock) -> Store {
     });
     let mut settings = StoreSettings::serving(place.database.clone());
     settings.clock = clock.clone();
-    // The servers of tests do not wait for the disk.
+    // Test servers do not sync to disk.
     settings.allow_unsafe_durability = true;
     if is_pooled()
         && let Database::Postgres(url) = &place.database

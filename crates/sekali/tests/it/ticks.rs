@@ -1,12 +1,11 @@
-//! Two events of one tick of their sender's clock, with what every preset knows about its sender's events: in both orders of
-//! arrival, and with both orders of ids.
+//! How each preset orders two events with the same timestamp, in both arrival orders and both id orders.
 
 use sekali::order::Tie;
 use sekali_verify::Preset;
 
 use super::support::{Options, Rig, sources};
 
-/// Makes a source after a preset, which gets ids, types and times from the test.
+/// Returns the config of a source that uses `preset` with the test's own mapping.
 fn table(preset: &Preset) -> String {
     let settings: Vec<String> = preset
         .settings
@@ -39,7 +38,7 @@ columns = {{ event = "event:id" }}
     )
 }
 
-/// Starts with sources of presets whose events have no versions, which would decide alone.
+/// Starts a rig with one source per preset. The presets must not map a version, which would override the time.
 async fn rig(presets: &[&Preset]) -> Rig {
     let options = Options {
         setup: "create table last (entity text primary key, event text)",
@@ -56,7 +55,7 @@ fn without_versions() -> Vec<&'static Preset> {
         .collect()
 }
 
-/// Has two events applied one after the other, and tells which one stands.
+/// Applies two events in order, and returns the id of the winner.
 async fn last(rig: &Rig, preset: &Preset, number: usize, events: [(&str, &str); 2]) -> String {
     let entity = format!("{}-{number}", preset.name);
     for (id, kind) in events {
@@ -72,7 +71,7 @@ async fn last(rig: &Rig, preset: &Preset, number: usize, events: [(&str, &str); 
 }
 
 #[tokio::test]
-async fn what_decides_between_two_events_of_one_tick_is_the_same_each_time() {
+async fn every_preset_breaks_ties_by_its_configured_rule() {
     let presets = without_versions();
     let rig = rig(&presets).await;
     for preset in &presets {
@@ -91,7 +90,7 @@ async fn what_decides_between_two_events_of_one_tick_is_the_same_each_time() {
 }
 
 #[tokio::test]
-async fn the_later_step_of_a_life_stands_whatever_came_first() {
+async fn the_higher_ranked_type_wins_in_either_arrival_order() {
     let mut presets = without_versions();
     presets.retain(|preset| preset.rank.len() > 1);
     let rig = rig(&presets).await;
@@ -119,7 +118,7 @@ async fn the_later_step_of_a_life_stands_whatever_came_first() {
 }
 
 #[tokio::test]
-async fn a_second_that_two_events_share_is_no_conflict_of_versions() {
+async fn a_shared_timestamp_is_not_a_version_conflict() {
     const INTERCOM: &str = r#"
 [[source]]
 id = "intercom"

@@ -1,11 +1,11 @@
-//! C39: events of one tick of their sender's clock. What the sender says about their order counts; where he says nothing, their
-//! arrival does, and that is marked.
+//! Events with the same timestamp. Ordering information from the sender wins. Without any, arrival order decides, and
+//! the attempt records that.
 
 use super::support::{Rig, sources};
 
 const AT: i64 = 1_796_083_100;
 
-/// A source after a preset that keeps the status of each thing.
+/// Returns the config of a source that uses `preset` and stores each entity's status.
 fn keeps(preset: &str, entity: &str, status: &str, settings: &str) -> String {
     format!(
         "[[source]]\nid = \"sender\"\npreset = \"{preset}\"\nsecrets = [\"test\"]\n{settings}\n\
@@ -18,7 +18,7 @@ fn subscriptions(settings: &str) -> String {
     keeps("stripe", "/data/object/id", "/data/object/status", settings)
 }
 
-/// An event of Stripe's; `before` is the status that it changed.
+/// Returns a Stripe event. `before` is the previous status.
 fn stripe(id: &str, kind: &str, status: &str, before: Option<&str>, at: i64) -> String {
     let before = before
         .map(|before| format!(r#","previous_attributes":{{"status":"{before}"}}"#))
@@ -38,7 +38,7 @@ async fn end(rig: &Rig, bodies: &[&String]) -> String {
 }
 
 #[tokio::test]
-async fn c39_the_later_step_of_a_subscription_stands_whichever_came_first() {
+async fn the_later_subscription_change_wins_in_either_arrival_order() {
     for [first, second] in [["a", "b"], ["b", "a"]] {
         let created = stripe(first, "created", "incomplete", None, AT);
         let updated = stripe(second, "updated", "active", Some("incomplete"), AT);
@@ -46,7 +46,7 @@ async fn c39_the_later_step_of_a_subscription_stands_whichever_came_first() {
             let rig = Rig::start(&subscriptions("")).await;
             assert_eq!(end(&rig, &bodies).await, "active", "{bodies:?}");
         }
-        // Two changes of one second, each of which may follow the other: what was before tells.
+        // Two changes in one second, and either could follow the other. The earlier state decides.
         let before = stripe("0", "updated", "active", Some("incomplete"), AT - 60);
         let fails = stripe(first, "updated", "past_due", Some("active"), AT);
         let works = stripe(second, "updated", "active", Some("past_due"), AT);
@@ -60,7 +60,7 @@ async fn c39_the_later_step_of_a_subscription_stands_whichever_came_first() {
 }
 
 #[tokio::test]
-async fn c39_events_that_are_applied_together_are_compared_as_well() {
+async fn ties_are_also_broken_within_one_batch() {
     let before = stripe("0", "updated", "active", Some("incomplete"), AT - 60);
     let fails = stripe("a", "updated", "past_due", Some("active"), AT);
     let works = stripe("b", "updated", "active", Some("past_due"), AT);
@@ -109,7 +109,7 @@ async fn linked_updates_of_one_second_end_right_in_every_order_of_arrival() {
 }
 
 #[tokio::test]
-async fn where_the_sender_says_nothing_the_arrival_decides_and_is_marked() {
+async fn arrival_breaks_remaining_ties_and_is_recorded() {
     for ids in [["a", "b"], ["b", "a"]] {
         let [first, second] = ids.map(|id| stripe(id, "updated", id, None, AT));
         let rig = Rig::start(&subscriptions("")).await;
@@ -122,8 +122,8 @@ async fn where_the_sender_says_nothing_the_arrival_decides_and_is_marked() {
 }
 
 #[tokio::test]
-async fn c39_the_time_in_a_delivery_s_id_orders_events_of_one_second() {
-    // The second is a tenth of a microsecond younger, and sorts below the first.
+async fn the_time_in_a_delivery_id_breaks_ties() {
+    // The second UUID has the later timestamp, but sorts first as text.
     let ids = [
         "f0000001-cc78-11e3-81ab-4c9367dc0958",
         "00000001-cc79-11e3-81ab-4c9367dc0958",
@@ -156,7 +156,7 @@ async fn c39_the_time_in_a_delivery_s_id_orders_events_of_one_second() {
 }
 
 #[tokio::test]
-async fn a_value_in_the_body_rises() {
+async fn a_sequence_number_in_the_body_breaks_ties() {
     let map = "[source.map]\nsequence = \"/number\"\n";
     let text = subscriptions("tie = \"id\"")
         .replace("[[source.effect]]", &format!("{map}[[source.effect]]"));
@@ -172,7 +172,7 @@ async fn a_value_in_the_body_rises() {
 }
 
 #[test]
-fn patterns_rank_by_how_much_they_say() {
+fn the_most_specific_pattern_sets_the_rank() {
     let text = subscriptions("rank = [\"*.created\", \"*\", \"*.deleted\", \"x.deleted\"]");
     let [source] = &sources(&text)[..] else {
         panic!("one source")

@@ -1,4 +1,4 @@
-//! Whose turn it is: a worker that has much of one source in its hands comes round to the others all the same.
+//! Fairness and isolation. Slow or failing events do not hold up other sources or the rest of their batch.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -38,14 +38,14 @@ struct Work {
     fails: bool,
 }
 
-/// Takes as long as the event says, and fails where it says so.
+/// Sleeps for as long as the event says, then fails if the event says so.
 struct Worked;
 
 impl Handler for Worked {
     type Payload = Work;
 
     async fn handle(&self, event: Event<Work>, _: &mut Tx<'_>) -> Handled {
-        // On SQLite nothing may wait for anything but its transaction.
+        // On SQLite, a handler may only await its transaction, so this blocks instead.
         std::thread::sleep(Duration::from_millis(event.payload.takes_ms));
         if event.payload.fails {
             Err(HandlerError::retry("the event says so"))
@@ -63,7 +63,7 @@ fn failing(id: &str) -> String {
     format!(r#"{{"id":"{id}","type":"work","takes_ms":0,"fails":true}}"#)
 }
 
-/// Starts an engine that knows of both sources how quick they are.
+/// Starts an engine and warms it up, so that the scheduler considers both sources fast.
 async fn rig() -> Rig {
     let handled = |source: Source| source.handled_by(&["work"], Worked);
     let sources = sources(SOURCES).into_iter().map(handled).collect();
@@ -78,7 +78,7 @@ async fn rig() -> Rig {
     rig
 }
 
-/// Waits until each event of a source was tried.
+/// Waits until every event has been tried.
 async fn tried(rig: &Rig) {
     rig.until("all were tried", async || {
         let open = "select count(*) from webhook_inbox where processing_status in ('received', 'processing')";
@@ -87,7 +87,7 @@ async fn tried(rig: &Rig) {
     .await;
 }
 
-/// Sends events in one request, so that they wait together.
+/// Sends events in one request, so that they are queued together.
 async fn send(rig: &Rig, source: &str, events: impl IntoIterator<Item = String>) {
     let events: Vec<String> = events.into_iter().collect();
     let request = rig.sign(source, format!("[{}]", events.join(",")));
@@ -96,7 +96,7 @@ async fn send(rig: &Rig, source: &str, events: impl IntoIterator<Item = String>)
 }
 
 #[tokio::test]
-async fn a_source_whose_effects_turn_slow_is_left_for_others() {
+async fn a_source_whose_effects_turn_slow_yields_to_others() {
     const SLOW_ONES: usize = 60;
     let rig = rig().await;
     let slow = (0..SLOW_ONES).map(|number| work(&format!("slow{number}"), 100));
@@ -114,7 +114,7 @@ async fn a_source_whose_effects_turn_slow_is_left_for_others() {
     assert_eq!(rig.column(again).await, "0");
 }
 
-/// Has documents updated until it is known how quick that is.
+/// Applies updates until the scheduler has learned their cost.
 async fn warm_up(rig: &Rig) {
     for round in ["a", "b", "c", "d", "e"] {
         let quick = (0..50).map(|number| format!("{round}{number}"));
@@ -123,7 +123,7 @@ async fn warm_up(rig: &Rig) {
     }
 }
 
-/// Returns updates of 40 documents, one of which has a title of its own.
+/// Returns updates of 40 documents. The document `last20` gets `title`.
 fn last(title: &str) -> impl Iterator<Item = String> {
     (0..40)
         .map(|number| format!("last{number}"))
@@ -134,7 +134,7 @@ fn last(title: &str) -> impl Iterator<Item = String> {
 }
 
 #[tokio::test]
-async fn an_event_that_hangs_costs_those_beside_it_one_round() {
+async fn a_hanging_event_rolls_its_batch_back_at_most_once() {
     let rig = Rig::start(&docs("batch = [\"/*\"]")).await;
     warm_up(&rig).await;
     rig.script(SLOW).await.unwrap();
@@ -146,7 +146,7 @@ async fn an_event_that_hangs_costs_those_beside_it_one_round() {
 }
 
 #[tokio::test]
-async fn an_event_that_fails_is_undone_and_those_beside_it_stay_together() {
+async fn a_failing_event_is_rolled_back_without_splitting_its_batch() {
     const MESSAGE: &str = "[[source.effect]]\nkind = \"message\"\nto = \"there\"\n\n";
     let place = Place::new(takes);
     let mut source = docs("batch = [\"/*\"]");
@@ -174,7 +174,7 @@ async fn a_source_that_fails_costs_others_nothing() {
     send(&rig, "changing", [failing("first")]).await;
     rig.settled("first", "failed").await;
     for round in 0..5 {
-        // The worker is at it while the others come, so that it finds them together.
+        // Keep the worker busy while the other events arrive, so that it finds them together.
         send(&rig, "other", [work(&format!("long{round}"), 50)]).await;
         let quick = (0..30).map(|number| work(&format!("quick{round}-{number}"), 0));
         let failing = [failing(&format!("failing{round}"))];
@@ -185,7 +185,7 @@ async fn a_source_that_fails_costs_others_nothing() {
 }
 
 #[tokio::test]
-async fn an_event_that_failed_before_is_tried_apart_from_new_ones() {
+async fn a_retried_event_runs_separately_from_new_ones() {
     const DAY_MS: i64 = 24 * 3_600_000;
     let rig = rig().await;
     send(&rig, "changing", [failing("failing")]).await;

@@ -1,4 +1,4 @@
-//! Signed deliveries that cannot be used, or not yet: refused, stored or held, always with a reason.
+//! Correctly signed deliveries that are unusable or early. They are refused, stored or scheduled, always with a reason.
 
 use sekali::event::Receipt;
 use sekali::{Outcome, Reason, Result};
@@ -102,7 +102,7 @@ fn unusable() -> Vec<(String, Reason)> {
 }
 
 #[tokio::test]
-async fn what_cannot_be_used_is_refused_by_default() {
+async fn unusable_events_are_refused_by_default() {
     let rig = Rig::start(&docs("")).await;
     for (body, reason) in unusable() {
         assert_eq!(
@@ -115,7 +115,7 @@ async fn what_cannot_be_used_is_refused_by_default() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_used_is_stored_as_dead_letter_where_the_source_says_so() {
+async fn unusable_events_are_stored_as_dead_letters_if_configured() {
     let rig = Rig::start(&docs("unusable = \"store\"")).await;
     let future = Reason::OccurredAtInFuture;
     for (number, (body, reason)) in unusable()
@@ -145,7 +145,7 @@ async fn what_cannot_be_used_is_stored_as_dead_letter_where_the_source_says_so()
 }
 
 #[tokio::test]
-async fn versions_are_taken_as_written_up_to_the_last() {
+async fn versions_are_exact_up_to_the_largest_i64() {
     let rig = Rig::start(&docs("")).await;
     for (id, version) in [
         ("a", "0"),
@@ -195,7 +195,7 @@ async fn an_unknown_type_is_stored_and_left_unmatched() {
 }
 
 #[tokio::test]
-async fn an_event_of_the_future_is_held_until_its_time() {
+async fn a_future_event_is_held_until_its_time() {
     let rig = Rig::start(&docs("unusable = \"store\"")).await;
     let at = |id: &str, at: &str| {
         format!(r#"{{"id":"{id}","type":"doc.updated","entity":"{id}","at":"{at}"}}"#)
@@ -224,7 +224,7 @@ async fn an_event_of_the_future_is_held_until_its_time() {
 }
 
 #[tokio::test]
-async fn a_future_time_does_not_matter_where_a_version_decides() {
+async fn a_future_time_is_ignored_if_the_event_has_a_version() {
     let rig = Rig::start(&docs("")).await;
     let body =
         r#"{"id":"a","type":"doc.updated","entity":"d","version":1,"at":"2199-01-01T00:00:00Z"}"#;

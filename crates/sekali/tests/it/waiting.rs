@@ -1,4 +1,4 @@
-//! Sources whose versions follow each other: n + 1 waits for n, is woken by it, and does not wait for ever.
+//! Contiguous versions. Version n + 1 waits for n and is woken by it, or continues after a timeout.
 
 use super::support::{Rig, START_MS, docs, titled, update};
 
@@ -17,7 +17,7 @@ async fn writes(rig: &Rig) -> String {
 }
 
 #[tokio::test]
-async fn versions_are_applied_in_turn_and_waiting_costs_no_attempt() {
+async fn versions_are_applied_in_order_and_waiting_costs_no_attempt() {
     let rig = Rig::start(&docs(FROM_ONE)).await;
     for version in [4, 2, 3] {
         let id = format!("v{version}");
@@ -52,7 +52,7 @@ async fn other_entities_do_not_wait() {
 }
 
 #[tokio::test]
-async fn a_gap_that_is_not_filled_in_time_is_passed() {
+async fn a_gap_is_skipped_after_its_timeout() {
     let rig = Rig::start(&docs(FROM_ONE)).await;
     rig.accept("docs", update("v1", "d", 1)).await;
     rig.accept("docs", update("v3", "d", 3)).await;
@@ -85,7 +85,7 @@ async fn a_gap_that_is_not_filled_in_time_is_passed() {
 }
 
 #[tokio::test]
-async fn a_version_that_was_given_up_counts_as_passed() {
+async fn a_dead_letter_does_not_block_the_next_version() {
     let rig = Rig::start(&docs(FROM_ONE)).await;
     rig.script(
         "create trigger poison before update on docs when new.title = 'poison' begin \

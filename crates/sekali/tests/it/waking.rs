@@ -24,7 +24,7 @@ async fn never_polling(settings: &str) -> Rig {
 }
 
 #[tokio::test]
-async fn an_event_that_is_handed_over_overtakes_none_that_is_queued() {
+async fn an_in_memory_handover_does_not_overtake_queued_events() {
     let rig = never_polling("worker = { concurrency = 1 }").await;
     for version in 1..=100 {
         rig.accept("docs", update(&format!("e-{version}"), "d", version))
@@ -79,7 +79,7 @@ async fn a_command_reaches_the_workers() {
 }
 
 #[tokio::test]
-async fn an_idle_node_takes_over_a_lease_that_nobody_announced() {
+async fn an_idle_node_takes_over_an_expired_lease_without_a_notification() {
     let rig = Rig::with(
         sources(&docs("")),
         Options {
@@ -106,4 +106,21 @@ async fn an_idle_node_takes_over_a_lease_that_nobody_announced() {
         .await
         .unwrap();
     assert_eq!(rig.settled("e", "processed").await.attempts, 2);
+}
+
+#[tokio::test]
+async fn a_failing_poll_hides_no_work() {
+    let rig = Rig::start(&docs("")).await;
+    rig.accept("docs", update("e", "d", 1)).await;
+    rig.drain().await;
+    rig.script("alter table webhook_replays rename to hidden")
+        .await
+        .unwrap();
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    rig.script(
+        "update webhook_inbox set processing_status = 'received', next_attempt_at = received_at",
+    )
+    .await
+    .unwrap();
+    rig.settled("e", "processed").await;
 }

@@ -1,4 +1,5 @@
-//! What people and alerts are told about the whole: troubles, gaps, answers, and what events changed.
+//! Reports for operators and alerts: alert conditions, gaps, latency and column changes. Also idempotent admin
+//! requests.
 
 use sekali::changes;
 use sekali::reason::Role;
@@ -12,7 +13,7 @@ use super::operators::conflict;
 use super::support::{Options, Rig, START_MS, docs, sources, titled, update};
 
 #[tokio::test]
-async fn a_request_that_is_repeated_changes_nothing_more() {
+async fn a_repeated_admin_request_is_applied_once() {
     let rig = Rig::start(&docs("")).await;
     let store = rig.engine.store();
     let request = |key: &str, request_hash| RequestKey {
@@ -46,7 +47,7 @@ async fn a_request_that_is_repeated_changes_nothing_more() {
     };
     assert_eq!(store.read(find("one")).await.unwrap(), Some(7));
     assert_eq!(store.read(find("two")).await.unwrap(), None);
-    // Twins at the same moment: one of them is told to ask again, or both get the same.
+    // Concurrent duplicates either get the same result, or one gets a conflict.
     let twins = tokio::join!(
         store.write(change("two", 1, 1)),
         store.write(change("two", 1, 2))
@@ -68,7 +69,7 @@ async fn a_request_that_is_repeated_changes_nothing_more() {
 }
 
 #[tokio::test]
-async fn what_waits_for_earlier_versions_is_listed_until_they_come() {
+async fn version_gaps_are_listed_until_they_are_filled() {
     let settings = "order = { contiguous = true, gap_wait = \"60s\", first_version = 1 }";
     let rig = Rig::start(&docs(settings)).await;
     let list = async |source: Option<&str>| {
@@ -106,7 +107,7 @@ async fn what_waits_for_earlier_versions_is_listed_until_they_come() {
 }
 
 #[tokio::test]
-async fn what_a_person_should_look_at_is_counted_with_the_time_of_the_last() {
+async fn reports_show_alert_conditions_latest_events_and_latency() {
     let rig = Rig::start(&docs("retry = { max_attempts = 1 }")).await;
     let store = rig.engine.store();
     assert_eq!(
@@ -155,8 +156,8 @@ async fn what_a_person_should_look_at_is_counted_with_the_time_of_the_last() {
 }
 
 #[tokio::test]
-async fn an_entity_tells_what_each_of_its_events_changed() {
-    // It has an event processed whose own row was left as it is.
+async fn entity_history_shows_what_each_event_changed() {
+    // With this unordered effect, a stale event is `processed` although it leaves the `docs` row unchanged.
     let log = "[[source.effect]]\nkind = \"upsert\"\ntable = \"seen\"\nkey = { event = \"event:id\" }\norder = \"none\"\n";
     let options = Options {
         setup: "create table docs (entity text primary key, version bigint, title text, event text); \

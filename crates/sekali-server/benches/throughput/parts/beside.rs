@@ -1,4 +1,4 @@
-//! The product beside handlers that somebody would write by hand.
+//! Parts that compare Sekali with its peers.
 
 use super::{ADMIT, ANSWER, APPLY, Beyond, Line, Part, Ratio};
 use crate::contender::Who;

@@ -1,4 +1,4 @@
-//! The product beside itself: what sources, slow effects, minutes and millions do to its rate.
+//! Parts that compare Sekali with itself under stress: many sources, slow effects, sustained load and large inboxes.
 
 use super::{ADMIT, APPLY, Beyond, Line, Part, Ratio};
 use crate::contender::Who;
@@ -30,7 +30,7 @@ pub(super) fn backlog() -> Part {
             Line::new("MariaDB, applied as they come", APPLY, Store::MariaDb),
         ],
         beyond: Some(Beyond::Backlog),
-        // Of each store, a small backlog comes before the whole one.
+        // For each store, the small backlog's row comes before the full one's.
         ratios: vec![
             Ratio::new(3, 0).rate(0.9),
             Ratio::new(3, 2),
@@ -59,7 +59,7 @@ pub(super) fn snapshot() -> Part {
     without_lines("snapshot", title, Beyond::Snapshot, aged(0, 0.75).into())
 }
 
-/// Compares what minutes left of a store's rate with an empty inbox and with the first of them, which are its three rows.
+/// Compares a store's rate after sustained load with an empty inbox and with its first minute.
 fn aged(store: usize, goal: f64) -> [Ratio; 2] {
     let [first, aged, empty] = [0, 1, 2].map(|row| store * 3 + row);
     [Ratio::new(aged, empty).rate(goal), Ratio::new(aged, first)]

@@ -1,35 +1,35 @@
-//! What counts as a quiet machine, and what as a measurement that others disturbed.
+//! The thresholds for a quiet machine and a disturbed measurement.
 //!
-//! It reads no figures itself and needs nothing beside it, so that the tests, which build no benchmark, have it as well.
+//! This file has no imports and does no I/O, so the server's tests can include it without building the benchmark.
 
-/// The share of the processors' time up to which a machine counts as quiet.
+/// A machine is quiet below this share of processor time.
 const QUIET: f64 = 0.03;
-/// The share that others may use during a measurement.
+/// The share that other processes may use during a measurement.
 const SMALL: f64 = 0.05;
 
-/// For how many seconds the processors worked between two moments.
+/// Busy processor seconds over an interval.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Worked {
-    /// For anybody.
+    /// Used by all processes.
     pub(crate) all: f64,
-    /// For the measurement itself.
+    /// Used by the benchmark.
     pub(crate) own: f64,
-    /// How long all of them together could have worked.
+    /// The capacity of all processors together.
     pub(crate) at_most: f64,
 }
 
 impl Worked {
-    /// Tells whether a measurement may begin.
+    /// Returns whether a measurement may begin.
     pub(crate) fn is_quiet(&self) -> bool {
         self.share_of_others() < QUIET
     }
 
-    /// Tells whether others used so much that a measurement does not count.
+    /// Returns whether other processes used enough to invalidate a measurement.
     pub(crate) fn is_disturbed(&self) -> bool {
         self.share_of_others() > SMALL
     }
 
-    /// Returns the part of the processors' time that others had.
+    /// Returns the share of the capacity that other processes used.
     pub(crate) fn share_of_others(&self) -> f64 {
         (self.all - self.own) / self.at_most
     }

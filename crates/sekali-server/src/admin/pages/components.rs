@@ -5,7 +5,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sekali::store::EventRow;
 
 use crate::admin::auth::Visitor;
-use crate::cli::output::{or_dash, time, time_ns};
+use crate::format::{or_dash, time, time_ns};
 
 const PAGES: [(&str, &str); 8] = [
     ("/", "Overview"),

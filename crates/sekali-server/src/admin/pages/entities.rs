@@ -14,7 +14,7 @@ use super::handler::{query, render_page};
 use crate::admin::input::read;
 use crate::admin::queries::{EntitiesQuery, Entity, EntityQuery};
 use crate::admin::state::Admin;
-use crate::cli::output::{or_dash, time_ns};
+use crate::format::{or_dash, time_ns};
 
 /// The most waiting entities that are listed.
 const MAX_GAPS: i64 = 50;
@@ -24,7 +24,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Res
         let fields = query(&request);
         let is_chosen = fields.iter().any(|(name, value)| name == "source" && !value.is_empty());
         let which = if is_chosen {
-Some(read::<EntitiesQuery>(fields)?)
+            Some(read::<EntitiesQuery>(fields)?)
         } else {
             None
         };

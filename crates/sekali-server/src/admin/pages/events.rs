@@ -18,8 +18,8 @@ use crate::admin::input::{EventQuery, read};
 use crate::admin::problem::Problem;
 use crate::admin::state::Admin;
 use crate::body;
-use crate::cli::output::{or_dash, time, time_ns};
 use crate::decision::columns_note;
+use crate::format::{or_dash, time, time_ns};
 
 /// The most differences that are shown between two bodies.
 const MAX_DIFFERENCES: usize = 200;

@@ -17,7 +17,7 @@ use crate::admin::input::{EventQuery, read};
 use crate::admin::problem::Problem;
 use crate::admin::replays::{ReplayTarget, replay_step};
 use crate::admin::state::Admin;
-use crate::cli::output::or_dash;
+use crate::format::or_dash;
 
 /// The number of audit entries or variants on a page.
 const PAGE_LEN: i64 = 100;
@@ -101,7 +101,7 @@ pub(super) async fn replays(State(admin): State<Arc<Admin>>, request: Parts) -> 
         let fields = query(&request);
         let which: EventQuery = read(fields.clone())?;
         let chosen = if visitor.is_operator() && !fields.is_empty() {
-Some(admin.count(&which).await?)
+            Some(admin.count(&which).await?)
         } else {
             None
         };

@@ -2,9 +2,10 @@
 
 use anyhow::bail;
 use clap::Args;
-use sekali::source::Span;
 use sekali::store::{EventFilter, ListEvents};
-use sekali::{Clock, Reason, Status};
+use sekali::{Reason, Status};
+
+use crate::format::parse_time;
 
 #[derive(Debug, Args)]
 pub(super) struct FilterArgs {
@@ -56,18 +57,6 @@ fn parse_reason(text: &str) -> Result<Reason, String> {
     })
 }
 
-/// Parses a timestamp, or a duration before now, into Unix milliseconds.
-pub(crate) fn parse_time(text: &str) -> Result<i64, String> {
-    if let Some(at_ns) = sekali_verify::parse_time(text) {
-        return Ok(at_ns.div_euclid(1_000_000));
-    }
-    let back = text.parse::<Span>().map_err(|_| {
-        "expected a time with an offset, such as 2026-12-01T08:00:00Z, or an age, such as 30m, 2h or 7d"
-    })?;
-    let back_ms = i64::try_from(back.0.as_millis()).unwrap_or(i64::MAX);
-    Ok(Clock::System.now_ms().saturating_sub(back_ms))
-}
-
 impl FilterArgs {
     /// Builds the query for one page of events below `before_seq`.
     pub(super) fn page(&self, before_seq: Option<i64>, limit: i64) -> anyhow::Result<ListEvents> {
@@ -101,18 +90,6 @@ impl FilterArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn parses_absolute_and_relative_times() {
-        assert_eq!(parse_time("1970-01-01T00:00:01.5Z"), Ok(1500));
-        assert_eq!(parse_time("1970-01-01T02:00:00+02:00"), Ok(0));
-        let then = parse_time("1h").unwrap();
-        let hour = Clock::System.now_ms() - then;
-        assert!((3_600_000..3_660_000).contains(&hour), "{hour}");
-        for text in ["", "yesterday", "2026-12-01", "2026-12-01T08:00:00", "-1h"] {
-            assert!(parse_time(text).unwrap_err().contains("2h"), "{text}");
-        }
-    }
 
     #[test]
     fn suggests_similar_reasons() {

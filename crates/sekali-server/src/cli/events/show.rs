@@ -9,7 +9,7 @@ use crate::body::without_private;
 use crate::cli::output::{or_dash, time, time_ns};
 use crate::cli::{DONE, entities, messages, output};
 use crate::decision::columns_note;
-use crate::hidden::hide_in;
+use crate::hidden::redact_story;
 
 #[derive(Debug, Args)]
 pub(crate) struct ShowEventArgs {
@@ -27,7 +27,7 @@ impl ShowEventArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let (store, mut story) = self.one.find().await?;
         let config = self.one.config.load()?;
-        hide_in(&mut story, &store, config.private()).await?;
+        redact_story(&mut story, &store, config.private()).await?;
         let redacted = story
             .body
             .as_deref()

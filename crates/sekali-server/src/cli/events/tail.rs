@@ -11,7 +11,7 @@ use super::filter::FilterArgs;
 use crate::cli::output::{self, or_dash, time};
 use crate::cli::{ConfigArgs, DONE};
 use crate::config::Config;
-use crate::hidden::hide_in_rows;
+use crate::hidden::redact_rows;
 use crate::run;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -78,7 +78,7 @@ impl TailArgs {
             .events;
         events.reverse();
         if self.json {
-            hide_in_rows(&mut events, store, config.private()).await?;
+            redact_rows(&mut events, store, config.private()).await?;
         }
         Ok(events)
     }

@@ -143,7 +143,7 @@ async fn read_catalogue(
     if matches!(config.database()?, Database::Sqlite(path) if !path.exists()) {
         return Ok((None, Vec::new()));
     }
-    let store = run::try_store(config)
+    let store = run::open_store_unmigrated(config)
         .await
         .context("could not open the database to read the table's columns")?;
     Ok((

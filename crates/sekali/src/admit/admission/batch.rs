@@ -18,7 +18,7 @@ use crate::model::in_flight::InFlight;
 use crate::model::limits::Limits;
 use crate::model::reason::Outcome;
 use crate::queue::claims::{QueueConsumer, Reservation};
-use crate::store::{Admit, AdmitAtOnce, Admitted, Leases};
+use crate::store::{Admit, Admitted, FastAdmit, Leases};
 
 /// The range of a request's deliveries in a batch, and the channel for their receipts.
 type BatchSlot = (Range<usize>, ReceiptSender);
@@ -134,7 +134,7 @@ impl BatchWriter {
         let has_one_event_each = waiting.len() == deliveries.len();
         if has_one_event_each
             && self.claims.store.has_native_statements()
-            && deliveries.iter().any(AdmitAtOnce::takes)
+            && deliveries.iter().any(FastAdmit::takes)
         {
             (deliveries, waiting) = self.commit_at_once(deliveries.into(), waiting).await;
         }
@@ -163,11 +163,11 @@ impl BatchWriter {
         waiting: Vec<BatchSlot>,
     ) -> (Vec<Delivery>, Vec<BatchSlot>) {
         let worker = self.claims.reserve(&deliveries);
-        let at_once = AdmitAtOnce {
+        let at_once = FastAdmit {
             lease: worker.as_ref().map(|worker| worker.lease.clone()),
             deliveries: deliveries.clone(),
         };
-        match self.claims.store.write_at_once(at_once).await {
+        match self.claims.store.write_autocommit(at_once).await {
             Ok(Admitted { receipts, leased }) => {
                 let stored = deliveries
                     .iter()
@@ -231,7 +231,7 @@ impl BatchWriter {
         let Admitted { receipts, leased } = self
             .claims
             .store
-            .write_first(admit)
+            .write_with_priority(admit)
             .await
             .inspect_err(|error| self.failed(deliveries.len(), error))?;
         self.admitted(deliveries.iter().zip(&receipts), worker.zip(leased));

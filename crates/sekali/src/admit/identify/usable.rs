@@ -33,7 +33,7 @@ pub(super) fn entry(
         (Some(reason), Unusable::Refuse) => return Err(reason),
         // A body that cannot be read has no type, so "no effect matches" would hide the cause.
         _ if is_unmatched
-            && !source.passes_payload()
+            && !source.needs_raw_payload()
             && let Some(reason) = unreadable(source, found) =>
         {
             return Ok(Entry::Settled(Status::DeadLetter, reason));
@@ -80,7 +80,7 @@ fn unwritable(source: &Source, found: &MappedFields<'_>, event_type: &str) -> Op
     let is_unwritable = found.has_escapes
         && source
             .effects_for(event_type)
-            .any(|effect| effect.meets_unwritable_text(&found.lookup));
+            .any(|effect| effect.has_unwritable_text(&found.lookup));
     is_unwritable.then_some(Reason::FieldInvalid)
 }
 

@@ -16,7 +16,9 @@ use crate::model::event::EntityKey;
 use crate::model::order::origins::Origins;
 use crate::model::order::{EqualVersion, Position, Standing, stand};
 use crate::model::reason::Status;
-use crate::store::{EntityState, EventSummary, ReadHad, history, lock_entities, save_entities};
+use crate::store::{
+    EntityState, EventSummary, ReadAppliedEffects, history, lock_entities, save_entities,
+};
 
 /// After this time a transaction starts no more entities, because workers wait for its locks.
 const BUDGET: Duration = Duration::from_millis(500);
@@ -214,7 +216,7 @@ impl Build {
             table,
             writes,
         } = &*self.writer;
-        let applied = ReadHad {
+        let applied = ReadAppliedEffects {
             seqs: vec![event.seq],
         }
         .run(conn)

@@ -32,7 +32,7 @@ impl Applier {
             source: source.into(),
             held,
             since: Instant::now(),
-            is_waited: Arc::new(AtomicBool::new(true)),
+            is_caller_waiting: Arc::new(AtomicBool::new(true)),
             answer,
             byte_budget: None,
         };

@@ -12,12 +12,12 @@ impl Conn<'_> {
     }
 
     /// Returns whether an insert reports which of its rows are new.
-    pub(crate) fn names_new_rows(&self) -> bool {
+    pub(crate) fn reports_new_rows(&self) -> bool {
         !matches!(self, Self::MySql { .. })
     }
 
     /// Returns whether the database uses a loose index scan to list the distinct values of an index.
-    pub(crate) fn skips_by_itself(&self) -> bool {
+    pub(crate) fn has_loose_index_scan(&self) -> bool {
         matches!(self, Self::MySql { .. })
     }
 

@@ -19,7 +19,7 @@ const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 pub(crate) enum ListenerEvent<'h> {
     /// Notifications arrive from now on. Earlier ones are lost.
     Connected,
-    Hint {
+    Notification {
         sender: &'h str,
     },
     Disconnected,
@@ -57,7 +57,7 @@ impl PostgresStore {
         loop {
             if let Err(error) = self.listen_until_disconnected(&mut on_event).await {
                 tracing::debug!(
-                    event = "notifications.listen_failed",
+                    event = "notification.listen_failed",
                     error = chain(&error),
                     "cannot listen for database notifications; workers poll until the connection is restored"
                 );
@@ -89,7 +89,7 @@ impl PostgresStore {
         listener.listen(CHANNEL).await?;
         on_event(ListenerEvent::Connected);
         while let Some(notification) = listener.try_recv().await? {
-            on_event(ListenerEvent::Hint {
+            on_event(ListenerEvent::Notification {
                 sender: notification.payload(),
             });
         }

@@ -18,18 +18,18 @@ pub(in crate::db) struct DialectTexts {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OnConflict {
     /// Fails.
-    Fails,
+    Fail,
     /// Leaves the row as it is.
-    Stays,
+    Ignore,
     /// Adds the new value to a column of the existing row.
-    Adds {
+    Add {
         /// The columns of the key.
         key: &'static str,
         /// The column.
         column: &'static str,
     },
     /// Overwrites columns of the existing row. `key` must be the table's only unique key.
-    Becomes {
+    Update {
         /// The columns of the key.
         key: &'static str,
         /// The columns that are changed.
@@ -98,16 +98,16 @@ impl Insert {
             let (table, placeholders) = (self.table, placeholders.join(", "));
             let head = format!("insert into {table} ({})", names.join(", "));
             let (on_conflict, on_duplicate_key) = match self.on_conflict {
-                OnConflict::Fails => (String::new(), String::new()),
-                OnConflict::Stays => (
+                OnConflict::Fail => (String::new(), String::new()),
+                OnConflict::Ignore => (
                     " on conflict do nothing".to_owned(),
                     format!(" on duplicate key update {0} = {table}.{0}", names[0]),
                 ),
-                OnConflict::Adds { key, column } => (
+                OnConflict::Add { key, column } => (
                     format!(" on conflict ({key}) do update set {column} = {table}.{column} + excluded.{column}"),
                     format!(" on duplicate key update {column} = {table}.{column} + values({column})"),
                 ),
-                OnConflict::Becomes { key, columns } => {
+                OnConflict::Update { key, columns } => {
                     let set = |new: fn(&str) -> String| {
                         columns.iter().map(|name| format!("{name} = {}", new(name))).collect::<Vec<_>>().join(", ")
                     };
@@ -314,7 +314,7 @@ mod tests {
         static INSERT: Insert = Insert::new(
             "t",
             &[("a", Kind::Int), ("b", Kind::Bytes)],
-            OnConflict::Stays,
+            OnConflict::Ignore,
         )
         .returning("a");
         let texts = INSERT.texts();

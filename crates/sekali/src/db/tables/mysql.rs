@@ -126,7 +126,7 @@ async fn run_row_by_row(
         if result.found == 0 {
             inserts.extend(insert.iter().map(|(sql, values)| rendered(sql, values)));
         } else if *is_guarded {
-            return Ok(WriteOutcome::MetGuard);
+            return Ok(WriteOutcome::BlockedByGuard);
         }
     }
     run_several(db, inserts).await?;

@@ -49,7 +49,7 @@ impl<'w> PostgresWrite<'w> {
         let exists = self.write.kind == WriteKind::Upsert
             || self.any_row_exists(db, &column_types, rows).await?;
         Ok(if exists {
-            WriteOutcome::MetGuard
+            WriteOutcome::BlockedByGuard
         } else {
             WriteOutcome::Done
         })

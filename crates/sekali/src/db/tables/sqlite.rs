@@ -67,7 +67,7 @@ impl SqliteWrites {
         let (find, key) = single.find(row);
         if conn.fetch_one(&find, &key, |_| Ok(())).await?.is_some() {
             return Ok(if uses_guard && changed.is_some() {
-                WriteOutcome::MetGuard
+                WriteOutcome::BlockedByGuard
             } else {
                 WriteOutcome::Done
             });

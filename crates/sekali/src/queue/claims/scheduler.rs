@@ -75,7 +75,7 @@ impl FairScheduler {
     }
 
     /// Stops claims for a source for some time. Afterwards they take one item at a time, until it recovers.
-    pub(crate) fn rest(&self, source: &str, duration: Duration) {
+    pub(crate) fn back_off(&self, source: &str, duration: Duration) {
         self.lock().back_off(source, duration, Instant::now());
     }
 
@@ -95,12 +95,12 @@ impl FairScheduler {
     }
 
     /// Returns how many events the next transaction takes, given the source of each waiting event.
-    pub(crate) fn step<'s>(&self, sources: impl Iterator<Item = &'s str>) -> usize {
+    pub(crate) fn transaction_len<'s>(&self, sources: impl Iterator<Item = &'s str>) -> usize {
         self.lock().transaction_len(sources, Instant::now())
     }
 
     /// Records that one of a source's events failed its transaction.
-    pub(crate) fn failed(&self, source: &str) {
+    pub(crate) fn record_failure(&self, source: &str) {
         self.lock().record_failure(source, Instant::now());
     }
 
@@ -111,17 +111,21 @@ impl FairScheduler {
 
     /// Returns how long a worker may run a claim's effects before it releases the rest. Effects can suddenly take a
     /// thousand times their estimate.
-    pub(crate) fn longest(&self) -> Duration {
+    pub(crate) fn claim_time_limit(&self) -> Duration {
         SchedulingPolicy::claim_time_limit(&self.limits)
     }
 
     /// Records how long the effects of some events took, given the source of each.
-    pub(crate) fn took<'s>(&self, sources: impl Iterator<Item = &'s str> + Clone, took: Duration) {
+    pub(crate) fn record_cost<'s>(
+        &self,
+        sources: impl Iterator<Item = &'s str> + Clone,
+        took: Duration,
+    ) {
         self.lock().record_cost(sources, took);
     }
 
     /// Charges a worker's time, from reading events to their commit, to the events' sources.
-    pub(crate) fn was_at<'s>(
+    pub(crate) fn charge_time<'s>(
         &self,
         sources: impl Iterator<Item = &'s str> + Clone,
         time: Duration,

@@ -329,7 +329,7 @@ impl SourceSettings {
     }
 
     /// Returns the duration of a synchronous request's lease, or `None` for an asynchronous source.
-    pub(super) fn held_for(&self, has_batches: bool) -> Result<Option<Duration>> {
+    pub(super) fn sync_lease(&self, has_batches: bool) -> Result<Option<Duration>> {
         match (self.mode, self.lease) {
             (Mode::Async, None) => Ok(None),
             (Mode::Async, Some(_)) => Err(self.error(

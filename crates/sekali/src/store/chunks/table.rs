@@ -32,7 +32,7 @@ macro_rules! table {
                     ("lease_until", Kind::Int),
                     ("lease_token", Kind::Key),
                 ],
-                OnConflict::Fails,
+                OnConflict::Fail,
             )
             .returning(concat!("id, ", $column)),
             // Parameters: source or destination, lowest id, now, limit.

@@ -19,7 +19,7 @@ use crate::model::event::{Delivery, Entry, Receipt};
 use crate::model::reason::Outcome;
 
 /// Admits those single-event requests that the fast path can handle.
-pub(crate) struct AdmitAtOnce {
+pub(crate) struct FastAdmit {
     /// The deliveries, in arrival order.
     pub(crate) deliveries: Arc<[Delivery]>,
     pub(crate) lease: Option<WorkerLease>,
@@ -85,7 +85,7 @@ static ADMIT: Native = Native::new(
     from met where seq is not null",
 );
 
-impl Transaction for AdmitAtOnce {
+impl Transaction for FastAdmit {
     /// A receipt per delivery, or `None` if the delivery needs the slow path.
     type Output = Admitted<Option<Receipt>>;
     const STEP: &'static str = "admit deliveries";
@@ -96,7 +96,7 @@ impl Transaction for AdmitAtOnce {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let all = &self.deliveries[..];
-        let (eligible, now) = (self.eligible(), conn.set_time());
+        let (eligible, now) = (self.eligible(), conn.manual_time());
         let fingerprints: Vec<_> = eligible
             .iter()
             .map(|(index, _)| all[*index].event.fingerprint.to_bytes())
@@ -132,7 +132,7 @@ impl Transaction for AdmitAtOnce {
     }
 }
 
-impl AdmitAtOnce {
+impl FastAdmit {
     /// Returns whether a delivery is eligible for the fast path.
     pub(crate) fn takes(delivery: &Delivery) -> bool {
         (delivery.event.entry == Entry::Due || is_held(delivery))

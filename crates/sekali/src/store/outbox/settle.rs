@@ -91,7 +91,7 @@ pub(in crate::store) static ATTEMPTS: Insert = Insert::new(
         ("http_status", Kind::Int),
         ("message", Kind::Text),
     ],
-    OnConflict::Fails,
+    OnConflict::Fail,
 );
 
 /// Completes an existing attempt row.

@@ -1,4 +1,4 @@
-//! What was answered to the senders of a run: all that they know.
+//! The answers that senders got during a run, which is all that they know.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,14 +6,14 @@ use sekali::Outcome;
 
 use super::events::Body;
 
-/// A request: the node that it goes to, and the events in it.
+/// The index of the receiving node, and the request's events.
 pub(super) type Request = (usize, Vec<Body>);
 
-/// What was answered about the deliveries of each event.
+/// The answers to each event's deliveries.
 #[derive(Default)]
 pub(super) struct Answers {
     by_id: BTreeMap<String, Answered>,
-    /// How many deliveries without an answer were stored, and how many were not: both have to be met.
+    /// Unanswered deliveries, as `[lost, stored]`. The test must produce both.
     pub(super) unheard: [usize; 2],
 }
 
@@ -24,7 +24,7 @@ struct Answered {
     body: Option<String>,
     duplicates: usize,
     inconsistent: usize,
-    /// Deliveries without an answer: nobody knows.
+    /// Unanswered deliveries, which may or may not be stored.
     unknown: usize,
 }
 
@@ -52,7 +52,7 @@ impl Answers {
         }
     }
 
-    /// Counts what became of deliveries without an answer that would have brought new events.
+    /// Counts the unanswered deliveries of new events as lost or stored.
     pub(super) fn note_unheard(
         &mut self,
         sent: &[Request],
@@ -70,11 +70,11 @@ impl Answers {
         }
     }
 
-    /// Lists what was answered wrongly, whatever the database says.
+    /// Lists the events whose answers contradict each other.
     pub(super) fn wrong(&self) -> Vec<String> {
         let is_wrong = |answered: &Answered| {
             let known = answered.duplicates + answered.inconsistent;
-            // Of an event that is known somebody accepted a delivery, or never heard that it was.
+            // A duplicate implies another delivery that was accepted or went unanswered.
             answered.accepted > 1 || (known > 0 && answered.accepted + answered.unknown == 0)
         };
         self.by_id
@@ -84,7 +84,7 @@ impl Answers {
             .collect()
     }
 
-    /// Lists the events that have to be in the database, with the body where that is known.
+    /// Lists the events that must be stored, each with its body if that is known.
     pub(super) fn answered(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         let is_answered = |answered: &Answered| {
             answered.accepted + answered.duplicates + answered.inconsistent > 0

@@ -1,4 +1,4 @@
-//! What is asked of the database after each step, and at the end.
+//! Database checks that run after each step and at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +7,10 @@ use super::events::Events;
 use super::invariants::INVARIANTS;
 use super::world::World;
 
-/// What was seen of the events so far, which may not change any more.
+/// The immutable fields of the events seen so far.
 #[derive(Default)]
 pub(super) struct Seen {
-    /// Identity, entity, position and hashes, by the event's number.
+    /// Identity, entity, position and body, by `seq`.
     events: BTreeMap<String, Vec<String>>,
     bodies: BTreeMap<String, String>,
 }
@@ -23,7 +23,7 @@ impl World {
             .collect()
     }
 
-    /// Lists what does not hold.
+    /// Lists the violated invariants.
     pub(super) fn broken(&self, answers: &Answers, seen: &mut Seen) -> Vec<String> {
         let mut broken = Vec::new();
         for (what, sql) in INVARIANTS {
@@ -47,7 +47,7 @@ impl World {
         broken
     }
 
-    /// Lists the events that are not as they were.
+    /// Lists the events whose immutable fields have changed.
     fn changed(&self, seen: &mut Seen) -> Vec<String> {
         const EVENTS: &str = "select i.seq, i.event_id, i.source, i.entity_type, i.entity_id, i.source_version, \
             i.event_type, i.received_at, cast(body as text) from webhook_inbox i join webhook_payloads p on p.seq = i.seq";
@@ -62,7 +62,7 @@ impl World {
         changed
     }
 
-    /// Lists the writes to the user's table that went down in their entity's order.
+    /// Lists the writes to the user's table that did not advance their entity.
     fn out_of_order(&self) -> Vec<String> {
         const WRITES: &str = "select w.entity, i.source_version, w.event from writes w \
             join webhook_inbox i on i.event_id = w.event order by w.n";
@@ -78,7 +78,7 @@ impl World {
         broken
     }
 
-    /// Lists the requests of which a part is stored, although all of their events were new and in no other request.
+    /// Lists partly stored requests. It only considers requests whose events were all new and sent once.
     pub(super) fn torn(&self, sent: &[Request], before: &BTreeSet<String>) -> Vec<String> {
         let stored = self.stored();
         let all = || sent.iter().flat_map(|(_, bodies)| bodies);
@@ -98,7 +98,7 @@ impl World {
         torn
     }
 
-    /// Lists in what the user's table and the events' ends differ from the model.
+    /// Lists how the user's table and the events' final statuses differ from the model.
     pub(super) fn unlike(&self, events: &Events) -> Vec<String> {
         let stored: BTreeSet<String> = self
             .rows("select cast(body as text) from webhook_payloads")

@@ -1,4 +1,4 @@
-//! What the senders of a run have to say, and what must become of it.
+//! The events of a run and their expected result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ const REFUSED: &str = "refused";
 const ENTITIES: usize = 5;
 const EVENTS: usize = 200;
 
-/// One body: an event, or other content under its id.
+/// The body of an event or of its variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Body {
     pub(super) id: String,
@@ -34,7 +34,7 @@ impl Body {
         .to_string()
     }
 
-    /// Where it stands: the higher version, and of equal ones the higher id.
+    /// Returns the sort key: version, then id.
     fn position(&self) -> (u32, &[u8]) {
         (self.version, self.id.as_bytes())
     }
@@ -44,7 +44,7 @@ impl Body {
     }
 }
 
-/// All bodies of a run: of some events there are two.
+/// All bodies of a run. Some events also have a variant.
 pub(super) struct Events {
     bodies: Vec<Body>,
 }
@@ -86,7 +86,7 @@ impl Events {
         self.bodies[dice.usize(..self.bodies.len())].clone()
     }
 
-    /// Lists the rows that the user's table has to have, as entity, event and title, where these bodies were stored.
+    /// Returns the expected event id and title of each entity's row, given the stored bodies.
     pub(super) fn expected(&self, stored: &BTreeSet<String>) -> BTreeMap<String, [String; 2]> {
         let mut greatest: BTreeMap<&str, &Body> = BTreeMap::new();
         let applied = self.bodies.iter().filter(|body| !body.is_refused());
@@ -103,7 +103,7 @@ impl Events {
             .collect()
     }
 
-    /// Lists the bodies that must be in the dead letter unless a newer one came first.
+    /// Returns the ids of events that must be dead letters unless a newer event arrived first.
     pub(super) fn refused(&self) -> BTreeSet<&str> {
         self.bodies
             .iter()

@@ -1,7 +1,7 @@
-//! A fuse between a node and its database, for the two moments that matter most: just before a commit and just after it.
+//! Injects faults between a node and its database, just before or just after a commit.
 //!
-//! Once it is spoiled, either no commit of that node reaches the database, or commits happen and nobody hears of them. For
-//! a server that is a proxy which looks for the word; for a file it is SQLite's own hook.
+//! While armed, either the node's commits never reach the database, or they succeed and the reply is lost. For a
+//! database server, a proxy watches for commits. For SQLite, a commit hook does.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -10,10 +10,10 @@ use sekali::db::{Conn, Transaction};
 use sekali::{Database, Store};
 use sekali_testkit::proxy::{Fault, Proxy};
 
-/// What a commit is known by: the word, or the body of an event that is stored in one statement.
+/// Text that marks a commit on the wire: the keyword, or the body of an event admitted in a single statement.
 const COMMIT: &[&str] = &["COMMIT", "{\"entity\":"];
 
-/// On which side of its commit a transaction ends.
+/// The side of the commit on which the fault hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Moment {
     Before,
@@ -34,7 +34,7 @@ struct File {
 }
 
 impl Fuse {
-    /// Makes one, and the database as a node behind it sees it.
+    /// Creates an injector, and returns it with the database that the node must connect to.
     pub(super) fn before(database: &Database) -> (Self, Database) {
         let (Database::Postgres(url) | Database::MySql(url)) = database else {
             return (Self::default(), database.clone());
@@ -50,13 +50,13 @@ impl Fuse {
         (fuse, Database::parse(&own).unwrap())
     }
 
-    /// Puts it into a store that writes a file.
+    /// Installs the commit hook if the store is SQLite.
     pub(super) async fn put_into(&self, store: &Store) {
         let file = self.file.clone();
         store.write(Hook(file)).await.unwrap();
     }
 
-    /// Spoils every commit from now on.
+    /// Injects the fault into every commit from now on.
     pub(super) fn spoil(&self, moment: Moment) {
         self.file.is_spoiled.store(true, Ordering::SeqCst);
         let is_before = moment == Moment::Before;
@@ -78,7 +78,7 @@ impl Fuse {
         }
     }
 
-    /// Tells how many commits met it so far.
+    /// Returns how many commits the fault has hit.
     pub(super) fn met(&self) -> usize {
         match &self.proxy {
             Some(proxy) => proxy.lost(),
@@ -87,7 +87,7 @@ impl Fuse {
     }
 }
 
-/// Has SQLite ask the fuse at each commit.
+/// Installs SQLite's commit hook.
 struct Hook(Arc<File>);
 
 impl Transaction for Hook {

@@ -1,6 +1,6 @@
-//! What holds at every moment, as queries for what breaks it: each sees one state of the database.
+//! The invariants, as queries that find violations. Each is one statement, so it sees one snapshot.
 
-/// Queries that find nothing, and what it would mean if they did.
+/// Pairs of a violation's description and a query that must return no rows.
 pub(super) const INVARIANTS: &[(&str, &str)] = &[
     (
         "an event has other than one body, and was not erased",

@@ -1,4 +1,4 @@
-//! The nodes of a run, each in a runtime of its own that can be taken away in the middle of anything, and their database.
+//! The nodes of a run and their database. Each node has its own runtime, so it can be killed at any point.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -22,11 +22,11 @@ use super::fuse::{Fuse, Moment};
 use crate::partial::contacts;
 use crate::support::{DOCS, Place, START_MS, query, script, sources, store_name};
 
-/// How many nodes there are where a store takes several; on SQLite, deliveries to the others go to the one.
+/// The number of nodes on a database server. On SQLite, a single node gets all deliveries.
 pub(super) const NODES: usize = 3;
 const PATIENCE: Duration = Duration::from_secs(60);
 const LEASE: Duration = Duration::from_secs(30);
-/// How far the nodes' own clocks are off, in milliseconds.
+/// Each node's clock skew, in milliseconds.
 const SKEWS: [i64; NODES] = [0, 600_000, -600_000];
 
 const SOURCE: &str = r#"
@@ -74,7 +74,7 @@ pub(super) struct World {
     place: Place,
     /// The database's clock.
     clock: Clock,
-    /// Looks at the database, beside the nodes.
+    /// Runs the test's own queries, independently of the nodes.
     runtime: Runtime,
     store: Option<Store>,
     nodes: Vec<Node>,
@@ -83,7 +83,7 @@ pub(super) struct World {
     pub(super) errors: Arc<Mutex<Vec<String>>>,
 }
 
-/// What will be answered about the events of a request; `None` where nobody answers.
+/// The pending outcomes of a request's events. `None` if the request goes unanswered.
 type Answer = tokio::task::JoinHandle<Option<Vec<Outcome>>>;
 
 struct Node {
@@ -137,7 +137,7 @@ impl World {
         loop {
             match Store::open(options.clone()).await {
                 Ok(store) => return store,
-                // What is left of a node that crashed still holds the file.
+                // The crashed node has not released the file yet.
                 Err(_) if exclusive && Instant::now() < end => {
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }
@@ -159,7 +159,7 @@ impl World {
             limits: Limits {
                 lease: LEASE,
                 poll: Duration::from_millis(10),
-                // Little at once, so that the workers meet each other.
+                // Small batches make the workers contend.
                 claim_len: 4,
                 apply_len: 2,
                 ..Limits::default()
@@ -188,9 +188,9 @@ impl World {
         node % self.nodes.len()
     }
 
-    /// Sends all requests at once, each to its node, and returns what was answered about the events of each.
+    /// Sends all requests at once, and returns the outcomes of their events.
     ///
-    /// Every node works, so that every request has an answer.
+    /// No fault is injected, so every request must be answered.
     pub(super) fn deliver_all(&mut self, sent: Vec<Request>) -> Vec<Option<Vec<Outcome>>> {
         self.errors.lock().unwrap().clear();
         let outcomes = self.await_all(self.send(sent));
@@ -238,7 +238,7 @@ impl World {
         sent.into_iter().map(send).collect()
     }
 
-    /// Takes a node away at one of its commits, and starts it again; whoever was on it has no answer.
+    /// Kills a node at a commit and restarts it. Its requests in flight go unanswered.
     pub(super) fn crash(
         &mut self,
         node: usize,
@@ -257,7 +257,7 @@ impl World {
         outcomes
     }
 
-    /// Spoils commits of a node for a moment; it has to find back by itself.
+    /// Disrupts a node's commits for a moment. The node must recover on its own.
     pub(super) fn cut(
         &mut self,
         node: usize,
@@ -271,8 +271,8 @@ impl World {
         self.await_all(answers)
     }
 
-    /// Spoils the commits of a node, and waits until one has met that, and for a moment for more: one of its workers that
-    /// looked for events in vain may have been the first.
+    /// Arms a node's injector and waits until it hits a commit. Then waits briefly for more hits, because the first may
+    /// have been a worker's empty poll.
     fn meet(&self, index: usize, moment: Moment) {
         const MORE: Duration = Duration::from_millis(20);
         let fuse = &self.nodes[index].fuse;
@@ -296,13 +296,13 @@ impl World {
         let index = self.index(node);
         let node = self.nodes.remove(index);
         node.runtime.block_on(node.engine.stop(PATIENCE));
-        // The way to the database lasts as long as what is behind it.
+        // The proxy must outlive the runtime that uses it.
         drop((node.runtime, node.fuse));
         let node = self.node(index);
         self.nodes.insert(index, node);
     }
 
-    /// Claims whatever waits, as a worker does that never comes back.
+    /// Leases every waiting event to a worker that never comes back.
     pub(super) fn claim_and_die(&mut self) {
         self.claims += 1;
         let until = self.clock.now_ms() + i64::try_from(LEASE.as_millis()).unwrap();
@@ -330,7 +330,7 @@ impl World {
         }
     }
 
-    /// Moves the clock on until nothing is pending.
+    /// Advances the clock until nothing is pending.
     pub(super) fn drain(&self) {
         let store = self.store.as_ref().unwrap();
         let end = Instant::now() + PATIENCE;

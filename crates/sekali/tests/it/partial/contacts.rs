@@ -1,4 +1,4 @@
-//! A table that several effects fill from partial events, and what it has to hold in the end.
+//! A table that several effects fill from partial events, and its expected final rows.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ key = { entity = "/entity" }
 version_column = "version"
 "#;
 
-/// Draws an event's fields. Each is left out, is null, or has a value.
+/// Returns random fields for an event. Each is absent, null or set.
 pub(crate) fn data(dice: &mut fastrand::Rng) -> Value {
     let mut data = json!({ "has_profile": dice.u8(..3) == 0 });
     for name in ["email", "name", "plan", "nickname", "city", "bio"] {

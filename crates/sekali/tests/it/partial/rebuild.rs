@@ -25,7 +25,7 @@ async fn a_row_that_was_emptied_is_repaired() {
     apply(&rig, 1, "updated", json!({ "email": "a", "plan": "pro" })).await;
     apply(&rig, 3, "updated", json!({ "name": "A" })).await;
     assert_eq!(rig.column(ROW).await, "3 - A free nowhere");
-    // As the release left it.
+    // The last release did not record origins.
     rig.script("update webhook_entities set origins = null")
         .await
         .unwrap();
@@ -37,7 +37,7 @@ async fn a_row_that_was_emptied_is_repaired() {
 }
 
 #[tokio::test]
-async fn what_no_kept_event_says_is_copied() {
+async fn values_without_a_stored_event_are_copied_from_the_old_table() {
     let numbered = [
         "entity text primary key",
         "n integer primary key, entity varchar(20) unique, own text",

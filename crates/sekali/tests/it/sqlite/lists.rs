@@ -1,4 +1,4 @@
-//! How little is read for a page of a list, by the steps of SQLite's machine, and how a list goes on.
+//! Paging through lists, and the cost of a page in SQLite VM steps.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -11,14 +11,14 @@ use tempfile::TempDir;
 
 use crate::lists::newest;
 
-/// Steps between two counts.
+/// VM steps between calls of the progress handler.
 const STRIDE: i32 = 100;
 
 fn numbers(page: &EventPage) -> Vec<i64> {
     page.events.iter().map(|event| event.seq).collect()
 }
 
-/// A file of SQLite with many finished events, and a few dead letters far from each other.
+/// An SQLite inbox with many finished events and a few widely spaced dead letters.
 struct Inbox {
     db: Connection,
     steps: Arc<AtomicI64>,
@@ -52,7 +52,7 @@ impl Inbox {
         }
     }
 
-    /// Lists events, and tells how many steps that took.
+    /// Returns a page of events and the VM steps that it took.
     async fn list(&mut self, list: ListEvents) -> (EventPage, i64) {
         self.steps.store(0, Ordering::Relaxed);
         let mut conn = Conn::Sqlite {
@@ -66,7 +66,7 @@ impl Inbox {
 }
 
 #[tokio::test]
-async fn c46_a_list_costs_the_same_however_big_the_inbox_is() {
+async fn a_list_costs_the_same_however_big_the_inbox_is() {
     let mut inboxes = [Inbox::fill(30_000).await, Inbox::fill(120_000).await];
     let text = |text: &str| Some(text.to_owned());
     for list in [
@@ -115,7 +115,7 @@ async fn c46_a_list_costs_the_same_however_big_the_inbox_is() {
 }
 
 #[tokio::test]
-async fn a_list_that_stopped_goes_on_until_everything_was_looked_at() {
+async fn following_the_cursor_scans_the_whole_inbox() {
     let mut inbox = Inbox::fill(50_000).await;
     let mut list = newest(
         20,
@@ -150,7 +150,7 @@ async fn a_list_that_stopped_goes_on_until_everything_was_looked_at() {
 }
 
 #[tokio::test]
-async fn what_is_pending_is_found_far_back_whether_it_is_queued_or_parked() {
+async fn old_pending_events_are_found_whether_queued_or_scheduled() {
     let mut inbox = Inbox::fill(50_000).await;
     let pending = "update webhook_inbox set processing_status = 'failed', next_attempt_at = 5 where seq = 7; \
         update webhook_inbox set processing_status = 'received', next_attempt_at = 5 where seq = 8; \

@@ -1,4 +1,4 @@
-//! The tests' own SQL, written once the way SQLite has it and translated for the other stores.
+//! Translates the tests' SQL from SQLite's dialect to that of the store under test.
 //!
 //! Only what the tests use is translated: their few types, and triggers of the form `create trigger NAME before|after
 //! insert|update on TABLE when CONDITION begin STATEMENT; end`, in which `select raise(abort, 'why')` refuses the row
@@ -6,11 +6,11 @@
 
 use super::store_name;
 
-/// Runs for ever, a number at a time.
+/// A SQLite statement that never finishes in practice.
 const COUNTS_FOR_EVER: &str = "insert into writes (entity) select max(x) from (with recursive c(x) as \
     (select 1 union all select x + 1 from c limit 1000000000000) select x from c)";
 
-/// Writes statements as the store of this run has them.
+/// Splits a script into statements and translates each.
 pub(super) fn translated(sql: &str) -> Vec<String> {
     let store = store_name();
     let mut rest = sql.trim();
@@ -34,7 +34,7 @@ pub(super) fn translated(sql: &str) -> Vec<String> {
     out
 }
 
-/// Writes a query as the store of this run has it.
+/// Translates a query.
 pub(super) fn query(sql: &str) -> String {
     match store_name().as_str() {
         "sqlite" => sql.to_owned(),
@@ -45,7 +45,7 @@ pub(super) fn query(sql: &str) -> String {
 
 fn plain(statement: &str, store: &str) -> String {
     if let (Some(name), "postgres") = (statement.strip_prefix("drop trigger "), store) {
-        // There a trigger is dropped with the name of its table.
+        // PostgreSQL needs the table's name to drop a trigger.
         return format!(
             "do $$ begin execute (select format('drop trigger {name} on %s', tgrelid::regclass) \
              from pg_trigger where tgname = '{name}'); end $$"

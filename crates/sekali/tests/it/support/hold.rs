@@ -1,4 +1,4 @@
-//! The inbox, held, so that deliveries gather behind it.
+//! Blocks writes to the inbox, so that deliveries queue up and share a batch.
 
 use std::sync::{Mutex, mpsc};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use super::Rig;
 
-/// The inbox, held until it is released.
+/// Keeps the inbox locked until it is released.
 pub(crate) struct Held {
     release: mpsc::Sender<()>,
     holding: JoinHandle<Result<()>>,
@@ -51,7 +51,7 @@ impl Transaction for Hold {
 }
 
 impl Rig {
-    /// Holds the inbox; returns once nothing else can be written.
+    /// Locks the inbox, and returns once other writes are blocked.
     pub(crate) async fn hold_writer(&self) -> Held {
         let (began, mut begins) = signals::unbounded_channel();
         let (release, released) = mpsc::channel();
@@ -67,7 +67,7 @@ impl Rig {
 }
 
 impl Held {
-    /// Lets go, after everybody who was started has come to wait for it.
+    /// Lets all spawned tasks queue up, then unlocks the inbox.
     pub(crate) async fn release(self) {
         settle().await;
         drop(self.release);
@@ -75,7 +75,7 @@ impl Held {
     }
 }
 
-/// Gives every task of a runtime with one thread its turn.
+/// Lets every task of a single-threaded runtime run.
 pub(crate) async fn settle() {
     for _ in 0..100 {
         tokio::task::yield_now().await;

@@ -1,4 +1,4 @@
-//! Raw SQL beside the engine.
+//! Raw SQL on the engine's database.
 
 use sekali::Result;
 use sekali::Store;
@@ -8,7 +8,7 @@ use sekali::error::DbError;
 use super::Rig;
 
 impl Rig {
-    /// Runs statements beside the engine.
+    /// Runs a script.
     pub(crate) async fn script(&self, sql: &str) -> Result<()> {
         for sql in super::dialect::translated(sql) {
             self.engine.store().write(Setup { sql }).await?;
@@ -16,22 +16,22 @@ impl Rig {
         Ok(())
     }
 
-    /// Runs a query; every value comes as text, null as `-`.
+    /// Runs a query and returns every value as text, with null as `-`.
     pub(crate) async fn query(&self, sql: &str) -> Vec<Vec<String>> {
         query(self.engine.store(), sql).await
     }
 
-    /// Runs a query of one column and joins its rows by blanks.
+    /// Runs a query and joins all values with spaces.
     pub(crate) async fn column(&self, sql: &str) -> String {
         let rows = self.query(sql).await;
         rows.concat().join(" ")
     }
 }
 
-/// Runs a query; every value comes as text, null as `-`.
+/// Runs a query and returns every value as text, with null as `-`.
 pub(crate) async fn query(store: &Store, sql: &str) -> Vec<Vec<String>> {
     let sql = super::dialect::query(sql);
-    // What it says to PostgreSQL first counts for one transaction.
+    // `Query` uses `set local` on PostgreSQL, which needs a transaction.
     let rows = if store.is_alone() {
         store.read(Query { sql }).await
     } else {
@@ -40,7 +40,7 @@ pub(crate) async fn query(store: &Store, sql: &str) -> Vec<Vec<String>> {
     rows.unwrap()
 }
 
-/// Runs statements.
+/// Runs a script.
 pub(crate) async fn script(store: &Store, sql: &str) {
     for sql in super::dialect::translated(sql) {
         store.write(Setup { sql }).await.unwrap();
@@ -57,7 +57,7 @@ impl Transaction for Query {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         if let Conn::Postgres { .. } = conn {
-            // The engine finds rows by their keys; a test looks at all of them.
+            // The engine disables sequential scans because it reads by key. Tests read whole tables.
             let all = "set local enable_seqscan = on";
             conn.script(all).await.unwrap();
         }

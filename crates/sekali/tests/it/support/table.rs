@@ -1,4 +1,4 @@
-//! The sources of the tests, the table that they keep, and the bodies that their senders send.
+//! The tests' standard source, its table and its event bodies.
 
 use sekali::{Source, SourceSettings};
 
@@ -11,7 +11,7 @@ pub(crate) const DOCS: &str = "
     create trigger docs_update after update on docs begin
         insert into writes (entity, event) values (new.entity, new.event); end;";
 
-/// A source `docs` that keeps the table in step; `settings` are further lines of its own.
+/// Returns the config of the source `docs`, which syncs the table. `settings` adds lines to it.
 pub(crate) fn docs(settings: &str) -> String {
     source("docs", settings)
 }
@@ -47,12 +47,12 @@ key = { entity = "/entity" }
 version_column = "version"
 "#;
 
-/// The body of an update of `entity` to `version`, titled like its event.
+/// Returns the body of an update whose title is its event id.
 pub(crate) fn update(id: &str, entity: &str, version: i64) -> String {
     titled(id, entity, version, id)
 }
 
-/// The body of an update with a title of its own.
+/// Returns the body of an update with the given title.
 pub(crate) fn titled(id: &str, entity: &str, version: i64, title: &str) -> String {
     format!(
         r#"{{"id":"{id}","type":"doc.updated","entity":"{entity}","version":{version},"title":"{title}"}}"#

@@ -1,4 +1,4 @@
-//! The road of a delivery as the server takes it: verify, identify, admit.
+//! Takes a delivery through the same steps as the server: verify, identify, admit.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -12,7 +12,7 @@ use sekali_verify::{NoDocuments, Rejection};
 
 use super::Rig;
 
-/// Why a delivery never came to admission, or not through it.
+/// Why a delivery was refused before admission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Refused {
     pub(crate) outcome: Outcome,
@@ -27,7 +27,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// The same request under another header value: what a forger can do with what is not signed.
+    /// Sets a header without signing again, as a forger could.
     pub(crate) fn with(mut self, name: &'static str, value: &str) -> Self {
         let name = HeaderName::from_static(name);
         self.headers
@@ -49,20 +49,20 @@ impl Rig {
         }
     }
 
-    /// Verifies, identifies and admits a request; a failing store is a panic.
+    /// Verifies, identifies and admits a request. Panics if the store fails.
     pub(crate) async fn receive(&self, source: &str, request: Request) -> Result<Receipt, Refused> {
         let delivery = self.delivery(source, request)?;
         Ok(self.engine.admission().admit(delivery).await.unwrap())
     }
 
-    /// Makes the delivery of a request that carries one event, or says why it is refused.
+    /// Verifies and identifies a request that carries one event.
     pub(crate) fn delivery(&self, source: &str, request: Request) -> Result<Delivery, Refused> {
         let mut deliveries = self.deliveries(source, request)?;
         assert_eq!(deliveries.len(), 1, "the request carries a batch");
         Ok(deliveries.remove(0))
     }
 
-    /// Makes the deliveries of a request, one for each event, or says why it is refused.
+    /// Verifies and identifies a request, and returns one delivery per event.
     pub(crate) fn deliveries(
         &self,
         source: &str,
@@ -108,7 +108,7 @@ impl Rig {
         Ok(events.into_iter().map(delivery).collect())
     }
 
-    /// Signs and receives a body, and returns what became of it.
+    /// Signs and receives a body, and returns its outcome.
     pub(crate) async fn send(&self, source: &str, body: impl Into<Bytes>) -> Outcome {
         match self.receive(source, self.sign(source, body)).await {
             Ok(receipt) => receipt.outcome,

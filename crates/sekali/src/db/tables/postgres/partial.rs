@@ -25,7 +25,7 @@ impl PostgresWrite<'_> {
         let (new, incomplete): (Vec<_>, Vec<_>) =
             untouched.into_iter().partition(|row| row.is_insertable());
         if self.is_blocked_by_guard(db, types, &incomplete).await? {
-            return Ok(WriteOutcome::MetGuard);
+            return Ok(WriteOutcome::BlockedByGuard);
         }
         // A trigger may fill what a row lacks, so the database decides whether it can be inserted.
         let absent: Vec<_> = new
@@ -39,7 +39,7 @@ impl PostgresWrite<'_> {
         // A row exists after all: the version guard blocked its update, or another session has just inserted it.
         let untouched = self.update(db, types, &absent).await?;
         Ok(if self.is_blocked_by_guard(db, types, &untouched).await? {
-            WriteOutcome::MetGuard
+            WriteOutcome::BlockedByGuard
         } else {
             WriteOutcome::Done
         })

@@ -49,7 +49,7 @@ pub(super) async fn find(
     if found.is_none() && filter.status == Some(Status::DeadLetter) {
         return dead(conn, source, below).await.map(Some);
     }
-    if found.is_none() && filter.reason.is_some_and(Reason::is_of_unfinished) {
+    if found.is_none() && filter.reason.is_some_and(Reason::is_only_for_unfinished) {
         return unfinished(conn, source, below).await;
     }
     if let (None, Some(source)) = (&found, source) {

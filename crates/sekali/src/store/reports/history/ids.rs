@@ -83,7 +83,7 @@ pub(super) async fn find(
 /// Lists up to [`MAX_SCOPES`] + 1 pairs of source and tenant.
 async fn scopes(conn: &mut Conn<'_>, source: Option<&str>) -> Result<Vec<(String, String)>> {
     let [first, last] = [source.unwrap_or(""), source.unwrap_or(HIGHEST)].map(Value::Text);
-    let scopes = if conn.skips_by_itself() {
+    let scopes = if conn.has_loose_index_scan() {
         let values = [first, last, (MAX_SCOPES + 1).into()];
         conn.fetch(DISTINCT_SCOPES, &values, |row| {
             Ok((row.text(0)?, row.text(1)?))

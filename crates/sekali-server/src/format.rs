@@ -1,0 +1,49 @@
+//! Parses and formats values for both the command line and the console.
+
+use sekali::Clock;
+use sekali::source::Span;
+
+/// Parses a timestamp, or a duration before now, into Unix milliseconds.
+pub(crate) fn parse_time(text: &str) -> Result<i64, String> {
+    if let Some(at_ns) = sekali_verify::parse_time(text) {
+        return Ok(at_ns.div_euclid(1_000_000));
+    }
+    let back = text.parse::<Span>().map_err(|_| {
+        "expected a time with an offset, such as 2026-12-01T08:00:00Z, or an age, such as 30m, 2h or 7d"
+    })?;
+    let back_ms = i64::try_from(back.0.as_millis()).unwrap_or(i64::MAX);
+    Ok(Clock::System.now_ms().saturating_sub(back_ms))
+}
+
+/// Formats Unix milliseconds as a UTC timestamp.
+pub(crate) fn time(at_ms: i64) -> String {
+    jiff::Timestamp::from_millisecond(at_ms).map_or_else(|_| at_ms.to_string(), |at| at.to_string())
+}
+
+/// Formats Unix nanoseconds as a UTC timestamp.
+pub(crate) fn time_ns(at_ns: i64) -> String {
+    jiff::Timestamp::from_nanosecond(i128::from(at_ns))
+        .map_or_else(|_| at_ns.to_string(), |at| at.to_string())
+}
+
+/// Formats a value, or returns a dash for `None`.
+pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_absolute_and_relative_times() {
+        assert_eq!(parse_time("1970-01-01T00:00:01.5Z"), Ok(1500));
+        assert_eq!(parse_time("1970-01-01T02:00:00+02:00"), Ok(0));
+        let then = parse_time("1h").unwrap();
+        let hour = Clock::System.now_ms() - then;
+        assert!((3_600_000..3_660_000).contains(&hour), "{hour}");
+        for text in ["", "yesterday", "2026-12-01", "2026-12-01T08:00:00", "-1h"] {
+            assert!(parse_time(text).unwrap_err().contains("2h"), "{text}");
+        }
+    }
+}
