@@ -72,7 +72,11 @@ fn pieces(text: &str) -> impl Iterator<Item = TemplatePiece<'_>> {
             rest = after;
             return Some(TemplatePiece::Name(name));
         }
-        let end = rest[1..].find('{').map_or(rest.len(), |found| found + 1);
+        let end = rest
+            .match_indices('{')
+            .map(|(at, _)| at)
+            .find(|at| *at > 0)
+            .unwrap_or(rest.len());
         let (text, after) = rest.split_at(end);
         rest = after;
         Some(TemplatePiece::Text(text))
@@ -82,6 +86,14 @@ fn pieces(text: &str) -> impl Iterator<Item = TemplatePiece<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_template_may_start_with_any_character() {
+        assert!(matches!(
+            Vec::from_iter(pieces("é{x}"))[..],
+            [TemplatePiece::Text("é"), TemplatePiece::Name("x")]
+        ));
+    }
 
     #[test]
     fn names_are_replaced_and_nothing_is_printed() {

@@ -140,7 +140,11 @@ impl fmt::Display for Database {
             Self::Sqlite(path) => return write!(f, "{}", path.display()),
             Self::Postgres(url) | Self::MySql(url) => url,
         };
-        let url = url.split('?').next().unwrap_or_default();
+        let (url, query) = url.split_once('?').unwrap_or((url, ""));
+        if query.contains('@') && !url.contains('@') {
+            // The question mark may be part of a password.
+            return write!(f, "{}://…", url.split(':').next().unwrap_or_default());
+        }
         match (url.split_once("://"), url.rsplit_once('@')) {
             (Some((scheme, _)), Some((_, address))) => write!(f, "{scheme}://{address}"),
             _ => f.write_str(url),
@@ -336,6 +340,7 @@ mod tests {
             ),
             ("postgresql://h/name", "postgresql://h/name"),
             ("mysql://me:f@ke@h/name", "mysql://h/name"),
+            ("postgres://me:fake?x@h/name", "postgres://…"),
             ("mariadb://h/name", "mariadb://h/name"),
         ] {
             let database = Database::parse(url).unwrap();

@@ -23,12 +23,12 @@ use sha2::Sha256;
 use tower::ServiceExt as _;
 
 #[path = "../examples/payments.rs"]
-#[expect(dead_code, reason = "the example is started by its parts")]
+#[expect(dead_code, reason = "the test calls `start`, not `main`")]
 mod example;
 
 #[rustfmt::skip]
 #[path = "../../../fixtures/released/embedding.rs"]
-#[expect(dead_code, reason = "the example is started by its parts")]
+#[expect(dead_code, reason = "the test calls `start`, not `main`")]
 mod released_example;
 
 async fn engine(folder: &tempfile::TempDir, sources: Vec<Source>) -> Engine {

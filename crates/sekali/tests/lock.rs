@@ -9,9 +9,9 @@ use sekali::lock::{Acquired, Lock, LockGuard, LockKey, LockOptions};
 use sekali_testkit::redis::Redis;
 
 /// The timeout for every wait in a test.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest that `acquire` may take while Redis is down. It exceeds the lock's timeout to allow for a busy machine.
-const AT_ONCE: Duration = Duration::from_secs(2);
+const FAIL_FAST: Duration = Duration::from_secs(2);
 
 const KEY: LockKey<'_> = LockKey {
     source: "orders",
@@ -24,7 +24,7 @@ fn other_key(event_id: &str) -> LockKey<'_> {
 }
 
 async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !holds().await {
         assert!(Instant::now() < end, "never came true: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -49,10 +49,10 @@ fn held(acquired: Acquired) -> LockGuard {
 }
 
 /// Tries to acquire a lock, and returns whether Redis was unavailable. Panics if that takes long.
-async fn is_away(lock: &Lock, event_id: &str) -> bool {
+async fn is_unavailable(lock: &Lock, event_id: &str) -> bool {
     let asked = Instant::now();
     let acquired = lock.acquire(other_key(event_id)).await;
-    assert!(asked.elapsed() < AT_ONCE, "{:?}", asked.elapsed());
+    assert!(asked.elapsed() < FAIL_FAST, "{:?}", asked.elapsed());
     matches!(acquired, Acquired::Unavailable)
 }
 
@@ -174,26 +174,29 @@ async fn an_unavailable_redis_fails_fast_and_is_used_again_after_recovery() {
     let redis = Redis::start(&[]);
     let lock = on(&redis).await;
     let (folder, port) = redis.kill();
-    eventually("it is noticed", async || is_away(&lock, "a").await).await;
+    eventually("it is noticed", async || is_unavailable(&lock, "a").await).await;
     let asked = Instant::now();
     for number in 0..1000 {
-        assert!(is_away(&lock, &format!("b-{number}")).await);
+        assert!(is_unavailable(&lock, &format!("b-{number}")).await);
     }
     assert!(
-        asked.elapsed() < AT_ONCE,
+        asked.elapsed() < FAIL_FAST,
         "a thousand: {:?}",
         asked.elapsed()
     );
     assert!(!lock.stats().is_up);
     let _redis = Redis::resume(folder, port, &[]);
-    eventually("it is used again", async || !is_away(&lock, "c").await).await;
+    eventually("it is used again", async || {
+        !is_unavailable(&lock, "c").await
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn the_lock_starts_without_redis() {
     let url = format!("redis://127.0.0.1:{}", sekali_testkit::free_port());
     let lock = Lock::start(LockOptions::new(url)).unwrap();
-    assert!(is_away(&lock, "a").await);
+    assert!(is_unavailable(&lock, "a").await);
 }
 
 #[tokio::test]
@@ -201,10 +204,13 @@ async fn a_hanging_redis_counts_as_unavailable() {
     let redis = Redis::start(&[]);
     let lock = on(&redis).await;
     redis.process().signal("STOP");
-    eventually("it is noticed", async || is_away(&lock, "a").await).await;
+    eventually("it is noticed", async || is_unavailable(&lock, "a").await).await;
     assert!(!lock.stats().is_up);
     redis.process().signal("CONT");
-    eventually("it is used again", async || !is_away(&lock, "b").await).await;
+    eventually("it is used again", async || {
+        !is_unavailable(&lock, "b").await
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -233,8 +239,11 @@ async fn a_redis_that_refuses_writes_counts_as_unavailable() {
             redis.run(&words.copied().collect::<Vec<_>>());
         };
         run(refuse);
-        eventually("it is noticed", async || is_away(&lock, "a").await).await;
+        eventually("it is noticed", async || is_unavailable(&lock, "a").await).await;
         run(allow);
-        eventually("it is used again", async || !is_away(&lock, "b").await).await;
+        eventually("it is used again", async || {
+            !is_unavailable(&lock, "b").await
+        })
+        .await;
     }
 }

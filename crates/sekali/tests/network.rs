@@ -21,7 +21,7 @@ use sekali_testkit::postgres::{self, Postgres};
 use sekali_verify::NoDocuments;
 
 /// The timeout for every wait in a test.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn options(url: &str) -> StoreOptions {
     StoreOptions {
@@ -54,40 +54,40 @@ async fn unsafe_durability_is_refused_unless_allowed() {
             "innodb_flush_log_at_trx_commit",
         ),
     ] {
-        let said = refused(durable(&url)).await;
+        let text = refused(durable(&url)).await;
         assert!(
-            said.starts_with("store.allow_unsafe_durability: "),
-            "{said}"
+            text.starts_with("store.allow_unsafe_durability: "),
+            "{text}"
         );
         assert!(
-            said.contains(setting) && said.contains("may lose"),
-            "{said}"
+            text.contains(setting) && text.contains("may lose"),
+            "{text}"
         );
         Store::open(options(&url)).await.unwrap();
     }
     let binary_log = MySql::start(Flavor::MariaDb, &["--log-bin=log", "--sync-binlog=0"]);
-    let said = refused(durable(&binary_log.database())).await;
-    assert!(said.contains("sync_binlog = 0"), "{said}");
+    let text = refused(durable(&binary_log.database())).await;
+    assert!(text.contains("sync_binlog = 0"), "{text}");
     let pages = Postgres::start(&["full_page_writes=off"]);
-    let said = refused(durable(&pages.database())).await;
-    assert!(said.contains("full_page_writes"), "{said}");
+    let text = refused(durable(&pages.database())).await;
+    assert!(text.contains("full_page_writes"), "{text}");
 }
 
-struct Ask(&'static str);
+struct QueryText(&'static str);
 
-impl Transaction for Ask {
+impl Transaction for QueryText {
     type Output = String;
     const STEP: &'static str = "ask";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
-        let told = conn
+        let value = conn
             .fetch_one(self.0, &[], |row| row.text(0))
             .await
             .map_err(|source| Error::Store {
                 step: Self::STEP,
                 source,
             });
-        Ok(told?.unwrap())
+        Ok(value?.unwrap())
     }
 }
 
@@ -101,7 +101,7 @@ async fn commits_are_durable_whatever_the_role_says() {
         server.sql("postgres", &sql);
         let url = server.database().replace("postgres@", &format!("{role}@"));
         let store = Store::open(durable(&url)).await.unwrap();
-        let commit = store.write(Ask("select current_setting('synchronous_commit')"));
+        let commit = store.write(QueryText("select current_setting('synchronous_commit')"));
         let expected = match setting {
             "remote_apply" => setting,
             _ => "on",
@@ -121,15 +121,15 @@ async fn permanent_connection_errors_fail_at_once_and_hide_the_password() {
             .replace("fake-password", "wrong-password"),
     ] {
         let began = Instant::now();
-        let said = refused(options(&url)).await;
-        assert!(began.elapsed() < options(&url).connect_within / 2, "{said}");
+        let text = refused(options(&url)).await;
+        assert!(began.elapsed() < options(&url).connect_within / 2, "{text}");
         assert!(
-            said.contains("not_there") || said.contains("denied"),
-            "{said}"
+            text.contains("not_there") || text.contains("denied"),
+            "{text}"
         );
         assert!(
-            !said.contains("password)") && !said.contains("wrong-password"),
-            "{said}"
+            !text.contains("password)") && !text.contains("wrong-password"),
+            "{text}"
         );
     }
 }
@@ -142,23 +142,23 @@ async fn waiting_for_an_unreachable_database_times_out() {
     );
     let within = Duration::from_millis(700);
     let began = Instant::now();
-    let said = refused(StoreOptions {
+    let text = refused(StoreOptions {
         connect_within: within,
         ..options(&url)
     })
     .await;
     assert!(began.elapsed() >= within / 2);
-    assert!(said.contains("could not be reached within 0.7 s"), "{said}");
+    assert!(text.contains("could not be reached within 0.7 s"), "{text}");
     assert!(
-        said.contains("postgres://127.0.0.1") && !said.contains("fake-secret"),
-        "{said}"
+        text.contains("postgres://127.0.0.1") && !text.contains("fake-secret"),
+        "{text}"
     );
-    let beside = StoreOptions {
+    let no_wait = StoreOptions {
         connect_within: Duration::ZERO,
         ..options(&url)
     };
-    let said = refused(beside).await;
-    assert!(said.contains("cannot be reached: "), "{said}");
+    let text = refused(no_wait).await;
+    assert!(text.contains("cannot be reached: "), "{text}");
 }
 
 #[tokio::test]
@@ -219,12 +219,12 @@ async fn hanging_transactions_are_killed_and_leak_no_connections() {
         for slept in sleeps.collect::<Vec<_>>() {
             assert!(slept.await.unwrap().is_err());
         }
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         // The ping queues behind the requests that kill the statements.
         while let Err(error) = store.read(Ping).await {
             assert!(Instant::now() < end, "{}", chain(&error));
         }
-        while asked(&url, running) != "0" {
+        while query(&url, running) != "0" {
             assert!(Instant::now() < end, "statements still run at the server");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -232,26 +232,26 @@ async fn hanging_transactions_are_killed_and_leak_no_connections() {
 }
 
 /// Writes two rows. On the first run, the transaction is silently rolled back between them.
-struct Twice(AtomicBool);
+struct WriteTwoRows(AtomicBool);
 
-impl Transaction for Twice {
+impl Transaction for WriteTwoRows {
     type Output = ();
     const STEP: &'static str = "write two rows";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let say = |source| Error::Store {
+        let store_error = |source| Error::Store {
             step: Self::STEP,
             source,
         };
         conn.script("insert into pairs values ('one')")
             .await
-            .map_err(say)?;
+            .map_err(store_error)?;
         if !self.0.swap(true, Ordering::SeqCst) {
-            conn.script("rollback").await.map_err(say)?;
+            conn.script("rollback").await.map_err(store_error)?;
         }
         conn.script("insert into pairs values ('other')")
             .await
-            .map_err(say)
+            .map_err(store_error)
     }
 }
 
@@ -261,23 +261,26 @@ async fn a_transaction_that_the_server_aborts_midway_is_not_partly_committed() {
     let store = Store::open(options(&url)).await.unwrap();
     let sql = "create table pairs (name varchar(9) primary key)".into();
     store.write(Setup { sql }).await.unwrap();
-    store.write(Twice(AtomicBool::new(false))).await.unwrap();
-    let pairs = asked(&url, "select group_concat(name order by name) from pairs");
+    store
+        .write(WriteTwoRows(AtomicBool::new(false)))
+        .await
+        .unwrap();
+    let pairs = query(&url, "select group_concat(name order by name) from pairs");
     assert_eq!(pairs.trim(), "one,other");
     // Single statements use autocommit again.
     store.read(Ping).await.unwrap();
     let open = "select count(*) from information_schema.innodb_trx t \
         join information_schema.processlist p on p.id = t.trx_mysql_thread_id where p.db = database()";
-    assert_eq!(asked(&url, open).trim(), "0");
+    assert_eq!(query(&url, open).trim(), "0");
 }
 
-fn asked(url: &str, sql: &str) -> String {
-    let said = if url.starts_with("postgres") {
+fn query(url: &str, sql: &str) -> String {
+    let text = if url.starts_with("postgres") {
         postgres::query(url, sql)
     } else {
         mysql::query(url, sql)
     };
-    said.trim().to_owned()
+    text.trim().to_owned()
 }
 
 struct Silent;
@@ -345,7 +348,7 @@ async fn a_node_that_stored_an_event_wakes_the_workers_of_another() {
     let name = url.rsplit('/').next().unwrap().split('?').next().unwrap();
     let (receives, applies) = (node(&url, 0).await, node(&url, 1).await);
     let drained = async || {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while receives.store().read(ReadDepth).await.unwrap().pending() > 0 {
             assert!(Instant::now() < end, "nobody woke the worker");
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -362,8 +365,8 @@ async fn a_node_that_stored_an_event_wakes_the_workers_of_another() {
     assert_eq!(server.sql("postgres", &cut).trim(), "t");
     admit(&receives, "b").await;
     drained().await;
-    receives.stop(PATIENCE).await;
-    applies.stop(PATIENCE).await;
+    receives.stop(TIMEOUT).await;
+    applies.stop(TIMEOUT).await;
 }
 
 #[tokio::test]
@@ -390,17 +393,17 @@ async fn an_effect_that_commits_fails_its_event_and_no_other() {
     for id in ["bad", "good"] {
         admit(&node, id).await;
     }
-    let stands = "select group_concat(concat(event_id, ' ', processing_status) order by event_id) from webhook_inbox";
+    let statuses = "select group_concat(concat(event_id, ' ', processing_status) order by event_id) from webhook_inbox";
     let began = Instant::now();
-    while asked(&url, stands) != "bad dead_letter,good processed" {
-        let said = asked(&url, stands);
-        assert!(began.elapsed() < PATIENCE, "{said}");
+    while query(&url, statuses) != "bad dead_letter,good processed" {
+        let text = query(&url, statuses);
+        assert!(began.elapsed() < TIMEOUT, "{text}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let why = asked(
+    let why = query(
         &url,
         "select error_message from webhook_inbox where event_id = 'bad'",
     );
     assert!(why.contains("a statement committed"), "{why}");
-    node.stop(PATIENCE).await;
+    node.stop(TIMEOUT).await;
 }

@@ -20,26 +20,26 @@ const RESERVED: &str = "cube cume_dist dense_rank empty except first_value funct
 const NODES: usize = 12;
 
 /// An empty database for one test.
-struct Place {
+struct TestDatabase {
     kind: &'static str,
     url: String,
     _dir: Option<TempDir>,
 }
 
-fn places() -> [Place; 3] {
+fn databases() -> [TestDatabase; 3] {
     let dir = TempDir::new().unwrap();
     [
-        Place {
+        TestDatabase {
             kind: "sqlite",
             url: format!("sqlite:{}", dir.path().join("test.db").display()),
             _dir: Some(dir),
         },
-        Place {
+        TestDatabase {
             kind: "postgres",
             url: postgres::server().database(),
             _dir: None,
         },
-        Place {
+        TestDatabase {
             kind: "mariadb",
             url: mysql::server(Flavor::MariaDb).database(),
             _dir: None,
@@ -47,7 +47,7 @@ fn places() -> [Place; 3] {
     ]
 }
 
-impl Place {
+impl TestDatabase {
     async fn open(&self, schema: Schema) -> Result<Store> {
         let options = StoreOptions {
             schema,
@@ -169,9 +169,9 @@ impl Place {
 
 #[tokio::test]
 async fn the_schemas_agree() {
-    let all = places();
-    for place in &all {
-        place.open(Schema::Make).await.unwrap();
+    let all = databases();
+    for test_db in &all {
+        test_db.open(Schema::Make).await.unwrap();
     }
     let [sqlite, postgres, mariadb] = &all;
     let columns = sqlite.columns();
@@ -192,7 +192,7 @@ async fn the_schemas_agree() {
 
 #[tokio::test]
 async fn no_name_is_a_reserved_word_of_mysql() {
-    let [_, _, mariadb] = &places();
+    let [_, _, mariadb] = &databases();
     mariadb.open(Schema::Make).await.unwrap();
     let is_reserved = |name: &&str| RESERVED.split(' ').any(|word| word == *name);
     for (table, columns) in mariadb.columns() {
@@ -204,35 +204,35 @@ async fn no_name_is_a_reserved_word_of_mysql() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_start_at_once_create_the_schema_once() {
-    for place in places() {
-        let place = std::sync::Arc::new(place);
+    for test_db in databases() {
+        let test_db = std::sync::Arc::new(test_db);
         let starts = (0..NODES).map(|_| {
-            let place = place.clone();
-            tokio::spawn(async move { place.open(Schema::Make).await.map(drop) })
+            let test_db = test_db.clone();
+            tokio::spawn(async move { test_db.open(Schema::Make).await.map(drop) })
         });
         for start in starts.collect::<Vec<_>>() {
             if let Err(error) = start.await.unwrap() {
-                panic!("{}: {}", place.kind, chain(&error));
+                panic!("{}: {}", test_db.kind, chain(&error));
             }
         }
-        if place.kind != "sqlite" {
-            let versions = place.rows("select count(*), max(version) from webhook_schema");
-            assert_eq!(versions, [[VERSIONS, VERSIONS]], "{}", place.kind);
+        if test_db.kind != "sqlite" {
+            let versions = test_db.rows("select count(*), max(version) from webhook_schema");
+            assert_eq!(versions, [[VERSIONS, VERSIONS]], "{}", test_db.kind);
         }
     }
 }
 
 #[tokio::test]
 async fn a_schema_of_a_later_version_is_refused() {
-    for place in places() {
-        place.open(Schema::Make).await.unwrap();
-        place.run(match place.kind {
+    for test_db in databases() {
+        test_db.open(Schema::Make).await.unwrap();
+        test_db.run(match test_db.kind {
             "sqlite" => "pragma user_version = 99",
             _ => "insert into webhook_schema (version) values (99)",
         });
         for schema in [Schema::Make, Schema::Expect, Schema::Any] {
-            let Err(Error::Conflict { problem }) = place.open(schema).await.map(drop) else {
-                panic!("{} took {schema:?} of a later version", place.kind);
+            let Err(Error::Conflict { problem }) = test_db.open(schema).await.map(drop) else {
+                panic!("{} took {schema:?} of a later version", test_db.kind);
             };
             assert!(problem.contains("99"), "{problem}");
         }
@@ -247,34 +247,42 @@ async fn an_interrupted_migration_is_finished_by_the_next_start() {
         .filter(|sql| !sql.trim().is_empty())
         .collect();
     assert!(statements.len() >= 12, "{}", statements.len());
-    let whole = Place {
+    let whole = TestDatabase {
         kind: "mariadb",
         url: mysql::server(Flavor::MariaDb).database(),
         _dir: None,
     };
     whole.open(Schema::Make).await.unwrap();
     for done in 0..=statements.len() {
-        let place = Place {
+        let test_db = TestDatabase {
             kind: "mariadb",
             url: mysql::server(Flavor::MariaDb).database(),
             _dir: None,
         };
         if done > 0 {
-            place.run(&(statements[..done].join(";\n") + ";"));
+            test_db.run(&(statements[..done].join(";\n") + ";"));
         }
-        if let Err(error) = place.open(Schema::Make).await {
+        if let Err(error) = test_db.open(Schema::Make).await {
             panic!("after {done} statements: {}", chain(&error));
         }
-        assert_eq!(place.columns(), whole.columns(), "after {done} statements");
-        assert_eq!(place.indexes(), whole.indexes(), "after {done} statements");
+        assert_eq!(
+            test_db.columns(),
+            whole.columns(),
+            "after {done} statements"
+        );
+        assert_eq!(
+            test_db.indexes(),
+            whole.indexes(),
+            "after {done} statements"
+        );
     }
 }
 
 #[tokio::test]
 async fn views_show_readable_times() {
-    for place in places() {
-        place.open(Schema::Make).await.unwrap();
-        let hash = match place.kind {
+    for test_db in databases() {
+        test_db.open(Schema::Make).await.unwrap();
+        let hash = match test_db.kind {
             "postgres" => "'\\x00ff'",
             _ => "x'00ff'",
         };
@@ -284,13 +292,13 @@ async fn views_show_readable_times() {
             ("full", "1796083200999999999"),
             ("never", "null"),
         ] {
-            place.run(&format!(
+            test_db.run(&format!(
                 "insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, type_rank, \
                  payload_hash, fingerprint, received_at, processing_status, occurred_at) values \
                  ('s', '', '{id}', 't', '', '', 0, {hash}, {hash}, 1796083200007, 'received', {occurred_at})"
             ));
         }
-        place.run(&format!(
+        test_db.run(&format!(
             "insert into webhook_deliveries (received_at, source, outcome, http_status, payload_hash, duration_us) \
              values (1796083200007, 's', 'accepted', 202, {hash}, 1)"
         ));
@@ -320,8 +328,8 @@ async fn views_show_readable_times() {
             ],
             ["never", received, "", "", "00ff"],
         ];
-        assert_eq!(place.rows(events), expected, "{}", place.kind);
+        assert_eq!(test_db.rows(events), expected, "{}", test_db.kind);
         let deliveries = "select received_at, outcome, payload_hash from sekali_deliveries";
-        assert_eq!(place.rows(deliveries), [[received, "accepted", "00ff"]]);
+        assert_eq!(test_db.rows(deliveries), [[received, "accepted", "00ff"]]);
     }
 }

@@ -18,7 +18,7 @@ use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
 const BODY: &str = "{}";
-const FIRST: [(&str, &str); 3] = [
+const FIRST_SCHEMAS: [(&str, &str); 3] = [
     (
         "sqlite",
         include_str!("../migrations/sqlite/0001_inbox.sql"),
@@ -34,7 +34,7 @@ const FIRST: [(&str, &str); 3] = [
 const APPLIED: &str = "create table applied (id varchar(100) not null);";
 
 /// Event states in the first schema. Each is a status, with its attempts, due time, lease end and lease token.
-const LEFT: &[(&str, &str)] = &[
+const OLD_STATES: &[(&str, &str)] = &[
     ("received", "0, {due}, null, null"),
     ("failed", "3, {due}, null, null"),
     ("processing", "1, {due}, {due}, 'gone'"),
@@ -48,10 +48,10 @@ const LEFT: &[(&str, &str)] = &[
     clippy::disallowed_methods,
     reason = "a longer run is asked for in the environment"
 )]
-fn of_each() -> usize {
+fn per_state() -> usize {
     std::env::var("SEKALI_OLD_EVENTS").ok().map_or(20, |count| {
         let count: usize = count.parse().expect("SEKALI_OLD_EVENTS is a number");
-        count.div_ceil(LEFT.len())
+        count.div_ceil(OLD_STATES.len())
     })
 }
 
@@ -68,8 +68,8 @@ fn events(kind: &str, numbers: Range<usize>, due_at: i64) -> String {
     };
     let due_at = due_at - i64::try_from(numbers.start).unwrap();
     let mut sql = "begin; ".to_owned();
-    for (index, (status, state)) in LEFT.iter().enumerate() {
-        let numbers = every(kind, numbers.start + index, numbers.end - 1);
+    for (index, (status, state)) in OLD_STATES.iter().enumerate() {
+        let numbers = series(kind, numbers.start + index, numbers.end - 1);
         let state = state.replace("{due}", &format!("{due_at} + n"));
         sql += &format!(
             "insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, type_rank, payload_hash, \
@@ -84,8 +84,8 @@ fn events(kind: &str, numbers: Range<usize>, due_at: i64) -> String {
 }
 
 /// Returns a query for one state's event numbers `n` between `first` and `last`.
-fn every(kind: &str, first: usize, last: usize) -> String {
-    let step = LEFT.len();
+fn series(kind: &str, first: usize, last: usize) -> String {
+    let step = OLD_STATES.len();
     match kind {
         "sqlite" => format!(
             "with recursive numbers (n) as (select {first} union all select n + {step} from numbers where n + {step} <= {last}) \
@@ -97,13 +97,13 @@ fn every(kind: &str, first: usize, last: usize) -> String {
 }
 
 /// A database with the first schema.
-struct Old {
+struct OldDatabase {
     kind: &'static str,
     url: String,
     _dir: TempDir,
 }
 
-impl Old {
+impl OldDatabase {
     fn new(kind: &'static str, schema: &str) -> Self {
         let dir = TempDir::new().unwrap();
         let old = Self {
@@ -201,35 +201,39 @@ async fn wait_until_done(store: &Store, kind: &str, events: usize) {
 
 #[tokio::test]
 async fn events_of_the_first_schema_continue_after_an_upgrade() {
-    for (kind, schema) in FIRST {
-        let old = Old::new(kind, schema);
-        let (mut of_each, mut events) = (of_each(), of_each() * LEFT.len());
+    for (kind, schema) in FIRST_SCHEMAS {
+        let old = OldDatabase::new(kind, schema);
+        let (mut per_state, mut events) = (per_state(), per_state() * OLD_STATES.len());
         old.write(0..events, 1);
         let engine = start(&old.url).await;
         let store = engine.store().clone();
         wait_until_done(&store, kind, events).await;
         // A node of the first version may still be running, except on SQLite.
         if kind != "sqlite" {
-            let more = LEFT.len() * 10;
+            let more = OLD_STATES.len() * 10;
             // A running node never schedules an event in the past.
             old.write(events..events + more, Clock::System.now_ms() + 1000);
-            (of_each, events) = (of_each + 10, events + more);
+            (per_state, events) = (per_state + 10, events + more);
             engine.wake();
             wait_until_done(&store, kind, more).await;
         }
-        let standing = |status: &str| {
+        let count_with_status = |status: &str| {
             old.count(&format!(
                 "webhook_inbox where processing_status = '{status}'"
             ))
         };
         // Received, failed and leased events have joined those that were processed already.
-        assert_eq!(standing("processed"), 4 * of_each, "{kind}");
-        assert_eq!(standing("ignored_out_of_order"), of_each, "{kind}");
-        assert_eq!(standing("dead_letter"), of_each, "{kind}");
+        assert_eq!(count_with_status("processed"), 4 * per_state, "{kind}");
+        assert_eq!(
+            count_with_status("ignored_out_of_order"),
+            per_state,
+            "{kind}"
+        );
+        assert_eq!(count_with_status("dead_letter"), per_state, "{kind}");
         assert_eq!(old.count("webhook_inbox"), events, "{kind}");
         let ids = "(select distinct id from applied) ids";
-        assert_eq!(old.count(ids), 3 * of_each, "{kind}");
-        assert_eq!(old.count("applied"), 3 * of_each, "{kind}: applied twice");
+        assert_eq!(old.count(ids), 3 * per_state, "{kind}");
+        assert_eq!(old.count("applied"), 3 * per_state, "{kind}: applied twice");
         engine.stop(Duration::from_secs(10)).await;
     }
 }

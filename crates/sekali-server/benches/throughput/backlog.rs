@@ -3,23 +3,24 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::compare::Comparison;
 use crate::contender::Figures;
+use crate::error::Result;
+use crate::harness::Harness;
 use crate::load::Load;
 use crate::product::{Mode, Product};
+use crate::quiet;
 use crate::report::{Fact, Row, Section};
 use crate::servers::Store;
-use crate::{Result, quiet};
 
 /// Deliveries per second while the backlog drains.
-const LIGHT: f64 = 300.0;
+const LIGHT_RATE: f64 = 300.0;
 
 /// Measures the full backlog, and a twentieth of it for comparison.
-pub(crate) async fn measure(comparison: &mut Comparison<'_>, section: &mut Section) -> Result<()> {
+pub(crate) async fn measure(harness: &mut Harness<'_>, section: &mut Section) -> Result<()> {
     for store in [Store::Postgres, Store::MariaDb] {
-        let all = comparison.settings.backlog;
+        let all = harness.settings.backlog;
         for waiting in [all / 20, all] {
-            let figures = drained(comparison, store, waiting).await?;
+            let figures = drained(harness, store, waiting).await?;
             let name = format!("{}, {waiting} that waited", store.title());
             if waiting == all {
                 section.facts.push(Fact {
@@ -36,18 +37,18 @@ pub(crate) async fn measure(comparison: &mut Comparison<'_>, section: &mut Secti
 }
 
 /// Admits events without workers, then starts the workers under a light load. The rate counts only the backlog.
-async fn drained(comparison: &mut Comparison<'_>, store: Store, waiting: usize) -> Result<Figures> {
+async fn drained(harness: &mut Harness<'_>, store: Store, waiting: usize) -> Result<Figures> {
     eprintln!("{store:?}: admit {waiting} events");
-    let place = comparison.servers.place(store)?;
-    let mut product = Product::start(Mode::Admit, place.clone(), 0)?;
+    let db = harness.servers.create_database(store)?;
+    let mut product = Product::start(Mode::Admit, db.clone(), 0)?;
     let before = Load::new(product.address, waiting).run().await?;
     product.count(before.events, Some(before.deliveries()))?;
-    quiet::wait(comparison.settings.patience).await;
+    quiet::wait(harness.settings.patience).await;
     product.start_workers()?;
     let (usage, stop) = (product.usage(), Arc::new(AtomicBool::new(false)));
     let light = Load {
         first: waiting,
-        per_second: Some(LIGHT),
+        per_second: Some(LIGHT_RATE),
         stop: stop.clone(),
         ..Load::new(product.address, usize::MAX)
     };
@@ -63,7 +64,7 @@ async fn drained(comparison: &mut Comparison<'_>, store: Store, waiting: usize) 
     let events = waiting + light.events;
     product.count(events, Some(events))?;
     drop(product);
-    place.remove();
+    db.remove();
     let figures = Figures::new(&used, waiting, &light.latencies);
     eprintln!("{store:?}: {waiting} events: {:.0}/s", figures.rate);
     Ok(figures)

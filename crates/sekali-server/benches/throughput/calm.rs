@@ -3,22 +3,23 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
-use crate::contender::{Contender, Who};
+use crate::contender::{Contender, ContenderKind};
+use crate::error::Result;
 use crate::load::Load;
 use crate::peer::Kind;
 use crate::product::Mode;
 use crate::report::{Spread, goal_text, mark};
 use crate::servers::{Servers, Store};
-use crate::{Result, check, quiet};
+use crate::{check, quiet};
 
 const RATES: [usize; 3] = [1, 10, 200];
 /// Sent at full speed first, so that code is compiled and statements are prepared.
 const WARM_UP_EVENTS: usize = 3000;
-const SEKALI: Who = Who::Product(Mode::Apply);
+const SEKALI: ContenderKind = ContenderKind::Product(Mode::Apply);
 
 struct Entrant {
     name: &'static str,
-    who: Who,
+    who: ContenderKind,
     store: Store,
     /// Its goal for processor time, as a multiple of the entrant above it.
     max_ratio: Option<f64>,
@@ -27,7 +28,7 @@ struct Entrant {
 
 const fn entrant(
     name: &'static str,
-    who: Who,
+    who: ContenderKind,
     store: Store,
     max_ratio: Option<f64>,
     max_kilobytes: Option<f64>,
@@ -44,7 +45,7 @@ const fn entrant(
 const ENTRANTS: [Entrant; 5] = [
     entrant(
         "Express + Redis + PostgreSQL",
-        Who::Peer(Kind::ExpressApply),
+        ContenderKind::Peer(Kind::ExpressApply),
         Store::Postgres,
         None,
         None,
@@ -58,7 +59,7 @@ const ENTRANTS: [Entrant; 5] = [
     ),
     entrant(
         "PHP + MariaDB",
-        Who::Peer(Kind::Php),
+        ContenderKind::Peer(Kind::Php),
         Store::MariaDb,
         None,
         None,
@@ -80,17 +81,17 @@ struct Sample {
 pub(crate) async fn measure(rounds: usize, span: Duration, patience: Duration) -> Result<String> {
     let mut servers = Servers::default();
     for entrant in &ENTRANTS {
-        let place = servers.place(entrant.store)?;
-        check::check(entrant.who, &place, &mut servers).await?;
-        place.remove();
+        let db = servers.create_database(entrant.store)?;
+        check::check(entrant.who, &db, &mut servers).await?;
+        db.remove();
     }
     let mut samples = ENTRANTS.map(|_| Vec::new());
     for round in 1..=rounds {
         for (entrant, samples) in ENTRANTS.iter().zip(&mut samples) {
             eprintln!("calm: round {round}: {}", entrant.name);
-            let place = servers.place(entrant.store)?;
+            let db = servers.create_database(entrant.store)?;
             quiet::wait(patience).await;
-            let contender = Contender::start(entrant.who, &place, &mut servers).await?;
+            let contender = Contender::start(entrant.who, &db, &mut servers).await?;
             let mut sent = Load::new(contender.address(), WARM_UP_EVENTS)
                 .run()
                 .await?
@@ -103,7 +104,7 @@ pub(crate) async fn measure(rounds: usize, span: Duration, patience: Duration) -
                 contender.count(sent, Some(sent)).await?;
             }
             drop(contender);
-            place.remove();
+            db.remove();
         }
     }
     Ok(table(&samples) + &idle(&mut servers).await?)
@@ -132,8 +133,8 @@ async fn sample(contender: &Contender, rate: usize, first: usize, events: usize)
 }
 
 async fn idle(servers: &mut Servers) -> Result<String> {
-    let place = servers.place(Store::Postgres)?;
-    let contender = Contender::start(SEKALI, &place, servers).await?;
+    let db = servers.create_database(Store::Postgres)?;
+    let contender = Contender::start(SEKALI, &db, servers).await?;
     tokio::time::sleep(Duration::from_secs(5)).await;
     let before = contender.usage();
     tokio::time::sleep(Duration::from_secs(60)).await;

@@ -13,6 +13,7 @@ use sekali_verify::{
     NoDocuments, Request, Scheme, Secret, Settings, Verifier, Verify as _, Window,
 };
 
+use crate::error::Result;
 use crate::quiet::Usage;
 use crate::request::SECRET;
 
@@ -23,7 +24,7 @@ pub(crate) struct Ceiling {
 }
 
 impl Ceiling {
-    pub(crate) fn start() -> crate::Result<Self> {
+    pub(crate) fn start() -> Result<Self> {
         let mut child = Command::new(std::env::current_exe()?)
             .arg("ceiling")
             .stdout(Stdio::piped())
@@ -50,7 +51,7 @@ impl Drop for Ceiling {
 }
 
 /// Serves until the process is killed.
-pub(crate) fn run() -> crate::Result<()> {
+pub(crate) fn run() -> Result<()> {
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?

@@ -2,58 +2,72 @@
 
 use sekali::Clock;
 
-use crate::Result;
-use crate::contender::{Contender, Who};
+use crate::contender::{Contender, ContenderKind};
+use crate::error::Result;
 use crate::peer::Kind;
 use crate::product::Mode;
 use crate::request::{Connection, ENTITIES, Event, Ids, Signer};
-use crate::servers::{Place, Servers};
+use crate::servers::{BenchDatabase, Servers};
 
 /// Events that are sent twice at once.
-const TWINS: std::ops::Range<usize> = 10..40;
+const CONCURRENT: std::ops::Range<usize> = 10..40;
 /// Events sent one by one. The second is an older version of the first one's entity.
-const IN_TURN: [usize; 3] = [ENTITIES + 1, 1, 2];
+const SEQUENTIAL: [usize; 3] = [ENTITIES + 1, 1, 2];
 
 /// Sends a few deliveries to a contender with an empty database, and checks its answers and rows.
-pub(crate) async fn check(who: Who, place: &Place, servers: &mut Servers) -> Result<()> {
-    let contender = Contender::start(who, place, servers).await?;
+pub(crate) async fn check(
+    who: ContenderKind,
+    db: &BenchDatabase,
+    servers: &mut Servers,
+) -> Result<()> {
+    let contender = Contender::start(who, db, servers).await?;
     let mut sender = Sender {
         signer: Signer::new()?,
         connection: Connection::open(contender.address()).await?,
         request: Vec::new(),
     };
     let new = match who {
-        Who::Peer(kind) if kind.applies() => 200,
-        Who::Product(Mode::Answer) => 200,
+        ContenderKind::Peer(kind) if kind.applies() => 200,
+        ContenderKind::Product(Mode::Answer) => 200,
         _ => 202,
     };
     for status in [new, 200] {
-        for number in IN_TURN {
+        for number in SEQUENTIAL {
             let answered = sender.send(number, 0).await?;
             expect(who, &format!("event {number}"), answered, &[status])?;
         }
     }
-    let mut twin = Connection::open(contender.address()).await?;
-    for number in TWINS {
+    let mut other_connection = Connection::open(contender.address()).await?;
+    for number in CONCURRENT {
         sender.write(number, 0);
         let (first, second) = tokio::join!(
             sender.connection.exchange(&sender.request),
-            twin.exchange(&sender.request)
+            other_connection.exchange(&sender.request)
         );
         let mut answered = [first?, second?];
         answered.sort_unstable();
-        expect(who, "the first of twins", answered[0], &[200, new])?;
-        expect(who, "the second of twins", answered[1], &[200, new, 429])?;
+        expect(
+            who,
+            "the first concurrent duplicate",
+            answered[0],
+            &[200, new],
+        )?;
+        expect(
+            who,
+            "the second concurrent duplicate",
+            answered[1],
+            &[200, new, 429],
+        )?;
     }
     let late = sender.send(50, -600_000).await?;
     expect(who, "a late delivery", late, &[400])?;
     sender.write(51, 0);
-    let place_of_forgery = sender.request.len() - 100;
-    sender.request[place_of_forgery] ^= 1;
+    let forged_byte = sender.request.len() - 100;
+    sender.request[forged_byte] ^= 1;
     let forged = sender.connection.exchange(&sender.request).await?;
     expect(who, "a forged delivery", forged, &[401])?;
 
-    let events = IN_TURN.len() + TWINS.len();
+    let events = SEQUENTIAL.len() + CONCURRENT.len();
     // Refused deliveries are written asynchronously, so deliveries are not counted.
     contender.count(events, None).await?;
     if let Some((sql, expected)) = state(who, events) {
@@ -66,26 +80,26 @@ pub(crate) async fn check(who: Who, place: &Place, servers: &mut Servers) -> Res
 }
 
 /// Returns a query on the resulting rows, and its expected result.
-fn state(who: Who, events: usize) -> Option<(&'static str, usize)> {
+fn state(who: ContenderKind, events: usize) -> Option<(&'static str, usize)> {
     let newest = ENTITIES + 1;
     match who {
-        Who::Product(Mode::Admit) => None,
+        ContenderKind::Product(Mode::Admit) => None,
         // The older version is stored, but updates nothing.
-        Who::Product(Mode::Answer) | Who::Peer(Kind::ExpressApply) => {
+        ContenderKind::Product(Mode::Answer) | ContenderKind::Peer(Kind::ExpressApply) => {
             Some(("select sum(applied) from counters", events - 1))
         }
-        Who::Product(_) | Who::Peer(Kind::Php) => Some((
+        ContenderKind::Product(_) | ContenderKind::Peer(Kind::Php) => Some((
             "select current_source_version from research_documents where entity_id = 'doc_000001'",
             newest,
         )),
-        Who::Peer(Kind::ExpressInsert | Kind::FastApiInsert) => Some((
+        ContenderKind::Peer(Kind::ExpressInsert | Kind::FastApiInsert) => Some((
             "select count(*) from events where convert_from(body, 'UTF8')::json ->> 'event_id' = event_id",
             events,
         )),
     }
 }
 
-fn expect(who: Who, what: &str, answered: u16, right: &[u16]) -> Result<()> {
+fn expect(who: ContenderKind, what: &str, answered: u16, right: &[u16]) -> Result<()> {
     if right.contains(&answered) {
         Ok(())
     } else {

@@ -3,22 +3,22 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use crate::Result;
+use crate::error::Result;
 use crate::latencies::Latencies;
-use crate::load::{Done, Load};
+use crate::load::{Load, LoadResult};
 use crate::peer::{Kind, Peer};
 use crate::product::{Mode, Product};
-use crate::quiet::{Usage, Used};
+use crate::quiet::{Usage, UsageDelta};
 use crate::request::Ids;
-use crate::servers::{Place, Servers};
+use crate::servers::{BenchDatabase, Servers};
 use crate::session::Session;
 
 /// The longest stretch of sending without a pause.
-const SPELL: Duration = Duration::from_secs(10);
+const BURST: Duration = Duration::from_secs(10);
 
 /// The receiver to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Who {
+pub(crate) enum ContenderKind {
     Product(Mode),
     Peer(Kind),
 }
@@ -56,13 +56,13 @@ pub(crate) struct Figures {
     /// Whether other processes disturbed the measurement.
     pub(crate) is_disturbed: bool,
     /// The share of processor time that the hypervisor stole.
-    pub(crate) taken: f64,
+    pub(crate) stolen: f64,
 }
 
 impl Figures {
-    pub(crate) fn new(used: &Used, deliveries: usize, latencies: &Latencies) -> Self {
+    pub(crate) fn new(used: &UsageDelta, deliveries: usize, latencies: &Latencies) -> Self {
         let cost = |seconds: f64| seconds * 1e6 / deliveries as f64;
-        let within = |share: f64| latencies.within(share).as_secs_f64() * 1e3;
+        let within = |share: f64| latencies.quantile(share).as_secs_f64() * 1e3;
         Self {
             rate: deliveries as f64 / used.took,
             p50: within(0.5),
@@ -71,7 +71,7 @@ impl Figures {
             servers: cost(used.servers),
             memory: used.resident_bytes as f64 / 1e6,
             is_disturbed: used.is_disturbed,
-            taken: used.taken,
+            stolen: used.stolen,
         }
     }
 
@@ -82,10 +82,14 @@ impl Figures {
 }
 
 impl Contender {
-    pub(crate) async fn start(who: Who, place: &Place, servers: &mut Servers) -> Result<Self> {
+    pub(crate) async fn start(
+        who: ContenderKind,
+        db: &BenchDatabase,
+        servers: &mut Servers,
+    ) -> Result<Self> {
         Ok(match who {
-            Who::Product(mode) => Self::Product(Product::start(mode, place.clone(), 0)?),
-            Who::Peer(kind) => Self::Peer(Peer::start(kind, place.clone(), servers).await?),
+            ContenderKind::Product(mode) => Self::Product(Product::start(mode, db.clone(), 0)?),
+            ContenderKind::Peer(kind) => Self::Peer(Peer::start(kind, db.clone(), servers).await?),
         })
     }
 
@@ -100,7 +104,7 @@ impl Contender {
     pub(crate) fn session(&self) -> Result<Session> {
         match self {
             Self::Product(product) => product.session(),
-            Self::Peer(peer) => peer.place.session(),
+            Self::Peer(peer) => peer.db.session(),
         }
     }
 
@@ -151,12 +155,12 @@ impl Contender {
     }
 
     /// Sends in bursts and waits after each until everything is applied, which bounds the backlog.
-    pub(crate) async fn run(&self, traffic: Traffic) -> Result<(Figures, Done)> {
+    pub(crate) async fn run(&self, traffic: Traffic) -> Result<(Figures, LoadResult)> {
         let (started, before) = (Instant::now(), self.usage());
-        let mut done = Done::default();
+        let mut done = LoadResult::default();
         while let Some(rest) = traffic.within.checked_sub(started.elapsed()) {
             let load = Load {
-                within: Some(rest.min(SPELL)),
+                within: Some(rest.min(BURST)),
                 ids: traffic.ids,
                 sources: 0..self.sources(),
                 duplicates: traffic.duplicates,

@@ -3,8 +3,8 @@
 
 use rusqlite::Connection;
 
-use crate::Result;
-use crate::servers::Place;
+use crate::error::Result;
+use crate::servers::BenchDatabase;
 
 pub(crate) fn sqlite(path: &std::path::Path, keys: u64) -> Result<()> {
     let db = Connection::open(path)?;
@@ -29,13 +29,13 @@ pub(crate) fn sqlite(path: &std::path::Path, keys: u64) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn postgres(place: &Place, keys: u64) {
+pub(crate) fn postgres(db: &BenchDatabase, keys: u64) {
     let now = sekali::Clock::System.now_ms();
     let (digest, longer) = (
         "decode(md5(i::text) || md5((-i)::text), 'hex')",
         "'\\x00000000'::bytea",
     );
-    place.sql(&format!(
+    db.sql(&format!(
         "set synchronous_commit = off;
         insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, source_version, occurred_at,
             type_rank, payload_hash, fingerprint, signature_valid, received_at, processed_at, processing_status, attempts)
@@ -46,18 +46,18 @@ pub(crate) fn postgres(place: &Place, keys: u64) {
         insert into webhook_positions (entity_id, entity_type, source, scope, source_version, seq)
             select entity_id, entity_type, source, scope, source_version, seq from webhook_inbox order by 1, 2, 3, 4, 5, 6"
     ));
-    place.sql("vacuum analyze");
-    place.settle();
+    db.sql("vacuum analyze");
+    db.checkpoint();
 }
 
 /// Fills a MariaDB inbox. The "random" ids are spread evenly over the key space but inserted in order, because random
 /// inserts are slow once an index outgrows the server's memory.
-pub(crate) fn mariadb(place: &Place, keys: u64) {
+pub(crate) fn mariadb(db: &BenchDatabase, keys: u64) {
     let now = sekali::Clock::System.now_ms();
     let step = u64::MAX / (keys + 1);
     let digest = "unhex(concat(md5(seq), md5(concat('-', seq))))";
     // At this isolation level, `insert … select` does not lock the rows that it reads.
-    place.sql(&format!(
+    db.sql(&format!(
         "set session transaction isolation level read committed;
         insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, source_version, occurred_at,
             type_rank, payload_hash, fingerprint, signature_valid, received_at, processed_at, processing_status, attempts)

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use sekali::Clock;
 
-use crate::Result;
+use crate::error::Result;
 use crate::latencies::Latencies;
 use crate::request::{Connection, Event, Ids, Signer};
 
@@ -42,13 +42,13 @@ pub(crate) struct Load {
 
 /// The result of a load run.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Done {
+pub(crate) struct LoadResult {
     /// Requests that were not duplicates.
     pub(crate) events: usize,
     pub(crate) latencies: Latencies,
 }
 
-impl Done {
+impl LoadResult {
     pub(crate) fn deliveries(&self) -> usize {
         self.latencies.len()
     }
@@ -79,28 +79,28 @@ impl Load {
     }
 
     /// Sends all requests; any answer but 2xx is an error.
-    pub(crate) async fn run(self) -> Result<Done> {
+    pub(crate) async fn run(self) -> Result<LoadResult> {
         let (next, started) = (Arc::new(AtomicUsize::new(0)), Instant::now());
-        let mut lanes = tokio::task::JoinSet::new();
+        let mut senders = tokio::task::JoinSet::new();
         for _ in 0..self.connections {
             let (load, next) = (self.clone(), next.clone());
-            lanes.spawn(async move {
-                load.lane(&next, started)
+            senders.spawn(async move {
+                load.sender(&next, started)
                     .await
                     .map_err(|error| error.to_string())
             });
         }
         let mut latencies = Latencies::default();
-        while let Some(lane) = lanes.join_next().await {
-            latencies.join(&lane??);
+        while let Some(sender) = senders.join_next().await {
+            latencies.join(&sender??);
         }
-        Ok(Done {
+        Ok(LoadResult {
             events: (0..latencies.len()).filter(|at| !self.repeats(*at)).count(),
             latencies,
         })
     }
 
-    async fn lane(self, next: &AtomicUsize, started: Instant) -> Result<Latencies> {
+    async fn sender(self, next: &AtomicUsize, started: Instant) -> Result<Latencies> {
         let mut connection = Connection::open(self.address).await?;
         let signer = Signer::new()?;
         let (mut latencies, mut request) = (Latencies::default(), Vec::with_capacity(2048));
@@ -126,7 +126,7 @@ impl Load {
             let source = self.sources.start + number % self.sources.len();
             let mut event = Event::new(number, self.ids).to(source);
             if self.is_partial {
-                event.lose_a_field();
+                event.drop_random_field();
             }
             signer.write(&mut request, &event, Clock::System.now_ms());
             let status = connection.exchange(&request).await?;

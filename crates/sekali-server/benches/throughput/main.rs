@@ -17,19 +17,21 @@
 use std::path::Path;
 use std::time::Duration;
 
-mod alone;
 mod backlog;
+mod baseline;
 mod calm;
 mod ceiling;
 mod check;
 mod compare;
 mod contender;
+mod deliver;
+mod error;
 mod fill;
-mod handing;
+mod harness;
 mod latencies;
 mod load;
-mod long;
 mod machine;
+mod part;
 mod parts;
 mod peer;
 mod processes;
@@ -40,28 +42,26 @@ mod request;
 mod servers;
 mod session;
 mod slow;
+mod sustained;
 
-use compare::{Comparison, Settings};
-use contender::{Contender, Traffic, Who};
+use compare::Comparison;
+use contender::{Contender, ContenderKind, Traffic};
+use error::Result;
+use harness::Settings;
 use request::Ids;
 use servers::{Servers, Store};
 
-type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
-
-/// How long a server may take to start.
-const START_WITHIN: Duration = Duration::from_secs(120);
-
 /// The command-line arguments.
-struct Words(Vec<String>);
+struct Args(Vec<String>);
 
-impl Words {
+impl Args {
     fn has(&self, name: &str) -> bool {
-        self.0.iter().any(|word| word == name)
+        self.0.iter().any(|arg| arg == name)
     }
 
     fn text(&self, name: &str) -> Option<&str> {
-        let place = self.0.iter().position(|word| word == name)?;
-        self.0.get(place + 1).map(String::as_str)
+        let index = self.0.iter().position(|arg| arg == name)?;
+        self.0.get(index + 1).map(String::as_str)
     }
 
     fn number<N: std::str::FromStr>(&self, name: &str, default: N) -> Result<N> {
@@ -72,41 +72,41 @@ impl Words {
 }
 
 fn main() -> Result<()> {
-    let words = Words(std::env::args().skip(1).collect());
-    match words.0.first().map(String::as_str) {
+    let args = Args(std::env::args().skip(1).collect());
+    match args.0.first().map(String::as_str) {
         Some("ceiling") => return ceiling::run(),
-        Some("hold") => return servers::hold(words.text("hold").unwrap_or_default()),
+        Some("hold") => return servers::hold(args.text("hold").unwrap_or_default()),
         _ => {}
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
-    runtime.block_on(run(&words))
+    runtime.block_on(run(&args))
 }
 
-async fn run(words: &Words) -> Result<()> {
+async fn run(args: &Args) -> Result<()> {
     let settings = Settings {
-        rounds: words.number("--rounds", 3)?.max(1),
-        within: Duration::from_secs(words.number("--seconds", 8)?.max(1)),
-        patience: Duration::from_secs(words.number("--patience", 300)?),
-        minutes: words.number("--minutes", 10)?.max(1),
-        keys: words.number("--keys", 10_000_000)?,
-        backlog: words.number("--backlog", 1_000_000)?,
+        rounds: args.number("--rounds", 3)?.max(1),
+        within: Duration::from_secs(args.number("--seconds", 8)?.max(1)),
+        patience: Duration::from_secs(args.number("--patience", 300)?),
+        minutes: args.number("--minutes", 10)?.max(1),
+        keys: args.number("--keys", 10_000_000)?,
+        backlog: args.number("--backlog", 1_000_000)?,
     };
-    if let Some(name) = words.text("--peer") {
+    if let Some(name) = args.text("--peer") {
         return peer(name, &settings).await;
     }
-    if let Some(names) = words.text("--compare") {
-        return compare(names, words.text("--write").map(Path::new), &settings).await;
+    if let Some(names) = args.text("--compare") {
+        return compare(names, args.text("--write").map(Path::new), &settings).await;
     }
-    let store = words.text("--store").unwrap_or("sqlite");
-    let options = alone::Options {
-        requests: words.number("--requests", 60_000)?,
+    let store = args.text("--store").unwrap_or("sqlite");
+    let options = baseline::Options {
+        requests: args.number("--requests", 60_000)?,
         rounds: settings.rounds,
         patience: settings.patience,
-        keys: words.number("--keys", 0)?,
-        million: words.has("--million"),
-        half: Some(words.number("--half", 0.0)?).filter(|rate| *rate > 0.0),
+        keys: args.number("--keys", 0)?,
+        million: args.has("--million"),
+        half: Some(args.number("--half", 0.0)?).filter(|rate| *rate > 0.0),
         store: match store {
             "sqlite" => Store::Sqlite,
             "postgres" => Store::Postgres,
@@ -115,7 +115,7 @@ async fn run(words: &Words) -> Result<()> {
             _ => return Err(format!("--store {store}: sqlite, postgres, mariadb or mysql").into()),
         },
     };
-    alone::measure(&options).await
+    baseline::measure(&options).await
 }
 
 /// Measures one peer.
@@ -124,14 +124,14 @@ async fn peer(name: &str, settings: &Settings) -> Result<()> {
         .into_iter()
         .find(|kind| kind.name() == name)
         .ok_or_else(|| format!("there is no peer {name}"))?;
-    let (who, mut servers) = (Who::Peer(kind), Servers::default());
-    let place = servers.place(kind.store())?;
-    check::check(who, &place, &mut servers).await?;
-    place.remove();
+    let (who, mut servers) = (ContenderKind::Peer(kind), Servers::default());
+    let db = servers.create_database(kind.store())?;
+    check::check(who, &db, &mut servers).await?;
+    db.remove();
     for _ in 0..settings.rounds {
-        let place = servers.place(kind.store())?;
+        let db = servers.create_database(kind.store())?;
         quiet::wait(settings.patience).await;
-        let contender = Contender::start(who, &place, &mut servers).await?;
+        let contender = Contender::start(who, &db, &mut servers).await?;
         let traffic = Traffic {
             ids: Ids::Rising,
             duplicates: 0,
@@ -147,7 +147,7 @@ async fn peer(name: &str, settings: &Settings) -> Result<()> {
             report::mark(figures.is_disturbed)
         );
         drop(contender);
-        place.remove();
+        db.remove();
     }
     Ok(())
 }

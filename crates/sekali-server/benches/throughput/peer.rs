@@ -6,14 +6,16 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::error::Result;
 use crate::quiet::Usage;
 use crate::request::{Connection, SECRET};
-use crate::servers::{Place, Servers, Store};
-use crate::{Result, START_WITHIN};
+use crate::servers::{BenchDatabase, Servers, Store};
 
 const PEERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../bench/peers");
+/// How long a peer may take to start.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a peer may take to shut down.
-const END_WITHIN: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -68,19 +70,23 @@ pub(crate) struct Peer {
     child: Child,
     pub(crate) address: SocketAddr,
     pub(crate) kind: Kind,
-    pub(crate) place: Place,
+    pub(crate) db: BenchDatabase,
     /// The process ids of its database servers.
     servers: Vec<u32>,
 }
 
 impl Peer {
     /// Starts a peer on an empty database, and waits until it refuses an unsigned request.
-    pub(crate) async fn start(kind: Kind, place: Place, servers: &mut Servers) -> Result<Self> {
-        place.sql(&std::fs::read_to_string(
+    pub(crate) async fn start(
+        kind: Kind,
+        db: BenchDatabase,
+        servers: &mut Servers,
+    ) -> Result<Self> {
+        db.sql(&std::fs::read_to_string(
             Path::new(PEERS).join(kind.schema()),
         )?);
-        place.settle();
-        let (Place::Postgres(database) | Place::MySql(database)) = &place else {
+        db.checkpoint();
+        let (BenchDatabase::Postgres(database) | BenchDatabase::MySql(database)) = &db else {
             return Err("a peer needs a server".into());
         };
         let port = sekali_testkit::free_port();
@@ -90,19 +96,19 @@ impl Peer {
             .env("PORT", port.to_string())
             .env("DATABASE_URL", &database.url)
             .env("WEBHOOK_SECRET", SECRET);
-        let mut behind = vec![place.server()];
+        let mut server_ids = vec![db.server()];
         if kind == Kind::ExpressApply {
             let (url, process) = servers.redis()?;
             command.env("REDIS_URL", url);
-            behind.push(process);
+            server_ids.push(process);
         }
         let child = command.stdin(Stdio::piped()).process_group(0).spawn()?;
         let mut peer = Self {
             child,
             address: (Ipv4Addr::LOCALHOST, port).into(),
             kind,
-            place,
-            servers: behind,
+            db,
+            servers: server_ids,
         };
         peer.wait_until_ready().await?;
         Ok(peer)
@@ -118,7 +124,7 @@ impl Peer {
             {
                 return Ok(());
             }
-            if started.elapsed() > START_WITHIN || self.child.try_wait()?.is_some() {
+            if started.elapsed() > START_TIMEOUT || self.child.try_wait()?.is_some() {
                 return Err(format!("{} did not start", self.kind.name()).into());
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -132,7 +138,7 @@ impl Peer {
             Kind::ExpressApply => "select count(*) from processed_webhooks",
             Kind::Php => "select count(*) from webhook_idempotency_keys where status = 'completed'",
         };
-        let rows: usize = self.place.sql(sql).trim().parse()?;
+        let rows: usize = self.db.sql(sql).trim().parse()?;
         if rows == events {
             Ok(())
         } else {
@@ -149,9 +155,9 @@ impl Peer {
 impl Drop for Peer {
     fn drop(&mut self) {
         drop(self.child.stdin.take());
-        let told = Instant::now();
+        let stopping_since = Instant::now();
         while let Ok(None) = self.child.try_wait() {
-            if told.elapsed() > END_WITHIN {
+            if stopping_since.elapsed() > STOP_TIMEOUT {
                 // The peer leads its process group, so this also kills its children.
                 let group = format!("-{}", self.child.id());
                 let _ = Command::new("kill").args(["-KILL", "--", &group]).status();

@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 use rusqlite::Connection;
 use tempfile::TempDir;
 
+use crate::error::Result;
+use crate::fill;
 use crate::quiet::Usage;
 use crate::request::{SECRET, source};
-use crate::servers::Place;
+use crate::servers::BenchDatabase;
 use crate::session::Session;
-use crate::{Result, fill};
 
 /// What the product does with events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,17 +30,17 @@ pub(crate) enum Mode {
     /// Applies them before it answers, and stores the answer.
     Answer,
     /// Applies them and delivers them to a destination.
-    HandOn(To),
+    Deliver(Destination),
 }
 
 /// A destination, with its port on localhost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum To {
+pub(crate) enum Destination {
     Http(u16),
     RabbitMq(u16),
 }
 
-impl To {
+impl Destination {
     fn config(self) -> String {
         let there = match self {
             Self::Http(port) => format!(
@@ -73,7 +74,7 @@ impl Mode {
 const APPLICATION_SECRET: &str = "whsec_bm90LWEtcmVhbC1zZWNyZXQtZm9yLXRlc3Rz";
 pub(crate) const WORKERS: usize = 2;
 /// How long the workers may go without progress.
-const STAND_STILL: Duration = Duration::from_secs(120);
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running server.
 pub(crate) struct Product {
@@ -81,31 +82,31 @@ pub(crate) struct Product {
     pub(crate) address: SocketAddr,
     pub(crate) mode: Mode,
     folder: TempDir,
-    place: Place,
+    db: BenchDatabase,
     /// The last row of each counted table before the first delivery.
     before: Vec<(&'static str, &'static str, i64)>,
 }
 
 impl Product {
     /// Starts a server whose inbox is prefilled with `keys` events.
-    pub(crate) fn start(mode: Mode, place: Place, keys: u64) -> Result<Self> {
-        let folder = folder(mode, &place)?;
+    pub(crate) fn start(mode: Mode, db: BenchDatabase, keys: u64) -> Result<Self> {
+        let folder = folder(mode, &db)?;
         if keys > 0 {
             sekali_testkit::run(&mut sekali(&folder, &["migrate"]));
-            match &place {
-                Place::File => fill::sqlite(&folder.path().join("research.db"), keys)?,
-                Place::Postgres(_) => fill::postgres(&place, keys),
-                Place::MySql(_) => fill::mariadb(&place, keys),
+            match &db {
+                BenchDatabase::File => fill::sqlite(&folder.path().join("research.db"), keys)?,
+                BenchDatabase::Postgres(_) => fill::postgres(&db, keys),
+                BenchDatabase::MySql(_) => fill::mariadb(&db, keys),
             }
         }
-        place.settle();
+        db.checkpoint();
         let (child, address) = serve(&folder)?;
         let mut product = Self {
             child,
             address,
             mode,
             folder,
-            place,
+            db,
             before: Vec::new(),
         };
         product.before = product.last_rows()?;
@@ -116,8 +117,8 @@ impl Product {
     pub(crate) fn start_workers(&mut self) -> Result<()> {
         self.end();
         self.mode = Mode::Apply;
-        configure(&self.folder, self.mode, &self.place)?;
-        self.place.settle();
+        configure(&self.folder, self.mode, &self.db)?;
+        self.db.checkpoint();
         (self.child, self.address) = serve(&self.folder)?;
         Ok(())
     }
@@ -129,12 +130,12 @@ impl Product {
 
     /// Opens a session with its database.
     pub(crate) fn session(&self) -> Result<Session> {
-        match &self.place {
-            Place::File => {
+        match &self.db {
+            BenchDatabase::File => {
                 let file = self.folder.path().join("research.db");
                 Ok(Session::File(Connection::open(file)?))
             }
-            place => place.session(),
+            db => db.session(),
         }
     }
 
@@ -164,7 +165,7 @@ impl Product {
             if left != last {
                 (moved, last) = (asked, left);
             }
-            if moved.elapsed() > STAND_STILL {
+            if moved.elapsed() > STALL_TIMEOUT {
                 return Err("events were still waiting".into());
             }
             // Polling competes with the measurement, so limit it to a twentieth of one processor.
@@ -208,12 +209,12 @@ impl Product {
 
     /// Returns the processor usage so far.
     pub(crate) fn usage(&self) -> Usage {
-        Usage::now(self.child.id(), &[self.place.server()])
+        Usage::now(self.child.id(), &[self.db.server()])
     }
 
     /// Runs a `sekali` command while the server is up, and returns how long it took.
-    pub(crate) fn time_of(&self, words: &[&str]) -> Duration {
-        let mut command = sekali(&self.folder, words);
+    pub(crate) fn time_of(&self, args: &[&str]) -> Duration {
+        let mut command = sekali(&self.folder, args);
         let started = Instant::now();
         sekali_testkit::run(&mut command);
         started.elapsed()
@@ -227,14 +228,14 @@ impl Drop for Product {
 }
 
 /// Creates a directory with the example's configuration.
-fn folder(mode: Mode, place: &Place) -> Result<TempDir> {
+fn folder(mode: Mode, db: &BenchDatabase) -> Result<TempDir> {
     let folder = TempDir::new_in(option_env!("CARGO_TARGET_TMPDIR").unwrap_or("."))?;
     let schema = match mode {
         Mode::Answer => bench("peers/apply.sql"),
         _ => example("schema.sql"),
     };
     std::fs::copy(schema, folder.path().join("schema.sql"))?;
-    configure(&folder, mode, place)?;
+    configure(&folder, mode, db)?;
     Ok(folder)
 }
 
@@ -248,11 +249,11 @@ fn bench(file: &str) -> PathBuf {
     folder.join(file)
 }
 
-fn configure(folder: &TempDir, mode: Mode, place: &Place) -> Result<()> {
+fn configure(folder: &TempDir, mode: Mode, db: &BenchDatabase) -> Result<()> {
     let workers = if mode.applies() { WORKERS } else { 0 };
-    let url = match place {
-        Place::File => "sqlite:research.db",
-        Place::Postgres(database) | Place::MySql(database) => &database.url,
+    let url = match db {
+        BenchDatabase::File => "sqlite:research.db",
+        BenchDatabase::Postgres(database) | BenchDatabase::MySql(database) => &database.url,
     };
     let mut config = std::fs::read_to_string(example("sekali.toml"))?
         .replace(
@@ -272,7 +273,7 @@ fn configure(folder: &TempDir, mode: Mode, place: &Place) -> Result<()> {
     if mode == Mode::ApplyPartial {
         config = config.replace("missing = \"null\"", "missing = \"keep\"");
     }
-    if let Mode::HandOn(to) = mode {
+    if let Mode::Deliver(to) = mode {
         config.push_str(&to.config());
     }
     let start = config.find("[[source]]").ok_or("no source")?;
@@ -293,13 +294,13 @@ fn serve(folder: &TempDir) -> Result<(Child, SocketAddr)> {
     Ok((child, address))
 }
 
-fn sekali(folder: &TempDir, words: &[&str]) -> Command {
+fn sekali(folder: &TempDir, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sekali"));
     command
         .current_dir(folder.path())
         .env("RESEARCH_WEBHOOK_SECRET", SECRET)
         .env("APPLICATION_SECRET", APPLICATION_SECRET)
-        .args(words)
+        .args(args)
         .arg("--config")
         .arg(folder.path().join("sekali.toml"));
     command

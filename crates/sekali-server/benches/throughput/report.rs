@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use crate::Result;
 use crate::contender::Figures;
-use crate::parts::{Part, Ratio};
+use crate::error::Result;
+use crate::part::{Part, Ratio};
 
 /// Stolen processor time above this share is reported.
-const TAKEN: f64 = 0.05;
+const MAX_STOLEN: f64 = 0.05;
 
 /// The results of one part.
 #[derive(Default)]
@@ -53,14 +53,14 @@ impl Section {
         if self.rows.iter().any(Row::is_disturbed) || facts.any(|fact| fact.is_disturbed) {
             text.push_str("\n† Others used the processors meanwhile: not to be used.\n");
         }
-        let taken = self
+        let stolen = self
             .rows
             .iter()
             .flat_map(|row| &row.rounds)
-            .map(|figures| figures.taken)
+            .map(|figures| figures.stolen)
             .fold(0.0, f64::max);
-        if taken > TAKEN {
-            let percent = taken * 100.0;
+        if stolen > MAX_STOLEN {
+            let percent = stolen * 100.0;
             text.push_str(&format!(
                 "\nThe machine's host took up to {percent:.0} % of the processors' time.\n"
             ));
@@ -69,7 +69,7 @@ impl Section {
     }
 
     fn ratio(&self, ratio: &Ratio) -> String {
-        let [of, over] = [ratio.of, ratio.over].map(|line| &self.rows[line]);
+        let [of, over] = [ratio.of, ratio.over].map(|row| &self.rows[row]);
         let rate = Spread::ratio(of, over, |figures| figures.rate);
         let cost = Spread::ratio(over, of, Figures::cost);
         let memory = Spread::ratio(over, of, |figures| figures.memory).median;
@@ -155,11 +155,11 @@ pub(crate) fn write(page: &Path, name: &str, section: &str) -> Result<()> {
         format!("<!-- bench/run {name} -->\n"),
         format!("<!-- end of {name} -->"),
     );
-    let place = text.split_once(&begin);
+    let split = text.split_once(&begin);
     let Some((before, Some((_, after)))) =
-        place.map(|(before, rest)| (before, rest.split_once(&end)))
+        split.map(|(before, rest)| (before, rest.split_once(&end)))
     else {
-        return Err(format!("{} has no place for {name}", page.display()).into());
+        return Err(format!("{} has no markers for {name}", page.display()).into());
     };
     std::fs::write(
         page,

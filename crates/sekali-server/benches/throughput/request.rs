@@ -4,7 +4,7 @@ use sekali_verify::{Scheme, Secret, Settings, Verifier, Window};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::Result;
+use crate::error::Result;
 
 pub(crate) const SECRET: &str = "bench-secret-for-loopback-only";
 /// The number of entities. Consecutive events are always about different ones.
@@ -29,8 +29,8 @@ impl Event {
         let id = match ids {
             Ids::Rising => format!("evt_{number:020}"),
             Ids::Random => {
-                let mut dice = fastrand::Rng::with_seed(number as u64);
-                format!("evt_{:016x}{:08x}", dice.u64(..), dice.u32(..))
+                let mut rng = fastrand::Rng::with_seed(number as u64);
+                format!("evt_{:016x}{:08x}", rng.u64(..), rng.u32(..))
             }
         };
         let body = body(&id, number % ENTITIES, number);
@@ -46,7 +46,7 @@ impl Event {
     }
 
     /// Removes a random field by renaming it, so that the body keeps its length.
-    pub(crate) fn lose_a_field(&mut self) {
+    pub(crate) fn drop_random_field(&mut self) {
         const OPTIONAL: [&str; 5] = ["title", "summary", "authors", "citations", "published_at"];
         let name = OPTIONAL[fastrand::usize(..OPTIONAL.len())];
         self.body = String::from_utf8_lossy(&self.body)

@@ -16,7 +16,7 @@ use sekali_testkit::redis::Redis;
 use sekali_testkit::{Process, program};
 use tempfile::TempDir;
 
-use crate::Result;
+use crate::error::Result;
 use crate::session::Session;
 
 /// The kind of database.
@@ -44,7 +44,7 @@ impl Store {
 
 /// The database of one measurement.
 #[derive(Clone, Debug)]
-pub(crate) enum Place {
+pub(crate) enum BenchDatabase {
     /// A SQLite file in the contender's directory.
     File,
     Postgres(Database),
@@ -84,9 +84,9 @@ struct Server {
 
 impl Servers {
     /// Creates an empty database.
-    pub(crate) fn place(&mut self, store: Store) -> Result<Place> {
+    pub(crate) fn create_database(&mut self, store: Store) -> Result<BenchDatabase> {
         let (server, kind) = match store {
-            Store::Sqlite => return Ok(Place::File),
+            Store::Sqlite => return Ok(BenchDatabase::File),
             Store::Postgres => (&mut self.postgres, "postgres"),
             Store::SlowPostgres => (&mut self.slow_postgres, "postgres"),
             Store::MariaDb => (&mut self.mariadb, "mariadb"),
@@ -106,10 +106,10 @@ impl Servers {
         let sql = format!("create database {}", database.name);
         if matches!(store, Store::MariaDb | Store::MySql) {
             mysql::query(&database.admin, &sql);
-            return Ok(Place::MySql(database));
+            return Ok(BenchDatabase::MySql(database));
         }
         postgres::query(&database.admin, &sql);
-        Ok(Place::Postgres(database))
+        Ok(BenchDatabase::Postgres(database))
     }
 
     /// Returns the Redis server's URL and process id.
@@ -119,7 +119,7 @@ impl Servers {
     }
 }
 
-impl Place {
+impl BenchDatabase {
     /// Runs statements on a server's database.
     pub(crate) fn sql(&self, sql: &str) -> String {
         match self {
@@ -144,7 +144,7 @@ impl Place {
     }
 
     /// Forces a checkpoint on PostgreSQL, so that a run does not pay for earlier runs' writes.
-    pub(crate) fn settle(&self) {
+    pub(crate) fn checkpoint(&self) {
         if let Self::Postgres(_) = self {
             self.sql("checkpoint");
         }

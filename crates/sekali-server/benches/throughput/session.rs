@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use rusqlite::Connection;
 
-use crate::Result;
+use crate::error::Result;
 
 /// A session; it ends when it is dropped.
 pub(crate) enum Session {

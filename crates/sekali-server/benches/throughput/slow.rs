@@ -3,26 +3,27 @@
 
 use std::time::Duration;
 
-use crate::compare::Comparison;
 use crate::contender::Figures;
+use crate::error::Result;
+use crate::harness::Harness;
 use crate::load::Load;
 use crate::product::{Mode, Product, WORKERS};
+use crate::quiet;
 use crate::report::{Fact, Row, Section};
 use crate::request::{ENTITIES, source};
-use crate::servers::{Place, Store};
-use crate::{Result, quiet};
+use crate::servers::{BenchDatabase, Store};
 
 const EFFECT: Duration = Duration::from_millis(50);
 /// Deliveries per second to the fast source.
-const LIGHT: f64 = 50.0;
+const LIGHT_RATE: f64 = 50.0;
 
 /// Measures the rate of slow events against the workers' theoretical maximum.
-pub(crate) async fn effects(comparison: &mut Comparison<'_>, section: &mut Section) -> Result<()> {
+pub(crate) async fn effects(harness: &mut Harness<'_>, section: &mut Section) -> Result<()> {
     let possible = WORKERS as f64 / EFFECT.as_secs_f64();
     for store in [Store::Postgres, Store::MariaDb] {
-        let (place, product) = start(comparison, store, Mode::Apply).await?;
-        let events = slow_events(comparison, 1, ENTITIES);
-        slow_down(&place, events);
+        let (db, product) = start(harness, store, Mode::Apply).await?;
+        let events = slow_events(harness, 1, ENTITIES);
+        slow_down(&db, events);
         let before = product.usage();
         let done = Load::new(product.address, events).run().await?;
         product.wait_until_done().await?;
@@ -48,27 +49,24 @@ pub(crate) async fn effects(comparison: &mut Comparison<'_>, section: &mut Secti
         }
         section.rows.push(Row::once(name, figures));
         drop(product);
-        place.remove();
+        db.remove();
     }
     Ok(())
 }
 
 /// Measures how long one source's events wait while another has a backlog of slow ones.
-pub(crate) async fn neighbours(
-    comparison: &mut Comparison<'_>,
-    section: &mut Section,
-) -> Result<()> {
+pub(crate) async fn neighbours(harness: &mut Harness<'_>, section: &mut Section) -> Result<()> {
     for store in [Store::Postgres, Store::MariaDb] {
-        let (place, product) = start(comparison, store, Mode::ApplyMany).await?;
+        let (db, product) = start(harness, store, Mode::ApplyMany).await?;
         // The backlog lasts twice as long as the fast source is measured.
-        let slow = slow_events(comparison, 2, ENTITIES / 2);
-        slow_down(&place, slow);
+        let slow = slow_events(harness, 2, ENTITIES / 2);
+        slow_down(&db, slow);
         Load::new(product.address, slow).run().await?;
         let light = Load {
             first: slow,
             sources: 1..2,
-            per_second: Some(LIGHT),
-            within: Some(comparison.settings.within),
+            per_second: Some(LIGHT_RATE),
+            within: Some(harness.settings.within),
             ..Load::new(product.address, ENTITIES / 2)
         };
         let before = product.usage();
@@ -87,7 +85,7 @@ pub(crate) async fn neighbours(
             is_disturbed: used.is_disturbed,
         });
         drop(product);
-        place.remove();
+        db.remove();
     }
     Ok(())
 }
@@ -103,28 +101,28 @@ fn waited_ms(product: &Product, events: usize) -> Result<f64> {
 }
 
 async fn start(
-    comparison: &mut Comparison<'_>,
+    harness: &mut Harness<'_>,
     store: Store,
     mode: Mode,
-) -> Result<(Place, Product)> {
-    let place = comparison.servers.place(store)?;
-    quiet::wait(comparison.settings.patience).await;
-    let product = Product::start(mode, place.clone(), 0)?;
-    Ok((place, product))
+) -> Result<(BenchDatabase, Product)> {
+    let db = harness.servers.create_database(store)?;
+    quiet::wait(harness.settings.patience).await;
+    let product = Product::start(mode, db.clone(), 0)?;
+    Ok((db, product))
 }
 
 /// Returns how many slow events keep the workers busy for `times` rounds, up to `most`.
-fn slow_events(comparison: &Comparison<'_>, times: u32, most: usize) -> usize {
-    let busy = comparison.settings.within * times * WORKERS as u32;
+fn slow_events(harness: &Harness<'_>, times: u32, most: usize) -> usize {
+    let busy = harness.settings.within * times * WORKERS as u32;
     ((busy.as_secs_f64() / EFFECT.as_secs_f64()) as usize).min(most)
 }
 
 /// Slows down the effects of events numbered under `below`. Each has its own entity, so each fires the insert trigger
 /// once.
-fn slow_down(place: &Place, below: usize) {
+fn slow_down(db: &BenchDatabase, below: usize) {
     let seconds = EFFECT.as_secs_f64();
-    let sql = match place {
-        Place::MySql(_) => format!(
+    let sql = match db {
+        BenchDatabase::MySql(_) => format!(
             "create trigger take_a_while before insert on research_documents for each row
             do sleep(if(new.current_source_version < {below}, {seconds}, 0))"
         ),
@@ -135,5 +133,5 @@ fn slow_down(place: &Place, below: usize) {
             when (new.current_source_version < {below}) execute function take_a_while()"
         ),
     };
-    place.sql(&sql);
+    db.sql(&sql);
 }

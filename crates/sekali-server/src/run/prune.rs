@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_role_that_may_not_remove_rows_tries_once_and_no_more() {
+    async fn a_role_that_may_not_remove_rows_tries_once_on_postgres_and_on_mariadb() {
         let (postgres, mariadb) = (
             postgres::server().database(),
             mysql::server(Flavor::MariaDb).database(),

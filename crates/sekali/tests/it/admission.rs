@@ -33,7 +33,7 @@ async fn exactly_one_of_fifty_concurrent_duplicates_is_accepted() {
     let receipts = admit_together(&rig, vec![update("e-1", "d", 1); 50]).await;
     assert!(
         rig.batches.largest() >= 49,
-        "the twins did not share a batch"
+        "the duplicates did not share a batch"
     );
     assert_eq!(outcomes(&receipts, Outcome::Accepted), 1);
     assert_eq!(outcomes(&receipts, Outcome::Duplicate), 49);

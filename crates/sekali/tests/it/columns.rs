@@ -47,8 +47,8 @@ async fn a_number_is_stored_exactly_or_refused() {
         } else {
             ("dead_letter", Some("value_out_of_range"))
         };
-        let stands = (event.status.as_str(), event.reason.as_deref());
-        assert_eq!(stands, expected, "{value}");
+        let actual = (event.status.as_str(), event.reason.as_deref());
+        assert_eq!(actual, expected, "{value}");
     }
     let whole = rig.column("select whole from accounts where id = 'a'");
     assert_eq!(whole.await, "9223372036854775807");
@@ -65,16 +65,16 @@ async fn a_column_of_text_keeps_every_digit() {
 }
 
 /// Returns the effect checks' warnings for a table whose key has the SQL type `key`.
-async fn doubts(key: &str) -> Vec<String> {
+async fn warnings(key: &str) -> Vec<String> {
     let table = format!("create table accounts (id {key} primary key, whole bigint, part bigint)");
     let rig = rig(String::leak(table)).await;
-    let mut doubts = Vec::new();
+    let mut warnings = Vec::new();
     for source in rig.engine.sources().iter() {
         for check in source.checks() {
-            doubts.extend(rig.engine.store().write(check).await.unwrap());
+            warnings.extend(rig.engine.store().write(check).await.unwrap());
         }
     }
-    doubts
+    warnings
 }
 
 #[tokio::test]
@@ -91,13 +91,13 @@ async fn a_key_column_that_conflates_ids_gets_a_warning() {
         ),
     };
     for key in loose {
-        let told = doubts(key).await;
+        let found = warnings(key).await;
         assert!(
-            told.len() == 1 && told[0].starts_with("accounts.id compares by "),
-            "{key}: {told:?}"
+            found.len() == 1 && found[0].starts_with("accounts.id compares by "),
+            "{key}: {found:?}"
         );
     }
     for key in [exact, "bigint"] {
-        assert_eq!(doubts(key).await, Vec::<String>::new(), "{key}");
+        assert_eq!(warnings(key).await, Vec::<String>::new(), "{key}");
     }
 }

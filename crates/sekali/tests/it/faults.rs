@@ -57,7 +57,7 @@ async fn a_missing_field_is_a_dead_letter() {
     rig.accept("docs", update("c", "c", 1)).await;
     rig.drain().await;
     assert_eq!(
-        rig.standing("a").await,
+        rig.status_and_reason("a").await,
         ("dead_letter".into(), "field_missing".into())
     );
     assert_eq!(rig.column("select event from docs").await, "c");
@@ -171,7 +171,7 @@ async fn a_damaged_or_lost_payload_is_a_dead_letter() {
     rig.advance(3_600_000);
     rig.drain().await;
     assert_eq!(
-        rig.standing("a").await,
+        rig.status_and_reason("a").await,
         ("dead_letter".into(), "payload_damaged".into())
     );
     // Only SQLite can store text in a binary column.
@@ -180,14 +180,14 @@ async fn a_damaged_or_lost_payload_is_a_dead_letter() {
         _ => "payload_damaged",
     };
     assert_eq!(
-        rig.standing("b").await,
+        rig.status_and_reason("b").await,
         ("dead_letter".into(), other.into())
     );
     assert_eq!(
-        rig.standing("c").await,
+        rig.status_and_reason("c").await,
         ("dead_letter".into(), "payload_unseen".into())
     );
-    assert_eq!(rig.standing("d").await.0, "processed");
+    assert_eq!(rig.status_and_reason("d").await.0, "processed");
     assert_eq!(rig.column("select event from docs").await, "d");
 }
 

@@ -104,7 +104,7 @@ async fn a_handler_has_its_effect_once() {
     rig.drain().await;
     assert_eq!(balance(&rig).await, "10");
     assert_eq!(
-        rig.standing("g").await,
+        rig.status_and_reason("g").await,
         ("ignored_unmatched".into(), "no_effect".into())
     );
 }

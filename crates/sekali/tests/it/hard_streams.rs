@@ -83,28 +83,28 @@ pub(crate) struct Stream {
 
 impl Stream {
     pub(crate) fn generate(seed: u64) -> Self {
-        let mut dice = fastrand::Rng::with_seed(seed);
+        let mut rng = fastrand::Rng::with_seed(seed);
         let mut events = Vec::new();
         for number in 0..ENTITIES {
             let first = events.len();
             // One entity is ordered by time alone.
             let unversioned = if number == 0 { 1.0 } else { 0.2 };
             for _ in 0..EVENTS {
-                events.push(random_event(&mut dice, number, unversioned));
+                events.push(random_event(&mut rng, number, unversioned));
             }
             // Add a tie at the highest position, with a new id. On every other entity, the type may differ too.
             let of_entity = &events[first..];
-            let mut twin = of_entity
+            let mut tied = of_entity
                 .iter()
                 .max_by_key(|event| event.position())
                 .unwrap()
                 .clone();
-            twin.id = random_id(&mut dice);
-            twin.title = random_id(&mut dice);
-            twin.rank = if number % 2 == 0 { 1 } else { twin.rank };
-            events.push(twin);
+            tied.id = random_id(&mut rng);
+            tied.title = random_id(&mut rng);
+            tied.rank = if number % 2 == 0 { 1 } else { tied.rank };
+            events.push(tied);
         }
-        dice.shuffle(&mut events);
+        rng.shuffle(&mut events);
         Self { events }
     }
 
@@ -124,7 +124,7 @@ impl Stream {
                     .any(|b| holds(a, b))
             })
         };
-        let same_place = |a: &Event, b: &Event| a.version == b.version && a.at == b.at;
+        let same_position = |a: &Event, b: &Event| a.version == b.version && a.at == b.at;
         let ids: Vec<_> = self.events.iter().map(|event| &event.id).collect();
         let kinds = [
             (
@@ -139,11 +139,11 @@ impl Stream {
             ),
             (
                 "times tie and types differ",
-                pairs(&|a, b| a.at.is_some() && same_place(a, b) && a.rank < b.rank),
+                pairs(&|a, b| a.at.is_some() && same_position(a, b) && a.rank < b.rank),
             ),
             (
                 "times tie and types do not differ",
-                pairs(&|a, b| a.at.is_some() && same_place(a, b) && a.rank == b.rank),
+                pairs(&|a, b| a.at.is_some() && same_position(a, b) && a.rank == b.rank),
             ),
             (
                 "an entity returns after a delete",
@@ -255,23 +255,23 @@ impl Stream {
     }
 }
 
-fn random_event(dice: &mut fastrand::Rng, entity: usize, unversioned: f64) -> Event {
-    let version = (dice.f64() >= unversioned).then(|| dice.u32(1..6));
-    let has_time = version.is_none() || dice.f64() > 0.15;
+fn random_event(rng: &mut fastrand::Rng, entity: usize, unversioned: f64) -> Event {
+    let version = (rng.f64() >= unversioned).then(|| rng.u32(1..6));
+    let has_time = version.is_none() || rng.f64() > 0.15;
     Event {
-        id: random_id(dice),
+        id: random_id(rng),
         entity: format!("doc-{entity}"),
-        rank: [0, 1, 1, 2][dice.usize(..4)],
+        rank: [0, 1, 1, 2][rng.usize(..4)],
         version,
-        at: has_time.then(|| dice.u32(..6)),
-        title: random_id(dice),
+        at: has_time.then(|| rng.u32(..6)),
+        title: random_id(rng),
     }
 }
 
 /// Returns an id from an alphabet whose byte order differs from its alphabetical order.
-fn random_id(dice: &mut fastrand::Rng) -> String {
+fn random_id(rng: &mut fastrand::Rng) -> String {
     let letters: Vec<char> = "abxyzABXYZ0189-_éß".chars().collect();
     (0..12)
-        .map(|_| letters[dice.usize(..letters.len())])
+        .map(|_| letters[rng.usize(..letters.len())])
         .collect()
 }

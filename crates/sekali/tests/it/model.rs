@@ -11,15 +11,15 @@ use super::permutations::seeds;
 mod answers;
 mod checks;
 mod events;
-mod fuse;
+mod injector;
 mod invariants;
 mod world;
 
 use answers::{Answers, Request};
 use checks::Seen;
 use events::Events;
-use fuse::Moment;
-use world::World;
+use injector::CommitSide;
+use world::{NodeFault, World};
 
 /// Steps per run.
 const STEPS: usize = 60;
@@ -32,7 +32,7 @@ enum Step {
     /// Requests to any of the nodes, with known events and variants among them.
     Deliver,
     /// One delivery to every node at the same time.
-    Twins,
+    ConcurrentDuplicates,
     /// A node crashes at a commit, with deliveries and events in flight.
     Crash,
     /// A node's commits are lost for a moment, but it keeps running.
@@ -46,42 +46,42 @@ enum Step {
     /// A table is rebuilt in place while the nodes write it.
     Rebuild,
     /// The nodes work for a moment.
-    Rest,
+    Wait,
 }
 
-fn step(dice: &mut fastrand::Rng) -> Step {
-    match dice.u32(..100) {
+fn step(rng: &mut fastrand::Rng) -> Step {
+    match rng.u32(..100) {
         0..3 => Step::Rebuild,
         3..40 => Step::Deliver,
-        40..48 => Step::Twins,
+        40..48 => Step::ConcurrentDuplicates,
         48..63 => Step::Crash,
         63..72 => Step::Cut,
         72..81 => Step::Claim,
         81..91 => Step::Jump,
         91..96 => Step::Restart,
-        _ => Step::Rest,
+        _ => Step::Wait,
     }
 }
 
 #[test]
 fn whatever_happens_every_event_is_applied_once_and_in_order() {
-    let mut unheard = [0, 0];
+    let mut unanswered = [0, 0];
     let usual: Vec<u64> = seeds(3).collect();
     // Timing also decides which side of a commit a crash hits. Run more seeds until both sides have been hit.
     for (number, seed) in usual.iter().copied().chain(MORE_SEEDS).enumerate() {
-        if number >= usual.len() && !unheard.contains(&0) {
+        if number >= usual.len() && !unanswered.contains(&0) {
             break;
         }
         let of_run = run(seed);
-        unheard = [unheard[0] + of_run[0], unheard[1] + of_run[1]];
+        unanswered = [unanswered[0] + of_run[0], unanswered[1] + of_run[1]];
     }
     println!(
         "deliveries without an answer: {} lost, {} stored",
-        unheard[0], unheard[1]
+        unanswered[0], unanswered[1]
     );
     assert!(
-        !unheard.contains(&0),
-        "no crash met both sides of a commit: {unheard:?}"
+        !unanswered.contains(&0),
+        "crashes did not hit both sides of a commit: {unanswered:?}"
     );
 }
 
@@ -90,7 +90,7 @@ fn run(seed: u64) -> [usize; 2] {
     let mut run = Run::new(seed);
     let mut steps = Vec::new();
     for _ in 0..STEPS {
-        let step = step(&mut run.dice);
+        let step = step(&mut run.rng);
         steps.push(step);
         let wrong = [run.take(step), run.wrong()].concat();
         assert_eq!(wrong, [""; 0], "seed {seed}, after {steps:?}");
@@ -99,12 +99,12 @@ fn run(seed: u64) -> [usize; 2] {
     for body in run.events.all() {
         let request = vec![(0, vec![body.clone()])];
         let outcomes = run.world.deliver_all(request.clone());
-        run.answers.note(&request, outcomes);
+        run.answers.record(&request, outcomes);
     }
     run.world.drain();
     let wrong = [
         run.wrong(),
-        run.world.unlike(&run.events),
+        run.world.mismatches(&run.events),
         run.world.wrong_contacts(),
     ]
     .concat();
@@ -116,11 +116,11 @@ fn run(seed: u64) -> [usize; 2] {
         [""; 0],
         "seed {seed}, after replays and variants"
     );
-    run.answers.unheard
+    run.answers.unanswered
 }
 
 struct Run {
-    dice: fastrand::Rng,
+    rng: fastrand::Rng,
     events: Events,
     world: World,
     answers: Answers,
@@ -129,10 +129,10 @@ struct Run {
 
 impl Run {
     fn new(seed: u64) -> Self {
-        let mut dice = fastrand::Rng::with_seed(seed);
+        let mut rng = fastrand::Rng::with_seed(seed);
         Self {
-            events: Events::generate(&mut dice),
-            dice,
+            events: Events::generate(&mut rng),
+            rng,
             world: World::start(seed),
             answers: Answers::default(),
             seen: Seen::default(),
@@ -140,8 +140,8 @@ impl Run {
     }
 
     fn wrong(&mut self) -> Vec<String> {
-        let broken = self.world.broken(&self.answers, &mut self.seen);
-        [self.answers.wrong(), broken].concat()
+        let violations = self.world.violations(&self.answers, &mut self.seen);
+        [self.answers.wrong(), violations].concat()
     }
 
     /// Takes a step, and returns the violations that are only visible right after it.
@@ -151,49 +151,56 @@ impl Run {
                 let sent = self.requests();
                 return self.send(sent, World::deliver_all);
             }
-            Step::Twins => {
-                let body = self.events.pick(&mut self.dice);
+            Step::ConcurrentDuplicates => {
+                let body = self.events.pick(&mut self.rng);
                 let sent = (0..world::NODES).map(|node| (node, vec![body.clone()]));
                 return self.send(sent.collect(), World::deliver_all);
             }
             Step::Crash => {
-                let (sent, node, at) = self.trouble();
-                return self.send(sent, |world, sent| world.crash(node, sent, at));
+                let (sent, fault) = self.random_fault();
+                return self.send(sent, |world, sent| world.crash(sent, fault));
             }
             Step::Cut => {
-                let (sent, node, at) = self.trouble();
-                return self.send(sent, |world, sent| world.cut(node, sent, at));
+                let (sent, fault) = self.random_fault();
+                return self.send(sent, |world, sent| world.cut(sent, fault));
             }
             Step::Rebuild => self.world.rebuild_contacts(),
             Step::Claim => self.world.claim_and_die(),
-            Step::Jump => self.world.jump(self.dice.i64(-5_000..60_000)),
-            Step::Restart => self.world.restart(self.dice.usize(..world::NODES)),
-            Step::Rest => std::thread::sleep(Duration::from_millis(self.dice.u64(..30))),
+            Step::Jump => self.world.jump(self.rng.i64(-5_000..60_000)),
+            Step::Restart => self.world.restart(self.rng.usize(..world::NODES)),
+            Step::Wait => std::thread::sleep(Duration::from_millis(self.rng.u64(..30))),
         }
         Vec::new()
     }
 
     /// Returns random requests. Some carry several events.
     fn requests(&mut self) -> Vec<Request> {
-        let request = |dice: &mut fastrand::Rng| {
-            let len = [1, 1, 1, 2, 5][dice.usize(..5)];
-            let node = dice.usize(..world::NODES);
-            (node, (0..len).map(|_| self.events.pick(dice)).collect())
+        let request = |rng: &mut fastrand::Rng| {
+            let len = [1, 1, 1, 2, 5][rng.usize(..5)];
+            let node = rng.usize(..world::NODES);
+            (node, (0..len).map(|_| self.events.pick(rng)).collect())
         };
-        let len = self.dice.usize(1..10);
-        (0..len).map(|_| request(&mut self.dice)).collect()
+        let len = self.rng.usize(1..10);
+        (0..len).map(|_| request(&mut self.rng)).collect()
     }
 
     /// Returns random requests, and a fault to inject while they are in flight.
-    fn trouble(&mut self) -> (Vec<Request>, usize, (Duration, Moment)) {
-        let moment = if self.dice.bool() {
-            Moment::Before
+    fn random_fault(&mut self) -> (Vec<Request>, NodeFault) {
+        let side = if self.rng.bool() {
+            CommitSide::Before
         } else {
-            Moment::After
+            CommitSide::After
         };
-        let after = [0, 0, 1000, 4000][self.dice.usize(..4)];
-        let (sent, node) = (self.requests(), self.dice.usize(..world::NODES));
-        (sent, node, (Duration::from_micros(after), moment))
+        let after = [0, 0, 1000, 4000][self.rng.usize(..4)];
+        let (sent, node) = (self.requests(), self.rng.usize(..world::NODES));
+        (
+            sent,
+            NodeFault {
+                node,
+                after: Duration::from_micros(after),
+                side,
+            },
+        )
     }
 
     fn send(
@@ -204,8 +211,9 @@ impl Run {
         let before = self.world.stored();
         let outcomes = by(&mut self.world, sent.clone());
         let after = self.world.stored();
-        self.answers.note_unheard(&sent, &outcomes, &before, &after);
-        self.answers.note(&sent, outcomes);
+        self.answers
+            .record_unanswered(&sent, &outcomes, &before, &after);
+        self.answers.record(&sent, outcomes);
         self.world.torn(&sent, &before)
     }
 }

@@ -40,7 +40,7 @@ async fn removing_any_ordering_rule_is_caught() {
             sources[0].rules = rules_without(rule);
             sources
         };
-        assert!(is_caught(make).await, "nobody missed {rule:?}");
+        assert!(is_caught(make).await, "no stream failed without {rule:?}");
     }
 }
 
@@ -55,7 +55,7 @@ async fn removing_the_equal_version_rule_is_caught_if_ties_are_ignored() {
             return;
         }
     }
-    panic!("nobody missed the rule on equal versions");
+    panic!("no stream failed without the rule on equal versions");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,7 +63,10 @@ async fn an_upsert_without_the_gate_is_caught() {
     let open =
         hard("tie_break").replace("kind = \"upsert\"", "kind = \"upsert\"\norder = \"none\"");
     assert!(open.contains("order = \"none\""));
-    assert!(is_caught(|| sources(&open)).await, "nobody missed the gate");
+    assert!(
+        is_caught(|| sources(&open)).await,
+        "no stream failed without the gate"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -74,7 +77,10 @@ async fn removing_the_delete_is_caught() {
         assert_eq!(deletes.unwrap().kind(), EffectKind::Delete);
         sources
     };
-    assert!(is_caught(make).await, "nobody missed the tombstones");
+    assert!(
+        is_caught(make).await,
+        "no stream failed without the tombstones"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -84,5 +90,8 @@ async fn disabling_the_tie_break_is_caught() {
         sources[0].equal_version = EqualVersion::Ignore;
         sources
     };
-    assert!(is_caught(make).await, "nobody missed the tie break");
+    assert!(
+        is_caught(make).await,
+        "no stream failed without the tie break"
+    );
 }

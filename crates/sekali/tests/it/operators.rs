@@ -60,9 +60,9 @@ async fn a_finished_event_is_applied_again_only_by_force() {
     rig.engine.wake();
     rig.drain().await;
     assert_eq!(
-        rig.standing("e").await,
+        rig.status_and_reason("e").await,
         ("processed".into(), "already_applied".into()),
-        "it stands where its entity stands"
+        "it is at its entity's position"
     );
     assert_eq!(rig.column("select count(*) from writes").await, "1");
 }
@@ -79,7 +79,7 @@ async fn a_replayed_old_event_is_stopped_by_the_gate() {
     rig.engine.wake();
     rig.drain().await;
     assert_eq!(
-        rig.standing("v1").await,
+        rig.status_and_reason("v1").await,
         ("ignored_out_of_order".into(), "older_version".into())
     );
     assert_eq!(rig.column("select event from docs").await, "v3");
@@ -95,7 +95,9 @@ async fn a_pending_event_is_not_redriven() {
     )
     .await;
     for force in [false, true] {
-        assert!(conflict(redrive(&rig, "e", force).await).contains("on its way"));
+        assert!(
+            conflict(redrive(&rig, "e", force).await).contains("already queued or being processed")
+        );
     }
 }
 
@@ -113,7 +115,7 @@ async fn erasing_removes_the_content_and_keeps_the_key() {
         .unwrap();
     rig.engine.store().write(Erase { seq }).await.unwrap();
     assert_eq!(
-        rig.standing("e").await,
+        rig.status_and_reason("e").await,
         ("erased".into(), "erased_by_operator".into())
     );
     let story = rig.story("e").await;
@@ -283,7 +285,7 @@ async fn an_accepted_variant_is_a_new_event_and_wins_the_tie() {
     rig.engine.wake();
     rig.settled(&name, "processed").await;
     assert_eq!(rig.column("select title from docs").await, "second");
-    assert!(conflict(rig.engine.store().write(accept()).await).contains("accepted before"));
+    assert!(conflict(rig.engine.store().write(accept()).await).contains("already accepted"));
 }
 
 #[tokio::test]
@@ -301,7 +303,7 @@ async fn pending_events_of_a_retired_source_become_dead_letters() {
     rig.advance(36_000_000);
     rig.drain().await;
     assert_eq!(
-        rig.standing("e").await,
+        rig.status_and_reason("e").await,
         ("dead_letter".into(), "source_retired".into())
     );
     let rig = rig.restart(sources(&source("third", "")), &[]).await;
@@ -433,11 +435,11 @@ async fn pruning_skips_dead_letters_and_stops_at_recent_rows() {
 #[tokio::test]
 async fn undersized_database_settings_get_warnings() {
     let rig = Rig::start(&docs("")).await;
-    let strains = rig.engine.store().read(ReadDatabaseWarnings).await.unwrap();
+    let warnings = rig.engine.store().read(ReadDatabaseWarnings).await.unwrap();
     // The private server of these tests runs with the default sizes.
-    let small: Vec<&str> = strains
+    let small: Vec<&str> = warnings
         .iter()
-        .map(|strain| match strain {
+        .map(|warning| match warning {
             DatabaseWarning::Small { setting, .. } => *setting,
             DatabaseWarning::OldTransaction { seconds } => panic!("a young server, {seconds} s"),
         })

@@ -5,7 +5,7 @@ use sekali::store::ResetEntity;
 
 use super::support::{Rig, docs, titled, update};
 
-fn standing(status: &str, reason: &str) -> (String, String) {
+fn status_and_reason(status: &str, reason: &str) -> (String, String) {
     (status.to_owned(), reason.to_owned())
 }
 
@@ -51,8 +51,8 @@ async fn an_older_version_is_skipped_and_says_why() {
     let rig = Rig::start(&docs("")).await;
     in_order(&rig, &[update("b", "d", 2), update("a", "d", 1)]).await;
     assert_eq!(
-        rig.standing("a").await,
-        standing("ignored_out_of_order", "older_version")
+        rig.status_and_reason("a").await,
+        status_and_reason("ignored_out_of_order", "older_version")
     );
     let decision = &rig.story("a").await.attempts[0].decisions[0];
     assert_eq!(
@@ -87,7 +87,10 @@ async fn a_tombstone_blocks_older_events_and_lets_newer_ones_through() {
 async fn an_early_delete_blocks_an_older_update() {
     let rig = Rig::start(&docs("")).await;
     in_order(&rig, &[deleted("b", 2), update("a", "d", 1)]).await;
-    assert_eq!(rig.standing("b").await, standing("processed", ""));
+    assert_eq!(
+        rig.status_and_reason("b").await,
+        status_and_reason("processed", "")
+    );
     assert_eq!(rig.column("select count(*) from docs").await, "0");
 }
 
@@ -96,10 +99,13 @@ async fn a_version_that_repeats_with_other_content_is_flagged_whichever_comes_fi
     for (first, second) in [("a", "b"), ("b", "a")] {
         let rig = Rig::start(&docs("")).await;
         in_order(&rig, &[hashed(first, first), hashed(second, second)]).await;
-        assert_eq!(rig.standing(first).await, standing("processed", ""));
         assert_eq!(
-            rig.standing(second).await,
-            standing("ignored_out_of_order", "version_conflict")
+            rig.status_and_reason(first).await,
+            status_and_reason("processed", "")
+        );
+        assert_eq!(
+            rig.status_and_reason(second).await,
+            status_and_reason("ignored_out_of_order", "version_conflict")
         );
         assert_eq!(rig.column("select event from docs").await, first);
     }
@@ -111,8 +117,8 @@ async fn content_hashes_are_compared_as_bytes() {
         let rig = Rig::start(&docs("")).await;
         in_order(&rig, &[hashed("1", first), hashed("2", second)]).await;
         assert_eq!(
-            rig.standing("2").await,
-            standing("ignored_out_of_order", "version_conflict"),
+            rig.status_and_reason("2").await,
+            status_and_reason("ignored_out_of_order", "version_conflict"),
             "{first:?} and {second:?}"
         );
         assert_eq!(rig.event("2").await.content_hash.as_deref(), Some(second));
@@ -128,8 +134,8 @@ async fn a_conflict_is_found_behind_newer_versions_too() {
     )
     .await;
     assert_eq!(
-        rig.standing("b").await,
-        standing("ignored_out_of_order", "version_conflict")
+        rig.status_and_reason("b").await,
+        status_and_reason("ignored_out_of_order", "version_conflict")
     );
 }
 
@@ -138,8 +144,8 @@ async fn a_version_that_repeats_with_the_same_content_is_no_conflict() {
     let rig = Rig::start(&docs("")).await;
     in_order(&rig, &[hashed("a", "same"), hashed("b", "same")]).await;
     assert_eq!(
-        rig.standing("b").await,
-        standing("ignored_out_of_order", "equal_version")
+        rig.status_and_reason("b").await,
+        status_and_reason("ignored_out_of_order", "equal_version")
     );
 }
 
@@ -156,12 +162,12 @@ async fn without_a_content_hash_the_fingerprint_detects_a_conflict() {
     )
     .await;
     assert_eq!(
-        rig.standing("b").await,
-        standing("ignored_out_of_order", "equal_version")
+        rig.status_and_reason("b").await,
+        status_and_reason("ignored_out_of_order", "equal_version")
     );
     assert_eq!(
-        rig.standing("c").await,
-        standing("ignored_out_of_order", "version_conflict")
+        rig.status_and_reason("c").await,
+        status_and_reason("ignored_out_of_order", "version_conflict")
     );
 }
 
@@ -179,12 +185,12 @@ async fn a_lower_version_with_a_later_time_is_flagged() {
     )
     .await;
     assert_eq!(
-        rig.standing("b").await,
-        standing("ignored_out_of_order", "version_regressed")
+        rig.status_and_reason("b").await,
+        status_and_reason("ignored_out_of_order", "version_regressed")
     );
     assert_eq!(
-        rig.standing("c").await,
-        standing("ignored_out_of_order", "older_version")
+        rig.status_and_reason("c").await,
+        status_and_reason("ignored_out_of_order", "older_version")
     );
 }
 
@@ -194,8 +200,8 @@ async fn an_unversioned_event_does_not_move_a_versioned_entity() {
     let unversioned = r#"{"id":"b","type":"doc.updated","entity":"d","at":"2026-11-30T00:00:00Z"}"#;
     in_order(&rig, &[update("a", "d", 1), unversioned.to_owned()]).await;
     assert_eq!(
-        rig.standing("b").await,
-        standing("ignored_out_of_order", "unversioned")
+        rig.status_and_reason("b").await,
+        status_and_reason("ignored_out_of_order", "unversioned")
     );
 }
 
@@ -227,7 +233,7 @@ async fn a_reset_entity_accepts_a_lower_version_despite_the_row_guard() {
         rig.column("select event from writes order by n").await,
         "a b c"
     );
-    assert_eq!(rig.standing("z").await.0, "ignored_out_of_order");
+    assert_eq!(rig.status_and_reason("z").await.0, "ignored_out_of_order");
     let last = rig.story("a").await.attempts.pop().unwrap();
     assert_eq!(
         (last.attempt, last.reason.as_deref()),
@@ -244,12 +250,12 @@ async fn a_row_whose_version_was_raised_externally_is_not_touched() {
         .unwrap();
     in_order(&rig, &[update("b", "d", 2), deleted("c", 3)]).await;
     assert_eq!(
-        rig.standing("b").await,
-        standing("dead_letter", "write_guard")
+        rig.status_and_reason("b").await,
+        status_and_reason("dead_letter", "write_guard")
     );
     assert_eq!(
-        rig.standing("c").await,
-        standing("dead_letter", "write_guard")
+        rig.status_and_reason("c").await,
+        status_and_reason("dead_letter", "write_guard")
     );
     assert_eq!(rig.column("select title from docs").await, "theirs");
     assert_eq!(
@@ -272,10 +278,13 @@ async fn a_row_that_conflicts_on_another_unique_key_is_not_touched() {
     rig.accept("docs", update("c", "three", 3)).await;
     rig.drain().await;
     assert_eq!(
-        rig.standing("b").await,
-        standing("dead_letter", "constraint")
+        rig.status_and_reason("b").await,
+        status_and_reason("dead_letter", "constraint")
     );
-    assert_eq!(rig.standing("c").await, standing("processed", ""));
+    assert_eq!(
+        rig.status_and_reason("c").await,
+        status_and_reason("processed", "")
+    );
     let rows = rig.column("select event from docs order by entity").await;
     assert_eq!(rows, "a c");
 }
@@ -294,8 +303,8 @@ async fn a_stale_event_still_runs_unordered_effects() {
     assert_eq!(rig.column("select event from seen order by 1").await, "a b");
     assert_eq!(rig.column("select event from docs").await, "b");
     assert_eq!(
-        rig.standing("a").await,
-        standing("processed", "older_version")
+        rig.status_and_reason("a").await,
+        status_and_reason("processed", "older_version")
     );
     let decisions = &rig.story("a").await.attempts[0].decisions;
     assert_eq!(

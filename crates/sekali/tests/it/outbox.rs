@@ -17,18 +17,18 @@ use sekali::{Destination, Error, Result};
 use super::support::{Options, Rig, docs, sources, titled, update};
 
 /// A publisher that answers as the test says and records the messages that it accepts.
-pub(super) struct Place<F> {
+pub(super) struct FakePublisher<F> {
     answer: F,
     taken: Mutex<Vec<Message>>,
-    asked: AtomicUsize,
+    calls: AtomicUsize,
 }
 
-impl<F: Fn(&Message) -> Answer + Send + Sync> Place<F> {
+impl<F: Fn(&Message) -> Answer + Send + Sync> FakePublisher<F> {
     pub(super) fn new(answer: F) -> Arc<Self> {
         Arc::new(Self {
             answer,
             taken: Mutex::default(),
-            asked: AtomicUsize::new(0),
+            calls: AtomicUsize::new(0),
         })
     }
 
@@ -36,15 +36,15 @@ impl<F: Fn(&Message) -> Answer + Send + Sync> Place<F> {
         self.taken.lock().unwrap().clone()
     }
 
-    fn asked(&self) -> usize {
-        self.asked.load(Ordering::SeqCst)
+    fn calls(&self) -> usize {
+        self.calls.load(Ordering::SeqCst)
     }
 }
 
-impl<F: Fn(&Message) -> Answer + Send + Sync> Publisher for Place<F> {
+impl<F: Fn(&Message) -> Answer + Send + Sync> Publisher for FakePublisher<F> {
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a> {
         Box::pin(async move {
-            self.asked.fetch_add(1, Ordering::SeqCst);
+            self.calls.fetch_add(1, Ordering::SeqCst);
             tokio::task::yield_now().await;
             let answer = (self.answer)(message);
             if answer.failure.is_none() {
@@ -55,11 +55,11 @@ impl<F: Fn(&Message) -> Answer + Send + Sync> Publisher for Place<F> {
     }
 }
 
-pub(super) fn takes(_: &Message) -> Answer {
+pub(super) fn accept_all(_: &Message) -> Answer {
     Answer::taken(None)
 }
 
-pub(super) fn destination(id: &str, outlet: Arc<dyn Publisher>) -> Destination {
+pub(super) fn destination(id: &str, publisher: Arc<dyn Publisher>) -> Destination {
     let ms = Duration::from_millis;
     Destination {
         retry: Retry {
@@ -67,12 +67,12 @@ pub(super) fn destination(id: &str, outlet: Arc<dyn Publisher>) -> Destination {
             cap: ms(100),
             max_attempts: 3,
         },
-        ..Destination::new(id, outlet)
+        ..Destination::new(id, publisher)
     }
 }
 
 /// Returns the `docs` source with an extra effect that delivers its events to the destination `there`.
-pub(super) fn handing(more: &str) -> String {
+pub(super) fn delivering_source(more: &str) -> String {
     format!(
         "{}[[source.effect]]\nkind = \"message\"\nto = \"there\"\n{more}\n",
         docs("")
@@ -112,14 +112,18 @@ async fn change(rig: &Rig, act: MessageAct) -> Result<usize> {
 
 #[tokio::test]
 async fn an_event_is_delivered_once_it_is_applied() {
-    let place = Place::new(takes);
+    let publisher = FakePublisher::new(accept_all);
     let more = "topic = \"docs.{event:type}.{/entity}\"";
-    let rig = rig(&handing(more), vec![destination("there", place.clone())]).await;
+    let rig = rig(
+        &delivering_source(more),
+        vec![destination("there", publisher.clone())],
+    )
+    .await;
     let body = update("e", "d", 1);
     rig.accept("docs", body.clone()).await;
     rig.send("docs", body.clone()).await;
     sent(&rig).await;
-    let taken = place.taken();
+    let taken = publisher.taken();
     assert_eq!(taken.len(), 1, "{taken:?}");
     let message = &taken[0];
     assert_eq!(message.body, body, "as it was received");
@@ -132,7 +136,7 @@ async fn an_event_is_delivered_once_it_is_applied() {
     // A late event is delivered too, marked as stale.
     rig.accept("docs", update("late", "d", 0)).await;
     sent(&rig).await;
-    assert!(place.taken()[1].is_stale);
+    assert!(publisher.taken()[1].is_stale);
     // A forced redrive creates a new message.
     let seqs = vec![rig.event("e").await.seq];
     let again = Redrive {
@@ -143,34 +147,38 @@ async fn an_event_is_delivered_once_it_is_applied() {
     rig.engine.store().write(again).await.unwrap();
     rig.engine.wake();
     sent(&rig).await;
-    assert_ne!(place.taken()[2].id, message.id);
+    assert_ne!(publisher.taken()[2].id, message.id);
 }
 
 #[tokio::test]
 async fn an_event_that_is_not_applied_is_not_delivered() {
-    let place = Place::new(takes);
+    let publisher = FakePublisher::new(accept_all);
     let text = format!(
         "{}[[source.effect]]\nkind = \"sql\"\nstatements = [\"insert into docs (entity) values ('d')\"]\n",
-        handing("")
+        delivering_source("")
     );
-    let rig = rig(&text, vec![destination("there", place.clone())]).await;
+    let rig = rig(&text, vec![destination("there", publisher.clone())]).await;
     rig.accept("docs", update("e", "d", 1)).await;
     rig.settled("e", "dead_letter").await;
     assert_eq!(rig.column("select count(*) from webhook_outbox").await, "0");
-    assert_eq!(place.asked(), 0);
+    assert_eq!(publisher.calls(), 0);
 }
 
 #[tokio::test]
 async fn a_transform_sets_the_body_or_fails_only_its_message() {
-    let place = Place::new(takes);
+    let publisher = FakePublisher::new(accept_all);
     let more = "transform = \"{entity, next: (.version + 1)}\"";
-    let rig = rig(&handing(more), vec![destination("there", place.clone())]).await;
+    let rig = rig(
+        &delivering_source(more),
+        vec![destination("there", publisher.clone())],
+    )
+    .await;
     rig.accept("docs", update("e", "d", 1)).await;
     let odd = r#"{"id":"odd","type":"other","entity":"d","version":"3"}"#;
     rig.accept("docs", odd).await;
     sent(&rig).await;
-    assert_eq!(place.taken()[0].body, r#"{"entity":"d","next":2}"#);
-    assert_eq!(place.asked(), 1);
+    assert_eq!(publisher.taken()[0].body, r#"{"entity":"d","next":2}"#);
+    assert_eq!(publisher.calls(), 1);
     let message = &rig.story("odd").await.messages[0];
     assert_eq!(message.status, "dead_letter");
     assert_eq!(message.reason.as_deref(), Some("transform_failed"));
@@ -179,9 +187,13 @@ async fn a_transform_sets_the_body_or_fails_only_its_message() {
 
 #[tokio::test]
 async fn a_filter_that_fails_on_a_large_value_fails_only_its_message() {
-    let place = Place::new(takes);
+    let publisher = FakePublisher::new(accept_all);
     let more = "transform = \".note.text\"";
-    let rig = rig(&handing(more), vec![destination("there", place.clone())]).await;
+    let rig = rig(
+        &delivering_source(more),
+        vec![destination("there", publisher.clone())],
+    )
+    .await;
     // jq's error message quotes the whole value.
     let note = "x".repeat(200_000);
     let body = update("e", "d", 1).replace('}', &format!(r#","note":"{note}"}}"#));
@@ -193,32 +205,35 @@ async fn a_filter_that_fails_on_a_large_value_fails_only_its_message() {
 
 #[tokio::test]
 async fn an_unsendable_message_does_not_let_later_ones_overtake() {
-    let place = Place::new(|message: &Message| match message.attempt {
+    let publisher = FakePublisher::new(|message: &Message| match message.attempt {
         1 => Answer::not_now("once more"),
         _ => Answer::taken(None),
     });
     let destination = Destination {
         in_order: true,
-        ..destination("there", place.clone())
+        ..destination("there", publisher.clone())
     };
     let more = "transform = \"if .version == 2 then error(\\\"no\\\") else . end\"";
-    let rig = rig(&handing(more), vec![destination]).await;
+    let rig = rig(&delivering_source(more), vec![destination]).await;
     for version in 1..=3 {
         let id = format!("v{version}");
         rig.accept("docs", update(&id, "d", version)).await;
         rig.drain().await;
     }
     sent(&rig).await;
-    let ids = place.taken().into_iter().map(|message| message.event_id);
+    let ids = publisher
+        .taken()
+        .into_iter()
+        .map(|message| message.event_id);
     assert_eq!(ids.collect::<Vec<_>>(), ["v1", "v3"]);
 }
 
 #[tokio::test]
 async fn an_erased_event_is_no_longer_sent() {
-    let place = Place::new(|_: &Message| Answer::not_now("later"));
+    let publisher = FakePublisher::new(|_: &Message| Answer::not_now("later"));
     let rig = rig(
-        &handing("transform = \".title\""),
-        vec![destination("there", place.clone())],
+        &delivering_source("transform = \".title\""),
+        vec![destination("there", publisher.clone())],
     )
     .await;
     let seq = rig.accept("docs", titled("e", "d", 1, "private")).await;
@@ -231,9 +246,9 @@ async fn an_erased_event_is_no_longer_sent() {
     })
     .await;
     rig.engine.store().write(Erase { seq }).await.unwrap();
-    let tries = place.asked();
+    let tries = publisher.calls();
     sent(&rig).await;
-    assert_eq!(place.asked(), tries);
+    assert_eq!(publisher.calls(), tries);
     let left = "select count(*) from webhook_outbox where body is not null";
     assert_eq!(rig.column(left).await, "0");
 }
@@ -242,15 +257,19 @@ async fn an_erased_event_is_no_longer_sent() {
 async fn a_message_is_retried_under_the_same_id_until_it_is_a_dead_letter() {
     let ids = Arc::new(Mutex::new(Vec::new()));
     let seen = ids.clone();
-    let place = Place::new(move |message: &Message| {
+    let publisher = FakePublisher::new(move |message: &Message| {
         seen.lock().unwrap().push(message.id.clone());
         Answer::not_now("not today")
     });
-    let rig = rig(&handing(""), vec![destination("there", place.clone())]).await;
+    let rig = rig(
+        &delivering_source(""),
+        vec![destination("there", publisher.clone())],
+    )
+    .await;
     rig.accept("docs", update("e", "d", 1)).await;
     sent(&rig).await;
     let unique: HashSet<String> = ids.lock().unwrap().iter().cloned().collect();
-    assert_eq!((place.asked(), unique.len()), (3, 1));
+    assert_eq!((publisher.calls(), unique.len()), (3, 1));
     let message = &rig.story("e").await.messages[0];
     assert_eq!(
         (message.status.as_str(), message.attempts),
@@ -261,7 +280,7 @@ async fn a_message_is_retried_under_the_same_id_until_it_is_a_dead_letter() {
     assert_eq!(rig.column(tries).await, "3");
     assert_eq!(change(&rig, MessageAct::Redrive).await.unwrap(), 1);
     sent(&rig).await;
-    assert_eq!(place.asked(), 6, "all attempts anew");
+    assert_eq!(publisher.calls(), 6, "a redrive resets the attempts");
     assert_eq!(change(&rig, MessageAct::Discard).await.unwrap(), 1);
     assert_eq!(rig.story("e").await.messages[0].status, "discarded");
     let refused = change(&rig, MessageAct::Discard).await;
@@ -272,8 +291,8 @@ async fn a_message_is_retried_under_the_same_id_until_it_is_a_dead_letter() {
 async fn messages_of_one_entity_stay_in_order_despite_failures() {
     const ENTITIES: usize = 8;
     const EACH: i64 = 25;
-    let dice = Mutex::new(fastrand::Rng::with_seed(11));
-    let place = Place::new(move |_: &Message| match dice.lock().unwrap().u8(0..5) {
+    let rng = Mutex::new(fastrand::Rng::with_seed(11));
+    let publisher = FakePublisher::new(move |_: &Message| match rng.lock().unwrap().u8(0..5) {
         0 => Answer::not_now("once more"),
         _ => Answer::taken(None),
     });
@@ -281,11 +300,11 @@ async fn messages_of_one_entity_stay_in_order_despite_failures() {
         in_order: true,
         retry: Retry {
             max_attempts: 50,
-            ..destination("there", place.clone()).retry
+            ..destination("there", publisher.clone()).retry
         },
-        ..destination("there", place.clone())
+        ..destination("there", publisher.clone())
     };
-    let rig = rig(&handing(""), vec![destination]).await;
+    let rig = rig(&delivering_source(""), vec![destination]).await;
     for version in 1..=EACH {
         for entity in 0..ENTITIES {
             let id = format!("e-{entity}-{version}");
@@ -295,7 +314,7 @@ async fn messages_of_one_entity_stay_in_order_despite_failures() {
     }
     sent(&rig).await;
     let mut by_entity: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for message in place.taken() {
+    for message in publisher.taken() {
         let of = by_entity.entry(message.entity_id).or_default();
         of.push(message.event_id);
     }
@@ -310,25 +329,30 @@ async fn messages_of_one_entity_stay_in_order_despite_failures() {
 #[tokio::test]
 async fn a_dead_letter_blocks_later_messages_only_if_configured() {
     for blocks in [false, true] {
-        let place = Place::new(|message: &Message| match message.event_id.as_str() {
+        let publisher = FakePublisher::new(|message: &Message| match message.event_id.as_str() {
             "v2" => Answer::refused("never"),
             _ => Answer::taken(None),
         });
         let destination = Destination {
             in_order: true,
             blocks_on_dead: blocks,
-            ..destination("there", place.clone())
+            ..destination("there", publisher.clone())
         };
-        let rig = rig(&handing(""), vec![destination]).await;
+        let rig = rig(&delivering_source(""), vec![destination]).await;
         for version in 1..=4 {
             let id = format!("v{version}");
             rig.accept("docs", update(&id, "d", version)).await;
         }
-        let ids = || place.taken().into_iter().map(|message| message.event_id);
+        let ids = || {
+            publisher
+                .taken()
+                .into_iter()
+                .map(|message| message.event_id)
+        };
         if blocks {
             rig.until("the second is given up", async || {
                 rig.advance(200);
-                place.asked() == 2
+                publisher.calls() == 2
             })
             .await;
             tokio::time::sleep(Duration::from_millis(300)).await;
@@ -343,9 +367,9 @@ async fn a_dead_letter_blocks_later_messages_only_if_configured() {
 }
 
 /// A destination that never answers.
-struct Hangs;
+struct HangingPublisher;
 
-impl Publisher for Hangs {
+impl Publisher for HangingPublisher {
     fn send<'a>(&'a self, _: &'a Message) -> Sending<'a> {
         Box::pin(std::future::pending())
     }
@@ -353,14 +377,14 @@ impl Publisher for Hangs {
 
 #[tokio::test]
 async fn a_hanging_destination_does_not_block_others() {
-    let place = Place::new(takes);
+    let publisher = FakePublisher::new(accept_all);
     let text = format!(
         "{}[[source.effect]]\nkind = \"message\"\nto = \"nowhere\"\n",
-        handing("")
+        delivering_source("")
     );
     let both = vec![
-        destination("there", place.clone()),
-        destination("nowhere", Arc::new(Hangs)),
+        destination("there", publisher.clone()),
+        destination("nowhere", Arc::new(HangingPublisher)),
     ];
     let rig = rig(&text, both).await;
     for number in 0..100 {
@@ -368,7 +392,7 @@ async fn a_hanging_destination_does_not_block_others() {
         rig.accept("docs", update(&id, &id, 1)).await;
     }
     rig.until("the other one has them all", async || {
-        place.taken().len() == 100
+        publisher.taken().len() == 100
     })
     .await;
 }
@@ -377,25 +401,33 @@ async fn a_hanging_destination_does_not_block_others() {
 async fn an_outage_uses_up_few_attempts() {
     const EVENTS: usize = 200;
     let began = Instant::now();
-    let place = Place::new(move |_: &Message| match began.elapsed() {
+    let publisher = FakePublisher::new(move |_: &Message| match began.elapsed() {
         elapsed if elapsed < Duration::from_secs(4) => Answer::unavailable("nobody is there"),
         _ => Answer::taken(None),
     });
-    let rig = rig(&handing(""), vec![destination("there", place.clone())]).await;
+    let rig = rig(
+        &delivering_source(""),
+        vec![destination("there", publisher.clone())],
+    )
+    .await;
     for number in 0..EVENTS {
         let id = format!("e{number}");
         rig.accept("docs", update(&id, &id, 1)).await;
     }
     sent(&rig).await;
-    assert_eq!(place.taken().len(), EVENTS, "nothing was given up");
-    let tries = place.asked() - EVENTS;
+    assert_eq!(publisher.taken().len(), EVENTS, "nothing was given up");
+    let tries = publisher.calls() - EVENTS;
     assert!(tries < 60, "{tries} tries failed");
 }
 
 #[tokio::test]
 async fn a_paused_destination_gets_nothing_until_it_is_resumed() {
-    let place = Place::new(takes);
-    let rig = rig(&handing(""), vec![destination("there", place.clone())]).await;
+    let publisher = FakePublisher::new(accept_all);
+    let rig = rig(
+        &delivering_source(""),
+        vec![destination("there", publisher.clone())],
+    )
+    .await;
     let (store, id) = (rig.engine.store(), || "there".to_owned());
     let reason = Some("they move".to_owned());
     let pause = PauseDestination { id: id(), reason };
@@ -405,10 +437,10 @@ async fn a_paused_destination_gets_nothing_until_it_is_resumed() {
     rig.accept("docs", update("e", "d", 1)).await;
     rig.drain().await;
     tokio::time::sleep(Duration::from_millis(200)).await;
-    assert_eq!(place.asked(), 0);
+    assert_eq!(publisher.calls(), 0);
     store.write(ResumeDestination { id: id() }).await.unwrap();
     sent(&rig).await;
-    assert_eq!(place.taken().len(), 1);
+    assert_eq!(publisher.taken().len(), 1);
     let again = store.write(ResumeDestination { id: id() }).await;
     assert!(matches!(again, Err(Error::Conflict { .. })), "{again:?}");
 }
@@ -416,8 +448,12 @@ async fn a_paused_destination_gets_nothing_until_it_is_resumed() {
 #[tokio::test]
 async fn messages_to_a_removed_destination_block_startup_unless_it_is_retired() {
     for retired in [&["there"][..], &[]] {
-        let place = Place::new(|_: &Message| Answer::unavailable("nobody is there"));
-        let mut rig = rig(&handing(""), vec![destination("there", place)]).await;
+        let publisher = FakePublisher::new(|_: &Message| Answer::unavailable("nobody is there"));
+        let mut rig = rig(
+            &delivering_source(""),
+            vec![destination("there", publisher)],
+        )
+        .await;
         rig.accept("docs", update("e", "d", 1)).await;
         rig.drain().await;
         rig.destinations.clear();
@@ -430,7 +466,7 @@ async fn messages_to_a_removed_destination_block_startup_unless_it_is_retired() 
             }
             Err(error) => {
                 assert!(retired.is_empty());
-                assert!(error.to_string().contains("messages wait for there"));
+                assert!(error.to_string().contains("there has pending messages"));
             }
         }
     }

@@ -63,16 +63,16 @@ const NEEDS_NAME: Option<[&str; 2]> = Some(["name text", "name text not null"]);
 async fn any_order_of_arrival_ends_in_the_same_rows_as_replay_and_rebuild_do() {
     for seed in seeds(2) {
         let config = config("equal_version = 'tie_break'");
-        let (rig, mut dice) = (
+        let (rig, mut rng) = (
             Arc::new(start(&config, None).await),
             fastrand::Rng::with_seed(seed),
         );
         let events: Vec<_> = (0..300).map(|number| {
             // Some ids have a variant, and many versions are shared by two ids.
             let id = format!("e{}", number % 280);
-            let kind = ["doc.deleted", "doc.viewed", "doc.viewed"].get(dice.usize(..9)).unwrap_or(&"doc.updated");
+            let kind = ["doc.deleted", "doc.viewed", "doc.viewed"].get(rng.usize(..9)).unwrap_or(&"doc.updated");
             let body = json!({
-                "id": id, "type": kind, "entity": dice.u8(..50).to_string(), "version": dice.u8(..6), "data": contacts::data(&mut dice),
+                "id": id, "type": kind, "entity": rng.u8(..50).to_string(), "version": rng.u8(..6), "data": contacts::data(&mut rng),
             });
             (id, body.to_string())
         }).collect();
@@ -127,7 +127,7 @@ async fn a_late_delete_resets_only_what_is_older() {
     apply(&rig, 0, "updated", json!({ "email": "older@example.com" })).await;
     assert_eq!(rig.column(ROW).await, "3 - A free nowhere");
     assert_eq!(
-        rig.standing("c2").await,
+        rig.status_and_reason("c2").await,
         ("processed".into(), "older_version".into())
     );
     assert_eq!(
@@ -171,7 +171,7 @@ async fn an_event_waits_for_a_row_that_it_cannot_create() {
     .await;
     for id in ["c2", "never1"] {
         rig.until("it waits", async || {
-            rig.standing(id).await.1 == "waiting_for_row"
+            rig.status_and_reason(id).await.1 == "waiting_for_row"
         })
         .await;
     }
@@ -236,7 +236,10 @@ async fn the_version_guards_partial_and_late_writes() {
     rig.script("update contacts set version = 9").await.unwrap();
     for version in [1, 3] {
         apply(&rig, version, "updated", json!({ "email": "a" })).await;
-        assert_eq!(rig.standing(&format!("c{version}")).await.1, "write_guard");
+        assert_eq!(
+            rig.status_and_reason(&format!("c{version}")).await.1,
+            "write_guard"
+        );
     }
     assert_eq!(rig.column(ROW).await, "9 - A free nowhere");
 }

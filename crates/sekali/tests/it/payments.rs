@@ -155,8 +155,8 @@ async fn a_condition_sees_the_document_that_a_form_holds() {
         rig.receive("pay", request).await.unwrap();
     }
     rig.drain().await;
-    assert_eq!(rig.standing("two").await.0, "processed");
-    assert_eq!(rig.standing("one").await.0, "ignored_unmatched");
+    assert_eq!(rig.status_and_reason("two").await.0, "processed");
+    assert_eq!(rig.status_and_reason("one").await.0, "ignored_unmatched");
     assert_eq!(rig.column("select n from stock where id = 'a'").await, "8");
 }
 
@@ -181,15 +181,15 @@ async fn a_cancelled_sync_request_leaves_its_event_to_the_workers() {
 }
 
 /// Returns every permutation of `items`.
-fn orders<T: Clone>(things: &[T]) -> Vec<Vec<T>> {
-    if things.is_empty() {
+fn permutations<T: Clone>(items: &[T]) -> Vec<Vec<T>> {
+    if items.is_empty() {
         return vec![Vec::new()];
     }
     let mut all = Vec::new();
-    for index in 0..things.len() {
-        let mut rest = things.to_vec();
+    for index in 0..items.len() {
+        let mut rest = items.to_vec();
         let first = rest.remove(index);
-        for mut order in orders(&rest) {
+        for mut order in permutations(&rest) {
             order.insert(0, first.clone());
             all.push(order);
         }
@@ -202,7 +202,7 @@ async fn transitions_reach_the_same_state_in_every_arrival_order() {
     for settings in [String::new(), MIRROR.to_owned()] {
         let mut ends = BTreeSet::new();
         // A payment that fails, then succeeds, and is refunded later.
-        for order in orders(&["FAILED", "SUCCESS", "REFUND"]) {
+        for order in permutations(&["FAILED", "SUCCESS", "REFUND"]) {
             let rig = rig(&format!("{STEPS}{settings}")).await;
             for status in &order {
                 rig.accept("pay", step(status, status)).await;
@@ -215,7 +215,7 @@ async fn transitions_reach_the_same_state_in_every_arrival_order() {
             };
             ends.insert(state);
             for status in order {
-                let (status, reason) = rig.standing(status).await;
+                let (status, reason) = rig.status_and_reason(status).await;
                 let is_fine = status == "processed"
                     || (status == "ignored_transition" && reason == "state_closed");
                 assert!(is_fine, "{status} {reason}");
@@ -237,19 +237,22 @@ async fn a_late_event_does_not_reopen_a_state() {
         rig.accept("pay", step(id, status)).await;
         rig.drain().await;
     }
-    let standing = |status: &str, reason: &str| (status.to_owned(), reason.to_owned());
-    assert_eq!(rig.standing("e1").await, standing("processed", ""));
+    let status_and_reason = |status: &str, reason: &str| (status.to_owned(), reason.to_owned());
     assert_eq!(
-        rig.standing("e2").await,
-        standing("ignored_transition", "state_closed")
+        rig.status_and_reason("e1").await,
+        status_and_reason("processed", "")
     );
     assert_eq!(
-        rig.standing("e3").await,
-        standing("ignored_transition", "state_reached")
+        rig.status_and_reason("e2").await,
+        status_and_reason("ignored_transition", "state_closed")
     );
     assert_eq!(
-        rig.standing("e4").await,
-        standing("ignored_unmatched", "state_unknown")
+        rig.status_and_reason("e3").await,
+        status_and_reason("ignored_transition", "state_reached")
+    );
+    assert_eq!(
+        rig.status_and_reason("e4").await,
+        status_and_reason("ignored_unmatched", "state_unknown")
     );
     assert_eq!(
         rig.column("select status from orders order by id").await,
@@ -280,7 +283,7 @@ column = "status"
         rig.drain().await;
     }
     for id in ["sent", "paid"] {
-        assert_eq!(rig.standing(id).await.0, "processed", "{id}");
+        assert_eq!(rig.status_and_reason(id).await.0, "processed", "{id}");
     }
     let status = "select status from orders where id = 'a'";
     assert_eq!(rig.column(status).await, "SENT");
@@ -293,14 +296,14 @@ async fn an_early_transition_waits_and_costs_no_attempt() {
     let rig = rig(&format!("{STEPS}wait = \"1h\"")).await;
     rig.accept("pay", step("back", "REFUND")).await;
     rig.until("it waits", async || {
-        rig.standing("back").await == ("received".into(), "waiting_for_transition".into())
+        rig.status_and_reason("back").await == ("received".into(), "waiting_for_transition".into())
     })
     .await;
     assert_eq!(rig.event("back").await.attempts, 0);
     rig.accept("pay", step("paid", "SUCCESS")).await;
     rig.drain().await;
     assert_eq!(
-        rig.standing("back").await,
+        rig.status_and_reason("back").await,
         ("processed".into(), String::new())
     );
     assert_eq!(
@@ -317,14 +320,14 @@ async fn an_early_transition_waits_and_costs_no_attempt() {
     let other = step("never", "REFUND").replace("\"order\":\"a\"", "\"order\":\"b\"");
     rig.accept("pay", other).await;
     rig.until("it waits", async || {
-        rig.standing("never").await.0 == "received"
+        rig.status_and_reason("never").await.0 == "received"
     })
     .await;
     rig.advance(3_600_001);
     rig.drain().await;
-    let standing = rig.standing("never").await;
+    let status_and_reason = rig.status_and_reason("never").await;
     assert_eq!(
-        standing,
+        status_and_reason,
         ("ignored_transition".into(), "transition_timed_out".into())
     );
 }
@@ -337,7 +340,7 @@ async fn a_transition_waits_for_its_row() {
     rig.accept("pay", early("soon")).await;
     rig.accept("pay", early("never")).await;
     rig.until("both wait", async || {
-        let is_waiting = async |id| rig.standing(id).await.1 == "waiting_for_row";
+        let is_waiting = async |id| rig.status_and_reason(id).await.1 == "waiting_for_row";
         is_waiting("soon").await && is_waiting("never").await
     })
     .await;
@@ -354,7 +357,7 @@ async fn a_transition_waits_for_its_row() {
     rig.advance(3_600_001);
     rig.drain().await;
     assert_eq!(
-        rig.standing("never").await,
+        rig.status_and_reason("never").await,
         ("dead_letter".into(), "row_missing".into())
     );
 }
@@ -432,15 +435,15 @@ parameters = { id = "event:id", amount = { from = "/amount", type = "decimal" } 
 }
 
 /// Returns a stream's final state by a naive method: every early transition is retried after each step.
-fn followed(machine: &Machine, stream: &[&str]) -> String {
+fn final_state(machine: &Machine, stream: &[&str]) -> String {
     let (mut state, mut waiting) = (machine.initial().to_owned(), Vec::new());
     for next in stream {
         waiting.push(*next);
-        while let Some(place) = waiting
+        while let Some(index) = waiting
             .iter()
             .position(|to| machine.judge(&state, to) != Step::Early)
         {
-            let to = waiting.remove(place);
+            let to = waiting.remove(index);
             if machine.judge(&state, to) == Step::Allowed {
                 state = to.to_owned();
             }
@@ -460,7 +463,7 @@ async fn streams_of_payments_end_where_the_machine_says() {
         ("EXPIRED", "expired"),
         ("REFUND", "refunded"),
     ];
-    let mut dice = fastrand::Rng::with_seed(7);
+    let mut rng = fastrand::Rng::with_seed(7);
     let mut expected = Vec::new();
     for number in 0..60 {
         let id = format!("s{number:02}");
@@ -469,19 +472,19 @@ async fn streams_of_payments_end_where_the_machine_says() {
         ))
         .await
         .unwrap();
-        let stream: Vec<_> = (0..dice.usize(1..7))
-            .map(|_| words[dice.usize(..4)])
+        let stream: Vec<_> = (0..rng.usize(1..7))
+            .map(|_| words[rng.usize(..4)])
             .collect();
-        for (place, (word, _)) in stream.iter().enumerate() {
-            let body = step(&format!("{id}-{place}"), word)
+        for (index, (word, _)) in stream.iter().enumerate() {
+            let body = step(&format!("{id}-{index}"), word)
                 .replace("\"order\":\"a\"", &format!("\"order\":\"{id}\""));
             rig.accept("pay", body).await;
-            if dice.bool() {
+            if rng.bool() {
                 tokio::task::yield_now().await;
             }
         }
         let states: Vec<&str> = stream.iter().map(|(_, state)| *state).collect();
-        expected.push(followed(machine, &states));
+        expected.push(final_state(machine, &states));
     }
     let (expected, states) = (
         expected.join(" "),

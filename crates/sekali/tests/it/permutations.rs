@@ -10,7 +10,7 @@ use super::hard_streams::{Stream, hard};
 use super::support::{Options, Rig, sources};
 
 /// How many connections a sender uses at once.
-const LANES: usize = 8;
+const CONNECTIONS: usize = 8;
 
 /// Delivers bodies in a seeded order with seeded repetition, and returns the outcomes by event id.
 pub(crate) async fn deliver_shuffled(
@@ -19,21 +19,21 @@ pub(crate) async fn deliver_shuffled(
     events: &[(String, String)],
     seed: u64,
 ) -> HashMap<String, Vec<Outcome>> {
-    let mut dice = fastrand::Rng::with_seed(seed);
+    let mut rng = fastrand::Rng::with_seed(seed);
     let mut deliveries = events.to_vec();
     for event in events {
-        let copies = [0, 0, 1, 1, 3][dice.usize(..5)];
+        let copies = [0, 0, 1, 1, 3][rng.usize(..5)];
         deliveries.extend(std::iter::repeat_n(event.clone(), copies));
     }
-    dice.shuffle(&mut deliveries);
-    let len = deliveries.len().div_ceil(LANES);
-    let lanes: Vec<_> = deliveries
+    rng.shuffle(&mut deliveries);
+    let len = deliveries.len().div_ceil(CONNECTIONS);
+    let connections: Vec<_> = deliveries
         .chunks(len)
-        .map(|lane| {
-            let (rig, lane) = (Arc::clone(rig), lane.to_vec());
+        .map(|connection| {
+            let (rig, connection) = (Arc::clone(rig), connection.to_vec());
             tokio::spawn(async move {
-                let mut outcomes = Vec::with_capacity(lane.len());
-                for (id, body) in lane {
+                let mut outcomes = Vec::with_capacity(connection.len());
+                for (id, body) in connection {
                     outcomes.push((id, rig.send(source, body).await));
                 }
                 outcomes
@@ -41,8 +41,8 @@ pub(crate) async fn deliver_shuffled(
         })
         .collect();
     let mut outcomes: HashMap<String, Vec<Outcome>> = HashMap::new();
-    for lane in lanes {
-        for (id, outcome) in lane.await.unwrap() {
+    for connection in connections {
+        for (id, outcome) in connection.await.unwrap() {
             outcomes.entry(id).or_default().push(outcome);
         }
     }

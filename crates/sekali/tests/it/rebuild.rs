@@ -27,11 +27,11 @@ async fn rows(rig: &Rig, table: &str) -> Vec<Vec<String>> {
 }
 
 /// Sends random updates and deletes.
-async fn stream(rig: &Rig, dice: &mut fastrand::Rng, events: usize) {
+async fn stream(rig: &Rig, rng: &mut fastrand::Rng, events: usize) {
     for _ in 0..events {
-        let (entity, version) = (format!("d{}", dice.u8(0..40)), dice.i64(1..30));
-        let id = format!("e{:08x}", dice.u32(..));
-        let body = match dice.u8(0..5) {
+        let (entity, version) = (format!("d{}", rng.u8(0..40)), rng.i64(1..30));
+        let id = format!("e{:08x}", rng.u32(..));
+        let body = match rng.u8(0..5) {
             0 => delete(&id, &entity, version),
             _ => update(&id, &entity, version),
         };
@@ -42,8 +42,8 @@ async fn stream(rig: &Rig, dice: &mut fastrand::Rng, events: usize) {
 #[tokio::test]
 async fn a_rebuilt_table_matches_and_replaces_the_old_one() {
     let rig = Rig::start(&docs("")).await;
-    let mut dice = fastrand::Rng::with_seed(7);
-    stream(&rig, &mut dice, 400).await;
+    let mut rng = fastrand::Rng::with_seed(7);
+    stream(&rig, &mut rng, 400).await;
     rig.drain().await;
     rig.script(FRESH).await.unwrap();
     let into_fresh = rebuild(&rig, "docs", "fresh").await.unwrap();
@@ -52,7 +52,7 @@ async fn a_rebuilt_table_matches_and_replaces_the_old_one() {
     assert!(rows(&rig, "docs").await.len() > 10);
     assert_eq!(rows(&rig, "fresh").await, rows(&rig, "docs").await);
     // More events arrive before the swap. Only the next pass sees them.
-    stream(&rig, &mut dice, 200).await;
+    stream(&rig, &mut rng, 200).await;
     rig.drain().await;
     let expected = rows(&rig, "docs").await;
     assert_ne!(rows(&rig, "fresh").await, expected);

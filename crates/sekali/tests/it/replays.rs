@@ -6,7 +6,7 @@ use sekali::reason::ReplayStatus;
 use sekali::store::{ChangeReplay, EventFilter, ListReplays, ReplayRow, StartReplay};
 use sekali::{Engine, EngineOptions, Error, Limits, Sources};
 
-use super::outbox::{Place, destination, handing, rig, sent, takes};
+use super::outbox::{FakePublisher, accept_all, delivering_source, destination, rig, sent};
 use super::support::{Rig, docs, sources, titled, update};
 
 fn replay(filter: EventFilter) -> StartReplay {
@@ -104,12 +104,12 @@ async fn finished_events_are_skipped_without_force() {
 
 #[tokio::test]
 async fn a_replay_to_a_destination_delivers_past_events_in_order() {
-    let place = Place::new(takes);
+    let publisher = FakePublisher::new(accept_all);
     let ordered = sekali::Destination {
         in_order: true,
-        ..destination("there", place.clone())
+        ..destination("there", publisher.clone())
     };
-    let rig = rig(&handing(""), vec![ordered]).await;
+    let rig = rig(&delivering_source(""), vec![ordered]).await;
     for version in 1..=5 {
         for entity in ["a", "b"] {
             let id = format!("{entity}{version}");
@@ -123,19 +123,19 @@ async fn a_replay_to_a_destination_delivers_past_events_in_order() {
         }
     }
     sent(&rig).await;
-    let before: BTreeSet<String> = place.taken().into_iter().map(|one| one.id).collect();
+    let before: BTreeSet<String> = publisher.taken().into_iter().map(|one| one.id).collect();
     assert_eq!(before.len(), 10);
-    let anew = StartReplay {
+    let redelivery = StartReplay {
         destination: Some("there".into()),
         payload_filter: Some(".title != \"no\"".into()),
         ..replay(EventFilter::default())
     };
-    let id = start(&rig, anew).await;
+    let id = start(&rig, redelivery).await;
     let row = done(&rig, &id).await;
     assert_eq!((row.replayed, row.passed_over), (8, 0), "{row:?}");
     sent(&rig).await;
     let mut by_entity: BTreeMap<String, Vec<(String, bool)>> = BTreeMap::new();
-    for message in &place.taken()[10..] {
+    for message in &publisher.taken()[10..] {
         assert!(!before.contains(&message.id), "it is another message");
         let events = by_entity.entry(message.entity_id.clone()).or_default();
         events.push((message.event_id.clone(), message.is_stale));

@@ -187,7 +187,7 @@ on.paid = ["update stock set n = n - 1 where id = 'all' and :id <> ''"]
         rig.accept(source, format!(r#"{{"id":"{id}","type":"paid"}}"#))
             .await;
         rig.drain().await;
-        assert_eq!(rig.standing(&id).await.0, "processed", "{id}");
+        assert_eq!(rig.status_and_reason(&id).await.0, "processed", "{id}");
     }
     assert_eq!(rig.column("select n from stock").await, "6");
 }

@@ -29,7 +29,7 @@ pub(crate) use wire::{Refused, Request};
 /// 2026-12-01T00:00:00Z.
 pub(crate) const START_MS: i64 = 1_796_083_200_000;
 /// The timeout for every wait in a test.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A rig's settings, apart from its sources.
 pub(crate) struct Options {
@@ -113,17 +113,17 @@ pub(crate) struct Rig {
     limits: Limits,
     pub(crate) workers: usize,
     pub(crate) destinations: Vec<Destination>,
-    place: Place,
+    test_db: TestDatabase,
 }
 
 /// An empty database for one test.
-pub(crate) struct Place {
+pub(crate) struct TestDatabase {
     pub(crate) database: Database,
     /// The directory of the SQLite file.
     _dir: Option<TempDir>,
 }
 
-impl Place {
+impl TestDatabase {
     /// Creates a database on the store that `SEKALI_TEST_STORE` names: `sqlite`, `postgres`, `mariadb` or `mysql`.
     pub(crate) fn new() -> Self {
         let (database, dir) = match store_name().as_str() {
@@ -165,8 +165,8 @@ impl Rig {
     }
 
     pub(crate) async fn with(sources: Vec<Source>, options: Options) -> Self {
-        let (place, clock) = (Place::new(), Clock::manual(START_MS));
-        let store = open(&place, &clock).await;
+        let (test_db, clock) = (TestDatabase::new(), Clock::manual(START_MS));
+        let store = open(&test_db, &clock).await;
         for sql in dialect::translated(options.setup) {
             store.write(Setup { sql }).await.unwrap();
         }
@@ -192,14 +192,14 @@ impl Rig {
             limits,
             workers,
             destinations,
-            place,
+            test_db,
         }
     }
 
     /// Stops the engine and starts a new one on the same database.
     pub(crate) async fn restart(self, sources: Vec<Source>, retired: &[&str]) -> Result<Self> {
-        self.engine.stop(PATIENCE).await;
-        let store = open(&self.place, &self.clock).await;
+        self.engine.stop(TIMEOUT).await;
+        let store = open(&self.test_db, &self.clock).await;
         let engine = Engine::start(
             store,
             EngineOptions {
@@ -238,11 +238,11 @@ impl Rig {
     pub(crate) async fn until(&self, what: &str, mut holds: impl AsyncFnMut() -> bool) {
         let started = Instant::now();
         while !holds().await {
-            if started.elapsed() > PATIENCE {
+            if started.elapsed() > TIMEOUT {
                 let sql = "select event_id, processing_status, status_reason, attempts, next_attempt_at, error_message \
                     from webhook_inbox order by seq desc limit 20";
                 panic!(
-                    "not within {PATIENCE:?}: {what}; {:?}",
+                    "not within {TIMEOUT:?}: {what}; {:?}",
                     self.query(sql).await
                 );
             }
@@ -270,13 +270,13 @@ impl Rig {
     }
 
     /// Returns an event's status and reason.
-    pub(crate) async fn standing(&self, id: &str) -> (String, String) {
+    pub(crate) async fn status_and_reason(&self, id: &str) -> (String, String) {
         let event = self.event(id).await;
         (event.status, event.reason.unwrap_or_default())
     }
 }
 
-async fn open(place: &Place, clock: &Clock) -> Store {
+async fn open(test_db: &TestDatabase, clock: &Clock) -> Store {
     static POOLER: LazyLock<PgBouncer> = LazyLock::new(|| {
         // Each test has its own database, whose idle sessions would fill the server.
         PgBouncer::start(
@@ -284,16 +284,16 @@ async fn open(place: &Place, clock: &Clock) -> Store {
             &["pool_mode = transaction", "server_idle_timeout = 2"],
         )
     });
-    let mut settings = StoreSettings::serving(place.database.clone());
+    let mut settings = StoreSettings::serving(test_db.database.clone());
     settings.clock = clock.clone();
     // Test servers do not sync to disk.
     settings.allow_unsafe_durability = true;
     if is_pooled()
-        && let Database::Postgres(url) = &place.database
+        && let Database::Postgres(url) = &test_db.database
     {
         settings.database = Database::Postgres(POOLER.url(url));
         settings.pooler = Pooler::Transaction;
-        settings.direct = Some(place.database.clone());
+        settings.direct = Some(test_db.database.clone());
     }
     Store::open(settings).await.unwrap()
 }

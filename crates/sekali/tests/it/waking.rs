@@ -45,7 +45,7 @@ async fn a_version_that_waited_follows_its_predecessor() {
     rig.drain().await;
     rig.accept("docs", update("3", "d", 3)).await;
     rig.until("it waits", async || {
-        rig.standing("3").await.1 == "waiting_for_version"
+        rig.status_and_reason("3").await.1 == "waiting_for_version"
     })
     .await;
     rig.accept("docs", update("2", "d", 2)).await;
@@ -75,7 +75,7 @@ async fn a_command_reaches_the_workers() {
         .await
         .unwrap();
     rig.drain().await;
-    assert_eq!(rig.standing("e").await.1, "already_applied");
+    assert_eq!(rig.status_and_reason("e").await.1, "already_applied");
 }
 
 #[tokio::test]

@@ -3,9 +3,9 @@
 //! This file has no imports and does no I/O, so the server's tests can include it without building the benchmark.
 
 /// A machine is quiet below this share of processor time.
-const QUIET: f64 = 0.03;
+const QUIET_SHARE: f64 = 0.03;
 /// The share that other processes may use during a measurement.
-const SMALL: f64 = 0.05;
+const MAX_OTHER_SHARE: f64 = 0.05;
 
 /// Busy processor seconds over an interval.
 #[derive(Clone, Copy, Debug)]
@@ -21,12 +21,12 @@ pub(crate) struct Worked {
 impl Worked {
     /// Returns whether a measurement may begin.
     pub(crate) fn is_quiet(&self) -> bool {
-        self.share_of_others() < QUIET
+        self.share_of_others() < QUIET_SHARE
     }
 
     /// Returns whether other processes used enough to invalidate a measurement.
     pub(crate) fn is_disturbed(&self) -> bool {
-        self.share_of_others() > SMALL
+        self.share_of_others() > MAX_OTHER_SHARE
     }
 
     /// Returns the share of the capacity that other processes used.

@@ -98,7 +98,9 @@ pub(super) async fn change_destination(
 
 pub(super) async fn replays(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
     render_page(&admin, &request, "Replays", async |visitor| {
-        let fields = query(&request);
+        let mut fields = query(&request);
+        // The form that starts the replay passes on only these, and the count must be of the same events.
+        fields.retain(|(name, _)| ["source", "type", "since", "until"].contains(&name.as_str()));
         let which: EventQuery = read(fields.clone())?;
         let chosen = if visitor.is_operator() && !fields.is_empty() {
             Some(admin.count(&which).await?)

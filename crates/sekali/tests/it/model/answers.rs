@@ -14,7 +14,7 @@ pub(super) type Request = (usize, Vec<Body>);
 pub(super) struct Answers {
     by_id: BTreeMap<String, Answered>,
     /// Unanswered deliveries, as `[lost, stored]`. The test must produce both.
-    pub(super) unheard: [usize; 2],
+    pub(super) unanswered: [usize; 2],
 }
 
 #[derive(Default)]
@@ -29,16 +29,16 @@ struct Answered {
 }
 
 impl Answers {
-    pub(super) fn note(&mut self, sent: &[Request], outcomes: Vec<Option<Vec<Outcome>>>) {
+    pub(super) fn record(&mut self, sent: &[Request], outcomes: Vec<Option<Vec<Outcome>>>) {
         for ((_, bodies), outcomes) in sent.iter().zip(outcomes) {
             for (index, body) in bodies.iter().enumerate() {
                 let outcome = outcomes.as_ref().map(|outcomes| outcomes[index]);
-                self.note_one(body, outcome);
+                self.record_one(body, outcome);
             }
         }
     }
 
-    fn note_one(&mut self, body: &Body, outcome: Option<Outcome>) {
+    fn record_one(&mut self, body: &Body, outcome: Option<Outcome>) {
         let of_id = self.by_id.entry(body.id.clone()).or_default();
         match outcome {
             None => of_id.unknown += 1,
@@ -53,7 +53,7 @@ impl Answers {
     }
 
     /// Counts the unanswered deliveries of new events as lost or stored.
-    pub(super) fn note_unheard(
+    pub(super) fn record_unanswered(
         &mut self,
         sent: &[Request],
         outcomes: &[Option<Vec<Outcome>>],
@@ -66,7 +66,7 @@ impl Answers {
             .filter(|(_, of)| of.is_none())
             .flat_map(|((_, bodies), _)| bodies);
         for body in bodies.filter(|body| !before.contains(&body.id)) {
-            self.unheard[usize::from(after.contains(&body.id))] += 1;
+            self.unanswered[usize::from(after.contains(&body.id))] += 1;
         }
     }
 

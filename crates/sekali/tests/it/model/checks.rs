@@ -24,27 +24,27 @@ impl World {
     }
 
     /// Lists the violated invariants.
-    pub(super) fn broken(&self, answers: &Answers, seen: &mut Seen) -> Vec<String> {
-        let mut broken = Vec::new();
+    pub(super) fn violations(&self, answers: &Answers, seen: &mut Seen) -> Vec<String> {
+        let mut violations = Vec::new();
         for (what, sql) in INVARIANTS {
             let found = self.rows(sql).concat();
             if !found.is_empty() {
-                broken.push(format!("{what}: {found:?}"));
+                violations.push(format!("{what}: {found:?}"));
             }
         }
-        broken.extend(self.changed(seen));
+        violations.extend(self.changed(seen));
         let bodies = &seen.bodies;
         for (id, body) in answers.answered() {
             match bodies.get(id) {
-                None => broken.push(format!("{id} was answered and is lost")),
+                None => violations.push(format!("{id} was answered and is lost")),
                 Some(stored) if body.is_some_and(|body| body != stored) => {
-                    broken.push(format!("{id} has another body than was accepted"));
+                    violations.push(format!("{id} has another body than was accepted"));
                 }
                 Some(_) => {}
             }
         }
-        broken.extend(self.out_of_order());
-        broken
+        violations.extend(self.out_of_order());
+        violations
     }
 
     /// Lists the events whose immutable fields have changed.
@@ -67,15 +67,15 @@ impl World {
         const WRITES: &str = "select w.entity, i.source_version, w.event from writes w \
             join webhook_inbox i on i.event_id = w.event order by w.n";
         let mut last: BTreeMap<String, (i64, String)> = BTreeMap::new();
-        let mut broken = Vec::new();
+        let mut violations = Vec::new();
         for row in self.rows(WRITES) {
             let position = (row[1].parse().unwrap(), row[2].clone());
             let before = last.insert(row[0].clone(), position.clone());
             if before.is_some_and(|before| before >= position) {
-                broken.push(format!("{row:?} was written after a newer one"));
+                violations.push(format!("{row:?} was written after a newer one"));
             }
         }
-        broken
+        violations
     }
 
     /// Lists partly stored requests. It only considers requests whose events were all new and sent once.
@@ -99,22 +99,22 @@ impl World {
     }
 
     /// Lists how the user's table and the events' final statuses differ from the model.
-    pub(super) fn unlike(&self, events: &Events) -> Vec<String> {
+    pub(super) fn mismatches(&self, events: &Events) -> Vec<String> {
         let stored: BTreeSet<String> = self
             .rows("select cast(body as text) from webhook_payloads")
             .concat()
             .into_iter()
             .collect();
-        let mut unlike = Vec::new();
+        let mut mismatches = Vec::new();
         let rows = self.rows("select entity, event, title from docs");
         let mut expected = events.expected(&stored);
         for row in rows {
             if expected.remove(&row[0]).as_ref().map(|row| &row[..]) != Some(&row[1..]) {
-                unlike.push(format!("{row:?} is not what it should be"));
+                mismatches.push(format!("{row:?} is not what it should be"));
             }
         }
         let missing = expected.into_iter();
-        unlike.extend(missing.map(|row| format!("{row:?} is missing")));
+        mismatches.extend(missing.map(|row| format!("{row:?} is missing")));
         let refused = events.refused();
         const ENDS: &str = "select event_id, processing_status, status_reason from webhook_inbox";
         for row in self.rows(ENDS) {
@@ -124,9 +124,9 @@ impl World {
                 _ => false,
             };
             if !is_right {
-                unlike.push(format!("{row:?} is not where an event ends"));
+                mismatches.push(format!("{row:?} is not a valid final state"));
             }
         }
-        unlike
+        mismatches
     }
 }

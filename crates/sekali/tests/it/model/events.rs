@@ -50,31 +50,31 @@ pub(super) struct Events {
 }
 
 impl Events {
-    pub(super) fn generate(dice: &mut fastrand::Rng) -> Self {
+    pub(super) fn generate(rng: &mut fastrand::Rng) -> Self {
         let mut bodies = Vec::new();
         for number in 0..EVENTS {
             let body = Body {
-                id: format!("{:04x}-{number}", dice.u16(..)),
-                entity: format!("entity-{}", dice.usize(..ENTITIES)),
-                version: dice.u32(..20),
-                data: contacts::data(dice),
-                is_delete: dice.u8(..6) == 0,
-                title: match dice.u8(..12) {
+                id: format!("{:04x}-{number}", rng.u16(..)),
+                entity: format!("entity-{}", rng.usize(..ENTITIES)),
+                version: rng.u32(..20),
+                data: contacts::data(rng),
+                is_delete: rng.u8(..6) == 0,
+                title: match rng.u8(..12) {
                     0 => REFUSED.to_owned(),
                     _ => format!("title {number}"),
                 },
             };
-            if dice.u8(..5) == 0 {
+            if rng.u8(..5) == 0 {
                 let title = format!("another title {number}");
                 bodies.push(Body {
                     title,
-                    data: contacts::data(dice),
+                    data: contacts::data(rng),
                     ..body.clone()
                 });
             }
             bodies.push(body);
         }
-        dice.shuffle(&mut bodies);
+        rng.shuffle(&mut bodies);
         Self { bodies }
     }
 
@@ -82,8 +82,8 @@ impl Events {
         self.bodies.iter()
     }
 
-    pub(super) fn pick(&self, dice: &mut fastrand::Rng) -> Body {
-        self.bodies[dice.usize(..self.bodies.len())].clone()
+    pub(super) fn pick(&self, rng: &mut fastrand::Rng) -> Body {
+        self.bodies[rng.usize(..self.bodies.len())].clone()
     }
 
     /// Returns the expected event id and title of each entity's row, given the stored bodies.

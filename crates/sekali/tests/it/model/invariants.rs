@@ -3,11 +3,11 @@
 /// Pairs of a violation's description and a query that must return no rows.
 pub(super) const INVARIANTS: &[(&str, &str)] = &[
     (
-        "an event has other than one body, and was not erased",
+        "an event has no payload",
         "select i.event_id from webhook_inbox i left join webhook_payloads p on p.seq = i.seq where p.seq is null",
     ),
     (
-        "an event was accepted other than once",
+        "an event was not accepted exactly once",
         "select i.event_id from webhook_inbox i left join webhook_deliveries d \
          on d.inbox_seq = i.seq and d.outcome = 'accepted' group by i.seq, i.event_id having count(d.id) <> 1",
     ),
@@ -39,57 +39,57 @@ pub(super) const INVARIANTS: &[(&str, &str)] = &[
          or (processing_status = 'received' and lease_until is not null)",
     ),
     (
-        "an event waits neither in one parcel nor parked by itself",
+        "a waiting event is neither scheduled nor in exactly one chunk",
         "select i.event_id from webhook_inbox i left join webhook_parcels p \
          on concat(',', p.seqs, ',') like concat('%,', i.seq, ',%') \
          where i.processing_status = 'received' and i.next_attempt_at is null \
          group by i.seq, i.event_id having count(p.id) <> 1",
     ),
     (
-        "a parcel is not what it says",
+        "a chunk has a wrong count or half a lease",
         "select id from webhook_parcels where events <= 0 or events <> length(seqs) - length(replace(seqs, ',', '')) + 1 \
          or (lease_token is null) <> (lease_until is null)",
     ),
     (
-        "the user's row is not that of the event that its entity stands at",
+        "the user's row does not match its entity's last event",
         "select d.entity from docs d left join webhook_entities e on e.entity_id = d.entity \
          where e.last_event_id is null or e.last_event_id <> d.event or e.deleted <> 0",
     ),
     (
-        "an entity stands at an update without its row",
+        "a live entity has no row",
         "select e.entity_id from webhook_entities e left join docs d on d.entity = e.entity_id \
          where e.last_event_id is not null and e.deleted = 0 and d.entity is null",
     ),
     (
-        "an entity stands below an event that was applied to it",
+        "an entity is older than an event that was applied to it",
         "select i.event_id from webhook_inbox i join webhook_entities e on e.entity_id = i.entity_id \
          where i.processing_status = 'processed' and (e.version is null or e.version < i.source_version)",
     ),
     (
-        "an event was ignored as too old by an entity that stands below it",
+        "an event was ignored as too old but is newer than its entity",
         "select i.event_id from webhook_inbox i join webhook_entities e on e.entity_id = i.entity_id \
          where i.processing_status = 'ignored_out_of_order' and e.version < i.source_version",
     ),
     (
-        "an entity stands at an event that was not applied",
+        "an entity's last event was not applied",
         "select e.entity_id from webhook_entities e left join webhook_inbox i on i.event_id = e.last_event_id \
          where e.last_event_id is not null and (i.seq is null or i.processing_status <> 'processed')",
     ),
     (
-        "two attempts at an event have one number",
+        "two attempts at an event have the same number",
         "select inbox_seq from webhook_attempts where attempt > 0 group by inbox_seq, attempt having count(*) > 1",
     ),
     (
-        "an event has an attempt above those that are counted",
+        "an attempt's number exceeds its event's count",
         "select i.event_id from webhook_inbox i join webhook_attempts a on a.inbox_seq = i.seq where a.attempt > i.attempts",
     ),
     (
-        "other content was answered as such and is not kept",
+        "a variant was answered but not stored",
         "select d.inbox_seq from webhook_deliveries d left join webhook_variants v on v.inbox_seq = d.inbox_seq \
          where d.outcome = 'rejected_inconsistent_duplicate' and v.id is null",
     ),
     (
-        "a version of an entity was looked at and is not noted",
+        "a finished event has no position row",
         "select i.event_id from webhook_inbox i left join webhook_positions p on p.seq = i.seq \
          where i.processing_status in ('processed', 'ignored_out_of_order') and p.seq is null",
     ),

@@ -18,13 +18,13 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::answers::Request;
 use super::events::Body;
-use super::fuse::{Fuse, Moment};
+use super::injector::{CommitSide, FaultInjector};
 use crate::partial::contacts;
-use crate::support::{DOCS, Place, START_MS, query, script, sources, store_name};
+use crate::support::{DOCS, START_MS, TestDatabase, query, script, sources, store_name};
 
 /// The number of nodes on a database server. On SQLite, a single node gets all deliveries.
 pub(super) const NODES: usize = 3;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const LEASE: Duration = Duration::from_secs(30);
 /// Each node's clock skew, in milliseconds.
 const SKEWS: [i64; NODES] = [0, 600_000, -600_000];
@@ -71,7 +71,7 @@ impl Observer for Silent {}
 
 pub(super) struct World {
     seed: u64,
-    place: Place,
+    db: TestDatabase,
     /// The database's clock.
     clock: Clock,
     /// Runs the test's own queries, independently of the nodes.
@@ -86,11 +86,19 @@ pub(super) struct World {
 /// The pending outcomes of a request's events. `None` if the request goes unanswered.
 type Answer = tokio::task::JoinHandle<Option<Vec<Outcome>>>;
 
+/// A fault that hits a node's commits, some time after the requests are sent.
+#[derive(Clone, Copy)]
+pub(super) struct NodeFault {
+    pub(super) node: usize,
+    pub(super) after: Duration,
+    pub(super) side: CommitSide,
+}
+
 struct Node {
     runtime: Runtime,
     engine: Engine,
     clock: Clock,
-    fuse: Fuse,
+    injector: FaultInjector,
 }
 
 impl World {
@@ -98,7 +106,7 @@ impl World {
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
         let mut world = Self {
             seed,
-            place: Place::new(),
+            db: TestDatabase::new(),
             clock: Clock::manual(START_MS),
             runtime,
             store: None,
@@ -112,7 +120,7 @@ impl World {
         };
         let made = world.runtime.block_on(async {
             let store = world
-                .open(world.place.database.clone(), false, Schema::Make)
+                .open(world.db.database.clone(), false, Schema::Make)
                 .await;
             script(&store, DOCS).await;
             script(&store, REFUSES).await;
@@ -133,7 +141,7 @@ impl World {
             allow_unsafe_durability: true,
             ..StoreOptions::serving(database)
         };
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         loop {
             match Store::open(options.clone()).await {
                 Ok(store) => return store,
@@ -169,18 +177,18 @@ impl World {
             workers: 2,
             ..EngineOptions::new(Sources::default())
         };
-        let is_file = matches!(self.place.database, Database::Sqlite(_));
-        let (fuse, database) = Fuse::before(&self.place.database);
+        let is_file = matches!(self.db.database, Database::Sqlite(_));
+        let (injector, database) = FaultInjector::wrap(&self.db.database);
         let engine = runtime.block_on(async {
             let store = self.open(database, is_file, Schema::Make).await;
-            fuse.put_into(&store).await;
+            injector.install(&store).await;
             Engine::start(store, options).await.unwrap()
         });
         Node {
             runtime,
             engine,
             clock,
-            fuse,
+            injector,
         }
     }
 
@@ -205,7 +213,7 @@ impl World {
         self.runtime.block_on(async {
             let mut outcomes = Vec::new();
             for answer in answers {
-                let Ok(answer) = tokio::time::timeout(PATIENCE, answer).await else {
+                let Ok(answer) = tokio::time::timeout(TIMEOUT, answer).await else {
                     let errors = self.errors.lock().unwrap();
                     panic!("seed {}: a request has no answer: {errors:?}", self.seed);
                 };
@@ -241,16 +249,15 @@ impl World {
     /// Kills a node at a commit and restarts it. Its requests in flight go unanswered.
     pub(super) fn crash(
         &mut self,
-        node: usize,
         sent: Vec<Request>,
-        (after, moment): (Duration, Moment),
+        fault: NodeFault,
     ) -> Vec<Option<Vec<Outcome>>> {
-        let (index, answers) = (self.index(node), self.send(sent));
-        std::thread::sleep(after);
-        self.meet(index, moment);
+        let (index, answers) = (self.index(fault.node), self.send(sent));
+        std::thread::sleep(fault.after);
+        self.inject(index, fault.side);
         let node = self.nodes.remove(index);
-        node.runtime.shutdown_timeout(PATIENCE);
-        drop((node.engine, node.fuse));
+        node.runtime.shutdown_timeout(TIMEOUT);
+        drop((node.engine, node.injector));
         let outcomes = self.await_all(answers);
         let node = self.node(index);
         self.nodes.insert(index, node);
@@ -260,27 +267,26 @@ impl World {
     /// Disrupts a node's commits for a moment. The node must recover on its own.
     pub(super) fn cut(
         &mut self,
-        node: usize,
         sent: Vec<Request>,
-        (after, moment): (Duration, Moment),
+        fault: NodeFault,
     ) -> Vec<Option<Vec<Outcome>>> {
-        let (index, answers) = (self.index(node), self.send(sent));
-        std::thread::sleep(after);
-        self.meet(index, moment);
-        self.nodes[index].fuse.mend();
+        let (index, answers) = (self.index(fault.node), self.send(sent));
+        std::thread::sleep(fault.after);
+        self.inject(index, fault.side);
+        self.nodes[index].injector.disarm();
         self.await_all(answers)
     }
 
     /// Arms a node's injector and waits until it hits a commit. Then waits briefly for more hits, because the first may
     /// have been a worker's empty poll.
-    fn meet(&self, index: usize, moment: Moment) {
+    fn inject(&self, index: usize, side: CommitSide) {
         const MORE: Duration = Duration::from_millis(20);
-        let fuse = &self.nodes[index].fuse;
-        let (met, began) = (fuse.met(), Instant::now());
-        fuse.spoil(moment);
-        while fuse.met() == met || (fuse.met() < met + 3 && began.elapsed() < MORE) {
+        let injector = &self.nodes[index].injector;
+        let (hits, began) = (injector.hits(), Instant::now());
+        injector.arm(side);
+        while injector.hits() == hits || (injector.hits() < hits + 3 && began.elapsed() < MORE) {
             assert!(
-                began.elapsed() < PATIENCE,
+                began.elapsed() < TIMEOUT,
                 "seed {}: nothing commits",
                 self.seed
             );
@@ -295,9 +301,9 @@ impl World {
     pub(super) fn restart(&mut self, node: usize) {
         let index = self.index(node);
         let node = self.nodes.remove(index);
-        node.runtime.block_on(node.engine.stop(PATIENCE));
+        node.runtime.block_on(node.engine.stop(TIMEOUT));
         // The proxy must outlive the runtime that uses it.
-        drop((node.runtime, node.fuse));
+        drop((node.runtime, node.injector));
         let node = self.node(index);
         self.nodes.insert(index, node);
     }
@@ -309,14 +315,14 @@ impl World {
         let token = format!("gone-{}", self.claims);
         let chunks =
             format!("update webhook_parcels set lease_until = {until}, lease_token = '{token}'");
-        let parked = format!(
+        let scheduled = format!(
             "update webhook_inbox set processing_status = 'processing', attempts = attempts + 1, \
              lease_until = {until}, next_attempt_at = {until}, lease_token = '{token}' \
              where processing_status in ('received', 'failed') and next_attempt_at is not null"
         );
         let store = self.store.as_ref().unwrap();
         self.runtime.block_on(async {
-            for sql in [chunks, parked] {
+            for sql in [chunks, scheduled] {
                 store.write(Setup { sql }).await.unwrap();
             }
         });
@@ -333,7 +339,7 @@ impl World {
     /// Advances the clock until nothing is pending.
     pub(super) fn drain(&self) {
         let store = self.store.as_ref().unwrap();
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while self
             .runtime
             .block_on(store.read(ReadDepth))

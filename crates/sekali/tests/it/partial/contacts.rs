@@ -41,12 +41,12 @@ version_column = "version"
 "#;
 
 /// Returns random fields for an event. Each is absent, null or set.
-pub(crate) fn data(dice: &mut fastrand::Rng) -> Value {
-    let mut data = json!({ "has_profile": dice.u8(..3) == 0 });
+pub(crate) fn data(rng: &mut fastrand::Rng) -> Value {
+    let mut data = json!({ "has_profile": rng.u8(..3) == 0 });
     for name in ["email", "name", "plan", "nickname", "city", "bio"] {
-        match dice.u8(..8) {
+        match rng.u8(..8) {
             0 => data[name] = Value::Null,
-            1 | 2 => data[name] = format!("{name} {}", dice.u16(..)).into(),
+            1 | 2 => data[name] = format!("{name} {}", rng.u16(..)).into(),
             _ => {}
         }
     }

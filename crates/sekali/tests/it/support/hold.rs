@@ -11,17 +11,17 @@ use tokio::task::JoinHandle;
 use super::Rig;
 
 /// Keeps the inbox locked until it is released.
-pub(crate) struct Held {
+pub(crate) struct InboxGuard {
     release: mpsc::Sender<()>,
     holding: JoinHandle<Result<()>>,
 }
 
-struct Hold {
+struct LockInbox {
     began: signals::UnboundedSender<()>,
     released: Mutex<mpsc::Receiver<()>>,
 }
 
-impl Transaction for Hold {
+impl Transaction for LockInbox {
     type Output = ();
     const STEP: &'static str = "hold the inbox";
 
@@ -52,21 +52,21 @@ impl Transaction for Hold {
 
 impl Rig {
     /// Locks the inbox, and returns once other writes are blocked.
-    pub(crate) async fn hold_writer(&self) -> Held {
+    pub(crate) async fn hold_writer(&self) -> InboxGuard {
         let (began, mut begins) = signals::unbounded_channel();
         let (release, released) = mpsc::channel();
-        let hold = Hold {
+        let hold = LockInbox {
             began,
             released: Mutex::new(released),
         };
         let store = self.engine.store().clone();
         let holding = tokio::spawn(async move { store.write(hold).await });
         begins.recv().await.unwrap();
-        Held { release, holding }
+        InboxGuard { release, holding }
     }
 }
 
-impl Held {
+impl InboxGuard {
     /// Lets all spawned tasks queue up, then unlocks the inbox.
     pub(crate) async fn release(self) {
         settle().await;

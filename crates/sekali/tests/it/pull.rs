@@ -61,7 +61,7 @@ async fn done(rig: &Rig, lent: &Lent) -> sekali::Result<()> {
     pull(rig).answer("workers", &lent.lease, taken).await
 }
 
-async fn standing(rig: &Rig, id: &str) -> (String, i64) {
+async fn status_and_attempts(rig: &Rig, id: &str) -> (String, i64) {
     let message = rig.story(id).await.messages.remove(0);
     (message.status, message.attempts)
 }
@@ -84,9 +84,15 @@ async fn a_message_is_leased_to_one_worker_until_it_is_done() {
             .unwrap()
             .is_empty()
     );
-    assert_eq!(standing(&rig, "e").await, ("processing".into(), 1));
+    assert_eq!(
+        status_and_attempts(&rig, "e").await,
+        ("processing".into(), 1)
+    );
     done(&rig, message).await.unwrap();
-    assert_eq!(standing(&rig, "e").await, ("processed".into(), 1));
+    assert_eq!(
+        status_and_attempts(&rig, "e").await,
+        ("processed".into(), 1)
+    );
     // The worker repeats its acknowledgement, as if the response had been lost.
     done(&rig, message).await.unwrap();
     let other = Answer::not_now("no");
@@ -149,12 +155,12 @@ async fn an_unanswered_lease_expires_and_late_answers_are_refused() {
     assert!(matches!(late, Err(Error::Conflict { .. })), "{late:?}");
     done(&rig, &second).await.unwrap();
     let sends = rig.story("e").await.sends;
-    let told: Vec<_> = sends
+    let outcomes: Vec<_> = sends
         .iter()
         .map(|one| (&*one.status, one.reason.as_deref()))
         .collect();
     assert_eq!(
-        told,
+        outcomes,
         [("failed", Some("lease_expired")), ("processed", None)]
     );
 }
@@ -171,7 +177,7 @@ async fn a_failed_message_is_retried_until_it_is_a_dead_letter() {
             .answer("workers", &lent.lease, failed)
             .await
             .unwrap();
-        assert_eq!(standing(&rig, "e").await.0, expected);
+        assert_eq!(status_and_attempts(&rig, "e").await.0, expected);
         assert!(
             pull(&rig)
                 .fetch("workers", ask(1))
@@ -194,7 +200,7 @@ async fn a_failed_message_is_retried_until_it_is_a_dead_letter() {
             .unwrap()
             .is_empty()
     );
-    assert_eq!(standing(&rig, "silent").await.0, "dead_letter");
+    assert_eq!(status_and_attempts(&rig, "silent").await.0, "dead_letter");
     rig.accept("docs", update("never", "d", 3)).await;
     let lent = fetch(&rig, 1).await.remove(0);
     let refused = Answer::refused("no such customer");
@@ -202,7 +208,10 @@ async fn a_failed_message_is_retried_until_it_is_a_dead_letter() {
         .answer("workers", &lent.lease, refused)
         .await
         .unwrap();
-    assert_eq!(standing(&rig, "never").await, ("dead_letter".into(), 1));
+    assert_eq!(
+        status_and_attempts(&rig, "never").await,
+        ("dead_letter".into(), 1)
+    );
 }
 
 #[tokio::test]
@@ -257,10 +266,10 @@ async fn entity_order_survives_crashing_and_failing_workers() {
     let (finished, highest) = (Mutex::new(Vec::new()), Mutex::new(BTreeMap::new()));
     let began = Instant::now();
     let work = async |seed| {
-        let mut dice = fastrand::Rng::with_seed(seed);
+        let mut rng = fastrand::Rng::with_seed(seed);
         while finished.lock().unwrap().len() < ENTITIES * EACH as usize {
             assert!(began.elapsed() < Duration::from_secs(120), "{finished:?}");
-            let most = dice.usize(1..8);
+            let most = rng.usize(1..8);
             let lent = pull(&rig).fetch("workers", ask(most)).await.unwrap();
             assert!(lent.len() <= most, "{} instead of {most}", lent.len());
             for lent in lent {
@@ -272,7 +281,7 @@ async fn entity_order_survives_crashing_and_failing_workers() {
                     continue;
                 }
                 highest.lock().unwrap().insert(entity, lent.fence);
-                match dice.u8(0..8) {
+                match rng.u8(0..8) {
                     // The worker crashes.
                     0 => continue,
                     1 => {
@@ -287,8 +296,8 @@ async fn entity_order_survives_crashing_and_failing_workers() {
                         if done(&rig, &lent).await.is_err() {
                             // The lease expired, and another worker has the message now.
                             let mut finished = finished.lock().unwrap();
-                            let place = finished.iter().position(|id| id == event_id).unwrap();
-                            finished.remove(place);
+                            let index = finished.iter().position(|id| id == event_id).unwrap();
+                            finished.remove(index);
                         }
                     }
                 }

@@ -40,7 +40,7 @@ async fn a_repeated_admin_request_is_applied_once() {
     assert_eq!(store.write(change("one", 1, 7)).await.unwrap(), 7);
     assert_eq!(store.write(change("one", 1, 8)).await.unwrap(), 7);
     let other = store.write(change("one", 2, 8)).await;
-    assert!(conflict(other).contains("another request"));
+    assert!(conflict(other).contains("a different request"));
     let find = |key| FindRequest::<i32> {
         request: request(key, [1; 32]),
         of: std::marker::PhantomData,
@@ -48,11 +48,11 @@ async fn a_repeated_admin_request_is_applied_once() {
     assert_eq!(store.read(find("one")).await.unwrap(), Some(7));
     assert_eq!(store.read(find("two")).await.unwrap(), None);
     // Concurrent duplicates either get the same result, or one gets a conflict.
-    let twins = tokio::join!(
+    let results = tokio::join!(
         store.write(change("two", 1, 1)),
         store.write(change("two", 1, 2))
     );
-    let done = [twins.0, twins.1].map(|twin| match twin {
+    let done = [results.0, results.1].map(|result| match result {
         Ok(count) => Some(count),
         Err(Error::Conflict { .. }) => None,
         Err(error) => panic!("{error}"),
@@ -180,7 +180,7 @@ async fn entity_history_shows_what_each_event_changed() {
     seqs.push(rig.accept("docs", deleted).await);
     rig.drain().await;
     let source = rig.engine.sources().get("docs").unwrap().clone();
-    let told = async |edit: fn(&[u8]) -> Vec<u8>| {
+    let title_changes = async |edit: fn(&[u8]) -> Vec<u8>| {
         let titles = changes(rig.engine.store(), &source, seqs.clone(), edit)
             .await
             .unwrap()
@@ -192,8 +192,11 @@ async fn entity_history_shows_what_each_event_changed() {
         };
         titles.map(pair).collect::<Vec<_>>()
     };
-    assert_eq!(told(<[u8]>::to_vec).await, ["- one", "one two", "two -"]);
-    let hidden = told(|_| b"nothing that can be read".to_vec()).await;
+    assert_eq!(
+        title_changes(<[u8]>::to_vec).await,
+        ["- one", "one two", "two -"]
+    );
+    let hidden = title_changes(|_| b"nothing that can be read".to_vec()).await;
     assert_eq!(
         hidden,
         ["- •••", "••• •••", "••• -"],

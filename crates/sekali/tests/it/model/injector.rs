@@ -15,27 +15,27 @@ const COMMIT: &[&str] = &["COMMIT", "{\"entity\":"];
 
 /// The side of the commit on which the fault hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Moment {
+pub(super) enum CommitSide {
     Before,
     After,
 }
 
 #[derive(Default)]
-pub(super) struct Fuse {
+pub(super) struct FaultInjector {
     proxy: Option<Proxy>,
-    file: Arc<File>,
+    file: Arc<HookState>,
 }
 
 #[derive(Default)]
-struct File {
-    is_spoiled: AtomicBool,
+struct HookState {
+    is_armed: AtomicBool,
     refuses: AtomicBool,
-    met: AtomicUsize,
+    hits: AtomicUsize,
 }
 
-impl Fuse {
+impl FaultInjector {
     /// Creates an injector, and returns it with the database that the node must connect to.
-    pub(super) fn before(database: &Database) -> (Self, Database) {
+    pub(super) fn wrap(database: &Database) -> (Self, Database) {
         let (Database::Postgres(url) | Database::MySql(url)) = database else {
             return (Self::default(), database.clone());
         };
@@ -43,35 +43,35 @@ impl Fuse {
         let port: u16 = address.rsplit(':').next().unwrap().parse().unwrap();
         let proxy = Proxy::start(port);
         let own = url.replace(address, &format!("127.0.0.1:{}", proxy.port()));
-        let fuse = Self {
+        let injector = Self {
             proxy: Some(proxy),
             ..Self::default()
         };
-        (fuse, Database::parse(&own).unwrap())
+        (injector, Database::parse(&own).unwrap())
     }
 
     /// Installs the commit hook if the store is SQLite.
-    pub(super) async fn put_into(&self, store: &Store) {
+    pub(super) async fn install(&self, store: &Store) {
         let file = self.file.clone();
         store.write(Hook(file)).await.unwrap();
     }
 
     /// Injects the fault into every commit from now on.
-    pub(super) fn spoil(&self, moment: Moment) {
-        self.file.is_spoiled.store(true, Ordering::SeqCst);
-        let is_before = moment == Moment::Before;
+    pub(super) fn arm(&self, side: CommitSide) {
+        self.file.is_armed.store(true, Ordering::SeqCst);
+        let is_before = side == CommitSide::Before;
         self.file.refuses.store(is_before, Ordering::SeqCst);
         if let Some(proxy) = &self.proxy {
-            proxy.spoil(match moment {
-                Moment::Before => Fault::LoseRequest(COMMIT),
-                Moment::After => Fault::LoseAnswer(COMMIT),
+            proxy.spoil(match side {
+                CommitSide::Before => Fault::LoseRequest(COMMIT),
+                CommitSide::After => Fault::LoseAnswer(COMMIT),
             });
         }
     }
 
     /// Lets commits through again.
-    pub(super) fn mend(&self) {
-        self.file.is_spoiled.store(false, Ordering::SeqCst);
+    pub(super) fn disarm(&self) {
+        self.file.is_armed.store(false, Ordering::SeqCst);
         self.file.refuses.store(false, Ordering::SeqCst);
         if let Some(proxy) = &self.proxy {
             proxy.resume();
@@ -79,27 +79,27 @@ impl Fuse {
     }
 
     /// Returns how many commits the fault has hit.
-    pub(super) fn met(&self) -> usize {
+    pub(super) fn hits(&self) -> usize {
         match &self.proxy {
             Some(proxy) => proxy.lost(),
-            None => self.file.met.load(Ordering::SeqCst),
+            None => self.file.hits.load(Ordering::SeqCst),
         }
     }
 }
 
 /// Installs SQLite's commit hook.
-struct Hook(Arc<File>);
+struct Hook(Arc<HookState>);
 
 impl Transaction for Hook {
     type Output = ();
-    const STEP: &'static str = "put a fuse in";
+    const STEP: &'static str = "install the commit hook";
 
     async fn run(&self, conn: &mut Conn<'_>) -> sekali::Result<()> {
         if let Conn::Sqlite { db, .. } = conn {
             let file = self.0.clone();
             let is_refused = move || {
-                if file.is_spoiled.load(Ordering::SeqCst) {
-                    file.met.fetch_add(1, Ordering::SeqCst);
+                if file.is_armed.load(Ordering::SeqCst) {
+                    file.hits.fetch_add(1, Ordering::SeqCst);
                 }
                 file.refuses.load(Ordering::SeqCst)
             };

@@ -7,7 +7,7 @@ const FROM_ANY: &str = "order = { contiguous = true, gap_wait = \"60s\" }";
 
 async fn waits(rig: &Rig, id: &str) {
     rig.until(&format!("{id} waits"), async || {
-        rig.standing(id).await == ("received".to_owned(), "waiting_for_version".to_owned())
+        rig.status_and_reason(id).await == ("received".to_owned(), "waiting_for_version".to_owned())
     })
     .await;
 }
@@ -31,7 +31,10 @@ async fn versions_are_applied_in_order_and_waiting_costs_no_attempt() {
     assert_eq!(writes(&rig).await, "v1 v2 v3 v4");
     for id in ["v1", "v2", "v3", "v4"] {
         assert_eq!(rig.event(id).await.attempts, 1, "{id}");
-        assert_eq!(rig.standing(id).await, ("processed".into(), String::new()));
+        assert_eq!(
+            rig.status_and_reason(id).await,
+            ("processed".into(), String::new())
+        );
     }
     let waited = rig.story("v2").await.attempts;
     let reasons: Vec<_> = waited.iter().map(|row| row.reason.as_deref()).collect();
@@ -73,13 +76,13 @@ async fn a_gap_is_skipped_after_its_timeout() {
     rig.accept("docs", update("v2", "d", 2)).await;
     rig.drain().await;
     assert_eq!(
-        rig.standing("v2").await,
+        rig.status_and_reason("v2").await,
         ("ignored_out_of_order".into(), "older_version".into())
     );
     rig.accept("docs", update("v4", "d", 4)).await;
     rig.drain().await;
     assert_eq!(
-        rig.standing("v4").await,
+        rig.status_and_reason("v4").await,
         ("processed".into(), String::new())
     );
 }
@@ -99,11 +102,11 @@ async fn a_dead_letter_does_not_block_the_next_version() {
     rig.accept("docs", titled("v2", "d", 2, "poison")).await;
     rig.drain().await;
     assert_eq!(
-        rig.standing("v2").await,
+        rig.status_and_reason("v2").await,
         ("dead_letter".into(), "constraint".into())
     );
     assert_eq!(
-        rig.standing("v3").await,
+        rig.status_and_reason("v3").await,
         ("processed".into(), String::new())
     );
     assert_eq!(writes(&rig).await, "v1 v3");
@@ -142,7 +145,7 @@ async fn without_a_first_version_the_lowest_that_came_in_time_is_the_base() {
     rig.accept("docs", update("v8", "d", 8)).await;
     rig.drain().await;
     assert_eq!(
-        rig.standing("v8").await,
+        rig.status_and_reason("v8").await,
         ("processed".into(), String::new())
     );
 }

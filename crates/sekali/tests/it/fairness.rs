@@ -8,7 +8,7 @@ use sekali::event::StoredAnswer;
 use sekali::handler::{Event, Handled, Handler, HandlerError, Tx};
 
 use super::faults::{REFUSES_POISON, SLOW};
-use super::outbox::{self, Place, destination, sent, takes};
+use super::outbox::{self, FakePublisher, accept_all, destination, sent};
 use super::support::{Options, Rig, docs, sources, titled, update};
 
 const SOURCES: &str = r#"
@@ -39,9 +39,9 @@ struct Work {
 }
 
 /// Sleeps for as long as the event says, then fails if the event says so.
-struct Worked;
+struct SleepingHandler;
 
-impl Handler for Worked {
+impl Handler for SleepingHandler {
     type Payload = Work;
 
     async fn handle(&self, event: Event<Work>, _: &mut Tx<'_>) -> Handled {
@@ -65,7 +65,7 @@ fn failing(id: &str) -> String {
 
 /// Starts an engine and warms it up, so that the scheduler considers both sources fast.
 async fn rig() -> Rig {
-    let handled = |source: Source| source.handled_by(&["work"], Worked);
+    let handled = |source: Source| source.handled_by(&["work"], SleepingHandler);
     let sources = sources(SOURCES).into_iter().map(handled).collect();
     let rig = Rig::with(sources, Options::default()).await;
     for round in ["a", "b", "c", "d", "e"] {
@@ -141,31 +141,35 @@ async fn a_hanging_event_rolls_its_batch_back_at_most_once() {
     send(&rig, "docs", last("slow")).await;
     rig.settled("last20", "failed").await;
     rig.settled("last39", "processed").await;
-    let in_vain = rig.batches.rolled_back();
-    assert!(in_vain.len() <= 1, "rolled back: {in_vain:?}");
+    let rollbacks = rig.batches.rolled_back();
+    assert!(rollbacks.len() <= 1, "rolled back: {rollbacks:?}");
 }
 
 #[tokio::test]
 async fn a_failing_event_is_rolled_back_without_splitting_its_batch() {
     const MESSAGE: &str = "[[source.effect]]\nkind = \"message\"\nto = \"there\"\n\n";
-    let place = Place::new(takes);
+    let publisher = FakePublisher::new(accept_all);
     let mut source = docs("batch = [\"/*\"]");
     source.insert_str(source.find("[[source.effect]]").unwrap(), MESSAGE);
-    let rig = outbox::rig(&source, vec![destination("there", place.clone())]).await;
+    let rig = outbox::rig(&source, vec![destination("there", publisher.clone())]).await;
     warm_up(&rig).await;
     rig.script(REFUSES_POISON).await.unwrap();
     let before = rig.batches.applied().len();
     send(&rig, "docs", last("poison")).await;
     sent(&rig).await;
-    assert_eq!(rig.standing("last20").await.0, "dead_letter");
-    let in_vain = rig.batches.rolled_back();
-    assert!(in_vain.len() <= 1, "rolled back: {in_vain:?}");
+    assert_eq!(rig.status_and_reason("last20").await.0, "dead_letter");
+    let rollbacks = rig.batches.rolled_back();
+    assert!(rollbacks.len() <= 1, "rolled back: {rollbacks:?}");
     let applied = &rig.batches.applied()[before..];
     assert!(applied.len() < 10, "applied one by one: {applied:?}");
     assert_eq!(applied.iter().sum::<usize>(), 39);
-    let told: HashSet<String> = place.taken().into_iter().map(|of| of.event_id).collect();
-    assert_eq!(told.len(), 5 * 50 + 39);
-    assert!(!told.contains("last20"), "it was handed on");
+    let delivered: HashSet<String> = publisher
+        .taken()
+        .into_iter()
+        .map(|of| of.event_id)
+        .collect();
+    assert_eq!(delivered.len(), 5 * 50 + 39);
+    assert!(!delivered.contains("last20"), "it was delivered");
 }
 
 #[tokio::test]

@@ -16,15 +16,16 @@ use sekali_testkit::rabbitmq::RabbitMq;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::compare::Comparison;
 use crate::contender::Figures;
+use crate::error::Result;
+use crate::harness::Harness;
 use crate::latencies::Latencies;
 use crate::load::Load;
-use crate::product::{Mode, Product, To};
+use crate::product::{Destination, Mode, Product};
+use crate::quiet;
 use crate::report::{Fact, Row, Section};
 use crate::request::{Event, Ids};
 use crate::servers::Store;
-use crate::{Result, quiet};
 
 /// Events per second in the latency measurement.
 const PER_SECOND: f64 = 1000.0;
@@ -43,22 +44,22 @@ const HEADERS: &[(&str, &str)] = &[
     ("x-sekali-entity-id", "doc_000042"),
 ];
 
-pub(crate) async fn measure(comparison: &mut Comparison<'_>, section: &mut Section) -> Result<()> {
+pub(crate) async fn measure(harness: &mut Harness<'_>, section: &mut Section) -> Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let application = To::Http(listener.local_addr()?.port());
+    let application = Destination::Http(listener.local_addr()?.port());
     tokio::spawn(serve(listener));
     for store in [Store::Sqlite, Store::Postgres] {
-        deliver(comparison, section, store, application).await?;
+        latency(harness, section, store, application).await?;
     }
     let broker = RabbitMq::start();
     let queue = Queue::open(&broker).await?;
     for what in [Publish::Bodies, Publish::Messages] {
-        quiet::wait(comparison.settings.patience).await;
+        quiet::wait(harness.settings.patience).await;
         section.rows.push(queue.publish(what).await?);
         queue.empty().await?;
     }
     for store in [Store::Sqlite, Store::Postgres] {
-        let row = relay(comparison, store, To::RabbitMq(broker.port())).await?;
+        let row = relay(harness, store, Destination::RabbitMq(broker.port())).await?;
         section.rows.push(row);
         queue.empty().await?;
     }
@@ -66,19 +67,19 @@ pub(crate) async fn measure(comparison: &mut Comparison<'_>, section: &mut Secti
 }
 
 /// Measures how long events take to reach an application.
-async fn deliver(
-    comparison: &mut Comparison<'_>,
+async fn latency(
+    harness: &mut Harness<'_>,
     section: &mut Section,
     store: Store,
-    to: To,
+    to: Destination,
 ) -> Result<()> {
-    let place = comparison.servers.place(store)?;
-    quiet::wait(comparison.settings.patience).await;
-    let product = Product::start(Mode::HandOn(to), place.clone(), 0)?;
+    let db = harness.servers.create_database(store)?;
+    quiet::wait(harness.settings.patience).await;
+    let product = Product::start(Mode::Deliver(to), db.clone(), 0)?;
     let before = product.usage();
     let load = Load {
         per_second: Some(PER_SECOND),
-        within: Some(comparison.settings.within),
+        within: Some(harness.settings.within),
         ..Load::new(product.address, usize::MAX)
     };
     let done = load.run().await?;
@@ -99,27 +100,27 @@ async fn deliver(
         is_disturbed: used.is_disturbed,
     });
     drop(product);
-    place.remove();
+    db.remove();
     Ok(())
 }
 
 /// Measures how fast a backlog of messages reaches a broker.
-async fn relay(comparison: &mut Comparison<'_>, store: Store, to: To) -> Result<Row> {
-    let place = comparison.servers.place(store)?;
-    let product = Product::start(Mode::HandOn(to), place.clone(), 0)?;
+async fn relay(harness: &mut Harness<'_>, store: Store, to: Destination) -> Result<Row> {
+    let db = harness.servers.create_database(store)?;
+    let product = Product::start(Mode::Deliver(to), db.clone(), 0)?;
     product.time_of(&["destinations", "pause", "there"]);
     // The server polls for paused destinations once a second.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let done = Load::new(product.address, MESSAGES).run().await?;
     product.wait_until_done().await?;
-    quiet::wait(comparison.settings.patience).await;
+    quiet::wait(harness.settings.patience).await;
     product.time_of(&["destinations", "resume", "there"]);
     let before = product.usage();
     sent(&product, done.events).await?;
     let used = before.until(&product.usage());
     let figures = Figures::new(&used, done.events, &Latencies::default());
     drop(product);
-    place.remove();
+    db.remove();
     Ok(Row::once(
         format!("relay to RabbitMQ, {}", store.title()),
         figures,
@@ -194,7 +195,9 @@ impl Queue {
             .queue_bind(QueueBindArguments::new(QUEUE, EXCHANGE, "#"))
             .await?;
         let confirmed = Arc::<AtomicU64>::default();
-        channel.register_callback(Heard(confirmed.clone())).await?;
+        channel
+            .register_callback(Confirmations(confirmed.clone()))
+            .await?;
         channel
             .confirm_select(ConfirmSelectArguments::default())
             .await?;
@@ -238,10 +241,10 @@ impl Queue {
 }
 
 /// Records the highest delivery tag that the broker has confirmed.
-struct Heard(Arc<AtomicU64>);
+struct Confirmations(Arc<AtomicU64>);
 
 #[async_trait::async_trait]
-impl ChannelCallback for Heard {
+impl ChannelCallback for Confirmations {
     async fn close(&mut self, _: &Channel, _: CloseChannel) -> Result<(), amqprs::error::Error> {
         Ok(())
     }

@@ -66,8 +66,8 @@ async fn last(rig: &Rig, preset: &Preset, number: usize, events: [(&str, &str); 
         rig.drain().await;
     }
     let sql = format!("select event from last where entity = '{entity}'");
-    let stands = rig.column(&sql).await;
-    stands.rsplit('-').next().unwrap_or_default().to_owned()
+    let winner = rig.column(&sql).await;
+    winner.rsplit('-').next().unwrap_or_default().to_owned()
 }
 
 #[tokio::test]
@@ -82,8 +82,8 @@ async fn every_preset_breaks_ties_by_its_configured_rule() {
                 Tie::Arrival => ids[1],
                 Tie::Id => "b",
             };
-            let stands = last(&rig, preset, number, events).await;
-            assert_eq!(stands, expected, "{} {tie:?}", preset.name);
+            let winner = last(&rig, preset, number, events).await;
+            assert_eq!(winner, expected, "{} {tie:?}", preset.name);
         }
     }
     assert!(presets.len() > 90, "only {} presets", presets.len());
@@ -105,8 +105,8 @@ async fn the_higher_ranked_type_wins_in_either_arrival_order() {
         for (number, ids) in [["a", "b"], ["b", "a"]].into_iter().enumerate() {
             let (early, late) = ((ids[0], begin.as_str()), (ids[1], end.as_str()));
             for (turn, events) in [[early, late], [late, early]].into_iter().enumerate() {
-                let stands = last(&rig, preset, 2 * number + turn, events).await;
-                assert_eq!(stands, ids[1], "{}: {events:?}", preset.name);
+                let winner = last(&rig, preset, 2 * number + turn, events).await;
+                assert_eq!(winner, ids[1], "{}: {events:?}", preset.name);
             }
         }
     }
@@ -143,8 +143,12 @@ columns = { event = "event:id" }
         );
         rig.accept("intercom", body).await;
         rig.drain().await;
-        let standing = rig.standing(id).await;
-        assert_eq!(standing, ("processed".to_owned(), String::new()), "{id}");
+        let status_and_reason = rig.status_and_reason(id).await;
+        assert_eq!(
+            status_and_reason,
+            ("processed".to_owned(), String::new()),
+            "{id}"
+        );
     }
     assert_eq!(rig.column("select event from last").await, "a");
 }

@@ -29,9 +29,9 @@ key = { entity = "/thing" }
 columns = { event = "/id" }
 "#;
 
-fn body(id: &str, kind: &str, thing: &str, text: &str) -> String {
+fn body(id: &str, kind: &str, entity: &str, text: &str) -> String {
     format!(
-        r#"{{"id":"{id}","kind":"{kind}","thing":"{thing}","at":"2026-12-01T00:00:00Z","text":"{text}"}}"#
+        r#"{{"id":"{id}","kind":"{kind}","thing":"{entity}","at":"2026-12-01T00:00:00Z","text":"{text}"}}"#
     )
 }
 
@@ -131,7 +131,7 @@ async fn a_change_and_its_audit_entry_commit_together() {
 async fn entities_are_found_by_id_and_listed_by_type() {
     let rig = Rig::start(SOURCE).await;
     let store = rig.engine.store();
-    for (number, (kind, thing)) in [
+    for (number, (kind, entity)) in [
         ("order", "a"),
         ("order", "b"),
         ("refund", "a"),
@@ -140,7 +140,7 @@ async fn entities_are_found_by_id_and_listed_by_type() {
     .into_iter()
     .enumerate()
     {
-        rig.accept("pay", body(&format!("e{number}"), kind, thing, ""))
+        rig.accept("pay", body(&format!("e{number}"), kind, entity, ""))
             .await;
     }
     rig.drain().await;
@@ -184,7 +184,7 @@ async fn describing_a_table_lists_its_columns() {
     let describe = |table: &str| DescribeTable {
         table: table.to_owned(),
     };
-    let told = |column: &Column| {
+    let summary = |column: &Column| {
         (
             column.name.clone(),
             column.is_key,
@@ -197,7 +197,7 @@ async fn describing_a_table_lists_its_columns() {
         .await
         .unwrap()
         .iter()
-        .map(told)
+        .map(summary)
         .collect();
     let name = |name: &str| name.to_owned();
     // SQLite allows null in a primary key that is not an integer.

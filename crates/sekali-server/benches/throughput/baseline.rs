@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use crate::contender::Figures;
+use crate::error::Result;
 use crate::load::Load;
 use crate::product::{Mode, Product};
 use crate::report::{self, Row};
 use crate::request::Ids;
-use crate::servers::{Place, Servers, Store};
-use crate::{Result, ceiling, quiet};
+use crate::servers::{BenchDatabase, Servers, Store};
+use crate::{ceiling, quiet};
 
 /// The command-line options of this benchmark.
 pub(crate) struct Options {
@@ -36,7 +37,7 @@ const KINDS: [(&str, Mode, Ids); 4] = [
 pub(crate) async fn measure(options: &Options) -> Result<()> {
     let mut servers = Servers::default();
     if let Some(rate) = options.half {
-        return half_load(rate, servers.place(options.store)?).await;
+        return half_load(rate, servers.create_database(options.store)?).await;
     }
     let mut ceiling = Row::new("ceiling: verify and answer");
     let mut rows = KINDS.map(|(name, ..)| Row::new(name));
@@ -44,13 +45,13 @@ pub(crate) async fn measure(options: &Options) -> Result<()> {
         quiet::wait(options.patience).await;
         ceiling.rounds.push(bare(options.requests, round).await?);
         for ((_, mode, ids), row) in KINDS.iter().zip(&mut rows) {
-            let place = servers.place(options.store)?;
+            let db = servers.create_database(options.store)?;
             quiet::wait(options.patience).await;
-            let product = Product::start(*mode, place.clone(), 0)?;
+            let product = Product::start(*mode, db.clone(), 0)?;
             let figures = applied(&product, options.requests, *ids).await?;
             row.rounds.push(figures);
             drop(product);
-            place.remove();
+            db.remove();
         }
         ceiling.rounds.push(bare(options.requests, round).await?);
     }
@@ -65,7 +66,7 @@ pub(crate) async fn measure(options: &Options) -> Result<()> {
     if options.keys > 0 {
         full_inbox(options, &rates, &mut servers).await?;
     }
-    half_load(rates[3] / 2.0, servers.place(options.store)?).await?;
+    half_load(rates[3] / 2.0, servers.create_database(options.store)?).await?;
     if options.million {
         memory().await?;
     }
@@ -102,27 +103,27 @@ async fn applied(product: &Product, requests: usize, ids: Ids) -> Result<Figures
 async fn full_inbox(options: &Options, empty: &[f64], servers: &mut Servers) -> Result<()> {
     println!("share of the rate with an empty inbox:");
     for (kind, ids) in [(0, Ids::Rising), (1, Ids::Random)] {
-        let place = servers.place(options.store)?;
-        let product = Product::start(Mode::Admit, place.clone(), options.keys)?;
+        let db = servers.create_database(options.store)?;
+        let product = Product::start(Mode::Admit, db.clone(), options.keys)?;
         let figures = applied(&product, options.requests, ids).await?;
         let name = format!("{}, {} keys", KINDS[kind].0, options.keys);
         print_row(&Row::once(name, figures), empty[kind]);
         drop(product);
-        place.remove();
+        db.remove();
     }
     Ok(())
 }
 
 /// Measures latency at a fixed rate, counted from each request's scheduled time.
-async fn half_load(per_second: f64, place: Place) -> Result<()> {
-    let product = Product::start(Mode::Apply, place, 0)?;
+async fn half_load(per_second: f64, db: BenchDatabase) -> Result<()> {
+    let product = Product::start(Mode::Apply, db, 0)?;
     let load = Load {
         ids: Ids::Random,
         per_second: Some(per_second),
         ..Load::new(product.address, (per_second * 5.0) as usize)
     };
     let latencies = load.run().await?.latencies;
-    let [median, p99] = [0.5, 0.99].map(|share| latencies.within(share));
+    let [median, p99] = [0.5, 0.99].map(|share| latencies.quantile(share));
     let longest = latencies.longest();
     println!(
         "at half load ({per_second:.0}/s, applied): median {median:.1?}, 99 % {p99:.1?}, longest {longest:.1?}"
@@ -131,7 +132,7 @@ async fn half_load(per_second: f64, place: Place) -> Result<()> {
 }
 
 async fn memory() -> Result<()> {
-    let product = Product::start(Mode::Apply, Place::File, 0)?;
+    let product = Product::start(Mode::Apply, BenchDatabase::File, 0)?;
     let load = Load {
         ids: Ids::Random,
         ..Load::new(product.address, 1_000_000)

@@ -136,7 +136,7 @@ async fn unusable_events_are_stored_as_dead_letters_if_configured() {
             "{body:.200}"
         );
         assert_eq!(
-            rig.standing(&id).await,
+            rig.status_and_reason(&id).await,
             ("dead_letter".to_owned(), reason.code().to_owned())
         );
     }
@@ -174,7 +174,7 @@ async fn a_required_version_that_is_missing_is_a_dead_letter() {
     )
     .await;
     let expected = ("dead_letter".to_owned(), "version_missing".to_owned());
-    assert_eq!(rig.standing("a").await, expected);
+    assert_eq!(rig.status_and_reason("a").await, expected);
 }
 
 #[tokio::test]
@@ -189,8 +189,8 @@ async fn an_unknown_type_is_stored_and_left_unmatched() {
         .await;
     rig.drain().await;
     let expected = ("ignored_unmatched".to_owned(), "no_effect".to_owned());
-    assert_eq!(rig.standing("a").await, expected);
-    assert_eq!(rig.standing("b").await, expected);
+    assert_eq!(rig.status_and_reason("a").await, expected);
+    assert_eq!(rig.status_and_reason("b").await, expected);
     assert_eq!(rig.event("b").await.event_type, "unknown");
 }
 

@@ -9,34 +9,34 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::Result;
-use crate::compare::Comparison;
-use crate::contender::{Contender, Figures, Traffic, Who};
+use crate::contender::{Contender, ContenderKind, Figures, Traffic};
+use crate::error::Result;
+use crate::harness::Harness;
 use crate::product::Mode;
 use crate::quiet;
 use crate::report::{Row, Section};
 use crate::request::Ids;
-use crate::servers::{Place, Store};
+use crate::servers::{BenchDatabase, Store};
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// The duration of each alternating run.
 const TURN: Duration = Duration::from_secs(30);
-const APPLY: Who = Who::Product(Mode::Apply);
+const APPLY: ContenderKind = ContenderKind::Product(Mode::Apply);
 
 /// Measures each store's first minute under load. After the last minute, alternates between that inbox and an empty
 /// one.
-pub(crate) async fn sustained(
-    comparison: &mut Comparison<'_>,
+pub(crate) async fn measure(
+    harness: &mut Harness<'_>,
     section: &mut Section,
     stores: &[Store],
     holds_snapshot: bool,
 ) -> Result<()> {
-    let minutes = comparison.settings.minutes;
+    let minutes = harness.settings.minutes;
     for store in stores {
-        comparison.check(APPLY, *store).await?;
-        let place = comparison.servers.place(*store)?;
-        let mut old = Old::start(comparison, &place).await?;
-        let mut snapshot = holds_snapshot.then(|| place.session()).transpose()?;
+        harness.check(APPLY, *store).await?;
+        let db = harness.servers.create_database(*store)?;
+        let mut old = AgedInbox::start(harness, &db).await?;
+        let mut snapshot = holds_snapshot.then(|| db.session()).transpose()?;
         let rows = "select count(*) from webhook_inbox";
         if let Some(session) = &mut snapshot {
             session.number(&format!("begin isolation level repeatable read; {rows}"))?;
@@ -49,8 +49,8 @@ pub(crate) async fn sustained(
         let name = store.title();
         let mut aged = Row::new(format!("{name}, after {minutes} minutes"));
         let mut empty = Row::new(format!("{name}, an empty inbox in turn with it"));
-        for _ in 0..comparison.settings.rounds {
-            empty.rounds.push(young(comparison, *store).await?);
+        for _ in 0..harness.settings.rounds {
+            empty.rounds.push(measure_empty(harness, *store).await?);
             aged.rounds.push(old.run(TURN).await?);
         }
         drop(filler);
@@ -60,7 +60,7 @@ pub(crate) async fn sustained(
             return Err("the snapshot was not held".into());
         }
         old.end().await?;
-        place.remove();
+        db.remove();
         let first = Row::once(format!("{name}, first minute"), first);
         section.rows.extend([first, aged, empty]);
     }
@@ -68,16 +68,16 @@ pub(crate) async fn sustained(
 }
 
 /// A receiver under sustained load, and the number of events sent to it.
-struct Old {
+struct AgedInbox {
     contender: Contender,
     events: usize,
 }
 
-impl Old {
-    async fn start(comparison: &mut Comparison<'_>, place: &Place) -> Result<Self> {
-        quiet::wait(comparison.settings.patience).await;
+impl AgedInbox {
+    async fn start(harness: &mut Harness<'_>, db: &BenchDatabase) -> Result<Self> {
+        quiet::wait(harness.settings.patience).await;
         Ok(Self {
-            contender: Contender::start(APPLY, place, &mut comparison.servers).await?,
+            contender: Contender::start(APPLY, db, &mut harness.servers).await?,
             events: 0,
         })
     }
@@ -95,13 +95,13 @@ impl Old {
 }
 
 /// Measures an empty inbox.
-async fn young(comparison: &mut Comparison<'_>, store: Store) -> Result<Figures> {
-    let place = comparison.servers.place(store)?;
-    let contender = Contender::start(APPLY, &place, &mut comparison.servers).await?;
+async fn measure_empty(harness: &mut Harness<'_>, store: Store) -> Result<Figures> {
+    let db = harness.servers.create_database(store)?;
+    let contender = Contender::start(APPLY, &db, &mut harness.servers).await?;
     let (figures, _) = contender.measure(traffic(TURN, 0)).await?;
     eprintln!("an empty inbox: {:.0}/s", figures.rate);
     drop(contender);
-    place.remove();
+    db.remove();
     Ok(figures)
 }
 
