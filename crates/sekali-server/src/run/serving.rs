@@ -197,7 +197,8 @@ impl Serving {
             .map(|source| format!("/hooks/{}", source.path))
             .collect::<Vec<_>>()
             .join(" ");
-        tracing::info!(%address, %internal, %admin, sources, %database, ?role, event = "server.ready", "ready");
+        // Scripts wait for this line, so its first and last fields stay in place.
+        tracing::info!(%address, %internal, %admin, sources, %database, event = "server.ready", ?role, "ready");
     }
 }
 

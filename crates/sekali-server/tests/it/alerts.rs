@@ -55,7 +55,7 @@ fn a_dead_letter_alert_fires_once_and_resolves_once() {
     let data = ["kind", "subject", "state"].map(|name| alert["data"][name].as_str().unwrap());
     assert_eq!(data, ["event_dead_letter", "orders", "raised"]);
     let text = alert["text"].as_str().unwrap();
-    assert!(text.contains("of source orders"), "{text}");
+    assert!(text.contains("source orders has"), "{text}");
     server.edit("alter table hidden rename to orders");
     let sent = "select count(*) from webhook_outbox where processing_status = 'processed'";
     eventually("it is noted", || server.count(sent, &[]) == 1);

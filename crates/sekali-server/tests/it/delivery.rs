@@ -133,7 +133,7 @@ fn operators_can_inspect_and_resolve_pending_messages() {
     eventually("one is discarded", || {
         says(&["messages", "discard", "1"])
             .1
-            .contains("1 messages are discarded")
+            .contains("1 messages were discarded")
     });
     assert_eq!(count(&server, "discarded"), 1);
     for (arguments, code) in [

@@ -43,7 +43,7 @@ fn check_warns_of_effects_that_outlast_their_lease() {
     let start = Start::new(&format!("{ORDERS}\n{workers}"));
     let ran = alone(&start, &["check"]);
     ran.assert(0, "warning: source orders: an effect may take 8s");
-    ran.assert(0, "set worker.lease to 16s at least");
+    ran.assert(0, "set worker.lease to at least 16s");
 }
 
 #[test]

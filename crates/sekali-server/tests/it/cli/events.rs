@@ -79,7 +79,7 @@ fn a_mistyped_source_does_not_look_like_an_empty_one() {
             vec!["handshakes", "--source", source],
         ]
     };
-    let slip = "no source order is configured; there are orders";
+    let slip = "no source order is configured; configured sources: orders";
     for command in asks("order") {
         beside(&server, &command).assert(0, slip);
     }

@@ -165,6 +165,6 @@ fn private_values_are_seen_in_no_page_answer_export_message_or_alert() {
     eventually("people are told", || {
         alerts().is_ok_and(|text| text.lines().count() >= 2)
     });
-    assert_hidden("alerts", &alerts().unwrap(), "of source orders");
+    assert_hidden("alerts", &alerts().unwrap(), "source orders");
     assert_hidden("the log", &console.server.log(), "event_dead_letter");
 }
