@@ -140,7 +140,7 @@ pub(crate) fn certified_key(
             .any(|name| rules.names.iter().any(|wanted| is_name(wanted, name)));
         let is_trusted = match verify_chain(&leaf, rest, documents, now_ms) {
             Ok(()) => true,
-            // Key usage and validity period have passed. Only the issuer is missing.
+            // The key usage and validity checks succeeded. Only the issuer is missing.
             Err(webpki::Error::UnknownIssuer) => rules.alone && rest.is_empty(),
             Err(_) => false,
         };

@@ -137,7 +137,8 @@ impl Worker {
                 self.apply_events(events.into(), &leases, turn).await;
             } else {
                 self.apply_leased(&leases, turn).await;
-                // Another node may have queued these and more since. Its notifications can be late or absent.
+                // If another node queued these events, it may have queued more. Its notifications can be late or
+                // absent.
                 self.claims.scheduler.mark_all_pending();
             }
         };

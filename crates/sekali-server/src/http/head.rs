@@ -1,4 +1,4 @@
-//! Counts the heads of requests against the memory budget.
+//! Counts request heads (the request line and headers) against the memory budget.
 //!
 //! The HTTP library does not report how much of a head it has buffered. However, all bytes that it reads between an
 //! answer and the next request belong to a head, and it reads more only while the head is incomplete.
@@ -72,7 +72,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
     ) -> Poll<io::Result<()>> {
         let Self { stream, meter } = self.get_mut();
         let MeterState { read, share } = &mut *meter.state();
-        // The free part of the buffer is allocated, too.
+        // The unfilled part of the buffer uses memory too.
         if let (Some(read @ FREE_BYTES..), Some(share)) = (*read, share)
             && !share.grow_to(read + buffer.remaining())
         {

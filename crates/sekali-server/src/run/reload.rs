@@ -16,7 +16,7 @@ use crate::config::Config;
 pub(crate) struct Reload {
     hangup: Signal,
     read: Arc<dyn Fn() -> anyhow::Result<Config> + Send + Sync>,
-    /// The result of a read that has begun. A pipe may take long, and must not delay a shutdown.
+    /// The read in progress. It has its own thread, because reading a pipe can block and must not delay a shutdown.
     reading: Option<oneshot::Receiver<anyhow::Result<Config>>>,
 }
 

@@ -31,7 +31,7 @@ impl PresetFile {
         })
     }
 
-    /// Reads two structs from the one file, because `Preset` is released and cannot get another field.
+    /// Parses the file into two structs, because a new field in the public `Preset` would be a breaking change.
     fn parse(&self) -> Result<(Preset, PresetRules), toml::de::Error> {
         let (rules, preset): (toml::Table, toml::Table) = self
             .text

@@ -82,7 +82,7 @@ pub struct MapRule {
     pub occurred_at: Option<ValueSources>,
     /// Whether an event without version and time is ordered directly after its entity's latest event.
     pub untimed: bool,
-    /// Whether the event undoes an untimed one, even if it happened before that one arrived.
+    /// Whether the event undoes an untimed event, such as a deletion, even if it is dated before that event's arrival.
     pub restores: bool,
     /// A value that is appended to the event id, after an `@`.
     pub event_id_suffix: Option<ValueSources>,
@@ -90,7 +90,7 @@ pub struct MapRule {
     pub repeats: Option<Repeats>,
 }
 
-/// How the bodies of some types repeat by design. Each kind lets some replays through.
+/// The ways in which distinct events can have equal bodies. Each one weakens the replay guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]

@@ -69,8 +69,8 @@ pub(super) async fn gate(
 
 /// Overrides the comparison if the entity's last event has no time, because its position is then only a guess.
 ///
-/// An update that happened before an untimed deletion arrived is stale and must not bring the row back. A restore does
-/// bring it back.
+/// If an update is dated before the arrival of an untimed deletion, it is stale and must not bring the row back. A
+/// restore event does bring it back.
 async fn compare_with_untimed(
     conn: &mut Conn<'_>,
     prepared: &Prepared,

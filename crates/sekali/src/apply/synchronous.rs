@@ -72,7 +72,7 @@ struct WaitingRequest {
     byte_budget: Option<OwnedSemaphorePermit>,
 }
 
-/// Clears `is_waited` when the caller stops waiting.
+/// Clears the shared flag when the caller stops waiting.
 #[derive(Default)]
 struct CallerGuard(Arc<AtomicBool>);
 

@@ -48,7 +48,7 @@ pub enum Entry {
     Due,
     /// A worker may take it from this time on, in milliseconds UTC.
     HeldUntil(i64),
-    /// The request that delivered it applies it, under a lease of this many milliseconds.
+    /// A synchronous request applies the event itself, under a lease of this many milliseconds.
     Held(i64),
     /// The event is unusable. It is stored with this status and not applied.
     Settled(Status, Reason),

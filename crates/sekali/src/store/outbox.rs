@@ -211,7 +211,8 @@ static HELD: Select = Select::new(
     &[Kind::Int],
 );
 
-/// Finds the nearest earlier message that is either blocking or sent. A sent message has already passed all before it.
+/// Finds the nearest earlier message that is either blocking or sent. The search can stop at a sent message, because
+/// nothing before it was blocking.
 ///
 /// Parameters: order key, message `seq`, limit (1), whether dead letters block.
 static PREDECESSOR: Select = Select::new(

@@ -1,8 +1,8 @@
-// Keeps what is marked with data-refresh="SECONDS" current. Pages say everything without it.
+// Refreshes elements marked with data-refresh="SECONDS". Pages also work without this script.
 for (const part of document.querySelectorAll("[data-refresh]")) {
   const every = Number(part.dataset.refresh) * 1000;
   const refresh = async () => {
-    // Nobody looks, or somebody is at a control in it.
+    // Skip the refresh if the tab is hidden or the focus is inside the element.
     if (!document.hidden && !part.contains(document.activeElement)) {
       try {
         const answer = await fetch(location.href, { headers: { accept: "text/html" } });
@@ -11,7 +11,7 @@ for (const part of document.querySelectorAll("[data-refresh]")) {
         const newer = page.querySelectorAll("[data-refresh]")[index];
         if (answer.ok && newer) part.replaceChildren(...newer.childNodes);
       } catch {
-        // The receiver restarts; the next try will do.
+        // The server may be restarting. The next refresh tries again.
       }
     }
     setTimeout(refresh, every);

@@ -17,10 +17,9 @@ pub(crate) enum Cell {
     Null,
     Bool(bool),
     Int(i64),
-    /// Text that is known to be text, such as a JSON string.
+    /// A string value, such as a JSON string.
     Text(String),
-    /// Text whose type is open: the exact digits of a number that is not an `i64`, a list, an object, a form field or a
-    /// literal.
+    /// Untyped text: the exact digits of a number that is not an `i64`, a list, an object, a form field or a literal.
     Raw(String),
 }
 

@@ -68,7 +68,8 @@ pub(in crate::db) trait Driver: sqlx::Database {
         std::future::ready(Ok(()))
     }
 
-    /// Begins a transaction in one round trip. For [`CommitMode::Whole`], returns the server's time in milliseconds UTC.
+    /// Begins a transaction in one round trip. For [`CommitMode::Atomic`], returns the server's time in milliseconds
+    /// UTC.
     fn begin(
         db: &mut Self::Connection,
         session: &Session,

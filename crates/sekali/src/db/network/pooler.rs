@@ -12,13 +12,13 @@ use sqlx::{Connection as _, PgConnection, Postgres};
 use super::driver::Driver as _;
 use super::reach::connect;
 
-/// Follows the name of a setting in messages.
+/// The message about a detected pooler. Callers put the setting's name in front.
 pub(super) const FOUND: &str =
     "leads to a transaction pooler (such as PgBouncer, Neon's pooled URL or Supabase's port 6543)";
 
-/// A busy pooler may give both clients the same sessions again by chance.
+/// How often the session is checked, because a busy pooler may assign the same one again by chance.
 const ROUNDS: usize = 4;
-/// A session pooler without a free session lets the second client wait.
+/// The timeout for the second client, which a session pooler keeps waiting if it has no free session.
 const SECOND_CLIENT_WITHIN: Duration = Duration::from_secs(3);
 
 /// Returns whether a connection moves between sessions, or shares its session with a second connection.
@@ -28,7 +28,7 @@ pub(super) async fn detect(
 ) -> sqlx::Result<bool> {
     let own = Postgres::backend(db).await?;
     let second = tokio::time::timeout(SECOND_CLIENT_WITHIN, second_client_is_pooled(options, own));
-    // A server that takes no second connection is no sign of a pooler.
+    // A failed second connection is not evidence of a pooler.
     Ok(matches!(second.await, Ok(Ok(true))) || changes_session(db, own).await?)
 }
 

@@ -116,7 +116,7 @@ impl Select {
         self.take.is_some() || self.sums
     }
 
-    /// Returns what follows `select` for a single row on MySQL. It saves the server a table function.
+    /// Returns MySQL's query for a single input row, without the leading `select`. It avoids the cost of `json_table`.
     pub(in crate::db) fn single_row_mysql_sql(&self) -> String {
         let (columns, from, matching) = (self.columns, self.from, self.matching);
         let (index, lock) = if self.locks {

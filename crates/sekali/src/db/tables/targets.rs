@@ -1,4 +1,4 @@
-//! The columns that a write fills, with their types from the catalogue, and rows that are converted for them.
+//! Reads the types of a write's columns from the database catalogue, and converts rows to those types.
 
 use std::borrow::Cow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,7 +34,7 @@ struct TargetColumn {
 impl TargetColumn {
     fn convert(&self, converter: Converter<'_>, cell: &Cell) -> Conversion {
         match converter.convert(cell, &self.column_type) {
-            // There is nothing to reset it to.
+            // A required column has no default to reset to.
             _ if *cell == Cell::Default && self.is_required => Conversion::Becomes(Cell::Keep),
             _ if *cell == Cell::Null && self.replaces_null => Conversion::Becomes(Cell::Default),
             Conversion::Becomes(Cell::Null) if self.replaces_null => {
@@ -61,7 +61,7 @@ impl TargetColumn {
             &self.column_type,
             converter.convert(cell, &self.column_type),
         ) {
-            // Another value may be shorter, or a label.
+            // The sample is only an example. A real value may be shorter, or a valid enum label.
             (ColumnType::Text { .. } | ColumnType::Enum(_), _)
                 if matches!(sample, ExpectedValue::Like(Cell::Text(_) | Cell::Int(_))) =>
             {
@@ -121,7 +121,7 @@ pub(crate) struct ConvertedRow<'c> {
     targets: Arc<Targets>,
     received: Cow<'c, [Cell]>,
     conversions: Vec<Conversion>,
-    /// Whether it only changes a row that exists. Its version guards the write, and is not written.
+    /// Whether the event is late. It then only updates an existing row, and its version is checked but not written.
     pub(crate) is_late: bool,
 }
 
@@ -219,7 +219,7 @@ impl<'c> ConvertedRow<'c> {
         self.is_insertable() && self.cells().all(Cell::is_value)
     }
 
-    /// Completes the message with which the database refused this row.
+    /// Adds the values that may have caused the database's error to its message.
     pub(crate) fn explain(&self, message: &str) -> String {
         let mut explained = message.to_owned();
         // MySQL quotes the converted value, but redaction only recognises a private value as the sender wrote it.
@@ -233,7 +233,7 @@ impl<'c> ConvertedRow<'c> {
             .join("; ")
     }
 
-    /// Describes the values that the database may have meant.
+    /// Describes the values that may have caused the error.
     fn suspects(&self, message: &str) -> Vec<String> {
         let quoted: Vec<&str> = message.split(['\'', '"', '`']).collect();
         let is_doubtful = |target: &TargetColumn, conversion: &Conversion| {
@@ -352,7 +352,8 @@ impl Write {
                 },
                 // A null key would find no row, and each event would add one.
                 is_nullable: column.is_nullable && is_assigned,
-                // MySQL makes up a label for a new row, but refuses to reset an enum to it.
+                // An enum's implicit default on MySQL does not count: it applies to inserts, but an update cannot use
+                // it.
                 is_required: !column.is_nullable
                     && column.default.is_none()
                     && !column.is_generated,

@@ -279,7 +279,7 @@ fn answer_all() -> io::Result<()> {
             Ok(output) => [output, &[][..]],
             Err(problem) => [&[], problem.as_bytes()],
         }
-        // One byte too many is enough for the server to refuse it.
+        // Truncate to one byte over the limit, so that the server still sees that the output is too large.
         .map(|part| &part[..part.len().min(MAX_OUTPUT_BYTES + 1)]);
         send(&socket, [output, problem])?;
     }
