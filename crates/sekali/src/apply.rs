@@ -72,7 +72,7 @@ pub(crate) struct Worker {
 }
 
 /// Returns a queue for each source, including retired ones.
-pub(crate) fn lines(sources: &Sources, retired: &[String]) -> Vec<SourceQueue> {
+pub(crate) fn source_queues(sources: &Sources, retired: &[String]) -> Vec<SourceQueue> {
     let queue = |id: Arc<str>, work: Work, cost: Option<Duration>| SourceQueue {
         id,
         concurrency: work.concurrency,

@@ -78,7 +78,7 @@ pub trait Transaction: Send + Sync + 'static {
     }
 
     /// Returns the user's statement batches that it runs, so that the session can install them first.
-    fn routines(&self) -> impl Iterator<Item = &StatementBatch> + Send {
+    fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> + Send {
         std::iter::empty()
     }
 
@@ -272,13 +272,18 @@ impl Store {
         matches!(self.inner.backend, Backend::Postgres(_))
     }
 
-    /// Returns whether nodes can notify each other through the database.
-    pub(crate) fn has_notifications(&self) -> bool {
+    /// Returns whether this node can notify others. It can behind a pooler too, and they may connect directly.
+    pub(crate) fn can_notify(&self) -> bool {
+        matches!(self.inner.backend, Backend::Postgres(_))
+    }
+
+    /// Returns whether notifications can reach this node.
+    pub(crate) fn can_listen(&self) -> bool {
         matches!(&self.inner.backend, Backend::Postgres(store) if !store.is_pooled())
     }
 
     /// Notifies the other nodes that events are due.
-    pub(crate) async fn notify_nodes(&self, sender: &str) -> Result<()> {
+    pub(crate) async fn notify_nodes(&self, sender: u64) -> Result<()> {
         match &self.inner.backend {
             Backend::Postgres(store) => store.notify_nodes(sender).await,
             Backend::Sqlite(_) | Backend::MySql(_) => Ok(()),
@@ -286,7 +291,7 @@ impl Store {
     }
 
     /// Calls `on_event` for each notification. Returns immediately if the database has no notifications.
-    pub(crate) async fn listen(&self, on_event: impl FnMut(ListenerEvent<'_>) + Send) {
+    pub(crate) async fn listen(&self, on_event: impl FnMut(ListenerEvent) + Send) {
         if let Backend::Postgres(store) = &self.inner.backend {
             store.listen(on_event).await;
         }

@@ -18,7 +18,7 @@ use crate::queue::wake::Wake;
 use crate::sources::outbox::{Answer, Destination};
 use crate::sources::source::Sources;
 use crate::store::{
-    HeldMessage, Leases, PausedDestinations, ReadMessages, SettleMessages, SettledMessage,
+    LeasedMessage, Leases, PausedDestinations, ReadMessages, SettleMessages, SettledMessage,
 };
 
 mod chains;
@@ -87,7 +87,7 @@ pub(crate) fn destination_queues(
 
 /// The result of trying to send one message.
 struct SendResult {
-    message: HeldMessage,
+    message: LeasedMessage,
     /// `None` if the message was not sent.
     answer: Option<Answer>,
     took: Duration,
@@ -209,7 +209,7 @@ impl Relay {
     }
 
     /// Sends messages to one destination while their leases are renewed.
-    async fn serve(&self, destination: &str, messages: Vec<HeldMessage>, taken: Leases) {
+    async fn serve(&self, destination: &str, messages: Vec<LeasedMessage>, taken: Leases) {
         let taken = Mutex::new(taken);
         tokio::select! {
             () = self.send_all(destination, messages, &taken) => {}
@@ -220,7 +220,12 @@ impl Relay {
     }
 
     /// Sends one claim's messages. Chains run concurrently, and each chain in order.
-    async fn send_all(&self, destination: &str, messages: Vec<HeldMessage>, taken: &Mutex<Leases>) {
+    async fn send_all(
+        &self,
+        destination: &str,
+        messages: Vec<LeasedMessage>,
+        taken: &Mutex<Leases>,
+    ) {
         let (began, len) = (Instant::now(), messages.len());
         let blocks_on_dead = self.blocking.contains(destination);
         let (chains, postponed) = chains(messages, blocks_on_dead);

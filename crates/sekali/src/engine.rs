@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::admit::admission::{Admission, AdmissionTasks};
-use crate::apply::{Applier, Watchdog, Worker, lines, longest_lease};
+use crate::apply::{Applier, Watchdog, Worker, longest_lease, source_queues};
 pub use crate::compat::engine::*;
 use crate::db::{Conn, Store, Transaction};
 use crate::deliver::{self, Pull, Relay};
@@ -207,7 +207,6 @@ impl Engine {
     /// This takes at most `drain`. Drop every clone of [`Admission`] and [`Applier`] first, or it takes all of `drain`.
     pub async fn stop(self, drain: Duration) {
         drop(self.admission);
-        self.notification_tasks.iter().for_each(JoinHandle::abort);
         self.pause.send();
         self.stop.send();
         let end = Instant::now() + drain;
@@ -216,10 +215,9 @@ impl Engine {
         for worker in self.workers.into_iter().chain(self.applier_tasks) {
             let _ = tokio::time::timeout_at(end, worker).await;
         }
-        if self.store.has_notifications() {
-            // Idle nodes take over the events that were just admitted or released.
-            let _ = tokio::time::timeout_at(end, self.wake.notify_nodes(&self.store)).await;
-        }
+        self.notification_tasks.iter().for_each(JoinHandle::abort);
+        // Idle nodes take over the events that were just admitted or released.
+        let _ = tokio::time::timeout_at(end, self.wake.notify_nodes(&self.store)).await;
     }
 }
 
@@ -380,7 +378,7 @@ fn worker(
         claims: QueueConsumer {
             queue: &EVENTS,
             scheduler: FairScheduler::new(
-                lines(sources, &options.retired),
+                source_queues(sources, &options.retired),
                 limits,
                 longest_lease(sources, &limits),
             )

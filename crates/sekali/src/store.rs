@@ -48,7 +48,7 @@ pub(crate) use inbox::{Admit, Admitted, FastAdmit, WorkerLease};
 pub(crate) use leases::{LeaseDeadline, LeasedRows, Leases, ReadLeasedEvents, WaitingDelivery};
 pub(crate) use next_due::{ReadNextDue, WorkKind};
 pub(crate) use outbox::{
-    HeldMessage, NewMessage, NextAttempt, Predecessor, ReadMessages, SettleMessages,
+    LeasedMessage, NewMessage, NextAttempt, Predecessor, ReadMessages, SettleMessages,
     SettledMessage, write_messages,
 };
 pub(crate) use past::{

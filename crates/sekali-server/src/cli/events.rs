@@ -32,7 +32,7 @@ pub(crate) enum EventsCommand {
     Tail(TailArgs),
     /// Show an event with its deliveries, attempts and outgoing messages
     Show(ShowEventArgs),
-    /// Retry events now that are dead-lettered or waiting for a retry
+    /// Retry failed events and dead letters now
     Redrive(RedriveArgs),
     /// Apply or deliver stored events again (ordering rules and guards still apply)
     Replay(Box<Replay>),

@@ -407,7 +407,7 @@ impl<'e> Batch<'e> {
         decision: &Decision<'_>,
     ) -> Result<()> {
         let EventEffect { index, effect } = owner;
-        match (effect.act(), plan) {
+        match (effect.action(), plan) {
             (EffectAction::Statements(statements), Plan::Statements(cells)) => {
                 self.writes
                     .add_statements(conn, owner, &statements.statement_batch, cells)

@@ -104,7 +104,7 @@ fn written_rows<'s, 'h>(
     all.into_iter().filter_map(move |(index, plan)| {
         let effect = &source.effects[index];
         let (EffectAction::Row(row), Ok(Plan::Row(cells)), Some(only)) =
-            (effect.act(), plan, applied.get(effect.name()))
+            (effect.action(), plan, applied.get(effect.name()))
         else {
             return None;
         };

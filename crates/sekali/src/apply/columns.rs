@@ -128,7 +128,7 @@ impl<'e> EntityUpdate<'e> {
                 {
                     self.deletes.get_or_insert(false);
                 }
-            } else if let EffectAction::Step(transition) = source.effects[index].act()
+            } else if let EffectAction::Step(transition) = source.effects[index].action()
                 && let Some(state) = transition
                     .column
                     .as_ref()

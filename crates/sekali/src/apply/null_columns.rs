@@ -24,7 +24,7 @@ pub async fn null_columns(store: &Store, sources: &Sources) -> Result<Vec<Warnin
     let mut warnings = Vec::new();
     for source in sources.iter() {
         for (index, tally) in tallies(store, sources, source).await? {
-            if let EffectAction::Row(row) = source.effects[index].act()
+            if let EffectAction::Row(row) = source.effects[index].action()
                 && tally.events >= MIN_EVENTS
             {
                 for ((name, place), _) in row
@@ -144,7 +144,7 @@ impl Transaction for ReadFilled {
             };
             for (index, plan) in &prepared.plans {
                 if let (EffectAction::Row(row), Ok(Plan::Row(cells))) =
-                    (prepared.source.effects[*index].act(), plan)
+                    (prepared.source.effects[*index].action(), plan)
                     && let Ok(row) = row
                         .write
                         .convert(conn, cells.into(), None)

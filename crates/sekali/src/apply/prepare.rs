@@ -180,12 +180,13 @@ pub(super) fn plans(
             .iter()
             .enumerate()
             .filter(|(_, effect)| is_wanted(effect) && effect.matches(&event.event_type));
-        let plan =
-            |(index, effect): (usize, &Effect)| match effect.matches_type(lookup.view.document()) {
-                Ok(true) => Some((index, effect.plan(event, &lookup))),
-                Ok(false) => None,
-                Err(failure) => Some((index, Err(failure))),
-            };
+        let plan = |(index, effect): (usize, &Effect)| match effect
+            .matches_condition(lookup.view.document())
+        {
+            Ok(true) => Some((index, effect.plan(event, &lookup))),
+            Ok(false) => None,
+            Err(failure) => Some((index, Err(failure))),
+        };
         let mut plans = Plans::new();
         for (index, plan) in matching.filter_map(plan) {
             let is_last = is_temporary_failure(&plan);

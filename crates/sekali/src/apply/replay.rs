@@ -182,7 +182,7 @@ impl Worker {
         for PastEvent {
             event,
             status,
-            is_passed,
+            is_superseded,
         } in events
         {
             let is_match = filter
@@ -199,7 +199,7 @@ impl Worker {
                             planned.push(ReplayedMessages {
                                 prepared,
                                 status,
-                                is_passed,
+                                is_superseded,
                             })
                         }
                         _ => *skipped += 1,
@@ -243,7 +243,7 @@ enum ReplayAction {
 struct ReplayedMessages {
     prepared: Prepared,
     status: Status,
-    is_passed: bool,
+    is_superseded: bool,
 }
 
 impl ReplayAction {
@@ -263,14 +263,14 @@ fn messages_for<'e>(
     let prepared = &event.prepared;
     prepared.plans.iter().filter_map(move |(index, plan)| {
         let effect = &prepared.source.effects[*index];
-        match (effect.act(), plan) {
+        match (effect.action(), plan) {
             (EffectAction::Message(message), Ok(Plan::Message(planned))) if message.to == *to => {
                 Some(PendingMessage {
                     prepared,
                     effect: effect.name(),
                     to,
                     planned,
-                    is_stale: event.is_passed,
+                    is_stale: event.is_superseded,
                 })
             }
             _ => None,

@@ -92,7 +92,7 @@ impl Transaction for Apply {
         self.longest_effect + OWN_STATEMENTS_TIMEOUT / 2
     }
 
-    fn routines(&self) -> impl Iterator<Item = &StatementBatch> + Send {
+    fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> + Send {
         self.events[self.range.clone()]
             .iter()
             .flat_map(|prepared| {
@@ -101,7 +101,7 @@ impl Transaction for Apply {
                     .iter()
                     .map(|(effect, _)| &prepared.source.effects[*effect])
             })
-            .flat_map(Effect::routines)
+            .flat_map(Effect::statement_batches)
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Applied> {

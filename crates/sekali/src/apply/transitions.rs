@@ -37,7 +37,7 @@ pub(super) async fn check_transitions(
 ) -> Result<Readiness> {
     for (decision, (effect, plan)) in decisions.iter_mut().zip(&prepared.plans) {
         let effect = &prepared.source.effects[*effect];
-        let (EffectAction::Step(transition), Ok(Plan::Step(step))) = (effect.act(), plan) else {
+        let (EffectAction::Step(transition), Ok(Plan::Step(step))) = (effect.action(), plan) else {
             continue;
         };
         if !decision.runs() {

@@ -19,9 +19,9 @@ use crate::model::warning::Warning;
 
 mod driver;
 mod durability;
-mod hint;
 mod migrate;
 mod mysql;
+mod notifications;
 mod open;
 mod pool;
 mod pooler;
@@ -30,7 +30,7 @@ mod reach;
 mod tls;
 
 use driver::{Driver, Session};
-pub(crate) use hint::ListenerEvent;
+pub(crate) use notifications::ListenerEvent;
 use pool::{ConnectionPool, PooledConnection};
 
 /// The maximum number of runs of a transaction that conflicts with others.
@@ -136,7 +136,7 @@ impl<DB: Driver> NetworkStore<DB> {
         }
         let (db, functions) = pooled.session();
         if !session.is_pooled {
-            for statement_batch in transaction.routines() {
+            for statement_batch in transaction.statement_batches() {
                 DB::install_batch(db, statement_batch, functions).await?;
             }
         }

@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 
 use super::judge::unattempted;
 use crate::model::reason::{Reason, Status};
-use crate::store::{HeldMessage, NextAttempt, Predecessor, SettledMessage};
+use crate::store::{LeasedMessage, NextAttempt, Predecessor, SettledMessage};
 
 /// The delay before a waiting message checks its predecessor again.
 const SOON_MS: i64 = 1000;
@@ -13,7 +13,7 @@ const LATER_MS: i64 = 60_000;
 const LATER: NextAttempt = NextAttempt::In(LATER_MS);
 
 /// Messages that must be sent one after another.
-pub(super) type Chain = VecDeque<HeldMessage>;
+pub(super) type Chain = VecDeque<LeasedMessage>;
 
 /// The rest of each chain, keyed by the `seq` of its message in flight.
 #[derive(Default)]
@@ -28,8 +28,8 @@ pub(super) enum ChainState {
     Blocked(Vec<SettledMessage>),
 }
 
-pub(super) fn by_destination(messages: Vec<HeldMessage>) -> HashMap<String, Vec<HeldMessage>> {
-    let mut all: HashMap<String, Vec<HeldMessage>> = HashMap::new();
+pub(super) fn by_destination(messages: Vec<LeasedMessage>) -> HashMap<String, Vec<LeasedMessage>> {
+    let mut all: HashMap<String, Vec<LeasedMessage>> = HashMap::new();
     for message in messages {
         all.entry(message.destination.clone())
             .or_default()
@@ -41,7 +41,7 @@ pub(super) fn by_destination(messages: Vec<HeldMessage>) -> HashMap<String, Vec<
 /// Links messages into chains. Also returns settlements that postpone the messages whose unfinished predecessor is in
 /// none of these chains.
 pub(super) fn chains(
-    mut messages: Vec<HeldMessage>,
+    mut messages: Vec<LeasedMessage>,
     blocks_on_dead: bool,
 ) -> (Vec<Chain>, Vec<SettledMessage>) {
     messages.sort_unstable_by_key(|message| message.seq);
@@ -80,7 +80,7 @@ fn unblocks_successors(status: Status, blocks_on_dead: bool) -> bool {
 
 impl Successors {
     /// Returns the first message of a chain, and stores the rest as its successors.
-    pub(super) fn take_first(&mut self, mut chain: Chain) -> Option<HeldMessage> {
+    pub(super) fn take_first(&mut self, mut chain: Chain) -> Option<LeasedMessage> {
         let first = chain.pop_front()?;
         if !chain.is_empty() {
             self.0.insert(first.seq, chain);
@@ -123,13 +123,13 @@ fn next_check(before: Status, again: Option<NextAttempt>) -> NextAttempt {
 }
 
 /// Returns the first message of a chain for a pull worker, and settlements that postpone the others until it is done.
-pub(super) fn split_first(mut chain: Chain) -> (Option<HeldMessage>, Vec<SettledMessage>) {
+pub(super) fn split_first(mut chain: Chain) -> (Option<LeasedMessage>, Vec<SettledMessage>) {
     let first = chain.pop_front();
     let others = chain.iter().map(|message| postpone(message, LATER));
     (first, others.collect())
 }
 
-fn postpone(message: &HeldMessage, again: NextAttempt) -> SettledMessage {
+fn postpone(message: &LeasedMessage, again: NextAttempt) -> SettledMessage {
     SettledMessage {
         reason: Some(Reason::WaitingForMessage),
         again: Some(again),

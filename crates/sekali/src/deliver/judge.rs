@@ -6,7 +6,7 @@ use super::outgoing::redacted_error;
 use super::{DestinationState, Relay, SendResult};
 use crate::model::observer::DeliveryAttempt;
 use crate::model::reason::{Reason, Status};
-use crate::store::{HeldMessage, NextAttempt, SettledMessage};
+use crate::store::{LeasedMessage, NextAttempt, SettledMessage};
 
 impl Relay {
     /// Returns a message's settlement, and reports the attempt to the circuit breaker and the observer. Returns `None`
@@ -86,7 +86,7 @@ impl Relay {
 }
 
 /// Returns a settlement that leaves a message pending and counts no attempt.
-pub(super) fn unattempted(message: &HeldMessage) -> SettledMessage {
+pub(super) fn unattempted(message: &LeasedMessage) -> SettledMessage {
     SettledMessage {
         seq: message.seq,
         token: message.token.clone(),
@@ -104,7 +104,7 @@ pub(super) fn unattempted(message: &HeldMessage) -> SettledMessage {
 }
 
 /// Returns the dead-letter settlement for a message whose destination is no longer configured.
-pub(super) fn retired(message: &HeldMessage) -> SettledMessage {
+pub(super) fn retired(message: &LeasedMessage) -> SettledMessage {
     let reason = Reason::DestinationRetired;
     SettledMessage {
         status: Status::DeadLetter,

@@ -9,12 +9,12 @@ use crate::model::private::Private;
 use crate::model::reason::Reason;
 use crate::sources::outbox::{Answer, Destination, Message};
 use crate::sources::source::Sources;
-use crate::store::HeldMessage;
+use crate::store::LeasedMessage;
 
 /// Returns a failure's text without the private values that it may quote.
 pub(super) fn redacted_error(
     failure: &Failure,
-    message: &HeldMessage,
+    message: &LeasedMessage,
     sources: &Sources,
 ) -> String {
     let paths = sources.get(&message.source).map(|source| &source.private);
@@ -28,7 +28,7 @@ pub(super) fn redacted_error(
 }
 
 /// Builds the message to send, or returns the permanent failure that prevents it.
-pub(super) fn outgoing(message: &HeldMessage, to: &Destination) -> Result<Message, Answer> {
+pub(super) fn outgoing(message: &LeasedMessage, to: &Destination) -> Result<Message, Answer> {
     let permanent = |reason: Reason| Answer {
         http_status: None,
         failure: Some(Failure {

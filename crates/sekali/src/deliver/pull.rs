@@ -22,7 +22,7 @@ use crate::queue::claims::{FairScheduler, QueueConsumer, SourceQueue, held};
 use crate::queue::wake::Wake;
 use crate::sources::outbox::{Answer, Message};
 use crate::store::{
-    ExtendLease, HeldMessage, Leases, Lend, LendMessages, PausedDestinations, ReadAttemptStatus,
+    ExtendLease, LeasedMessage, Leases, Lend, LendMessages, PausedDestinations, ReadAttemptStatus,
     ReadMessages, SettleMessages, SettledMessage,
 };
 
@@ -166,7 +166,7 @@ impl Pull {
             blocking: self.relay.blocking.clone(),
         };
         let mut seen = claims.store.read(read).await?;
-        let belongs_here = |message: &HeldMessage| message.destination == destination;
+        let belongs_here = |message: &LeasedMessage| message.destination == destination;
         let Some(message) = seen.held.pop().filter(belongs_here) else {
             let (seq, fence) = (lease.seq, lease.fence);
             let ended = claims.store.read(ReadAttemptStatus { seq, fence }).await?;
@@ -295,7 +295,7 @@ impl Pull {
 async fn lend(
     claims: &QueueConsumer,
     taken: &Mutex<Leases>,
-    ready: Vec<(HeldMessage, Message)>,
+    ready: Vec<(LeasedMessage, Message)>,
     lease: Duration,
 ) -> Result<Vec<Lent>> {
     let is_lent = |seq| ready.iter().any(|(message, _)| message.seq == seq);
@@ -303,7 +303,7 @@ async fn lend(
         let taken = held(taken);
         (taken.remainders_after(is_lent), taken.token.clone())
     };
-    let to_lend = |(message, _): &(HeldMessage, Message)| Lend {
+    let to_lend = |(message, _): &(LeasedMessage, Message)| Lend {
         seq: message.seq,
         attempt: message.attempt,
         is_scheduled: message.token.is_some(),

@@ -12,7 +12,7 @@ use super::outgoing::outgoing;
 use super::{DestinationState, Relay, SendResult};
 use crate::queue::claims::held;
 use crate::sources::outbox::Answer;
-use crate::store::{HeldMessage, LeaseDeadline, Leases, SettledMessage};
+use crate::store::{LeaseDeadline, LeasedMessage, Leases, SettledMessage};
 
 /// How long results accumulate, so that one transaction records many. After a crash, those messages are sent again.
 const GATHER: Duration = Duration::from_millis(100);
@@ -116,7 +116,7 @@ impl<'a> InFlightSends<'a> {
 
     /// Sends a message once the concurrency and rate limits allow it. Skips it if by then the destination is paused,
     /// the engine is stopping or the lease has expired.
-    fn spawn_send(&mut self, message: HeldMessage) {
+    fn spawn_send(&mut self, message: LeasedMessage) {
         let state = self.state.clone();
         let deadline = self.deadline.clone();
         let scheduler = self.relay.claims.scheduler.clone();

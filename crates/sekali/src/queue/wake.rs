@@ -15,6 +15,8 @@ use crate::model::error::chain;
 
 /// The minimum time between two notifications from one engine.
 const NOTIFY_INTERVAL: Duration = Duration::from_millis(50);
+/// The delay before a failed notification is sent again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Wakes the tasks that wait for one kind of work. Clones share it.
 #[derive(Clone, Debug)]
@@ -26,7 +28,7 @@ pub(crate) struct Wake {
 #[derive(Debug, Default)]
 struct EngineSignals {
     /// Marks this engine's notifications, so that it can ignore them.
-    id: String,
+    id: u64,
     other_nodes: Notify,
     poller: Notify,
     /// Whether notifications that concern this engine reach it.
@@ -35,11 +37,10 @@ struct EngineSignals {
 
 impl Wake {
     pub(crate) fn new() -> Self {
-        let id = format!("{:016x}", fastrand::u64(..));
         Self {
             local: Arc::default(),
             engine: Arc::new(EngineSignals {
-                id,
+                id: fastrand::u64(..),
                 ..EngineSignals::default()
             }),
         }
@@ -102,7 +103,7 @@ impl Wake {
         store: &Store,
         receivers: Vec<Self>,
     ) -> Vec<JoinHandle<()>> {
-        if !store.has_notifications() {
+        if !store.can_notify() {
             return Vec::new();
         }
         let supervisor = store.supervisor();
@@ -112,11 +113,16 @@ impl Wake {
             |(wake, store)| async move {
                 loop {
                     wake.engine.other_nodes.notified().await;
-                    wake.notify_nodes(&store).await;
+                    while !wake.notify_nodes(&store).await {
+                        tokio::time::sleep(RETRY_INTERVAL).await;
+                    }
                     tokio::time::sleep(NOTIFY_INTERVAL).await;
                 }
             },
         )];
+        if !store.can_listen() {
+            return tasks;
+        }
         if receivers.is_empty() {
             self.engine.is_listening.store(true, Ordering::Relaxed);
         } else {
@@ -131,21 +137,23 @@ impl Wake {
         tasks
     }
 
-    /// Notifies the other nodes now.
-    pub(crate) async fn notify_nodes(&self, store: &Store) {
-        if let Err(error) = store.notify_nodes(&self.engine.id).await {
+    /// Notifies the other nodes now, and returns whether that succeeded.
+    pub(crate) async fn notify_nodes(&self, store: &Store) -> bool {
+        let sent = store.notify_nodes(self.engine.id).await;
+        if let Err(error) = &sent {
             tracing::debug!(
                 target: "sekali::wake",
                 event = "notification.send_failed",
-                error = chain(&error),
+                error = chain(error),
                 "could not notify other nodes"
             );
         }
+        sent.is_ok()
     }
 
-    fn receive(&self, event: ListenerEvent<'_>, receivers: &[Self]) {
+    fn receive(&self, event: ListenerEvent, receivers: &[Self]) {
         match event {
-            ListenerEvent::Notification { sender } if sender == self.engine.id => return,
+            ListenerEvent::Notification { sender } if sender == Some(self.engine.id) => return,
             ListenerEvent::Notification { .. } | ListenerEvent::Connected => {
                 receivers.iter().for_each(Self::notify_one)
             }

@@ -236,15 +236,15 @@ impl Effect {
         }
     }
 
-    pub(crate) fn act(&self) -> &EffectAction {
+    pub(crate) fn action(&self) -> &EffectAction {
         &self.act
     }
 
     /// Returns the user-written SQL that the effect runs.
-    pub(crate) fn routines(&self) -> impl Iterator<Item = &StatementBatch> {
+    pub(crate) fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> {
         let (own, steps) = match &self.act {
             EffectAction::Statements(statements) => (Some(&statements.statement_batch), None),
-            EffectAction::Step(transition) => (None, Some(transition.routines())),
+            EffectAction::Step(transition) => (None, Some(transition.statement_batches())),
             EffectAction::Row(_) | EffectAction::Message(_) | EffectAction::Handler(_) => {
                 (None, None)
             }
@@ -281,7 +281,7 @@ impl Effect {
     }
 
     /// Evaluates the effect's condition. Returns true if it has none.
-    pub(crate) fn matches_type(&self, body: &[u8]) -> Result<bool, Failure> {
+    pub(crate) fn matches_condition(&self, body: &[u8]) -> Result<bool, Failure> {
         let Some(condition) = &self.condition else {
             return Ok(true);
         };

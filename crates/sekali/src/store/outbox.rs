@@ -155,7 +155,7 @@ pub(super) fn queue<'p>(chunks: &'p [EncodedChunk<'_>]) -> BulkWrite<'p> {
 
 /// A leased message.
 #[derive(Clone, Debug)]
-pub(crate) struct HeldMessage {
+pub(crate) struct LeasedMessage {
     pub(crate) seq: i64,
     /// The message id that the destination sees.
     pub(crate) id: String,
@@ -225,14 +225,14 @@ static PREDECESSOR: Select = Select::new(
 .reading("seq desc", 2, "webhook_outbox_order");
 
 impl Transaction for ReadMessages {
-    type Output = LeasedRows<HeldMessage>;
+    type Output = LeasedRows<LeasedMessage>;
     const STEP: &'static str = "read messages";
 
     fn within(&self) -> Duration {
         WORKER_TIMEOUT
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<LeasedRows<HeldMessage>> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<LeasedRows<LeasedMessage>> {
         let read = |row: &Row<'_>, token: Option<&str>| {
             if is_held(row, 17, 18, 19, token)? {
                 message(row, token).map(Some)
@@ -268,9 +268,9 @@ impl Transaction for ReadMessages {
     }
 }
 
-fn message(row: &Row<'_>, token: Option<&str>) -> Result<HeldMessage, DbError> {
+fn message(row: &Row<'_>, token: Option<&str>) -> Result<LeasedMessage, DbError> {
     let seq = row.int(0)?;
-    Ok(HeldMessage {
+    Ok(LeasedMessage {
         seq,
         id: format!("msg_{seq}_{}", row.text(1)?),
         destination: row.text(2)?,

@@ -36,7 +36,7 @@ pub(crate) struct PastEvent {
     pub(crate) event: ClaimedEvent,
     pub(crate) status: Status,
     /// Whether another event set its entity's current position.
-    pub(crate) is_passed: bool,
+    pub(crate) is_superseded: bool,
 }
 
 /// Reads events in the given order until their bodies reach [`MAX_BYTES`].
@@ -64,7 +64,7 @@ impl Transaction for ReadPast {
             };
             bytes += event.body.as_ref().map_or(0, Vec::len);
             events.push(PastEvent {
-                is_passed: is_passed(conn, &event).await?,
+                is_superseded: is_superseded(conn, &event).await?,
                 event,
                 status,
             });
@@ -119,7 +119,7 @@ impl Transaction for ReadAppliedEffects {
     }
 }
 
-async fn is_passed(conn: &mut Conn<'_>, event: &ClaimedEvent) -> Result<bool> {
+async fn is_superseded(conn: &mut Conn<'_>, event: &ClaimedEvent) -> Result<bool> {
     let Some(entity) = event.entity() else {
         return Ok(false);
     };

@@ -117,5 +117,5 @@ fn operator() -> String {
         .into_iter()
         .filter_map(environment)
         .find(|name| !name.is_empty())
-        .unwrap_or_else(|| "somebody".to_owned())
+        .unwrap_or_else(|| "unknown".to_owned())
 }

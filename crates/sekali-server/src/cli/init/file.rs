@@ -94,7 +94,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
 }
 
 const EXAMPLE: &str = "\n# An effect updates your table in the same transaction that marks the event as applied:\n#\n\
-    # [[source.effect]]\n# kind = \"upsert\"\n# when = [\"thing.created\", \"thing.updated\"]\n# table = \"things\"\n\
+    # [[source.effect]]\n# kind = \"upsert\"\n# when = [\"order.created\", \"order.updated\"]\n# table = \"orders\"\n\
     # key = { id = \"event:entity_id\" }\n# columns = { changed_at = \"event:occurred_at\" }\n";
 
 fn custom_source(id: &str, secret: &str) -> String {

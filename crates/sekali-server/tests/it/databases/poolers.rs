@@ -99,6 +99,8 @@ fn a_slow_effect_is_stopped_without_ending_a_session_by_its_pid() {
         postgres::query(&url, state) == "effect_timeout|0\n"
     });
     let log = std::fs::read_to_string(database.process().log()).unwrap();
+    // Other nodes may connect directly, and rely on notifications.
+    assert_has(&log, "notify sekali_events");
     for statement in ["pg_terminate_backend", "LISTEN", "pg_temp"] {
         assert!(!log.contains(statement), "{statement}");
     }

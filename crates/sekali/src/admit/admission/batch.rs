@@ -273,6 +273,8 @@ impl BatchWriter {
     }
 
     fn failed(&self, len: usize, error: &Error) {
+        // The commit may have succeeded although its answer was lost.
+        self.claims.wake.announce_scheduled();
         self.claims.observer.store_failed("admit deliveries");
         tracing::error!(
             target: "sekali::admission::batch",

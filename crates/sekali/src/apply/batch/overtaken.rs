@@ -28,7 +28,8 @@ impl Batch<'_> {
         // A state machine waits with the same reason, and has an order of its own.
         if effects.clone().any(|effect| effect.machine().is_some())
             || !effects.clone().any(|effect| {
-                matches!(effect.act(), EffectAction::Row(_)) && effect.order() == EffectOrder::None
+                matches!(effect.action(), EffectAction::Row(_))
+                    && effect.order() == EffectOrder::None
             })
         {
             return Ok(None);

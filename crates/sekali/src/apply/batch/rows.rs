@@ -25,7 +25,7 @@ pub(super) async fn convert_rows<'e>(
     let mut rows = Vec::with_capacity(decisions.len());
     for (decision, (index, plan)) in decisions.iter().zip(&prepared.plans) {
         let effect = &source.effects[*index];
-        rows.push(match (effect.act(), plan) {
+        rows.push(match (effect.action(), plan) {
             _ if !decision.runs() => None,
             (_, Err(failure)) => return Ok(Err(failure.clone())),
             (EffectAction::Row(row), Ok(Plan::Row(cells))) => {

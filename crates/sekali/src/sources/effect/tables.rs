@@ -42,7 +42,7 @@ impl KeptTable {
             .collect();
         let is_opaque = |effect: &Effect| {
             matches!(effect.act, EffectAction::Handler(_))
-                || effect.routines().any(|statement_batch| {
+                || effect.statement_batches().any(|statement_batch| {
                     statement_batch
                         .statements()
                         .iter()

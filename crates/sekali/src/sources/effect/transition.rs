@@ -98,7 +98,7 @@ impl Transition {
     }
 
     /// Returns the `on` statements of all states.
-    pub(super) fn routines(&self) -> impl Iterator<Item = &StatementBatch> {
+    pub(super) fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> {
         self.on
             .values()
             .map(|statements| &statements.statement_batch)

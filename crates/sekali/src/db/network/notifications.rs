@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use sqlx::postgres::{PgListener, PgPoolOptions, Postgres};
+use tokio::time::timeout;
 
 use super::PostgresStore;
 use super::driver::Driver as _;
@@ -13,14 +14,17 @@ use crate::model::error::{DbError, Result, StepContext as _, chain};
 const CHANNEL: &str = "sekali_events";
 /// The delay before reconnecting after the connection is lost.
 const RECONNECT_AFTER: Duration = Duration::from_secs(1);
+/// A quiet connection is tested after this time, because a firewall may have dropped it without a word.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_mins(1);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An event on the listening connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ListenerEvent<'h> {
+pub(crate) enum ListenerEvent {
     /// Notifications arrive from now on. Earlier ones are lost.
     Connected,
     Notification {
-        sender: &'h str,
+        sender: Option<u64>,
     },
     Disconnected,
 }
@@ -39,10 +43,10 @@ impl Conn<'_> {
 
 impl PostgresStore {
     /// Notifies the other nodes that events are due.
-    pub(in crate::db) async fn notify_nodes(&self, sender: &str) -> Result<()> {
-        let query = sqlx::query("select pg_notify($1, $2)")
-            .bind(CHANNEL)
-            .bind(sender);
+    pub(in crate::db) async fn notify_nodes(&self, sender: u64) -> Result<()> {
+        // Not a prepared statement, which a pooler would lose.
+        let sql = format!("notify {CHANNEL}, '{sender:016x}'");
+        let query = sqlx::raw_sql(sqlx::AssertSqlSafe(sql));
         let notify = async {
             let mut pooled = self.normal.acquire().await?;
             query.execute(pooled.connection()).await?;
@@ -53,10 +57,11 @@ impl PostgresStore {
     }
 
     /// Calls `on_event` for each notification, and reconnects if the connection is lost. Never returns.
-    pub(in crate::db) async fn listen(&self, mut on_event: impl FnMut(ListenerEvent<'_>) + Send) {
+    pub(in crate::db) async fn listen(&self, mut on_event: impl FnMut(ListenerEvent) + Send) {
         loop {
             if let Err(error) = self.listen_until_disconnected(&mut on_event).await {
                 tracing::debug!(
+                    target: "sekali::db::network::hint",
                     event = "notification.listen_failed",
                     error = chain(&error),
                     "cannot listen for database notifications; workers poll until the connection is restored"
@@ -69,7 +74,7 @@ impl PostgresStore {
 
     async fn listen_until_disconnected(
         &self,
-        on_event: &mut (impl FnMut(ListenerEvent<'_>) + Send),
+        on_event: &mut (impl FnMut(ListenerEvent) + Send),
     ) -> sqlx::Result<()> {
         let connect = async |options| {
             PgListener::connect_with(
@@ -88,11 +93,19 @@ impl PostgresStore {
         };
         listener.listen(CHANNEL).await?;
         on_event(ListenerEvent::Connected);
-        while let Some(notification) = listener.try_recv().await? {
-            on_event(ListenerEvent::Notification {
-                sender: notification.payload(),
-            });
+        loop {
+            match timeout(HEARTBEAT_INTERVAL, listener.try_recv()).await {
+                Ok(Ok(Some(notification))) => on_event(ListenerEvent::Notification {
+                    sender: u64::from_str_radix(notification.payload(), 16).ok(),
+                }),
+                Ok(closed) => return closed.map(drop),
+                Err(_) => {
+                    let heartbeat = sqlx::raw_sql("select 1").execute(&mut listener);
+                    timeout(HEARTBEAT_TIMEOUT, heartbeat)
+                        .await
+                        .map_err(std::io::Error::from)??;
+                }
+            }
         }
-        Ok(())
     }
 }
