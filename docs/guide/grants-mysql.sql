@@ -29,6 +29,9 @@ grant select, insert,
     on webhook_outbox to sekali_receiver@'%';
 grant select, insert on webhook_outbox_attempts to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_destinations to sekali_receiver@'%';
+-- Only for sources with [source.api].
+grant select, insert, update, delete on webhook_reconciliations to sekali_receiver@'%';
+grant select, insert, update, delete on webhook_missing to sekali_receiver@'%';
 -- Only for destinations with kind = "pull", whose attempts are recorded before they finish:
 -- grant update (duration_us, status, reason, http_status, message) on webhook_outbox_attempts to sekali_receiver@'%';
 -- Replays: progress can change, but not the filter, author or reason.

@@ -26,6 +26,8 @@ grant update (processing_status, status_reason, http_status, error_message, atte
 grant select, insert, update, delete on webhook_destinations to sekali_receiver;
 -- Only for destinations with kind = "pull", whose attempts are recorded before they finish:
 -- grant update (duration_us, status, reason, http_status, message) on webhook_outbox_attempts to sekali_receiver;
+-- Only for sources with [source.api].
+grant select, insert, update, delete on webhook_reconciliations, webhook_missing to sekali_receiver;
 -- Replays: progress can change, but not the filter, author or reason.
 grant select, insert, update (status, next_seq, due_at, replayed, passed_over, ended_at) on webhook_replays to sekali_receiver;
 -- Only with [admin]: access to the console, and the append-only audit log.

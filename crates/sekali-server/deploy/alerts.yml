@@ -77,3 +77,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} messages for {{ $labels.destination }} are dead letters. `sekali messages` has the reasons, and tries them again."
+
+      - alert: SekaliIsMissingEvents
+        expr: max by (source) (sekali_missing_events) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The provider of {{ $labels.source }} lists {{ $value }} events that never arrived. `sekali reconcile` names them."
+
+      - alert: SekaliCannotReconcile
+        expr: max by (source) (sekali_reconcile_failed) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.source }} could not be fully compared with its provider's log. The console and the log say why."

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use sekali::engine::AlertEmitter;
 use sekali::store::{
     AlertCondition, Latest, PausedDestinations, QueueDepth, ReadAlertConditions, ReadClock,
-    ReadDepth, ReadLatest,
+    ReadDepth, ReadLatest, read_completeness,
 };
 use sekali::{Outcome, Store, chain};
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,8 @@ enum AlertKind {
     DestinationUnavailable,
     SecretEnding,
     SecretEnded,
+    EventsMissing,
+    ReconcileFailed,
 }
 
 impl AlertKind {
@@ -56,6 +58,12 @@ impl AlertKind {
             }
             Self::DestinationUnavailable => {
                 format!("destination {subject} cannot be reached; {count} message{plural} waiting")
+            }
+            Self::EventsMissing => {
+                format!("source {subject} is missing {count} event{plural} that its provider lists")
+            }
+            Self::ReconcileFailed => {
+                format!("source {subject} could not be fully compared with its provider's log")
             }
             Self::SecretEnding => format!("a secret of source {subject} expires soon"),
             Self::SecretEnded => {
@@ -220,6 +228,23 @@ async fn active_conditions(
             .collect();
         let ending = secret_expiry(&ends, now_ms, ms(settings.secret_ends.into()));
         active.extend(ending.map(|(kind, condition)| ((kind, source.id.clone()), condition)));
+    }
+    let with_api: Vec<&str> = config
+        .source
+        .iter()
+        .filter(|source| source.api.is_some())
+        .map(|source| &*source.id)
+        .collect();
+    for (id, state) in read_completeness(store, &with_api).await? {
+        let latest_at = state.compared_at.unwrap_or_default();
+        for (kind, count) in [
+            (AlertKind::EventsMissing, state.missing),
+            (AlertKind::ReconcileFailed, state.problem.is_some().into()),
+        ] {
+            if count > 0 {
+                active.insert((kind, id.clone()), AlertCondition { count, latest_at });
+            }
+        }
     }
     Ok(active)
 }

@@ -24,6 +24,7 @@ mod messages;
 pub(crate) mod output;
 mod providers;
 mod rebuild;
+mod reconcile;
 mod replays;
 mod send;
 mod store;
@@ -142,6 +143,10 @@ enum Command {
     /// Inspect, retry, replay and export events
     #[command(subcommand)]
     Events(events::EventsCommand),
+    /// Find webhooks that never came, by asking the provider what it sent
+    ///
+    /// Needs `api.key` in the source. Without --fill, it only reports. It is safe to interrupt and to repeat.
+    Reconcile(reconcile::ReconcileArgs),
     /// List, pause, resume and cancel replays
     #[command(subcommand)]
     Replays(replays::Replays),
@@ -209,6 +214,7 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
         Command::Handshakes(handshakes) => handshakes.run().await,
         Command::Providers(providers) => providers.run(),
         Command::Events(events) => events.run().await,
+        Command::Reconcile(reconcile) => reconcile.run().await,
         Command::Replays(replays) => replays.run().await,
         Command::Rebuild(rebuild) => rebuild.run().await,
         Command::Entities(entities) => entities.run().await,

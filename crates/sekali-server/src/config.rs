@@ -25,6 +25,7 @@ mod keys;
 mod location;
 mod lock;
 mod metrics;
+mod reconcile;
 mod reload;
 mod retention;
 mod store;

@@ -1,7 +1,9 @@
 //! Parses and formats values for both the command line and the console.
 
 use sekali::Clock;
+use sekali::event::EventOrigin;
 use sekali::source::Span;
+use sekali::store::EventRow;
 
 /// Parses a timestamp, or a duration before now, into Unix milliseconds.
 pub(crate) fn parse_time(text: &str) -> Result<i64, String> {
@@ -24,6 +26,29 @@ pub(crate) fn time(at_ms: i64) -> String {
 pub(crate) fn time_ns(at_ns: i64) -> String {
     jiff::Timestamp::from_nanosecond(i128::from(at_ns))
         .map_or_else(|_| at_ns.to_string(), |at| at.to_string())
+}
+
+/// Returns a mark to put after the status of an event that was not delivered.
+pub(crate) fn origin_mark(event: &EventRow) -> &'static str {
+    match event.origin() {
+        EventOrigin::Reconciled => " (reconciled)",
+        EventOrigin::Imported => " (imported)",
+        _ => "",
+    }
+}
+
+/// Says whether an event was signed, or else why it is trusted.
+pub(crate) fn signature(event: &EventRow) -> &'static str {
+    match (event.origin(), event.signature_valid) {
+        (EventOrigin::Reconciled, _) => {
+            "none; origin = reconciled: read from the provider's API, and trusted because of TLS and the API key"
+        }
+        (EventOrigin::Imported, _) => {
+            "none; origin = imported: only its id is known, from an earlier handler"
+        }
+        (_, Some(_)) => "valid",
+        (_, None) => "unsigned source",
+    }
 }
 
 /// Formats a value, or returns a dash for `None`.

@@ -5,6 +5,7 @@ mod labels;
 mod lock;
 mod logs;
 mod metrics;
+mod missing;
 mod queues;
 mod recent;
 mod stderr;

@@ -49,6 +49,9 @@ mod model;
 mod queue;
 #[cfg(feature = "axum")]
 pub mod receive;
+#[cfg(feature = "axum")]
+#[doc(hidden)]
+pub mod reconcile;
 mod sources;
 #[doc(hidden)]
 pub mod store;

@@ -45,7 +45,7 @@ use crate::store::Ping;
 mod answer;
 mod applications;
 mod body;
-mod fetch;
+pub(crate) mod fetch;
 mod handshake;
 mod hooks;
 mod idempotency;

@@ -24,6 +24,8 @@ mod prune;
 mod pull;
 mod queue;
 mod rebuild;
+#[cfg(feature = "axum")]
+pub(crate) mod reconcile;
 mod rejected;
 mod replays;
 mod reports;
@@ -83,6 +85,7 @@ pub use reports::history::{
 pub use reports::idempotency::{FindRequest, Finished, IdempotentChange, RequestKey};
 pub use reports::latency::{AnswerLatency, ReadLatency};
 pub use reports::messages::{ChangeMessages, ListMessages, MessageAct, MessageRow, SendRow};
+pub use reports::missing::{Completeness, read_completeness};
 pub use reports::signatures::{ReadWrongSignatures, WrongSignatures};
 pub(crate) use settle::{AttemptResults, EncodedAnswer, RecordFailure, Settlement, settle};
 pub(crate) use stalls::{ReadDue, RecordStall, is_idle};

@@ -8,8 +8,9 @@ use sekali::ColumnChange;
 use sekali::event::EntityKey;
 use sekali::source::SecretRef;
 use sekali::store::{
-    AnswerLatency, CountStatuses, EntityHistory, ListEntities, PausedDestinations, QueueDepth,
-    ReadDepth, ReadLatency, ReadWrongSignatures, ShowEntity, Stall, WrongSignatures, read_stalls,
+    AnswerLatency, Completeness, CountStatuses, EntityHistory, ListEntities, PausedDestinations,
+    QueueDepth, ReadDepth, ReadLatency, ReadWrongSignatures, ShowEntity, Stall, WrongSignatures,
+    read_completeness, read_stalls,
 };
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,8 @@ pub(super) struct Overview {
     pub(super) stalls: Vec<Stall>,
     /// The sources whose secret is probably wrong.
     pub(super) wrong_signatures: Vec<WrongSignatures>,
+    /// The result of comparing each source with its provider's log. Sources that were never compared are omitted.
+    pub(super) completeness: BTreeMap<String, Completeness>,
     /// Pending events and dead letters, by source. Sources with neither are omitted.
     pub(super) inbox: BTreeMap<String, QueueDepth>,
     /// Pending messages and dead letters, by destination.
@@ -50,6 +53,7 @@ impl Admin {
         Ok(Overview {
             wrong_signatures: self.store.read(ReadWrongSignatures).await?,
             stalls: read_stalls(&self.store).await?,
+            completeness: read_completeness(&self.store, &self.sources.with_api()).await?,
             inbox: depth.sources,
             outbox: depth.destinations,
             statuses: counted.counts,

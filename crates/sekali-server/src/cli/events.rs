@@ -135,7 +135,7 @@ fn list_row(event: &EventRow) -> Vec<String> {
         event.event_type.clone(),
         event.entity_id.clone(),
         or_dash(event.source_version),
-        event.status.clone(),
+        event.status.clone() + output::origin_mark(event),
         or_dash(event.reason.as_deref()),
         time(event.received_at),
     ]

@@ -12,7 +12,7 @@ use serde::Serialize;
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
 
-pub(super) use crate::format::{or_dash, time, time_ns};
+pub(super) use crate::format::{or_dash, origin_mark, time, time_ns};
 use crate::unsafe_text::{escape, escape_json};
 
 /// The first failed write to standard output.

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use clap::Args;
+use sekali_verify::api::Api;
 use sekali_verify::{EventIds, Preset, Sequence, ValueSource, ValueSources};
 use serde_json::{Value, json};
 
@@ -100,6 +101,7 @@ fn to_json(preset: &Preset) -> Value {
         "retries": { "schedule": preset.retries.schedule, "window": preset.retries.window, "timestamp": preset.retries.timestamp.word() },
         "can_send": preset.can_sign(),
         "revision_2": preset.rules().revision_2,
+        "can_reconcile": preset.rules().api.is_some(),
         "limits": preset.limits,
         "confirmed": preset.confirmed,
         "unconfirmed": preset.unconfirmed,
@@ -196,7 +198,8 @@ fn section(preset: &Preset) -> String {
     let lines = verification(preset)
         .into_iter()
         .chain(mapping(preset))
-        .chain(delivery(preset));
+        .chain(delivery(preset))
+        .chain(preset.rules().api.iter().flat_map(reconciling));
     for (name, value) in lines {
         if !value.is_empty() && value != "`-`" {
             let _ = writeln!(text, "- {name}: {value}");
@@ -304,6 +307,29 @@ fn delivery(preset: &Preset) -> [ProviderLine; 7] {
         ),
         ("unconfirmed".to_owned(), preset.unconfirmed.join("; ")),
     ]
+}
+
+fn reconciling(api: &Api) -> Vec<ProviderLine> {
+    let resends = if api.resend.is_some() {
+        ", and can resend"
+    } else {
+        ""
+    };
+    let days = api.keeps.0.as_secs() / 86_400;
+    let mut lines = vec![
+        (
+            "reconcile".to_owned(),
+            format!("`{}` lists {days} days{resends}", api.url),
+        ),
+        ("`api.key`".to_owned(), api.permission.clone()),
+    ];
+    lines.extend(
+        api.settings
+            .iter()
+            .map(|(name, about)| (format!("`api.settings.{name}`"), about.clone())),
+    );
+    lines.push(("limits of reconciling".to_owned(), api.limits.join("; ")));
+    lines
 }
 
 fn seconds(span: Option<sekali_verify::Span>) -> String {

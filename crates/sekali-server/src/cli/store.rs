@@ -22,6 +22,7 @@ use crate::{run, telemetry};
 pub(crate) async fn check(mut config: Config, is_strict: bool) -> anyhow::Result<u8> {
     let sources = config.sources()?;
     let destinations = destinations(&config, &sources)?;
+    config.check_reconcilers(&sources)?;
     check_server(&config).await?;
     let database = config.database()?;
     let scratch =

@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 use sekali::error::{DbErrorKind, Error};
-use sekali::store::{ReadDepth, read_stalls};
+use sekali::store::{ReadDepth, read_completeness, read_stalls};
 
 use super::ServerState;
 
@@ -25,7 +25,13 @@ pub(crate) async fn ready(State(app): State<Arc<ServerState>>) -> Response {
 
 /// Renders all metrics.
 pub(crate) async fn metrics(State(app): State<Arc<ServerState>>) -> Response {
-    let (depth, stalls) = tokio::join!(app.store.read(ReadDepth), read_stalls(&app.store));
+    let with_api = app.sources.with_api();
+    let (depth, stalls, completeness) = tokio::join!(
+        app.store.read(ReadDepth),
+        read_stalls(&app.store),
+        read_completeness(&app.store, &with_api)
+    );
+    app.metrics.missing.set(&completeness.unwrap_or_default());
     app.metrics.set_stalls(&app.sources, |source| match &stalls {
         Ok(stalls) => stalls.iter().any(|stall| stall.source == source),
         // After these errors, workers cannot read the queue either. An unavailable or slow database has its own alerts.

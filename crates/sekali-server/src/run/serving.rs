@@ -13,7 +13,7 @@ use sekali::forward::Forwarder;
 use sekali::lock::Lock;
 use sekali::observer::Observer;
 use sekali::receive::{Applications, Receiver};
-use sekali::{Clock, Destination, Engine, EngineOptions, Store, chain};
+use sekali::{Clock, Destination, Engine, EngineOptions, Sources, Store, chain};
 use tokio::task::JoinHandle;
 
 use super::prune;
@@ -93,7 +93,13 @@ impl Serving {
         );
         let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
         let destinations = config.destinations(&forwarder)?;
-        let engine = engine(process, config, forwarder, destinations.clone()).await?;
+        let sources = config.sources()?;
+        let reconcilers = if process.role.applies() {
+            config.scheduled_reconcilers(&sources)?
+        } else {
+            Vec::new()
+        };
+        let engine = engine(process, config, sources, forwarder, destinations.clone()).await?;
         let receiver = Receiver::new(&engine, receiver)?;
         // Nothing below can fail, so shared state may change from here on.
         process.register_metrics(config, &destinations);
@@ -121,6 +127,16 @@ impl Serving {
                 prune::prune(store, config, prune::FIRST_DELAY)
             }));
         }
+        background_tasks.extend(reconcilers.into_iter().map(|reconciler| {
+            let state = (Arc::new(reconciler), process.store.clone());
+            process.store.supervisor().spawn(
+                "reconciling",
+                state,
+                |(reconciler, store)| async move {
+                    reconciler.run_on_schedule(&store).await;
+                },
+            )
+        }));
         let routers = [http::public(app.clone()), http::internal(app), admin];
         for (routes, router) in process.routes.iter().zip(routers) {
             routes.replace(router, Some(receiver.memory().clone()));
@@ -205,6 +221,7 @@ impl Serving {
 async fn engine(
     process: &ProcessState,
     config: &Config,
+    sources: Sources,
     forwarder: Arc<dyn Forwarder>,
     destinations: Vec<Destination>,
 ) -> anyhow::Result<Engine> {
@@ -220,7 +237,7 @@ async fn engine(
         None => metrics.clone(),
     };
     let options = EngineOptions {
-        sources: config.sources()?,
+        sources,
         destinations,
         relays: role.applies() && config.worker.count != Some(0),
         retired: config.retired.clone(),

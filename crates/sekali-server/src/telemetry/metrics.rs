@@ -14,6 +14,7 @@ use sekali::{Clock, Outcome, Sources};
 
 use super::labels::{LabelSet, TypeLabels};
 use super::lock::LockCollector;
+use super::missing::MissingGauges;
 use super::queues::QueueGauges;
 use super::recent::{MinuteTally, Recent, Tally};
 
@@ -49,6 +50,7 @@ pub(crate) struct Metrics {
     rolled_back: Counter,
     due_to_claimed: Histograms,
     inbox: QueueGauges,
+    pub(crate) missing: MissingGauges,
     stalled: Family<LabelSet<1>, Gauge>,
     messages: Counters<3>,
     sending: Histograms,
@@ -108,6 +110,7 @@ impl Metrics {
             rolled_back: Counter::default(),
             due_to_claimed: Family::new_with_constructor(long),
             inbox: QueueGauges::default(),
+            missing: MissingGauges::default(),
             stalled: Family::default(),
             messages: Family::default(),
             sending: Family::new_with_constructor(seconds),
@@ -237,6 +240,7 @@ impl Metrics {
             "1 if events of the source are due and none is being applied",
             self.stalled.clone(),
         );
+        self.missing.register(registry);
         self.outbox.register(registry, "outbox", "message");
         registry.register(
             "secret_ends_timestamp_seconds",

@@ -6,6 +6,7 @@
 
 use serde::Deserialize;
 
+use crate::api::Api;
 use crate::place::ValueSources;
 
 /// A preset's additions to its map.
@@ -20,10 +21,12 @@ pub struct PresetRules {
     /// All rules that match an event apply. If two set the same key, the later one wins.
     #[serde(rename = "rule")]
     pub rules: Vec<MapRule>,
+    /// The API that lists what the provider sent, if it has one.
+    pub api: Option<Api>,
 }
 
 impl PresetRules {
-    pub(super) const KEYS: [&str; 3] = ["types_have_actions", "revision_2", "rule"];
+    pub(super) const KEYS: [&str; 4] = ["types_have_actions", "revision_2", "rule", "api"];
 }
 
 /// Which corrections of the presets a source accepts.

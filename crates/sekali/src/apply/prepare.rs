@@ -15,7 +15,7 @@ use crate::model::headers;
 use crate::model::order::EffectOrder;
 use crate::model::private::Private;
 use crate::model::reason::Reason;
-use crate::sources::effect::{Effect, Plan};
+use crate::sources::effect::{Effect, EffectKind, Plan};
 use crate::sources::mapping::RemappedEvent;
 use crate::sources::source::{Entrance, Source, Sources};
 use crate::store::find_event;
@@ -131,7 +131,7 @@ fn prepare_for(
         redact(plan, &event.private);
     }
     Ok(Prepared {
-        payload: source.needs_raw_payload().then_some((headers, body)),
+        payload: (source.needs_raw_payload() && !event.is_rows_only()).then_some((headers, body)),
         len,
         answer: None,
         took: Duration::ZERO,
@@ -140,6 +140,11 @@ fn prepare_for(
         remapped,
         event,
     })
+}
+
+fn is_repeatable(effect: &Effect) -> bool {
+    matches!(effect.kind(), EffectKind::Upsert | EffectKind::Delete)
+        && effect.order() == EffectOrder::LatestWins
 }
 
 fn is_temporary_failure(plan: &Result<Plan, Failure>) -> bool {
@@ -179,7 +184,8 @@ pub(super) fn plans(
             .effects
             .iter()
             .enumerate()
-            .filter(|(_, effect)| is_wanted(effect) && effect.matches(&event.event_type));
+            .filter(|(_, effect)| is_wanted(effect) && effect.matches(&event.event_type))
+            .filter(|(_, effect)| !event.is_rows_only() || is_repeatable(effect));
         let plan = |(index, effect): (usize, &Effect)| match effect
             .matches_condition(lookup.view.document())
         {

@@ -39,6 +39,7 @@ const MIGRATIONS: &[&str] = &[
     include_str!("../../migrations/sqlite/0008_requests.sql"),
     include_str!("../../migrations/sqlite/0009_variants.sql"),
     include_str!("../../migrations/sqlite/0010_origins.sql"),
+    include_str!("../../migrations/sqlite/0011_reconcile.sql"),
 ];
 /// The maximum number of transactions in each queue.
 const MAX_WAITING: usize = 64;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A source of the current time in milliseconds since 1970-01-01T00:00:00Z.
 #[derive(Clone, Debug, Default)]
@@ -34,6 +34,11 @@ impl Clock {
             at_ms.fetch_add(by_ms, Ordering::SeqCst);
         }
     }
+}
+
+/// Converts a duration to milliseconds, saturating.
+pub fn millis(span: impl Into<Duration>) -> i64 {
+    i64::try_from(span.into().as_millis()).unwrap_or(i64::MAX)
 }
 
 #[expect(

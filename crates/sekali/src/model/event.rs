@@ -41,6 +41,31 @@ pub struct Provenance {
     pub delivered_at: Option<String>,
 }
 
+/// How an event entered the inbox.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum EventOrigin {
+    /// The sender delivered it.
+    Webhook,
+    /// It was read from the provider's API. It is trusted because of TLS and the API key, not a signature.
+    Reconciled,
+    /// Only its id is known, from the table of an earlier handler.
+    Imported,
+}
+
+impl EventOrigin {
+    /// Derives the origin from an inbox row. A delivery with a wrong signature is never stored there, so a false
+    /// `signature_valid` marks an event that was not delivered.
+    pub(crate) fn of(signature_valid: Option<bool>, payload_hash: &[u8]) -> Self {
+        match (signature_valid, payload_hash) {
+            (Some(false), []) => Self::Imported,
+            (Some(false), _) => Self::Reconciled,
+            _ => Self::Webhook,
+        }
+    }
+}
+
 /// The initial state of a stored event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
@@ -77,7 +102,7 @@ pub struct NewEvent {
     pub fingerprint: Fingerprint,
     /// SHA-256 of the signed bytes, if the replay guard is on.
     pub replay_key: Option<Hash>,
-    /// Whether a signature was checked; `None` on an unsigned source.
+    /// Whether a signature was checked. `None` on an unsigned source, and false for a reconciled event.
     pub signature_valid: Option<bool>,
     /// Allowed headers as a JSON object.
     pub headers: String,
@@ -87,6 +112,16 @@ pub struct NewEvent {
     pub traceparent: Option<String>,
     /// Its initial state.
     pub entry: Entry,
+}
+
+/// The first entry in the stored headers of an event that may only write rows. No header name starts with a colon, so
+/// no sender can set it.
+pub(crate) const ROWS_ONLY: &str = r#"{":effects":"rows""#;
+
+impl NewEvent {
+    pub(crate) fn origin(&self) -> EventOrigin {
+        EventOrigin::of(self.signature_valid, &self.payload_hash)
+    }
 }
 
 /// The settings of a source that the inbox needs.
@@ -208,6 +243,12 @@ pub(crate) struct ClaimedEvent {
 }
 
 impl ClaimedEvent {
+    /// Returns whether it was reconciled without an id. It may then repeat a stored event, so only the effects that
+    /// the order protects may run.
+    pub(crate) fn is_rows_only(&self) -> bool {
+        self.headers.starts_with(ROWS_ONLY)
+    }
+
     /// Creates the first attempt at an event that was just stored, without reading it back.
     pub(crate) fn new(
         event: &NewEvent,

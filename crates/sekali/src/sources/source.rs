@@ -26,6 +26,7 @@ use crate::sources::handler::Handler;
 use crate::sources::mapping::{Mapping, Rules};
 
 mod addresses;
+mod api;
 mod compat;
 mod config;
 mod mapping;
@@ -36,6 +37,7 @@ mod verification;
 pub use crate::model::answers::{Answers, default_status};
 pub use crate::model::fingerprint::FingerprintRule;
 pub use addresses::{Addresses, Network};
+pub use api::{ApiSettings, ReconcileSettings};
 pub use compat::SourceConfig;
 pub use config::SourceSettings;
 pub use sekali_verify::{Span, Unusable};
@@ -118,6 +120,7 @@ pub struct Source {
     max_body: Option<usize>,
     methods: Vec<Method>,
     is_signed: bool,
+    has_api: bool,
     verifier: Verifier,
     custom: Option<Arc<dyn Verify>>,
     window: Window,
@@ -191,6 +194,7 @@ impl Source {
             max_body: None,
             methods: config.methods(preset)?,
             is_signed: !schemes.is_empty(),
+            has_api: config.api.is_some(),
             verifier,
             custom: None,
             window,
@@ -344,6 +348,11 @@ impl Source {
     /// Returns whether deliveries are answered only after their events are applied.
     pub fn is_synchronous(&self) -> bool {
         self.sync_lease.is_some()
+    }
+
+    /// Returns whether it has access to its provider's API, and so can be reconciled.
+    pub fn has_api(&self) -> bool {
+        self.has_api
     }
 
     /// Returns whether deliveries are signed.

@@ -9,4 +9,5 @@ pub(super) mod history;
 pub(super) mod idempotency;
 pub(super) mod latency;
 pub(super) mod messages;
+pub(super) mod missing;
 pub(super) mod signatures;

@@ -15,13 +15,16 @@ const SEEN_AGAIN: &str = "update webhook_variants set seen = seen + 1, last_at =
 const COUNT: &str = "select count(*) from webhook_variants where inbox_seq = ?";
 
 const INSERT: &str = "insert into webhook_variants (inbox_seq, event_id, payload_hash, seen, first_at, last_at, headers, \
-    body) values (?, ?, ?, 1, ?, ?, ?, ?)";
+    body, decision) values (?, ?, ?, 1, ?, ?, ?, ?, ?)";
 
 /// Stores a delivery as a variant of event `seq`. Beyond [`MAX_VARIANTS`], only its delivery row records it.
+///
+/// Without a `decision`, it waits for an operator's review.
 pub(super) async fn store_variant(
     conn: &mut Conn<'_>,
     seq: i64,
     delivery: &Delivery,
+    decision: Option<&str>,
 ) -> Result<()> {
     const STEP: &str = "store a variant";
     if !conn.is_local() {
@@ -56,6 +59,7 @@ pub(super) async fn store_variant(
         at.into(),
         Value::Text(&event.headers),
         Value::Bytes(&event.body),
+        decision.into(),
     ];
     conn.execute(INSERT, &values).await.step(STEP).map(drop)
 }

@@ -5,7 +5,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sekali::store::EventRow;
 
 use crate::admin::auth::Visitor;
-use crate::format::{or_dash, time, time_ns};
+use crate::format::{or_dash, origin_mark, time, time_ns};
 
 const PAGES: [(&str, &str); 8] = [
     ("/", "Overview"),
@@ -168,7 +168,7 @@ pub(super) fn event_row(event: &EventRow) -> Vec<Markup> {
         html! { @if !event.entity_id.is_empty() { a href=(entity) { (event.entity_id) } } },
         text(or_dash(event.source_version)),
         text(or_dash(event.occurred_at.map(time_ns))),
-        html! { (status(&event.status)) @if let Some(reason) = &event.reason { " " (reason) } },
+        html! { (status(&event.status)) (origin_mark(event)) @if let Some(reason) = &event.reason { " " (reason) } },
         at(event.received_at),
     ]
 }

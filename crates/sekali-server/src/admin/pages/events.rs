@@ -19,7 +19,7 @@ use crate::admin::problem::Problem;
 use crate::admin::state::Admin;
 use crate::body;
 use crate::decision::columns_note;
-use crate::format::{or_dash, time, time_ns};
+use crate::format::{or_dash, signature, time, time_ns};
 
 /// The most differences that are shown between two bodies.
 const MAX_DIFFERENCES: usize = 200;
@@ -172,11 +172,6 @@ pub(super) async fn show(
 fn summary(story: &Story) -> Markup {
     let event = &story.event;
     let reason = event.reason.as_deref().and_then(Reason::from_code);
-    let signature = match event.signature_valid {
-        Some(true) => "valid",
-        Some(false) => "invalid",
-        None => "not required",
-    };
     html! {
         p { (status(&event.status)) " " (reason.map_or("", Reason::sentence)) }
         (facts(&[
@@ -188,7 +183,7 @@ fn summary(story: &Story) -> Markup {
             ("Received", time(event.received_at)),
             ("Finished", or_dash(event.processed_at.map(time))),
             ("Next attempt", or_dash(event.next_attempt_at.map(time))),
-            ("Signature", signature.to_owned()),
+            ("Signature", signature(event).to_owned()),
             ("Error", or_dash(event.error_message.as_deref())),
             ("Body hash", format!("sha256:{}", event.payload_hash)),
         ]))

@@ -8,7 +8,7 @@ use http::request::Parts;
 use maud::{Markup, html};
 use sekali::store::{AnswerLatency, WrongSignatures};
 
-use super::components::{status, table, text, url_encode};
+use super::components::{at, status, table, text, url_encode};
 use super::handler::render_page;
 use crate::admin::queries::Overview;
 use crate::admin::state::Admin;
@@ -38,6 +38,15 @@ fn summary(overview: &Overview) -> Markup {
         }
         @for suspect in &overview.wrong_signatures {
             p.problem { strong { (suspect) } "; " (WrongSignatures::ADVICE) }
+        }
+        @for (source, state) in &overview.completeness {
+            p.problem[state.missing > 0 || state.problem.is_some()] {
+                (source) ": "
+                @if let Some(compared_at) = state.compared_at {
+                    strong { "events missing: " (state.missing) } ", compared with the provider " (at(compared_at))
+                } @else { "not compared with the provider yet" }
+                @if let Some(problem) = &state.problem { "; " (problem) }
+            }
         }
         ul.figures {
             li { strong { (pending) } " events waiting" }

@@ -9,6 +9,7 @@ use crate::body::without_private;
 use crate::cli::output::{or_dash, time, time_ns};
 use crate::cli::{DONE, entities, messages, output};
 use crate::decision::columns_note;
+use crate::format::signature;
 use crate::hidden::redact_story;
 
 #[derive(Debug, Args)]
@@ -75,11 +76,6 @@ fn print_history(story: &Story) {
 
 fn print_details(event: &EventRow, has_body: bool) {
     let reason = event.reason.as_deref().and_then(Reason::from_code);
-    let signature =
-        event.signature_valid.map_or(
-            "unsigned source",
-            |valid| if valid { "valid" } else { "invalid" },
-        );
     let gone = if has_body { "" } else { " (no longer stored)" };
     output::line(&format!(
         "Event {} (#{}) of source {}",
@@ -95,7 +91,7 @@ fn print_details(event: &EventRow, has_body: bool) {
         ("occurred", or_dash(event.occurred_at.map(time_ns))),
         ("received", time(event.received_at)),
         ("finished", or_dash(event.processed_at.map(time))),
-        ("signature", signature.to_owned()),
+        ("signature", signature(event).to_owned()),
         ("content", or_dash(event.content_hash.as_deref())),
         ("source URL", or_dash(event.source_url.as_deref())),
         ("body", format!("sha256:{}{gone}", event.payload_hash)),

@@ -90,7 +90,7 @@ impl TailArgs {
             let line = format!(
                 "{}  {:<24} {:<28} {:<24} {} {}",
                 time(event.received_at),
-                event.status,
+                event.status.clone() + output::origin_mark(event),
                 event.event_id,
                 event.event_type,
                 or_dash(Some(&event.entity_id).filter(|id| !id.is_empty())),

@@ -15,7 +15,7 @@ use crate::sources::effect::EffectConfig;
 use crate::sources::forward::ForwardConfig;
 
 predecessor! {
-    SourceConfig of SourceSettings, without [wait_for_row, revision] {
+    SourceConfig of SourceSettings, without [wait_for_row, revision, api, reconcile] {
         id: String,
         path: Option<String>,
         preset: Option<String>,

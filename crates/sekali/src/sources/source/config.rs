@@ -22,6 +22,7 @@ use crate::sources::forward::{Forward, ForwardSettings};
 use crate::sources::mapping::{Mapping, Rules};
 
 use super::addresses::Addresses;
+use super::api::{ApiSettings, ReconcileSettings};
 use super::setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
 
 /// The settings of one source.
@@ -123,13 +124,17 @@ pub struct SourceSettings {
     pub lease: Option<Span>,
     /// The application that gets the event and answers it; for `mode = "sync"`.
     pub forward: Option<ForwardSettings>,
+    /// Access to the provider's API.
+    pub api: Option<ApiSettings>,
+    /// When and how the inbox is compared with the provider's log.
+    pub reconcile: Option<ReconcileSettings>,
     /// What applying an event does.
     #[serde(default)]
     pub effect: Vec<EffectSettings>,
 }
 
 impl SourceSettings {
-    pub(super) fn error(&self, field: &str, problem: impl Into<String>) -> Error {
+    pub(crate) fn error(&self, field: &str, problem: impl Into<String>) -> Error {
         Error::config(format!("source.{}.{field}", self.id), problem)
     }
 

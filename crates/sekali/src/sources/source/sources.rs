@@ -92,4 +92,12 @@ impl Sources {
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Source>> {
         self.by_id.values()
     }
+
+    /// Returns the ids of the sources that have access to their provider's API.
+    pub fn with_api(&self) -> Vec<&str> {
+        self.iter()
+            .filter(|source| source.has_api())
+            .map(|source| &*source.id)
+            .collect()
+    }
 }

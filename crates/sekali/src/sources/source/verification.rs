@@ -145,7 +145,7 @@ impl SourceSettings {
     }
 
     /// Resolves the `settings` table, with defaults from the preset.
-    pub(super) fn settings(
+    pub(crate) fn settings(
         &self,
         preset: Option<&Preset>,
         resolve: super::Resolve<'_>,

@@ -63,7 +63,7 @@ static ADMIT: Native = Native::new(
         left join lateral (
             select i.seq from webhook_inbox i
             where new.seq is null and v.lease_ms is null and i.source = v.source and i.scope = v.scope and i.event_id = v.event_id
-                and i.payload_hash = v.payload_hash offset 0) known on true),
+                and i.payload_hash = v.payload_hash and i.signature_valid is distinct from 0 offset 0) known on true),
     payloads as (
         insert into webhook_payloads (seq, headers, body)
         select met.seq, v.headers, v.body from met join v on v.n = met.n where met.is_new),

@@ -6,7 +6,9 @@ use super::{EventKey, request_lease, request_token};
 use crate::db::rows::{Rows, Select};
 use crate::db::{Conn, Kind, Value};
 use crate::model::error::{Error, Result, StepContext as _};
-use crate::model::event::{Delivery, Entry, Fingerprint, Receipt, RequestLease, StoredAnswer};
+use crate::model::event::{
+    Delivery, Entry, EventOrigin, Fingerprint, Receipt, RequestLease, StoredAnswer,
+};
 use crate::model::reason::{Outcome, Reason, Status};
 use crate::store::variants::store_variant;
 
@@ -14,6 +16,7 @@ use crate::store::variants::store_variant;
 pub(super) struct ExistingEvent {
     seq: i64,
     pub(super) event_type: String,
+    origin: EventOrigin,
     payload_hash: Option<Vec<u8>>,
     fingerprint: Option<Vec<u8>>,
     /// `None` if the event was inserted by this batch.
@@ -35,6 +38,7 @@ impl ExistingEvent {
         Self {
             seq,
             event_type: event.event_type.clone(),
+            origin: event.origin(),
             payload_hash: Some(event.payload_hash.to_vec()),
             fingerprint: Some(event.fingerprint.to_bytes().to_vec()),
             state: None,
@@ -62,12 +66,34 @@ async fn admit_known(
     known: &ExistingEvent,
     now_ms: i64,
 ) -> Result<Receipt> {
+    if known.origin != EventOrigin::Webhook {
+        adopt_replay_key(conn, delivery, known.seq).await?;
+    }
     if is_same_content(conn, delivery, known).await? {
         return admit_duplicate(conn, delivery, known, now_ms).await;
     }
-    store_variant(conn, known.seq, delivery).await?;
+    // A provider's API may render an event differently than its webhook did, so that needs no review.
+    if [known.origin, delivery.event.origin()].contains(&EventOrigin::Reconciled) {
+        store_variant(conn, known.seq, delivery, Some("reconciled")).await?;
+        return admit_duplicate(conn, delivery, known, now_ms).await;
+    }
+    store_variant(conn, known.seq, delivery, None).await?;
     let outcome = Outcome::InconsistentDuplicate;
     Ok(Receipt::new(outcome, None, Some(known.seq)))
+}
+
+/// Gives an event that was not delivered the replay key of its first delivery, so that the replay guard covers it.
+async fn adopt_replay_key(conn: &mut Conn<'_>, delivery: &Delivery, seq: i64) -> Result<()> {
+    const ADOPT: &str =
+        "update webhook_inbox set replay_key = ? where seq = ? and replay_key is null";
+    if let Some(key) = &delivery.event.replay_key
+        && find_by_replay_key(conn, delivery).await?.is_none()
+    {
+        conn.execute(ADOPT, &[Value::Bytes(key), seq.into()])
+            .await
+            .step("store a replay key")?;
+    }
+    Ok(())
 }
 
 /// Handles a delivery whose id and content match a stored event.
@@ -153,11 +179,12 @@ async fn admit_replay(conn: &mut Conn<'_>, delivery: &Delivery) -> Result<Receip
     let (seq, _) = find_by_replay_key(conn, delivery)
         .await?
         .ok_or(Error::Busy { queue: "database" })?;
-    store_variant(conn, seq, delivery).await?;
+    store_variant(conn, seq, delivery, None).await?;
     Ok(Receipt::new(Outcome::Replay, None, Some(seq)))
 }
 
-/// Accepts a delivery outside the time window only if it is an exact duplicate of a stored event.
+/// Accepts a delivery outside the time window only if it is an exact duplicate of a stored event. If that event
+/// was not delivered, its id is enough.
 async fn late_retry(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
@@ -166,12 +193,13 @@ async fn late_retry(
     now_ms: i64,
 ) -> Result<Receipt> {
     let is_same = |known: &&ExistingEvent| {
-        known.payload_hash.as_deref() == Some(&delivery.event.payload_hash[..])
+        known.origin != EventOrigin::Webhook
+            || known.payload_hash.as_deref() == Some(&delivery.event.payload_hash[..])
     };
     match known.filter(is_same) {
         Some(known) => Ok(Receipt {
             reason: Some(reason),
-            ..admit_duplicate(conn, delivery, known, now_ms).await?
+            ..admit_known(conn, delivery, known, now_ms).await?
         }),
         None => Ok(Receipt::new(Outcome::Timestamp, Some(reason), None)),
     }
@@ -183,7 +211,10 @@ pub(super) async fn is_same_content(
     known: &ExistingEvent,
 ) -> Result<bool> {
     let event = &delivery.event;
-    if known.payload_hash.as_deref() == Some(&event.payload_hash[..]) {
+    // The body of an imported key is unknown, so any body matches.
+    if known.origin == EventOrigin::Imported
+        || known.payload_hash.as_deref() == Some(&event.payload_hash[..])
+    {
         return Ok(true);
     }
     let Some(stored) = known
@@ -212,7 +243,7 @@ pub(super) async fn is_same_content(
 }
 
 static BY_ID: Select = Select::new(
-    "seq, payload_hash, fingerprint, processing_status, next_attempt_at, response, status_reason, event_type",
+    "seq, payload_hash, fingerprint, processing_status, next_attempt_at, response, status_reason, event_type, signature_valid",
     "webhook_inbox",
     "source = {0} and scope = {1} and event_id = {2}",
     &[Kind::Key, Kind::Key, Kind::Key],
@@ -231,10 +262,16 @@ pub(super) async fn find_known<'d>(
     }
     let found = conn
         .select_all(&BY_ID, &rows, |index, row| {
+            let payload_hash = row.opt_bytes(1)?;
+            let signature_valid = row.opt_int(8)?.map(|valid| valid != 0);
             let known = ExistingEvent {
                 seq: row.int(0)?,
                 event_type: row.text(7)?,
-                payload_hash: row.opt_bytes(1)?,
+                origin: EventOrigin::of(
+                    signature_valid,
+                    payload_hash.as_deref().unwrap_or_default(),
+                ),
+                payload_hash,
                 fingerprint: row.opt_bytes(2)?,
                 state: Some(ExistingState {
                     status: Status::from_code(&row.text(3)?),

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use crate::db::Row;
 use crate::model::error::DbError;
+use crate::model::event::EventOrigin;
 use crate::model::limits::NEVER_MS;
 
 mod candidates;
@@ -35,6 +36,8 @@ pub use variants::{ListVariants, OpenVariant};
 /// An event in the inbox.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "EventRow", transform = add_derived_fields))]
+#[serde(remote = "Self")]
 pub struct EventRow {
     /// The event's sequence number in the inbox.
     pub seq: i64,
@@ -62,7 +65,7 @@ pub struct EventRow {
     pub producer: Option<String>,
     /// SHA-256 of its body, in hex.
     pub payload_hash: String,
-    /// Whether its signature was verified. Not set for an unsigned source.
+    /// Whether its signature was verified. Not set for an unsigned source, and false if its origin is not a webhook.
     pub signature_valid: Option<bool>,
     /// When it was received, in milliseconds UTC.
     pub received_at: i64,
@@ -78,6 +81,46 @@ pub struct EventRow {
     pub attempts: i64,
     /// When the next attempt is due, in milliseconds UTC.
     pub next_attempt_at: Option<i64>,
+}
+
+impl EventRow {
+    /// Returns how the event entered the inbox.
+    pub fn origin(&self) -> EventOrigin {
+        EventOrigin::of(self.signature_valid, self.payload_hash.as_bytes())
+    }
+}
+
+/// Adds derived fields to the JSON. As fields of the struct, they would break programs that construct it.
+impl Serialize for EventRow {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct WithDerived<'r> {
+            #[serde(flatten, with = "EventRow")]
+            row: &'r EventRow,
+            origin: EventOrigin,
+            occurred_at_ms: Option<i64>,
+        }
+        WithDerived {
+            row: self,
+            origin: self.origin(),
+            occurred_at_ms: self.occurred_at.map(|at| at.div_euclid(1_000_000)),
+        }
+        .serialize(serializer)
+    }
+}
+
+#[cfg(feature = "schema")]
+fn add_derived_fields(schema: &mut schemars::Schema) {
+    if let Some(properties) = schema.get_mut("properties") {
+        properties["origin"] = serde_json::json!({
+            "description": "How it entered the inbox: `webhook`, `reconciled` or `imported`.",
+            "type": "string",
+        });
+        properties["occurred_at_ms"] = serde_json::json!({
+            "description": "When it happened, in milliseconds UTC. JavaScript cannot hold `occurred_at` exactly.",
+            "type": ["integer", "null"],
+        });
+    }
 }
 
 macro_rules! event_columns {

@@ -48,7 +48,8 @@ pub struct VariantRow {
     pub first_at: i64,
     /// When it was last received, in milliseconds UTC.
     pub last_at: i64,
-    /// The operator's decision, if any: `accepted` or `dismissed`.
+    /// The operator's decision, if any: `accepted` or `dismissed`. It is `reconciled` if one of the two bodies came from
+    /// the provider's API, and no review is needed.
     pub decision: Option<String>,
     /// Its stored headers, as a JSON object.
     pub headers: String,

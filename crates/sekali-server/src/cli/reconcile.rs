@@ -1,0 +1,186 @@
+//! `sekali reconcile`: compares a provider's log with the inbox, and fills in what is missing.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::ensure;
+use clap::Args;
+use indicatif::ProgressBar;
+use sekali::Clock;
+use sekali::reconcile::{MissingEvent, Obstacle, Progress, Recovery, Report, RunOptions};
+
+use super::output::{self, or_dash, time};
+use super::{ConfigArgs, DONE};
+use crate::format::parse_time;
+use crate::run;
+
+#[derive(Debug, Args)]
+pub(crate) struct ReconcileArgs {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// Source id
+    source: String,
+    /// Start of the window: a time, or an age such as 2h or 7d
+    #[arg(long, default_value = "24h", value_name = "TIME", value_parser = parse_time)]
+    since: i64,
+    /// End of the window [default: now]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    until: Option<i64>,
+    /// Store the missing events, so that the server applies them
+    #[arg(long)]
+    fill: bool,
+    /// Also fill events from before the source's oldest stored one, which an earlier handler may have applied
+    #[arg(long, requires = "fill")]
+    include_older: bool,
+    /// Also fill events from which the provider removed values
+    #[arg(long, requires = "fill")]
+    include_redacted: bool,
+    /// Also fill events without a time, even if they overwrite what a later event wrote
+    #[arg(long, requires = "fill")]
+    include_overtaken: bool,
+    /// Run all effects for events without an id, not only upserts and deletes; they may then run twice
+    #[arg(long, requires = "fill")]
+    all_effects: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl ReconcileArgs {
+    pub(crate) async fn run(self) -> anyhow::Result<u8> {
+        ensure!(
+            self.since < self.until.unwrap_or(i64::MAX).min(Clock::System.now_ms()),
+            "--since must be in the past, and before --until"
+        );
+        let config = self.config.load_for_source(Some(&self.source))?;
+        let reconciler = config.reconciler(&config.sources()?, &self.source)?;
+        let store = run::open_store(&config).await?;
+
+        let spinner = ProgressBar::new_spinner().with_message("asking the provider");
+        spinner.enable_steady_tick(Duration::from_millis(120));
+        let show = |progress: Progress| {
+            let text = progress.to_string();
+            let is_wait = matches!(
+                progress,
+                Progress::RateLimited(_) | Progress::WaitingForOtherRun
+            );
+            if is_wait && spinner.is_hidden() && text != spinner.message() {
+                output::note(&text);
+            }
+            spinner.set_message(text);
+        };
+        let report = reconciler.run(&store, &self.options(), &show).await;
+        spinner.finish_and_clear();
+        let report = report?;
+        if let Some(gap) = &report.gap {
+            output::note(&format!("warning: {gap}"));
+        }
+        if self.json {
+            output::json(&report)?;
+        } else {
+            self.print(&report);
+        }
+        Ok(DONE)
+    }
+
+    fn options(&self) -> RunOptions {
+        let mut options = RunOptions::default();
+        options.since_ms = self.since;
+        options.until_ms = self.until;
+        options.fill = self.fill;
+        options.all_effects = self.all_effects;
+        options
+            .include
+            .extend(self.include_older.then_some(Obstacle::Older));
+        options
+            .include
+            .extend(self.include_redacted.then_some(Obstacle::Redacted));
+        options
+            .include
+            .extend(self.include_overtaken.then_some(Obstacle::Overtaken));
+        options
+    }
+
+    fn print(&self, report: &Report) {
+        let Report {
+            listed,
+            applied,
+            pending,
+            dead_letters,
+            missing,
+            ..
+        } = report;
+        let second = |at_ms: i64| time(at_ms / 1000 * 1000);
+        if !missing.is_empty() {
+            let row = |event: &MissingEvent| {
+                vec![
+                    second(event.listed_at),
+                    event.event_id.clone(),
+                    or_dash(event.event_type.as_deref()),
+                    state(event).0.to_owned(),
+                ]
+            };
+            output::table(
+                &["time", "event", "type", "state"],
+                missing.iter().map(row).collect(),
+            );
+            output::line("");
+        }
+        for (state, meaning) in missing.iter().map(state).collect::<BTreeSet<_>>() {
+            output::note(&format!("{state}: {meaning}"));
+        }
+        if !self.all_effects
+            && missing
+                .iter()
+                .any(|event| !event.has_id && event.obstacle.is_none())
+        {
+            output::note(
+                "some events have no id and may be stored already, so they run only upserts and deletes; --all-effects runs the others",
+            );
+        }
+        if let Some(problem) = &report.resend_problem {
+            output::note(&format!(
+                "{problem}, so events were taken from its log instead"
+            ));
+        }
+        output::line(&format!(
+            "{} from {} to {}",
+            report.source,
+            second(report.since),
+            second(report.until)
+        ));
+        let filled = report.filled();
+        output::line(&format!(
+            "{listed} listed: {applied} applied, {pending} pending, {dead_letters} dead letters, {filled} filled now"
+        ));
+        output::line(&format!("events missing: {}", missing.len() - filled));
+    }
+}
+
+/// Returns a missing event's state, and what that means.
+fn state(event: &MissingEvent) -> (&'static str, &'static str) {
+    match (event.recovery, event.obstacle) {
+        (Some(Recovery::Resent), _) => ("resent", "the provider delivered it again"),
+        (Some(_), _) => (
+            "reconciled",
+            "stored from the provider's log, without a signature; the server applies it",
+        ),
+        (None, None) => ("missing", "add --fill to store it"),
+        (None, Some(Obstacle::Older)) => (
+            "older",
+            "it is from before this source's oldest stored event, so it may have been applied already; if not, add --fill --include-older",
+        ),
+        (None, Some(Obstacle::Redacted)) => (
+            "redacted",
+            "the provider removed values from it; to store it like that, add --fill --include-redacted",
+        ),
+        (None, Some(Obstacle::Overtaken)) => (
+            "overtaken",
+            "it has no time and would overwrite a later event; to allow that, add --fill --include-overtaken",
+        ),
+        (None, Some(_)) => (
+            "no payload",
+            "the provider has no payload for it that this source accepts, so it cannot be filled",
+        ),
+    }
+}

@@ -1,0 +1,199 @@
+//! Describes the API with which a provider lists what it sent. `docs/guide/own-provider.md` explains the keys.
+//!
+//! This is only data. The engine makes the requests. In a template, `{name}` is a setting or a bound of the time
+//! window, and `{/pointer}` is a value of the listed item.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use crate::json::Pointer;
+use crate::span::Span;
+
+/// A provider's API.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Api {
+    /// The base URL. The key is sent nowhere else.
+    pub url: String,
+    /// Other hosts that links to the next page may name.
+    #[serde(default)]
+    pub link_hosts: Vec<String>,
+    /// How the key is sent.
+    #[serde(default)]
+    pub auth: Auth,
+    /// Which key is needed, with the least permission that is enough.
+    #[serde(default)]
+    pub permission: String,
+    /// What the provider cannot promise.
+    #[serde(default)]
+    pub limits: Vec<String>,
+    /// The names of the settings, each with a description for users.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
+    /// Headers of every request.
+    #[serde(default)]
+    pub headers: BTreeMap<String, String>,
+    /// How far back the log goes.
+    pub keeps: Span,
+    /// How long an event may take to appear in the log.
+    pub lag: Option<Span>,
+    /// The minimum time between two requests.
+    pub interval: Option<Span>,
+    /// The headers that report the rate limit.
+    pub rate: Option<RateHeaders>,
+    /// Whether listed events lack the tenant that their webhooks carry.
+    #[serde(default)]
+    pub omits_tenant: bool,
+    /// The log of what was sent.
+    pub log: Log,
+    /// The request that makes the provider deliver an event again.
+    pub resend: Option<Resend>,
+}
+
+/// How a key is sent.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Auth {
+    /// As a bearer token.
+    #[default]
+    Bearer,
+    /// As `user:password`, or as a user without a password.
+    Basic,
+    /// In the header of this name.
+    Header(String),
+    /// As OAuth client credentials, `id:secret`, to the token endpoint at this path.
+    Oauth(String),
+    /// If the setting of this name exists, the key is an RSA key that signs a JWT with that issuer. Otherwise as a
+    /// bearer token.
+    JwtIssuer(String),
+}
+
+/// The response headers of a rate limit.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RateHeaders {
+    /// The number of requests that are left.
+    pub remaining: String,
+    /// When the limit is reset, as a time or in seconds from now.
+    pub reset: String,
+}
+
+/// What a log lists.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LogKind {
+    /// Events, with the time when they occurred.
+    #[default]
+    Events,
+    /// Deliveries, with the time when they were sent.
+    Deliveries,
+}
+
+/// A paged list of events or deliveries.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Log {
+    /// What it lists.
+    #[serde(default)]
+    pub kind: LogKind,
+    /// The request for the first page.
+    pub request: Call,
+    /// How to get the next page.
+    pub next: Paging,
+    /// A flag in the response that is false on the last page.
+    pub has_more: Option<Pointer>,
+    /// The array of items in the response.
+    pub items: Pointer,
+    /// Whether the array is left out if it is empty.
+    #[serde(default)]
+    pub omits_empty: bool,
+    /// The item's time.
+    pub time: Pointer,
+    /// Whether reading may stop at the first item before the window.
+    #[serde(default)]
+    pub newest_first: bool,
+    /// Pairs of templates. An item is skipped unless each pair is equal.
+    #[serde(default)]
+    pub only: BTreeMap<String, String>,
+    /// The event id, for an item without a payload.
+    pub id: Option<Pointer>,
+    /// The tenant, for an item without a payload.
+    pub tenant: Option<Pointer>,
+    /// A request whose response has the item's payload and headers. It is only made for missing events.
+    pub detail: Option<Call>,
+    /// The webhook's body, as JSON or as a string. The default is the whole item.
+    pub payload: Option<Pointer>,
+    /// An object with the webhook's headers.
+    pub headers: Option<Pointer>,
+    /// Templates for single headers of the webhook.
+    #[serde(default)]
+    pub header: BTreeMap<String, String>,
+    /// A text that shows that the provider removed values from the payload.
+    pub redacted: Option<String>,
+    /// A value that shows that the payload is only a placeholder.
+    pub placeholder: Option<Pointer>,
+}
+
+/// A request. All of its texts are templates.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Call {
+    /// The path below the base URL.
+    pub path: String,
+    /// The query parameters.
+    #[serde(default)]
+    pub query: BTreeMap<String, String>,
+    /// A JSON body. A request with a body is a POST, and one without is a GET.
+    pub body: Option<serde_json::Map<String, serde_json::Value>>,
+}
+
+/// How a list continues. A `parameter` goes into the request's body if it has one, and otherwise into the query.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(tag = "by", rename_all = "snake_case", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum Paging {
+    /// With a value of the last item.
+    LastItem {
+        /// The parameter that takes the value.
+        parameter: String,
+        /// The value in the item.
+        at: Pointer,
+    },
+    /// With a cursor from the response, until it has none.
+    Cursor {
+        /// The parameter that takes the cursor.
+        parameter: String,
+        /// The cursor in the response.
+        at: Pointer,
+    },
+    /// With the next page number, until a page is empty.
+    Page {
+        /// The parameter that takes the number.
+        parameter: String,
+    },
+    /// With the query of a link.
+    Link {
+        /// A URL in the response, or an array of `{rel, href}`. The default is the `Link` header.
+        at: Option<Pointer>,
+    },
+}
+
+/// How to ask for a signed delivery again.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Resend {
+    /// The request.
+    pub request: Call,
+    /// The minimum time between two such requests.
+    pub interval: Option<Span>,
+    /// The log in which to find the event's delivery first, if the request needs a value of that item.
+    pub log: Option<Log>,
+}

@@ -1,0 +1,65 @@
+//! A source's `api` and `reconcile` tables. `reconcile::Reconciler` validates and uses them.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use sekali_verify::Span;
+use sekali_verify::api::Api;
+use serde::Deserialize;
+
+/// Access to the provider's API.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ApiSettings {
+    /// The API key, as `env:NAME` or `file:PATH`.
+    pub key: String,
+    /// Another base URL than the preset's, such as a sandbox or a proxy.
+    pub url: Option<String>,
+    /// A PEM file of additional root certificates.
+    pub ca_file: Option<PathBuf>,
+    /// The values that the provider's requests need, such as the id of the hook.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
+    /// The description of the API, if the preset has none.
+    pub description: Option<Api>,
+}
+
+/// When and how the inbox is compared with the provider's log.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ReconcileSettings {
+    /// The time between scheduled runs. Without it there is no schedule.
+    pub every: Option<Span>,
+    /// Whether scheduled runs fill in missing events, or only count them.
+    pub fill: bool,
+    /// How much of the previous run's window a scheduled run reads again.
+    pub overlap: Span,
+    /// Scheduled runs leave out events younger than this. The default is the preset's `lag`.
+    pub margin: Option<Span>,
+    /// The event types that the endpoint subscribes to. `*` matches any text.
+    pub types: Vec<String>,
+    /// When Sekali took over this source. The default is the time of its oldest stored event.
+    pub start: Option<jiff::Timestamp>,
+    /// Whether to ask the provider for a signed delivery first.
+    pub resend: bool,
+    /// How long to wait for those deliveries.
+    pub resend_wait: Span,
+}
+
+impl Default for ReconcileSettings {
+    fn default() -> Self {
+        Self {
+            every: None,
+            fill: true,
+            overlap: Span(Duration::from_mins(15)),
+            margin: None,
+            types: vec!["*".to_owned()],
+            start: None,
+            resend: true,
+            resend_wait: Span(Duration::from_secs(30)),
+        }
+    }
+}
