@@ -18,6 +18,7 @@ mod doctor;
 mod entities;
 mod events;
 mod handshakes;
+mod import_keys;
 mod init;
 mod listen;
 mod messages;
@@ -127,6 +128,12 @@ enum Command {
         #[command(flatten)]
         config: ConfigArgs,
     },
+    /// Import the event ids that your earlier handler completed, so that their retries are duplicates
+    ///
+    /// Reads these columns, of which only the id is required: event_id (or idempotency_key), tenant, event_type, status,
+    /// processed_at, response_code, response_body and content_type. Rename others in --query. Rows that failed or are
+    /// unfinished are skipped. It is safe to repeat.
+    ImportKeys(import_keys::ImportKeysArgs),
     /// Sign and send events, as a provider would
     Send(send::Send),
     /// Forward events from a running server to a local application
@@ -208,6 +215,7 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
         Command::Check { config, strict } => store::check(config.load()?, strict).await,
         Command::Doctor { config } => doctor::doctor(config.load()?).await,
         Command::Migrate { config } => store::migrate(config.load()?).await,
+        Command::ImportKeys(import) => import.run().await,
         Command::Send(send) => send.run().await,
         Command::Listen(listen) => listen.run().await,
         Command::Verify(verify) => verify.run().await,

@@ -43,7 +43,7 @@ use location::line_of;
 pub(crate) use lock::LockConfig;
 use metrics::MetricsConfig;
 pub(crate) use retention::RetentionConfig;
-pub(crate) use store::StoreConfig;
+pub(crate) use store::{StoreConfig, parse_database};
 pub(crate) use tls::TlsConfig;
 pub(crate) use trace::{TraceConfig, TraceFormat};
 pub(crate) use units::{Keep, Size};

@@ -32,6 +32,7 @@ mod compat;
 mod conn;
 mod convert;
 mod exact;
+mod foreign;
 mod guard;
 mod network;
 pub(crate) mod rows;
@@ -44,6 +45,8 @@ mod tables;
 pub use compat::{Column, DescribeTable, StoreOptions};
 pub use conn::{Conn, QueryOutput, Row, Value};
 pub(crate) use convert::Cell;
+#[doc(hidden)]
+pub use foreign::{TextRow, query_foreign};
 pub use guard::Interruption;
 use network::CommitMode;
 pub(crate) use network::ListenerEvent;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow};
 use sekali::db::{Pooler, Safeguard};
 use sekali::source::Span;
 use sekali::{Database, Error, StoreSettings};
@@ -40,15 +40,9 @@ impl Config {
     }
 
     fn database_at(&self, key: &str, url: &str) -> anyhow::Result<Database> {
-        let url = match url.strip_prefix("env:") {
-            Some(name) => environment(name)
-                .with_context(|| format!("{key}: the variable {name} is not set"))?,
-            None => url.to_owned(),
-        };
-        Ok(match Database::parse(&url) {
-            Ok(Database::Sqlite(path)) => Database::Sqlite(self.folder.join(path)),
-            Ok(database) => database,
-            Err(problem) => bail!("{key}: {problem}"),
+        Ok(match parse_database(key, url)? {
+            Database::Sqlite(path) => Database::Sqlite(self.folder.join(path)),
+            database => database,
         })
     }
 
@@ -93,4 +87,15 @@ impl Config {
         // Windows editors begin a file with a byte order mark, which databases take for SQL.
         Ok(Some(sql?.trim_start_matches('\u{feff}').to_owned()))
     }
+}
+
+/// Parses a database URL, or the one that `env:NAME` refers to. `key` names the setting in errors.
+pub(crate) fn parse_database(key: &str, url: &str) -> anyhow::Result<Database> {
+    let url = match url.strip_prefix("env:") {
+        Some(name) => {
+            environment(name).with_context(|| format!("{key}: the variable {name} is not set"))?
+        }
+        None => url.to_owned(),
+    };
+    Database::parse(&url).map_err(|problem| anyhow!("{key}: {problem}"))
 }

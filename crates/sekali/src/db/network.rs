@@ -17,7 +17,7 @@ use crate::model::error::{DbError, DbErrorKind};
 use crate::model::error::{Error, Result, StepContext as _};
 use crate::model::warning::Warning;
 
-mod driver;
+pub(super) mod driver;
 mod durability;
 mod migrate;
 mod mysql;

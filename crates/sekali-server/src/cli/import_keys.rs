@@ -1,0 +1,209 @@
+//! `sekali import-keys`: takes over the ids and answers from an earlier handler's table.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, bail, ensure};
+use clap::Args;
+use indicatif::ProgressBar;
+use sekali::db::{TextRow, query_foreign};
+use sekali::store::ImportKeys;
+use sekali::{Database, Error, SourceSettings, Store};
+use sekali_verify::Preset;
+use serde::Serialize;
+use tokio::sync::mpsc;
+
+use super::{ConfigArgs, DONE, output};
+use crate::config::parse_database;
+use crate::run;
+
+mod row;
+
+use row::{Completion, HandlerRow};
+
+/// The most keys in one transaction. It is small so that deliveries barely wait.
+const BATCH_LEN: usize = 250;
+
+#[derive(Debug, Args)]
+pub(crate) struct ImportKeysArgs {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// Id of the source that replaces the handler
+    source: String,
+    /// The handler's database, as a URL or env:NAME; it is only read [default: store.url]
+    #[arg(long, value_name = "URL")]
+    from: Option<String>,
+    /// The handler's table, such as processed_webhooks or webhook_idempotency_keys
+    #[arg(long, required_unless_present = "query", conflicts_with = "query")]
+    table: Option<String>,
+    /// A query to run instead of reading a whole table
+    #[arg(long, value_name = "SQL")]
+    query: Option<String>,
+    /// The tenant of rows that name none
+    #[arg(long)]
+    tenant: Option<String>,
+    /// The values of the status column that mean completed [default: completed, processed, done and the like]
+    #[arg(long, value_name = "STATUS,…", value_delimiter = ',')]
+    completed: Vec<String>,
+    /// Only count the rows
+    #[arg(long)]
+    dry_run: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// What became of the rows.
+#[derive(Default, Serialize)]
+struct Summary {
+    rows: usize,
+    completed: usize,
+    /// Completed rows whose key was new.
+    imported: usize,
+    unfinished: usize,
+    /// Rows that could not be understood, by cause.
+    unusable: BTreeMap<String, usize>,
+    #[serde(skip)]
+    has_answers: bool,
+    #[serde(skip)]
+    lacks_tenants: bool,
+}
+
+impl ImportKeysArgs {
+    pub(crate) async fn run(self) -> anyhow::Result<u8> {
+        let config = self.config.load_for_source(Some(&self.source))?;
+        let source = config
+            .source
+            .iter()
+            .find(|source| source.id == self.source)
+            .ok_or_else(|| Error::NotFound {
+                what: "source",
+                name: self.source.clone(),
+            })?;
+        let database = match &self.from {
+            Some(url) => parse_database("--from", url)?,
+            None => config.database()?,
+        };
+        let store = if self.dry_run {
+            None
+        } else {
+            Some(run::open_store(&config).await?)
+        };
+        let (sender, rows) = mpsc::channel(BATCH_LEN * 2);
+        let (read, summary) = tokio::join!(
+            query_foreign(database.clone(), self.sql(&database), sender),
+            self.import(source, store.as_ref(), rows),
+        );
+        read.with_context(|| format!("could not read the keys from {database}"))?;
+        self.report(source, &summary?)?;
+        Ok(DONE)
+    }
+
+    fn sql(&self, database: &Database) -> String {
+        let quote = if matches!(database, Database::MySql(_)) {
+            "`"
+        } else {
+            "\""
+        };
+        self.query.clone().unwrap_or_else(|| {
+            let parts: Vec<String> = self
+                .table
+                .iter()
+                .flat_map(|name| name.split('.'))
+                .map(|part| format!("{quote}{}{quote}", part.replace(quote, &quote.repeat(2))))
+                .collect();
+            format!("select * from {}", parts.join("."))
+        })
+    }
+
+    async fn import(
+        &self,
+        source: &SourceSettings,
+        store: Option<&Store>,
+        mut rows: mpsc::Receiver<TextRow>,
+    ) -> anyhow::Result<Summary> {
+        let (mut summary, mut batch) = (Summary::default(), Vec::new());
+        let spinner = ProgressBar::new_spinner();
+        let maps_tenant = maps_tenant(source);
+        while rows.recv_many(&mut batch, BATCH_LEN).await > 0 {
+            let mut keys = Vec::new();
+            for row in batch.drain(..) {
+                let row = HandlerRow::new(row, self.table.as_deref())?;
+                summary.rows += 1;
+                summary.lacks_tenants =
+                    maps_tenant && self.tenant.is_none() && !row.has_tenant_column();
+                // A preset's tenant is optional, and most installations have none.
+                ensure!(
+                    !summary.lacks_tenants || source.map.scope.is_none(),
+                    "source {} has tenants (map.scope), but the rows name none; select a column as tenant, or add --tenant",
+                    source.id
+                );
+                match row.read(&self.completed, self.tenant.as_deref()) {
+                    Ok(Completion::Done(key)) if !maps_tenant && !key.scope.is_empty() => {
+                        bail!(
+                            "the rows have tenants, but source {} has none; set its map.scope, or leave the tenant out with --query",
+                            source.id
+                        );
+                    }
+                    Ok(Completion::Done(key)) => keys.push(key),
+                    Ok(Completion::Unfinished) => summary.unfinished += 1,
+                    Err(cause) => *summary.unusable.entry(cause).or_default() += 1,
+                }
+            }
+            summary.completed += keys.len();
+            summary.has_answers |= keys.iter().any(|key| key.answer.is_some());
+            if let Some(store) = store.filter(|_| !keys.is_empty()) {
+                summary.imported += store.write(ImportKeys::new(&source.id, keys)).await?;
+            }
+            spinner.set_message(format!("{} rows", summary.rows));
+        }
+        Ok(summary)
+    }
+
+    fn report(&self, source: &SourceSettings, summary: &Summary) -> anyhow::Result<()> {
+        let Summary {
+            rows,
+            completed,
+            imported,
+            unfinished,
+            unusable,
+            ..
+        } = summary;
+        if self.json {
+            output::json(summary)?;
+        } else if self.dry_run {
+            output::line(&format!(
+                "{rows} rows: {completed} completed, {unfinished} failed or unfinished; nothing was imported"
+            ));
+        } else {
+            let stored = completed - imported;
+            output::line(&format!(
+                "{rows} rows: {imported} imported, {stored} already stored, {unfinished} skipped as failed or unfinished"
+            ));
+        }
+        if summary.lacks_tenants {
+            output::note(
+                "warning: these keys have no tenant, so they match no event that has one (an account, installation or shop); if yours do, import again with --tenant or a tenant column",
+            );
+        }
+        if summary.has_answers && source.mode != sekali::source::Mode::Sync {
+            output::note("warning: duplicates only get their stored answers with mode = \"sync\"");
+        }
+        for (cause, count) in unusable.iter().take(20) {
+            output::note(&format!("{count} × {cause}"));
+        }
+        ensure!(
+            unusable.is_empty(),
+            "some rows were left out, so their retries would count as new events"
+        );
+        Ok(())
+    }
+}
+
+fn maps_tenant(source: &SourceSettings) -> bool {
+    source
+        .map
+        .scope
+        .as_ref()
+        .or_else(|| Preset::find(source.preset.as_ref()?)?.map.scope.as_ref())
+        .is_some_and(|choices| !choices.0.is_empty())
+}

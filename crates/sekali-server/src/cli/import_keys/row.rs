@@ -1,0 +1,170 @@
+//! Reads one row of an earlier handler's table.
+//!
+//! A wrongly imported key loses an event, and a wrongly skipped one doubles it. An unknown status is therefore
+//! reported, and never guessed.
+
+use anyhow::ensure;
+use sekali::db::TextRow;
+use sekali::event::StoredAnswer;
+use sekali::limits::MAX_KEY_BYTES;
+use sekali::store::ImportedKey;
+use serde::de::IgnoredAny;
+
+const ID: &[&str] = &["event_id", "idempotency_key"];
+const TENANT: &[&str] = &["tenant", "tenant_id", "scope"];
+const COMPLETED: &[&str] = &[
+    "completed",
+    "complete",
+    "processed",
+    "done",
+    "success",
+    "succeeded",
+    "ok",
+];
+const UNFINISHED: &[&str] = &[
+    "",
+    "failed",
+    "error",
+    "processing",
+    "in_progress",
+    "pending",
+    "received",
+    "started",
+    "queued",
+];
+
+/// Whether the handler completed an event.
+pub(super) enum Completion {
+    Done(ImportedKey),
+    Unfinished,
+}
+
+/// A row that has an id column.
+pub(super) struct HandlerRow(TextRow);
+
+impl HandlerRow {
+    pub(super) fn new(mut row: TextRow, table: Option<&str>) -> anyhow::Result<Self> {
+        // In this common table the status is the payment's. The row commits with the handler's work, so a payment
+        // that FAILED is a completed event.
+        if table.and_then(|name| name.rsplit('.').next()) == Some("processed_webhooks")
+            && row.contains_key("order_id")
+        {
+            row.remove("status");
+        }
+        let row = Self(row);
+        ensure!(
+            row.column(ID).is_some(),
+            "there is no column event_id or idempotency_key; name yours with --query \"select … as event_id from …\""
+        );
+        Ok(row)
+    }
+
+    pub(super) fn has_tenant_column(&self) -> bool {
+        self.column(TENANT).is_some()
+    }
+
+    /// Reads the key. `completed` replaces the usual statuses if it is not empty.
+    pub(super) fn read(
+        &self,
+        completed: &[String],
+        default_tenant: Option<&str>,
+    ) -> Result<Completion, String> {
+        if !self.is_completed(completed)? {
+            return Ok(Completion::Unfinished);
+        }
+        let mut key = ImportedKey::default();
+        key.answer = self.answer()?;
+        // These answers asked the sender to try again.
+        if key
+            .answer
+            .as_ref()
+            .is_some_and(|answer| matches!(answer.status, 408 | 429 | 500..))
+        {
+            return Ok(Completion::Unfinished);
+        }
+        key.event_id = self
+            .text(ID)?
+            .filter(|id| !id.trim().is_empty())
+            .ok_or("the id is empty")?
+            .to_owned();
+        key.scope = self
+            .text(TENANT)?
+            .or(default_tenant)
+            .unwrap_or_default()
+            .to_owned();
+        key.event_type = self.text(&["event_type"])?.map(str::to_owned);
+        Ok(Completion::Done(key))
+    }
+
+    fn is_completed(&self, completed: &[String]) -> Result<bool, String> {
+        let is_false = |flag: &Option<Vec<u8>>| {
+            matches!(flag.as_deref(), None | Some(b"0" | b"f" | b"false" | b"\0"))
+        };
+        if self
+            .column(&["processed", "processed_at", "completed_at"])
+            .is_some_and(is_false)
+        {
+            return Ok(false);
+        }
+        const STATUS: &[&str] = &["status", "state"];
+        if self.column(STATUS).is_none() {
+            return Ok(true);
+        }
+        let status = self.text(STATUS)?.unwrap_or_default().trim().to_lowercase();
+        match status.as_str() {
+            _ if !completed.is_empty() => {
+                Ok(completed.iter().any(|word| word.to_lowercase() == status))
+            }
+            word if COMPLETED.contains(&word) => Ok(true),
+            word if UNFINISHED.contains(&word) => Ok(false),
+            _ => Err(format!(
+                "the status {status:?} is unknown; list all statuses that mean completed with --completed"
+            )),
+        }
+    }
+
+    fn answer(&self) -> Result<Option<StoredAnswer>, String> {
+        let code = self.text(&["response_code", "response_status"])?;
+        let body = self.column(&["response_body"]).cloned().flatten();
+        if code.is_none() && body.is_none() {
+            return Ok(None);
+        }
+        let status = code
+            .unwrap_or("200")
+            .parse()
+            .ok()
+            .filter(|code| (200..600).contains(code))
+            .ok_or("response_code is not an HTTP status")?;
+        let body = body.unwrap_or_default();
+        let content_type = match self.text(&["content_type"])? {
+            Some(stored) => stored,
+            None if serde_json::from_slice::<IgnoredAny>(&body).is_ok() => "application/json",
+            None => "text/plain",
+        };
+        Ok(Some(StoredAnswer {
+            status,
+            headers: vec![("content-type".into(), content_type.into())],
+            body,
+        }))
+    }
+
+    /// Returns the value of the first of these columns that exists.
+    fn column(&self, names: &[&str]) -> Option<&Option<Vec<u8>>> {
+        names.iter().find_map(|name| self.0.get(*name))
+    }
+
+    fn text(&self, names: &[&str]) -> Result<Option<&str>, String> {
+        let Some(Some(bytes)) = self.column(names) else {
+            return Ok(None);
+        };
+        match str::from_utf8(bytes) {
+            Ok(text) if text.len() <= MAX_KEY_BYTES && !text.contains(char::is_control) => {
+                Ok(Some(text))
+            }
+            _ => Err(format!(
+                "{} is not one line of text of at most {MAX_KEY_BYTES} bytes",
+                names[0]
+            )),
+        }
+    }
+}
