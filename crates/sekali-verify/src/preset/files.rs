@@ -130,6 +130,7 @@ files! {
     "paypal",
     "pipedrive",
     "plaid",
+    "polar",
     "postmark",
     "quickbooks",
     "razorpay",

@@ -44,6 +44,7 @@ static FILES: &[(&str, &str)] = files![
     "pagerduty",
     "paypal",
     "pipedrive",
+    "polar",
     "razorpay",
     "resend",
     "sendgrid",

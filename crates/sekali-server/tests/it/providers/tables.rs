@@ -46,6 +46,7 @@ const TABLES: &[(&str, &str)] = &[
     ("patreon", "members"),
     ("paypal", "plans"),
     ("pipedrive", "deals"),
+    ("polar", "subscriptions"),
     ("quickbooks", "customers"),
     ("razorpay", "payments"),
     ("recurly", "subscriptions"),
