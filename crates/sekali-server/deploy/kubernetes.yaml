@@ -36,15 +36,16 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8687"
     spec:
-      # Longer than server.drain.
+      # Longer than preStop and server.drain together.
       terminationGracePeriodSeconds: 30
+      automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: sekali
-          # Built from the Dockerfile in this directory.
+          # Replace with the name under which you pushed the image.
           image: sekali:latest
           args: [serve, --config, /config/sekali.toml]
           envFrom:
@@ -52,11 +53,20 @@ spec:
           ports:
             - {name: webhooks, containerPort: 8686}
             - {name: internal, containerPort: 8687}
+          # Sekali listens only after it has reached and migrated the database.
+          startupProbe:
+            httpGet: {path: /healthz, port: webhooks}
+            periodSeconds: 2
+            failureThreshold: 300
           readinessProbe:
             httpGet: {path: /readyz, port: webhooks}
             periodSeconds: 2
           livenessProbe:
             httpGet: {path: /healthz, port: webhooks}
+          # Keeps receiving until the Service has dropped this pod. Needs Kubernetes 1.30.
+          lifecycle:
+            preStop:
+              sleep: {seconds: 5}
           resources:
             requests: {cpu: 100m, memory: 64Mi}
             limits: {memory: 512Mi}
