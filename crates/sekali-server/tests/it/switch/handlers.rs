@@ -1,0 +1,241 @@
+//! Moves each example handler by the guide's steps, behind nginx, while a provider sends and retries.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use ring::hmac;
+use sekali_testkit::{free_port, program, signal};
+
+use super::{Example, Kind, Language, TestStore, guide_block, read_sql};
+use crate::support::{Connection, Group, PATIENCE, Start, eventually, now, within};
+
+const GATEWAY_SECRET: &str = "fake-gateway-secret";
+const SIGNING_KEY: &str = "fake-application-secret-for-tests";
+const SENDERS: usize = 3;
+
+#[test]
+fn express_is_moved() {
+    let database = TestStore::on(Kind::Postgres);
+    is_moved(Language::Node, &database, ["--table", "processed_webhooks"]);
+}
+
+#[test]
+fn php_is_moved() {
+    let database = TestStore::on(Kind::MARIADB);
+    is_moved(
+        Language::Php,
+        &database,
+        ["--table", "webhook_idempotency_keys"],
+    );
+}
+
+#[test]
+fn python_is_moved() {
+    is_moved(
+        Language::Python,
+        &TestStore::sqlite(),
+        ["--query", guide_block("djstripe_event")],
+    );
+}
+
+fn is_moved(language: Language, database: &TestStore, rows: [&str; 2]) {
+    let example = Example::new(language, database);
+    database.run(&read_sql(&format!("{}/before.sql", language.folder())));
+    let [public, receiver, old, new] = [(); 4].map(|()| format!("127.0.0.1:{}", free_port()));
+    let config = guide_block("[source.forward]").replace("127.0.0.1:8001", &new);
+    let listen = format!("listen = '{receiver}'\ninternal_listen = '127.0.0.1:0'");
+    let start = Start::new("")
+        .file("sekali.toml", format!("{config}\n[server]\n{listen}\n"))
+        .env("GATEWAY_WEBHOOK_SECRET", GATEWAY_SECRET)
+        .env("APPLICATION_SECRET", &application_secret());
+    let import = [
+        "import-keys",
+        "gateway",
+        "--from",
+        &database.url,
+        rows[0],
+        rows[1],
+    ];
+
+    start.succeeds(&["migrate"]);
+    let old_handler = start_handler(&example, "before", &old);
+    let folder = example.copy.path();
+    write_proxy_config(
+        folder,
+        &public,
+        &format!("location / {{ proxy_pass http://{old}; }}"),
+    );
+    let mut proxy = listening(
+        Command::new(program("nginx", "nginx", &[Path::new("/usr/sbin")]))
+            .args(["-e", "error.log", "-c", "nginx.conf", "-p"])
+            .arg(folder),
+        &public,
+    );
+    let provider = Provider {
+        address: &public,
+        acknowledged: AtomicUsize::new(0),
+        refused_senders: AtomicUsize::new(0),
+        events: AtomicUsize::new(usize::MAX),
+    };
+    let _running = std::thread::scope(|scope| {
+        for _ in 0..SENDERS {
+            scope.spawn(|| provider.send_all());
+        }
+        provider.wait_for_progress();
+        start.succeeds(&import);
+        provider.wait_for_progress();
+
+        let location = guide_block("proxy_pass").replace("127.0.0.1:8686", &receiver);
+        write_proxy_config(folder, &public, &location);
+        signal(proxy.process().id(), "HUP");
+        eventually("direct traffic has stopped", || {
+            provider.refused_senders.load(SeqCst) == SENDERS
+        });
+        drop(old_handler);
+        let new_handler = start_handler(&example, "after", &new);
+        start.succeeds(&import);
+        provider
+            .events
+            .store(provider.acknowledged.load(SeqCst) + 5, SeqCst);
+        (new_handler, start.serve())
+    });
+
+    let events = provider.events.load(SeqCst);
+    let applied = || database.query("select count(*), count(distinct event_id) from ledger");
+    assert_eq!(applied(), format!("{events}|{events}"));
+    for number in 0..events {
+        assert_eq!(provider.send(number), Some(200), "a late retry");
+    }
+    assert_eq!(applied(), format!("{events}|{events}"));
+    only_accepts_sekali(&new);
+    assert_eq!(applied(), format!("{0}|{0}", events + 1));
+}
+
+/// Sends invalid requests, and one valid event twice.
+fn only_accepts_sekali(handler: &str) {
+    let (key, body) = ("a".repeat(64), r#"{"id":"direct"}"#);
+    assert_eq!(
+        Connection::open(handler)
+            .ask("POST /webhook", &[], body)
+            .status,
+        401
+    );
+    for (secret, age, sent, status) in [
+        (GATEWAY_SECRET, 0, body, 401),
+        (SIGNING_KEY, 600, body, 401),
+        (SIGNING_KEY, -600, body, 401),
+        (SIGNING_KEY, 0, r#"{"id":"changed"}"#, 401),
+        (SIGNING_KEY, 0, body, 200),
+        (SIGNING_KEY, 0, body, 200),
+    ] {
+        let time = (now() - age).to_string();
+        let mac = BASE64_STANDARD.encode(sign(secret, &format!("{key}.{time}.{body}")));
+        let signatures = format!("v1,other v1,{mac}");
+        let headers = [
+            ("webhook-id", key.as_str()),
+            ("webhook-timestamp", time.as_str()),
+            ("webhook-signature", signatures.as_str()),
+        ];
+        let reply = Connection::open(handler).ask("POST /webhook", &headers, sent);
+        assert_eq!(reply.status, status, "{secret} {age} {sent}");
+    }
+}
+
+/// Senders that all send the same events, each until it is acknowledged.
+struct Provider<'a> {
+    address: &'a str,
+    acknowledged: AtomicUsize,
+    refused_senders: AtomicUsize,
+    events: AtomicUsize,
+}
+
+impl Provider<'_> {
+    fn send_all(&self) {
+        let (mut next, mut was_refused) = (0, false);
+        within(PATIENCE * 3, "all events are acknowledged", || {
+            match self.send(next) {
+                Some(200) => {
+                    next += 1;
+                    self.acknowledged.fetch_max(next, SeqCst);
+                }
+                Some(502) if !was_refused => {
+                    was_refused = true;
+                    self.refused_senders.fetch_add(1, SeqCst);
+                }
+                _ => {}
+            }
+            // Retries the previous event, as if its answer was lost.
+            self.send(next.saturating_sub(1));
+            std::thread::sleep(Duration::from_millis(30));
+            next >= self.events.load(SeqCst)
+        });
+    }
+
+    fn send(&self, number: usize) -> Option<u16> {
+        let body = format!(
+            r#"{{"id":"evt_{number}","type":"payment","order_id":"o-1","status":"FAILED"}}"#
+        );
+        let signature = hex::encode(sign(GATEWAY_SECRET, &body));
+        let request = format!(
+            "POST /webhook HTTP/1.0\r\nContent-Type: application/json\r\nX-Signature: {signature}\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let mut connection = Connection::open(self.address);
+        connection.write(request.as_bytes());
+        connection.read().map(|reply| reply.status)
+    }
+
+    fn wait_for_progress(&self) {
+        let target = self.acknowledged.load(SeqCst) + 3;
+        eventually("events are acknowledged", || {
+            self.acknowledged.load(SeqCst) >= target
+        });
+    }
+}
+
+fn sign(secret: &str, text: &str) -> hmac::Tag {
+    hmac::sign(
+        &hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()),
+        text.as_bytes(),
+    )
+}
+
+fn application_secret() -> String {
+    format!("whsec_{}", BASE64_STANDARD.encode(SIGNING_KEY))
+}
+
+fn start_handler(example: &Example<'_>, name: &str, address: &str) -> Group {
+    let mut command = example.interpreter();
+    if example.language == Language::Php {
+        command
+            .args(["-S", address])
+            .env("PHP_CLI_SERVER_WORKERS", "3");
+    }
+    command
+        .arg(example.language.script(name))
+        .env("PORT", address.split_once(':').unwrap().1)
+        .env("GATEWAY_WEBHOOK_SECRET", GATEWAY_SECRET)
+        .env("APPLICATION_SECRET", application_secret());
+    listening(&mut command, address)
+}
+
+fn listening(command: &mut Command, address: &str) -> Group {
+    let group = Group::start(command.stdout(Stdio::null()).stderr(Stdio::null()));
+    eventually(&format!("{command:?} listens"), || {
+        Connection::try_open(address).is_ok()
+    });
+    group
+}
+
+fn write_proxy_config(folder: &Path, address: &str, location: &str) {
+    let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        .map(|module| format!("{module}_temp_path temp;"))
+        .concat();
+    let config = format!(
+        "daemon off; pid nginx.pid; events {{}} http {{ access_log off; {paths} server {{ listen {address}; {location} }} }}"
+    );
+    std::fs::write(folder.join("nginx.conf"), config).unwrap();
+}
