@@ -15,7 +15,8 @@ use sekali_testkit::redis::Redis;
 use sekali_testkit::{free_port, python};
 use tempfile::TempDir;
 
-use crate::support::{Group, PATIENCE};
+use crate::reconcile::{READ_KEY, SECRET, STRIPE, StandIn};
+use crate::support::{CA, Group, PATIENCE};
 
 /// The addresses that the guide uses.
 const RECEIVER: &str = "127.0.0.1:8686";
@@ -153,6 +154,22 @@ fn first_hour() {
 #[test]
 fn repairing_emptied_rows() {
     play_on_postgres(page!("partial-events"));
+}
+
+#[test]
+fn finding_webhooks_that_never_came() {
+    const TABLE: &str = "\n[source.api]\n";
+    let text = page!("reconcile");
+    assert!(text.contains(TABLE), "the page would call the real Stripe");
+    let api = StandIn::start(&STRIPE);
+    api.lose(1);
+    let mut page = Page::new(APPLICATION, free_port());
+    let table = format!("{TABLE}url = '{}'\nca_file = 'ca.pem'\n", api.url());
+    page.places.push((TABLE, table));
+    page.write("ca.pem", CA);
+    page.env.push(("STRIPE_API_KEY", READ_KEY.into()));
+    page.env.push(("STRIPE_WEBHOOK_SECRET", SECRET.into()));
+    page.play(text);
 }
 
 #[test]

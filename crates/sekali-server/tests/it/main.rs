@@ -34,6 +34,7 @@ mod providers;
 mod proxies;
 mod pull;
 mod queue;
+mod reconcile;
 mod released;
 mod reload;
 mod requests;

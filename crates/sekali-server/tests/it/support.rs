@@ -30,7 +30,7 @@ pub(crate) use pair::Pair;
 pub(crate) use server::{Background, Server};
 pub(crate) use shared::{TestStore, on_each_store};
 pub(crate) use start::Start;
-pub(crate) use tls::{CA, TlsFiles, TlsServer};
+pub(crate) use tls::{CA, TlsFiles, TlsRequest, TlsServer};
 
 /// How long anything may take before a test gives up on it.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);

@@ -1,0 +1,114 @@
+//! Scheduled runs, and how operators see their results.
+
+use super::senders::GITHUB;
+use super::{
+    ADMIN, ALERTS, EVERY_SECOND, FAILED, MISSING, RECORD, SCHEMA, STRIPE, StandIn, alerts, console,
+    missing, serve, with_secrets,
+};
+use crate::support::{TestStore, assert_has, eventually, now_ms, on_each_store};
+
+on_each_store! {
+    the_command_and_the_schedule_fill;
+}
+
+fn the_command_and_the_schedule_fill(store: &TestStore) {
+    let api = StandIn::start(&STRIPE);
+    let receiver =
+        |more: &str| with_secrets(store.receiver(&api.source(&format!("{more}{RECORD}")), SCHEMA));
+    let server = api.connect(receiver(""));
+    api.deliver(1);
+    api.lose(2);
+    assert_eq!(missing(&server, &[]), "evt_2 missing");
+    assert_eq!(server.metric(MISSING), 1.0);
+    assert_eq!(missing(&server, &["--fill"]), "evt_2 reconciled");
+    store.wait_applied();
+    drop(server);
+
+    api.lose(3);
+    let server = api.connect(receiver(EVERY_SECOND));
+    eventually("a run has ended", || {
+        server.log().contains("compared the inbox")
+    });
+    assert_eq!(api.send(&api.event(3)).outcome(), "duplicate");
+    store.wait_applied();
+    assert_eq!(
+        store.query("select event_id from applied order by event_id"),
+        "evt_1\nevt_2\nevt_3"
+    );
+    assert_has(&server.internal("/metrics").text(), &format!("{MISSING} 0"));
+}
+
+#[test]
+fn without_fill_a_missing_event_is_reported_until_it_arrives() {
+    let (api, server) = serve(
+        &STRIPE,
+        &format!("reconcile.every = '1s'\nreconcile.fill = false\n{ALERTS}{ADMIN}"),
+    );
+    let within_the_margin = STRIPE.event(2, now_ms());
+    api.account().record(within_the_margin);
+    api.lose(1);
+    eventually("the alert is sent", || {
+        alerts(&server).contains("events_missing.raised")
+    });
+    assert_has(&alerts(&server), "source shop is missing 1 event");
+    assert_eq!(server.metric(MISSING), 1.0);
+    let get = console(&server);
+    assert_has(&get("/").text(), "events missing: 1");
+    assert_eq!(
+        get("/api/v1/overview").json()["completeness"]["shop"]["missing"],
+        1
+    );
+
+    assert_eq!(api.send(&api.event(1)).outcome(), "accepted");
+    assert_eq!(server.metric(MISSING), 0.0);
+    assert_has(&get("/").text(), "events missing: 0");
+    eventually("the alert is resolved", || {
+        alerts(&server).contains("events_missing.resolved")
+    });
+}
+
+#[test]
+fn a_gap_that_is_longer_than_the_log_is_a_warning() {
+    const WARNING: &str = "log only goes back to";
+    let (api, mut server) = serve(&GITHUB, "");
+    let since = |age: &str| {
+        server
+            .start
+            .succeeds(&["reconcile", "shop", "--since", age])
+    };
+    assert!(!since("3d").contains(WARNING));
+    assert_has(&since("4d"), WARNING);
+
+    server.edit("update webhook_reconciliations set checked_until = compared_at - 4 * 86400000");
+    server.reconfigure(&api.source("reconcile.every = '1h'"));
+    server.restart();
+    eventually("the gap is logged", || server.log().contains(WARNING));
+    assert_eq!(server.metric(FAILED), 1.0);
+}
+
+#[test]
+fn pages_commands_and_json_show_the_origin() {
+    let (api, server) = serve(&STRIPE, ADMIN);
+    api.deliver(1);
+    api.lose(2);
+    assert_eq!(missing(&server, &["--fill"]), "evt_2 reconciled");
+    let get = console(&server);
+    for (id, origin) in [("evt_1", "webhook"), ("evt_2", "reconciled")] {
+        let story = get(&format!("/api/v1/events/{id}")).json();
+        assert_eq!(story["event"]["origin"], origin, "{story}");
+        let page = get(&format!("/events/{}", story["event"]["seq"])).text();
+        for text in [page, server.start.succeeds(&["events", "show", id])] {
+            assert_eq!(
+                text.contains("origin = reconciled"),
+                origin == "reconciled",
+                "{text}"
+            );
+        }
+    }
+    for list in [
+        get("/events").text(),
+        server.start.succeeds(&["events", "list"]),
+    ] {
+        assert_eq!(list.matches("(reconciled)").count(), 1, "{list}");
+    }
+}
