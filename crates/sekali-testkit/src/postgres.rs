@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use tempfile::TempDir;
 
-use crate::process::{Process, as_user, folder};
+use crate::process::{Process, as_user, copy_of, folder};
 
 mod standby;
 
@@ -38,6 +38,12 @@ impl Postgres {
     ///
     /// A server that cannot be started fails the test.
     pub fn start(settings: &[&str]) -> Self {
+        static TEMPLATE: OnceLock<TempDir> = OnceLock::new();
+        let folder = copy_of(TEMPLATE.get_or_init(Self::install), USER);
+        Self::resume(folder, crate::free_port(), settings)
+    }
+
+    fn install() -> TempDir {
         let folder = folder(USER);
         let data = folder.path().join("data");
         let mut init = as_user(USER, &program("initdb"));
@@ -49,7 +55,7 @@ impl Postgres {
             "-D",
         ]);
         crate::run(init.arg(&data));
-        Self::resume(folder, crate::free_port(), settings)
+        folder
     }
 
     /// Starts a server in the folder of an earlier one.

@@ -76,6 +76,18 @@ pub(crate) fn folder(user: &str) -> TempDir {
     folder
 }
 
+/// Creates a temporary folder with a copy of another one's `data`. That is much faster than initializing a server.
+pub(crate) fn copy_of(template: &TempDir, user: &str) -> TempDir {
+    let folder = folder(user);
+    crate::run(
+        Command::new("cp")
+            .arg("-a")
+            .arg(template.path().join("data"))
+            .arg(folder.path()),
+    );
+    folder
+}
+
 /// Creates a command that runs as `user` if the tests run as root. The servers refuse to run as root.
 pub(crate) fn as_user(user: &str, program: &Path) -> Command {
     let mut command = if is_root() {

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::OnceLock;
 
 use tempfile::TempDir;
 
-use crate::process::{as_user, folder};
+use crate::process::{as_user, copy_of, folder};
 
 /// Which of the two servers to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +76,14 @@ impl Flavor {
 
     /// Creates a folder with the data of a new server.
     pub(crate) fn initialize(self) -> TempDir {
+        static TEMPLATES: [OnceLock<TempDir>; 2] = [OnceLock::new(), OnceLock::new()];
+        copy_of(
+            TEMPLATES[self as usize].get_or_init(|| self.install()),
+            self.user(),
+        )
+    }
+
+    fn install(self) -> TempDir {
         let (program, arguments) = match self {
             Self::MariaDb => (
                 crate::program("mariadb-install-db", "mariadb-server", &[]),
