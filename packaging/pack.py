@@ -272,11 +272,11 @@ def pack_archive(job: Job) -> list[Path]:
 
 def debian_dependencies(job: Job) -> str:
     if job.binary.shared_libc is None:
-        return "passwd"
+        return "passwd, procps"
     # dpkg-shlibdeps refuses to run without this file.
     write(job.stage / "debian/control", "")
     output = run("dpkg-shlibdeps", "-O", "tree/usr/bin/sekali", cwd=job.stage)
-    return "passwd, " + output.strip().removeprefix("shlibs:Depends=")
+    return "passwd, procps, " + output.strip().removeprefix("shlibs:Depends=")
 
 
 def pack_deb(job: Job) -> list[Path]:

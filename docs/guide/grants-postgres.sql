@@ -1,4 +1,4 @@
--- Roles for PostgreSQL. Run this as a superuser in the receiver database after every `sekali migrate`.
+-- Roles for PostgreSQL. Run this as the database's owner, with CREATEROLE, after every `sekali migrate`.
 -- docs/guide/database-roles.md explains each role. New roles have no password yet.
 
 do $$

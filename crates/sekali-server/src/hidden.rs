@@ -79,6 +79,9 @@ fn private(body: Option<&[u8]>, paths: &[Pointer]) -> Private {
 }
 
 fn hide_hashes(row: &mut EventRow) {
-    HIDDEN.clone_into(&mut row.payload_hash);
+    // An imported key has no hash, which is how its origin is known.
+    if !row.payload_hash.is_empty() {
+        HIDDEN.clone_into(&mut row.payload_hash);
+    }
     row.content_hash = row.content_hash.take().map(|_| HIDDEN.to_owned());
 }

@@ -23,14 +23,14 @@ const RECEIVER: &str = "127.0.0.1:8686";
 const APPLICATION: &str = "127.0.0.1:8001";
 
 /// A page, with the guide's addresses replaced by the test's.
-struct Page {
-    folder: TempDir,
-    places: Vec<(&'static str, String)>,
-    env: Vec<(&'static str, String)>,
+pub(crate) struct Page {
+    pub(crate) folder: TempDir,
+    pub(crate) places: Vec<(&'static str, String)>,
+    pub(crate) env: Vec<(&'static str, String)>,
 }
 
 impl Page {
-    fn new(broker: &'static str, port: u16) -> Self {
+    pub(crate) fn new(broker: &'static str, port: u16) -> Self {
         let at = |port| format!("127.0.0.1:{port}");
         Self {
             folder: tempfile::tempdir().unwrap(),
@@ -39,7 +39,7 @@ impl Page {
         }
     }
 
-    fn placed(&self, text: &str) -> String {
+    pub(crate) fn placed(&self, text: &str) -> String {
         self.places
             .iter()
             .fold(text.to_owned(), |text, (known, here)| {
@@ -48,7 +48,7 @@ impl Page {
     }
 
     /// Writes a file. A config file gets its own ports, since another test may be using the defaults.
-    fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         let mut text = self.placed(text);
         if name.ends_with("sekali.toml") {
             let (_, listen) = &self.places[0];
@@ -67,7 +67,7 @@ impl Page {
     }
 
     /// Runs all code blocks of a page in order.
-    fn play(&self, page: &str) {
+    pub(crate) fn play(&self, page: &str) {
         let folder = self.folder.path();
         let (programs, said) = (folder.join("bin"), folder.join("said"));
         std::fs::create_dir(&programs).unwrap();

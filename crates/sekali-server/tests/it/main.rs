@@ -47,5 +47,6 @@ mod secrets;
 mod shutdown;
 mod signatures;
 mod support;
+mod switch;
 mod synchronous;
 mod traces;

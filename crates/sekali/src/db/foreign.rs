@@ -11,7 +11,8 @@ use rusqlite::types::ValueRef;
 use sqlx::mysql::MySqlRow;
 use sqlx::postgres::PgRow;
 use sqlx::{
-    AssertSqlSafe, Column as _, Connection as _, Executor, MySql, Postgres, Row as _, TypeInfo as _,
+    AssertSqlSafe, Column as _, Connection as _, Executor, MySql, Postgres, Row as _,
+    SqlSafeStr as _, TypeInfo as _,
 };
 use tokio::sync::mpsc::Sender;
 
@@ -30,11 +31,17 @@ pub async fn query_foreign(database: Database, sql: String, rows: Sender<TextRow
                 .await
                 .map_err(|_| Error::Closed)?
         }
-        Database::Postgres(url) => from_server::<Postgres>(&url, sql, rows, postgres_value).await,
+        Database::Postgres(url) => {
+            from_server::<Postgres>(&url, "begin read only", sql, rows, postgres_value).await
+        }
         Database::MySql(url) => {
-            from_server::<MySql>(&url, sql, rows, |row: &MySqlRow, index| {
-                row.try_get_unchecked(index)
-            })
+            from_server::<MySql>(
+                &url,
+                "set session transaction read only",
+                sql,
+                rows,
+                |row: &MySqlRow, index| row.try_get_unchecked(index),
+            )
             .await
         }
     }
@@ -70,6 +77,7 @@ fn from_sqlite(path: &Path, sql: &str, rows: &Sender<TextRow>) -> Result<(), DbE
 
 async fn from_server<DB: Driver>(
     url: &str,
+    read_only: &'static str,
     sql: String,
     rows: Sender<TextRow>,
     value: impl Fn(&DB::Row, usize) -> sqlx::Result<Option<Vec<u8>>>,
@@ -84,8 +92,9 @@ where
             DB::Connection::connect_with(&DB::tls_fallback(options, &error).ok_or(error)?).await?
         }
     };
-    sqlx::raw_sql("start transaction read only")
-        .execute(&mut db)
+    sqlx::raw_sql(read_only).execute(&mut db).await?;
+    // Preparing refuses a second statement, which could follow one that allows writes again.
+    db.prepare(AssertSqlSafe(sql.clone()).into_sql_str())
         .await?;
     // A statement that is not prepared returns every type as text.
     let mut result = sqlx::raw_sql(AssertSqlSafe(sql)).fetch(&mut db);

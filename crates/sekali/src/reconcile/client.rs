@@ -86,14 +86,14 @@ impl<'r> Client<'r> {
     pub(super) fn json<'j>(&self, response: &'j Response) -> Result<Item<'j>> {
         let (status, permission) = (response.status(), &self.reconciler.api.permission);
         let problem = match status.as_u16() {
-            200..300 => match Item::parse(response.body()) {
+            200..=299 => match Item::parse(response.body()) {
                 Some(json) => return Ok(json),
                 None => "did not answer with JSON; check api.url".to_owned(),
             },
             401 | 403 => format!(
                 "answered {status}; api.key is wrong, has expired or lacks a permission. It needs {permission}"
             ),
-            300..400 => format!(
+            300..=399 => format!(
                 "answered {status}; redirects are not followed, so check api.url and api.settings"
             ),
             404 => {
@@ -236,9 +236,13 @@ impl<'r> Client<'r> {
             self.reconciler.api.rate.as_ref(),
             Clock::System.now_ms(),
         );
-        // GitHub also reports a rate limit as 403.
-        let is_limited = response.status() == StatusCode::TOO_MANY_REQUESTS
-            || (response.status() == StatusCode::FORBIDDEN && asked.is_some());
+        // GitHub also reports a rate limit as 403. If no header says for how long, it wants a minute.
+        let is_forbidden = response.status() == StatusCode::FORBIDDEN;
+        let says_limit =
+            is_forbidden && String::from_utf8_lossy(response.body()).contains("rate limit");
+        let asked = asked.or(says_limit.then_some(Duration::from_mins(1)));
+        let is_limited =
+            response.status() == StatusCode::TOO_MANY_REQUESTS || (is_forbidden && asked.is_some());
         if let Some(pause) = asked.max(is_limited.then_some(backoff)) {
             self.store
                 .write(PauseApi {

@@ -1,6 +1,6 @@
 //! One run: looks up every listed event, and decides whether a missing one is safe to fill.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 
 use http::StatusCode;
 use jiff::Timestamp;
@@ -38,8 +38,8 @@ pub(super) struct Run<'r> {
     options: &'r RunOptions,
     /// An event that is listed before this time may have been applied, although the inbox lacks it.
     safe_from_ms: i64,
-    /// A log of deliveries has an event once for each attempt.
-    seen: HashSet<EventKey>,
+    /// Each event's earliest time so far. A log of deliveries has an event once for each attempt.
+    seen: HashMap<EventKey, i64>,
     to_fill: Vec<Listed>,
     to_fill_bytes: usize,
 }
@@ -78,7 +78,7 @@ pub(super) async fn run(
         },
         options,
         safe_from_ms: safe_from(reconciler, store, since, now_ms).await?,
-        seen: HashSet::new(),
+        seen: HashMap::new(),
         to_fill: Vec::new(),
         to_fill_bytes: 0,
     };
@@ -94,6 +94,14 @@ pub(super) async fn run(
     run.fill_collected().await?;
 
     let mut report = run.report;
+    if run.safe_from_ms == i64::MAX
+        && report
+            .missing
+            .iter()
+            .any(|event| event.obstacle == Some(Obstacle::Older))
+    {
+        report.gap = Some("the provider lists events, but this source has received none; check its webhook, or set reconcile.start".into());
+    }
     report.listed = report.applied + report.pending + report.dead_letters + report.missing.len();
     report.missing.sort_by_key(|event| event.listed_at);
     let events = report
@@ -117,6 +125,7 @@ pub(super) async fn run(
             since_ms: since,
             until_ms: until,
             log_start_ms,
+            has_schedule: reconciler.settings.every.is_some(),
             events,
         })
         .await?;
@@ -161,7 +170,15 @@ async fn safe_from(
 
 impl Run<'_> {
     async fn compare(&mut self, mut listed: Vec<Listed>) -> Result<()> {
-        listed.retain(|event| self.seen.insert(event.keys[0].clone()));
+        listed.retain(|event| {
+            let is_new = !self.seen.contains_key(&event.keys[0]);
+            let earliest = self
+                .seen
+                .entry(event.keys[0].clone())
+                .or_insert(event.at_ms);
+            *earliest = event.at_ms.min(*earliest);
+            is_new
+        });
         for event in self.keep_missing(listed).await? {
             for event in self.with_detail(event).await? {
                 match self.obstacle(&event).await? {
@@ -270,7 +287,19 @@ impl Run<'_> {
         self.to_fill_bytes = 0;
         let collected = std::mem::take(&mut self.to_fill);
         // Some were only on their way.
-        let mut events = self.keep_missing(collected).await?;
+        let mut events = Vec::new();
+        for mut event in self.keep_missing(collected).await? {
+            // A later page may have had an earlier attempt.
+            event.at_ms = self
+                .seen
+                .get(&event.keys[0])
+                .copied()
+                .unwrap_or(event.at_ms);
+            match self.obstacle(&event).await? {
+                None => events.push(event),
+                obstacle => self.report.missing.push(event.as_missing(obstacle)),
+            }
+        }
         // The sort is stable, so events of one second keep the log's order.
         events.reverse();
         events.sort_by_key(|event| event.at_ms);

@@ -125,22 +125,14 @@ impl EntryReader<'_> {
             .as_ref()
             .is_some_and(|mark| payload.contains(mark));
         let headers = self.headers(item);
-        let arrival = Arrival {
-            headers: &headers,
-            url: None,
-            now_ms: Clock::System.now_ms(),
-        };
-        let Ok(events) = identify(
-            &self.reconciler.source,
-            &Verified::unsigned(payload.into()),
-            arrival,
-        ) else {
+        let now_ms = Clock::System.now_ms();
+        let Some(events) = self.identify(headers.clone(), payload.into(), now_ms) else {
             return vec![bare];
         };
         events
             .into_iter()
             .map(|event| {
-                let mut delivery = self.delivery(event, arrival.now_ms);
+                let mut delivery = self.delivery(event, now_ms);
                 let (has_id, mut ids) = self.ids(&headers, &delivery.event.body);
                 ids.extend(delivery.former_id().map(str::to_owned));
                 let event = &mut delivery.event;
@@ -166,6 +158,33 @@ impl EntryReader<'_> {
                 }
             })
             .collect()
+    }
+
+    fn identify(self, mut headers: HeaderMap, body: Bytes, now_ms: i64) -> Option<Vec<NewEvent>> {
+        let (source, body) = (&self.reconciler.source, Verified::unsigned(body));
+        let read = |headers: &HeaderMap| {
+            identify(
+                source,
+                &body,
+                Arrival {
+                    headers,
+                    url: None,
+                    now_ms,
+                },
+            )
+            .ok()
+        };
+        read(&headers).or_else(|| {
+            // The id may be in a header that the log lacks. `name_by_content` then replaces this one.
+            for choice in source.mapping.id_places() {
+                if let ValueSource::Header(name) = choice {
+                    headers
+                        .entry(name)
+                        .or_insert(HeaderValue::from_static("unknown"));
+                }
+            }
+            read(&headers)
+        })
     }
 
     fn headers(self, item: Item<'_>) -> HeaderMap {

@@ -37,6 +37,7 @@ pub(super) struct Pages<'r> {
     next: Option<ApiRequest>,
     /// The hash of each page so far. It detects an API that ignores the paging.
     seen: HashSet<Hash>,
+    requested: HashSet<ApiRequest>,
 }
 
 impl<'r> Pages<'r> {
@@ -55,6 +56,7 @@ impl<'r> Pages<'r> {
             next: Some(first.clone()),
             first,
             seen: HashSet::new(),
+            requested: HashSet::new(),
         })
     }
 
@@ -68,12 +70,17 @@ impl<'r> Pages<'r> {
         let page = client.json(&response)?;
         let items = match page.at(&log.items) {
             Some(items) => items.elements(),
-            None => log.omits_empty.then(Vec::new),
+            None => (log.omits_empty && is_plain_object(page)).then(Vec::new),
         }
         .ok_or_else(|| {
             reconciler.api_error(format!("answered without a list at \"{}\"", log.items))
         })?;
-        if !self.seen.insert(Sha256::digest(response.body()).into()) {
+        let content = items
+            .iter()
+            .fold(Sha256::new(), |hash, item| hash.chain_update(item.0.get()));
+        if !self.requested.insert(request.clone())
+            || !(items.is_empty() || self.seen.insert(content.finalize().into()))
+        {
             return Err(reconciler.api_error("returned the same page twice"));
         }
 
@@ -143,9 +150,10 @@ impl<'r> Pages<'r> {
                 })
                 .transpose(),
             Paging::Cursor { parameter, at } => Ok(with_cursor(parameter, page.at(at))),
-            Paging::Page { parameter } => {
-                Ok(last.map(|_| self.first.with(parameter, (self.seen.len() + 1).into())))
-            }
+            Paging::Page { parameter } => Ok(last.map(|_| {
+                self.first
+                    .with(parameter, (self.requested.len() + 1).into())
+            })),
             Paging::Link { at: Some(at) } => self.follow(page.at(at).and_then(link_in_body)),
             Paging::Link { at: None } => self.follow(link_in_headers(headers)),
             _ => Err(self
@@ -194,6 +202,12 @@ pub(super) fn with_window(values: &Settings, window: &Window) -> Settings {
         values.insert(format!("{name}_unix"), second.to_string());
     }
     values
+}
+
+/// Returns whether a response is an object that reports no error.
+fn is_plain_object(page: Item<'_>) -> bool {
+    let has = |name: &&str| page.child(name).is_some_and(|value| value.text() != "[]");
+    page.members().is_some() && !["error", "errors", "message"].iter().any(has)
 }
 
 fn link_in_body(links: Item<'_>) -> Option<String> {

@@ -113,7 +113,7 @@ pub struct Report {
     pub dead_letters: usize,
     /// The events that the inbox lacked, oldest first.
     pub missing: Vec<MissingEvent>,
-    /// A warning if the log does not go back as far as was asked.
+    /// A warning if a part of the window could not be judged.
     pub gap: Option<String>,
     /// Why the provider was not asked to resend everything.
     pub resend_problem: Option<String>,

@@ -40,18 +40,27 @@ pub(super) enum Completion {
 }
 
 /// A row that has an id column.
-pub(super) struct HandlerRow(TextRow);
+pub(super) struct HandlerRow {
+    values: TextRow,
+    /// Whether `status` is a payment's. Such a row commits with the handler's work, so a payment that FAILED is a
+    /// completed event.
+    has_payment_status: bool,
+}
 
 impl HandlerRow {
-    pub(super) fn new(mut row: TextRow, table: Option<&str>) -> anyhow::Result<Self> {
-        // In this common table the status is the payment's. The row commits with the handler's work, so a payment
-        // that FAILED is a completed event.
-        if table.and_then(|name| name.rsplit('.').next()) == Some("processed_webhooks")
-            && row.contains_key("order_id")
-        {
-            row.remove("status");
-        }
-        let row = Self(row);
+    pub(super) fn new(values: TextRow, table: Option<&str>) -> anyhow::Result<Self> {
+        let table = table.and_then(|name| name.rsplit('.').next());
+        // Its `idempotency_key` belongs to an API request, not to the event.
+        ensure!(
+            table != Some("djstripe_event"),
+            "use --query \"select id as event_id from djstripe_event\""
+        );
+        let has_payment_status =
+            table == Some("processed_webhooks") && values.contains_key("order_id");
+        let row = Self {
+            values,
+            has_payment_status,
+        };
         ensure!(
             row.column(ID).is_some(),
             "there is no column event_id or idempotency_key; name yours with --query \"select … as event_id from …\""
@@ -74,11 +83,11 @@ impl HandlerRow {
         }
         let mut key = ImportedKey::default();
         key.answer = self.answer()?;
-        // These answers asked the sender to try again.
+        // These answers refused the request or asked for a retry.
         if key
             .answer
             .as_ref()
-            .is_some_and(|answer| matches!(answer.status, 408 | 429 | 500..))
+            .is_some_and(|answer| matches!(answer.status, 401 | 408 | 425 | 429 | 500..))
         {
             return Ok(Completion::Unfinished);
         }
@@ -98,11 +107,15 @@ impl HandlerRow {
 
     fn is_completed(&self, completed: &[String]) -> Result<bool, String> {
         let is_false = |flag: &Option<Vec<u8>>| {
-            matches!(flag.as_deref(), None | Some(b"0" | b"f" | b"false" | b"\0"))
+            matches!(
+                flag.as_deref(),
+                None | Some(b"" | b"0" | b"f" | b"false" | b"\0")
+            )
         };
-        if self
-            .column(&["processed", "processed_at", "completed_at"])
-            .is_some_and(is_false)
+        if ["processed", "processed_at", "completed_at"]
+            .iter()
+            .filter_map(|name| self.values.get(*name))
+            .any(is_false)
         {
             return Ok(false);
         }
@@ -115,6 +128,7 @@ impl HandlerRow {
             _ if !completed.is_empty() => {
                 Ok(completed.iter().any(|word| word.to_lowercase() == status))
             }
+            word if self.has_payment_status => Ok(!["processing", "in_progress"].contains(&word)),
             word if COMPLETED.contains(&word) => Ok(true),
             word if UNFINISHED.contains(&word) => Ok(false),
             _ => Err(format!(
@@ -150,7 +164,7 @@ impl HandlerRow {
 
     /// Returns the value of the first of these columns that exists.
     fn column(&self, names: &[&str]) -> Option<&Option<Vec<u8>>> {
-        names.iter().find_map(|name| self.0.get(*name))
+        names.iter().find_map(|name| self.values.get(*name))
     }
 
     fn text(&self, names: &[&str]) -> Result<Option<&str>, String> {

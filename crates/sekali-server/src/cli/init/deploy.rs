@@ -52,9 +52,20 @@ pub(super) fn systemd(config: &Path) -> anyhow::Result<(PathBuf, String)> {
     let config =
         std::path::absolute(config).context("could not determine the path of the config file")?;
     let home = config.parent().unwrap_or(Path::new("/"));
+    let paths = [
+        ("/usr/local/bin/sekali", &*binary),
+        ("/etc/sekali/sekali.toml", &config),
+        ("/etc/sekali", home),
+    ];
+    // Each word is replaced once, since a new path may contain a default one.
     let unit = SYSTEMD
-        .replace("/usr/local/bin/sekali", &binary.display().to_string())
-        .replace("/etc/sekali/sekali.toml", &config.display().to_string())
-        .replace("/etc/sekali", &home.display().to_string());
+        .split_inclusive([' ', '=', '\n'])
+        .map(
+            |word| match paths.iter().find(|(default, _)| word.contains(default)) {
+                Some((default, path)) => word.replace(default, &path.display().to_string()),
+                None => word.to_owned(),
+            },
+        )
+        .collect();
     Ok((config.with_file_name("sekali.service"), unit))
 }

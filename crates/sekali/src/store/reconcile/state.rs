@@ -158,6 +158,8 @@ pub(crate) struct SaveMissing {
     pub(crate) since_ms: i64,
     pub(crate) until_ms: i64,
     pub(crate) log_start_ms: i64,
+    /// Without a schedule, the problem of an earlier one is cleared.
+    pub(crate) has_schedule: bool,
     /// Each event with the time under which it is listed.
     pub(crate) events: Vec<(EventKey, i64)>,
 }
@@ -179,8 +181,7 @@ impl Transaction for SaveMissing {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         const CLEAR: &str = "delete from webhook_missing where source = ? and (listed_at between ? and ? or listed_at < ?)";
-        const COMPARED: &str =
-            "update webhook_reconciliations set compared_at = ?, problem = null where source = ?";
+        const COMPARED: &str = "update webhook_reconciliations set compared_at = ?, problem = case when ? = 1 then problem end where source = ?";
         let source = Value::Text(&self.source);
         let window = [
             source,
@@ -204,10 +205,13 @@ impl Transaction for SaveMissing {
                 .step(STEP)?;
         }
         let now = conn.now_ms().await.step(STEP)?;
-        conn.execute(COMPARED, &[now.into(), source])
-            .await
-            .step(STEP)
-            .map(drop)
+        conn.execute(
+            COMPARED,
+            &[now.into(), i64::from(self.has_schedule).into(), source],
+        )
+        .await
+        .step(STEP)
+        .map(drop)
     }
 }
 
