@@ -5,8 +5,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/install.sh
 
-# Files or folders that are linted and type-checked. A browser script can go here, too.
-typed=(examples/switch packaging)
+# Files or folders that are linted and type-checked.
+typed=(examples/switch packaging crates/sekali-server/src/admin/pages/script.js)
 # Files or folders that are only linted.
 tests=(crates/sekali-server/tests/it/switch)
 

@@ -29,6 +29,10 @@ grant select, insert,
     on webhook_outbox to sekali_receiver@'%';
 grant select, insert on webhook_outbox_attempts to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_destinations to sekali_receiver@'%';
+-- Only with [admin] or [alerts]: the history behind charts and alerts.
+grant select, insert, update, delete on webhook_traffic to sekali_receiver@'%';
+grant select, insert, update, delete on webhook_cursors to sekali_receiver@'%';
+grant select, insert, update, delete on webhook_fields to sekali_receiver@'%';
 -- Only for sources with [source.api].
 grant select, insert, update, delete on webhook_reconciliations to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_missing to sekali_receiver@'%';

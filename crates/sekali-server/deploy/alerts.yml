@@ -91,3 +91,24 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.source }} could not be fully compared with its provider's log. The console and the log say why."
+
+      - alert: SekaliDestinationIsUnreachable
+        expr: max by (subject) (sekali_problem{kind="destination_unavailable"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }} is unreachable. `sekali status` has the details."
+
+      - alert: SekaliSourceIsSilent
+        expr: max by (subject) (sekali_problem{kind="source_silent"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }} has been silent for much longer than usual. `sekali status` has the details."
+
+      - alert: SekaliFieldIsMissing
+        expr: max by (subject) (sekali_problem{kind="field_missing"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }} no longer sends a mapped field. `sekali status` has the details."

@@ -11,69 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use jiff::Timestamp;
 use sekali::engine::AlertEmitter;
-use sekali::store::{
-    AlertCondition, Latest, PausedDestinations, QueueDepth, ReadAlertConditions, ReadClock,
-    ReadDepth, ReadLatest, read_completeness,
-};
+use sekali::clock::millis;
+use sekali::store::{Latest, ReadLatest};
 use sekali::{Outcome, Store, chain};
 use serde::{Deserialize, Serialize};
 
 use crate::config::{ALERTS, AlertsConfig, Config};
-
-/// The conditions that raise an alert.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum AlertKind {
-    EventDeadLetter,
-    EventBacklog,
-    InconsistentDuplicate,
-    MessageDeadLetter,
-    MessageBacklog,
-    DestinationUnavailable,
-    SecretEnding,
-    SecretEnded,
-    EventsMissing,
-    ReconcileFailed,
-}
-
-impl AlertKind {
-    /// Returns the alert's human-readable text.
-    fn sentence(self, subject: &str, count: i64) -> String {
-        let plural = if count == 1 { "" } else { "s" };
-        match self {
-            Self::EventDeadLetter => {
-                format!("source {subject} has {count} dead letter{plural}")
-            }
-            Self::EventBacklog => {
-                format!("source {subject} has a backlog of {count} event{plural}")
-            }
-            Self::InconsistentDuplicate => format!(
-                "source {subject} sent different content under {count} known event id{plural}; review the variant{plural}"
-            ),
-            Self::MessageDeadLetter => {
-                format!("destination {subject} has {count} dead letter{plural}")
-            }
-            Self::MessageBacklog => {
-                format!("destination {subject} has a backlog of {count} message{plural}")
-            }
-            Self::DestinationUnavailable => {
-                format!("destination {subject} cannot be reached; {count} message{plural} waiting")
-            }
-            Self::EventsMissing => {
-                format!("source {subject} is missing {count} event{plural} that its provider lists")
-            }
-            Self::ReconcileFailed => {
-                format!("source {subject} could not be fully compared with its provider's log")
-            }
-            Self::SecretEnding => format!("a secret of source {subject} expires soon"),
-            Self::SecretEnded => {
-                format!(
-                    "all secrets of source {subject} have expired, so its webhooks are rejected"
-                )
-            }
-        }
-    }
-}
+use crate::health::{Health, HealthProblem, ProblemKind};
 
 /// The change in a condition that an alert reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +34,7 @@ enum AlertState {
 /// The `data` member of an alert.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct AlertData {
-    kind: AlertKind,
+    kind: ProblemKind,
     /// The affected source or destination.
     subject: String,
     /// The alert's sequence number for this condition, from 1.
@@ -117,10 +61,10 @@ struct Alert {
 const RAISE_COOLDOWN: Duration = Duration::from_secs(300);
 
 /// The active conditions, by kind and subject.
-type ActiveConditions = BTreeMap<(AlertKind, String), AlertCondition>;
+type ActiveConditions = BTreeMap<(ProblemKind, String), HealthProblem>;
 
 /// The number and content of the latest alert, by kind and subject.
-type SentAlerts = BTreeMap<(AlertKind, String), (i64, Option<Alert>)>;
+type SentAlerts = BTreeMap<(ProblemKind, String), (i64, Option<Alert>)>;
 
 /// Checks the conditions periodically and emits alerts, until the future is dropped.
 pub(crate) async fn watch(
@@ -148,11 +92,13 @@ async fn check(
     config: &Config,
     settings: &AlertsConfig,
 ) -> sekali::Result<()> {
-    let now_ms = store.read(ReadClock).await?;
     let source = ALERTS.to_owned();
     let sent = parse_sent(store.read(ReadLatest { source }).await?);
-    let active = active_conditions(store, config, settings, now_ms, &sent).await?;
-    let again_ms = ms(settings.again.into());
+    let is_alerted = |kind, subject: &str| is_active(&sent, &(kind, subject.to_owned()));
+    let health = Health::read(store, config, &is_alerted).await?;
+    let now_ms = health.traffic.now_ms;
+    let active = health.problems.into_iter().map(|problem| ((problem.kind, problem.subject.clone()), problem)).collect();
+    let again_ms = millis(settings.again);
     for alert in due(&active, &sent, now_ms, again_ms) {
         // Serializing an alert cannot fail.
         let body = Bytes::from(serde_json::to_vec(&alert).unwrap_or_default());
@@ -169,128 +115,6 @@ async fn check(
     Ok(())
 }
 
-async fn active_conditions(
-    store: &Store,
-    config: &Config,
-    settings: &AlertsConfig,
-    now_ms: i64,
-    sent: &SentAlerts,
-) -> sekali::Result<ActiveConditions> {
-    let conditions = store.read(ReadAlertConditions).await?;
-    let depth = store.read(ReadDepth).await?;
-    let paused = store.read(PausedDestinations).await?;
-    let is_paused = |id: &String| paused.iter().any(|row| row.id == *id);
-    let counted = [
-        (AlertKind::DestinationUnavailable, conditions.unreachable),
-        (AlertKind::InconsistentDuplicate, conditions.variants),
-    ];
-    let mut active = ActiveConditions::new();
-    for (kind, subjects) in counted {
-        active.extend(
-            subjects
-                .into_iter()
-                .map(|(id, condition)| ((kind, id), condition)),
-        );
-    }
-    let waiting = [
-        (
-            AlertKind::EventBacklog,
-            AlertKind::EventDeadLetter,
-            depth.sources,
-        ),
-        (
-            AlertKind::MessageBacklog,
-            AlertKind::MessageDeadLetter,
-            depth.destinations,
-        ),
-    ];
-    for (kind, dead, queues) in waiting {
-        for (id, queue) in queues {
-            active.extend(dead_letters(&queue).map(|condition| ((dead, id.clone()), condition)));
-            let key = (kind, id);
-            let longest = ms(settings.backlog.into());
-            // An active alert ends at half the threshold, so that a backlog near the threshold does not flap.
-            let longest = if is_active(sent, &key) {
-                longest / 2
-            } else {
-                longest
-            };
-            active.extend(backlog(&queue, now_ms - longest).map(|waits| (key, waits)));
-        }
-    }
-    active.retain(|(kind, id), _| *kind != AlertKind::MessageBacklog || !is_paused(id));
-    for source in &config.source {
-        let ends: Vec<_> = source
-            .secrets
-            .iter()
-            .map(|secret| secret.until)
-            .map(|end| end.map(Timestamp::as_millisecond))
-            .collect();
-        let ending = secret_expiry(&ends, now_ms, ms(settings.secret_ends.into()));
-        active.extend(ending.map(|(kind, condition)| ((kind, source.id.clone()), condition)));
-    }
-    let with_api: Vec<&str> = config
-        .source
-        .iter()
-        .filter(|source| source.api.is_some())
-        .map(|source| &*source.id)
-        .collect();
-    for (id, state) in read_completeness(store, &with_api).await? {
-        let latest_at = state.compared_at.unwrap_or_default();
-        for (kind, count) in [
-            (AlertKind::EventsMissing, state.missing),
-            (AlertKind::ReconcileFailed, state.problem.is_some().into()),
-        ] {
-            if count > 0 {
-                active.insert((kind, id.clone()), AlertCondition { count, latest_at });
-            }
-        }
-    }
-    Ok(active)
-}
-
-fn backlog(queue: &QueueDepth, since: i64) -> Option<AlertCondition> {
-    let oldest = queue.oldest_received_at.filter(|oldest| *oldest < since)?;
-    Some(AlertCondition {
-        count: queue.pending,
-        latest_at: oldest,
-    })
-}
-
-fn dead_letters(queue: &QueueDepth) -> Option<AlertCondition> {
-    (queue.dead_letters > 0).then(|| AlertCondition {
-        count: queue.dead_letters,
-        latest_at: queue.last_dead_at.unwrap_or_default(),
-    })
-}
-
-/// Returns a condition if a secret expires within `within_ms`, or if all have expired. `ends` has each secret's expiry
-/// time, if any.
-fn secret_expiry(
-    ends: &[Option<i64>],
-    now_ms: i64,
-    within_ms: i64,
-) -> Option<(AlertKind, AlertCondition)> {
-    let soon = now_ms.saturating_add(within_ms);
-    let next = ends.iter().flatten().filter(|end| **end > now_ms).min();
-    let has_ended = |end: &Option<i64>| end.is_some_and(|end| end <= now_ms);
-    let (kind, latest_at) = match next {
-        Some(next) if *next < soon => (AlertKind::SecretEnding, *next),
-        None if ends.iter().all(has_ended) => (
-            AlertKind::SecretEnded,
-            ends.iter().flatten().max().copied()?,
-        ),
-        _ => return None,
-    };
-    Some((
-        kind,
-        AlertCondition {
-            count: 1,
-            latest_at,
-        },
-    ))
-}
-
 /// Parses the latest alerts. If an alert's body was pruned, only its number is known.
 fn parse_sent(latest: BTreeMap<(String, String), Latest>) -> SentAlerts {
     let read = |((kind, subject), latest): ((String, String), Latest)| {
@@ -304,7 +128,7 @@ fn parse_sent(latest: BTreeMap<(String, String), Latest>) -> SentAlerts {
 }
 
 /// Returns whether the latest alert reported the condition as active.
-fn is_active(sent: &SentAlerts, key: &(AlertKind, String)) -> bool {
+fn is_active(sent: &SentAlerts, key: &(ProblemKind, String)) -> bool {
     let alert = sent.get(key).and_then(|(_, alert)| alert.as_ref());
     alert.is_some_and(|alert| alert.data.state != AlertState::Resolved)
 }
@@ -314,13 +138,10 @@ fn due(active: &ActiveConditions, sent: &SentAlerts, now_ms: i64, again_ms: i64)
     let mut alerts = Vec::new();
     // Resolutions go first, so that the last alert about an expired secret says that it has expired.
     let is_resolved =
-        |key: &&(AlertKind, String)| is_active(sent, key) && !active.contains_key(key);
+        |key: &&(ProblemKind, String)| is_active(sent, key) && !active.contains_key(key);
     for key in sent.keys().filter(is_resolved) {
-        let nothing = AlertCondition {
-            count: 0,
-            latest_at: now_ms,
-        };
-        alerts.push(alert(key, AlertState::Resolved, nothing, sent, now_ms));
+        let nothing = HealthProblem::new(key.0, &key.1, 0, now_ms, String::new());
+        alerts.push(alert(key, AlertState::Resolved, &nothing, sent, now_ms));
     }
     for (key, condition) in active {
         let last = sent.get(key).and_then(|(_, alert)| alert.as_ref());
@@ -334,25 +155,25 @@ fn due(active: &ActiveConditions, sent: &SentAlerts, now_ms: i64, again_ms: i64)
                 }
                 AlertState::Continued
             }
-            Some(last) if is_too_soon(last, ms(RAISE_COOLDOWN).min(again_ms)) => continue,
+            Some(last) if is_too_soon(last, millis(RAISE_COOLDOWN).min(again_ms)) => continue,
             _ => AlertState::Raised,
         };
-        alerts.push(alert(key, state, *condition, sent, now_ms));
+        alerts.push(alert(key, state, condition, sent, now_ms));
     }
     alerts
 }
 
 /// Returns whether a condition has grown since its latest alert.
-fn has_grown(kind: AlertKind, now: &AlertCondition, then: &AlertData) -> bool {
+fn has_grown(kind: ProblemKind, now: &HealthProblem, then: &AlertData) -> bool {
     // A backlog's time is that of its oldest item, which also advances when the backlog shrinks.
-    let is_backlog = matches!(kind, AlertKind::EventBacklog | AlertKind::MessageBacklog);
-    now.count > then.count || (!is_backlog && time(now.latest_at) > then.at)
+    let is_backlog = matches!(kind, ProblemKind::EventBacklog | ProblemKind::MessageBacklog);
+    now.count > then.count || (!is_backlog && time(now.at) > then.at)
 }
 
 fn alert(
-    key: &(AlertKind, String),
+    key: &(ProblemKind, String),
     state: AlertState,
-    condition: AlertCondition,
+    condition: &HealthProblem,
     sent: &SentAlerts,
     now_ms: i64,
 ) -> Alert {
@@ -364,7 +185,7 @@ fn alert(
     let becomes = word(serde_json::json!(state));
     let text = match (state, sent.get(key)) {
         (AlertState::Resolved, Some((_, Some(last)))) => format!("resolved: {}", last.text),
-        _ => kind.sentence(&subject, condition.count),
+        _ => condition.text.clone(),
     };
     Alert {
         id: format!("{name}:{subject}:{number}"),
@@ -377,17 +198,13 @@ fn alert(
             number,
             state,
             count: condition.count,
-            at: time(condition.latest_at),
+            at: time(condition.at),
         },
     }
 }
 
 fn time(at_ms: i64) -> Timestamp {
     Timestamp::from_millisecond(at_ms).unwrap_or_default()
-}
-
-fn ms(span: Duration) -> i64 {
-    i64::try_from(span.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]
@@ -397,8 +214,9 @@ mod tests {
     const HOUR: i64 = 3_600_000;
 
     fn active(count: i64, latest_at: i64) -> ActiveConditions {
-        let key = (AlertKind::EventDeadLetter, "orders".to_owned());
-        ActiveConditions::from([(key, AlertCondition { count, latest_at })])
+        let key = (ProblemKind::EventDeadLetter, "orders".to_owned());
+        let problem = HealthProblem::new(key.0, &key.1, count, latest_at, String::new());
+        ActiveConditions::from([(key, problem)])
     }
 
     /// Records the due alerts as the inbox would, and returns their types.
@@ -465,39 +283,19 @@ mod tests {
     }
 
     #[test]
-    fn an_expiring_secret_alerts_until_it_is_replaced() {
-        let kind = |ends: &[Option<i64>], now| secret_expiry(ends, now, HOUR).map(|(kind, _)| kind);
-        assert_eq!(kind(&[None], 5), None);
-        assert_eq!(kind(&[Some(HOUR * 2)], 5), None);
-        assert_eq!(
-            kind(&[Some(HOUR * 2)], HOUR + 1),
-            Some(AlertKind::SecretEnding)
-        );
-        assert_eq!(
-            kind(&[Some(HOUR * 2)], HOUR * 3),
-            Some(AlertKind::SecretEnded)
-        );
-        assert_eq!(kind(&[Some(HOUR * 2), None], HOUR * 3), None);
-        assert_eq!(kind(&[], 5), None, "it is not signed");
-    }
-
-    #[test]
     fn the_last_alert_for_an_expired_secret_reports_the_expiry() {
         let ends = |kind| {
-            let condition = AlertCondition {
-                count: 1,
-                latest_at: 5,
-            };
+            let condition = HealthProblem::new(kind, "orders", 1, 5, String::new());
             ActiveConditions::from([((kind, "orders".to_owned()), condition)])
         };
         let mut sent = SentAlerts::new();
-        for alert in due(&ends(AlertKind::SecretEnding), &sent, 0, HOUR) {
+        for alert in due(&ends(ProblemKind::SecretEnding), &sent, 0, HOUR) {
             sent.insert(
-                (AlertKind::SecretEnding, "orders".to_owned()),
+                (ProblemKind::SecretEnding, "orders".to_owned()),
                 (1, Some(alert)),
             );
         }
-        let types: Vec<_> = due(&ends(AlertKind::SecretEnded), &sent, HOUR, HOUR)
+        let types: Vec<_> = due(&ends(ProblemKind::SecretEnded), &sent, HOUR, HOUR)
             .into_iter()
             .map(|alert| alert.event_type)
             .collect();
@@ -506,7 +304,7 @@ mod tests {
 
     #[test]
     fn a_pruned_alert_is_raised_again_with_the_next_number() {
-        let key = (AlertKind::EventDeadLetter, "orders".to_owned());
+        let key = (ProblemKind::EventDeadLetter, "orders".to_owned());
         let mut sent = SentAlerts::from([(key, (7, None))]);
         assert_eq!(emit(&mut sent, &ActiveConditions::new(), 10), [""; 0]);
         assert_eq!(

@@ -28,6 +28,7 @@ mod rebuild;
 mod reconcile;
 mod replays;
 mod send;
+mod status;
 mod store;
 mod token;
 mod traffic;
@@ -118,6 +119,10 @@ enum Command {
         #[command(flatten)]
         config: ConfigArgs,
     },
+    /// Say whether all is well (exit code 0), or list the problems (exit code 1)
+    ///
+    /// It reads the database, and so covers all nodes. To test whether one process is up, ask its /readyz.
+    Status(status::StatusArgs),
     /// Diagnose problems with secrets, the database, destinations and public URLs
     Doctor {
         #[command(flatten)]
@@ -213,6 +218,7 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
         Command::Demo(demo) => demo.run().await,
         Command::Init(init) => init.run().await,
         Command::Check { config, strict } => store::check(config.load()?, strict).await,
+        Command::Status(status) => status.run().await,
         Command::Doctor { config } => doctor::doctor(config.load()?).await,
         Command::Migrate { config } => store::migrate(config.load()?).await,
         Command::ImportKeys(import) => import.run().await,

@@ -51,6 +51,24 @@ pub(crate) fn signature(event: &EventRow) -> &'static str {
     }
 }
 
+/// Formats milliseconds in the largest unit that is precise enough to read at a glance.
+pub(crate) fn duration(ms: i64) -> String {
+    match ms.max(0) / 1000 {
+        0 => format!("{} ms", ms.max(0)),
+        seconds @ ..60 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// Formats a count with its noun, which gets an "s" unless there is one.
+pub(crate) fn counted(count: impl ToString, noun: &str) -> String {
+    let count = count.to_string();
+    let plural = if count == "1" { "" } else { "s" };
+    format!("{count} {noun}{plural}")
+}
+
 /// Formats a value, or returns a dash for `None`.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())

@@ -11,6 +11,7 @@ use axum::routing::get;
 use sekali::Engine;
 use sekali::receive::Receiver;
 
+use crate::config::Config;
 use crate::telemetry::Metrics;
 
 mod descriptors;
@@ -33,6 +34,7 @@ pub(crate) struct ServerState {
     pub(crate) receiver: Receiver,
     pub(crate) sources: sekali::Sources,
     pub(crate) store: sekali::Store,
+    pub(crate) config: Config,
     pub(crate) clock: sekali::Clock,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) pull_api: PullApi,
@@ -42,12 +44,14 @@ impl ServerState {
     /// Creates the state for one engine.
     pub(crate) fn new(
         engine: &Engine,
+        config: Config,
         metrics: Arc<Metrics>,
         receiver: Receiver,
         pull_api: PullApi,
     ) -> Self {
         Self {
             pull_api,
+            config,
             receiver,
             sources: engine.sources().clone(),
             store: engine.store().clone(),

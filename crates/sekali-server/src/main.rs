@@ -11,6 +11,7 @@ mod config;
 mod decision;
 mod destination;
 mod format;
+mod health;
 mod hidden;
 mod http;
 mod redrive;

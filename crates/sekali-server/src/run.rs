@@ -20,6 +20,7 @@ use crate::http::{ConnectionLimits, Listener, Routes};
 use crate::role::Role;
 use crate::telemetry;
 
+mod history;
 mod prune;
 mod reload;
 mod serving;

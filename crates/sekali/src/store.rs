@@ -33,6 +33,7 @@ mod reports;
 mod scheduled;
 mod settle;
 mod stalls;
+pub mod traffic;
 mod variants;
 
 pub use crate::compat::store::*;

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 const MYSQL: &str = include_str!("../migrations/mysql/0001_inbox.sql");
 /// The number of migrations.
-const VERSIONS: &str = "11";
+const VERSIONS: &str = "12";
 /// Words that MySQL 8 and 9 reserve, but MariaDB allows in at least some positions.
 const RESERVED: &str = "cube cume_dist dense_rank empty except first_value function grouping groups intersect json_table \
     lag last_value lateral lead library manual nth_value ntile of optimizer_costs over parallel percent_rank qualify rank \

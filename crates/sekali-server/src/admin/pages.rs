@@ -18,27 +18,40 @@ mod entities;
 mod events;
 mod handler;
 mod login;
-mod others;
+mod audit;
+mod chart;
+mod destinations;
+mod event;
+mod failures;
+mod layout;
+mod replays;
+mod retry;
+mod search;
+mod sources;
+mod variants;
 mod overview;
 
 /// Returns the routes of the console.
 pub(super) fn routes() -> Router<Arc<Admin>> {
     Router::new()
         .route("/", get(overview::show))
+        .route("/verdict", get(overview::verdict))
+        .route("/search", get(search::show))
+        .route("/failures", get(failures::list))
         .route("/events", get(events::list))
-        .route("/events/redrive", post(events::redrive))
-        .route("/events/{seq}", get(events::show))
-        .route("/events/{seq}/{act}", post(events::act))
+        .route("/events/redrive", post(retry::redrive))
+        .route("/events/{seq}", get(event::show))
+        .route("/events/{seq}/{act}", post(event::act))
         .route("/entities", get(entities::list))
         .route("/entity", get(entities::show))
-        .route("/destinations", get(others::destinations))
-        .route("/destinations/{id}/test", post(others::test_destination))
-        .route("/destinations/{id}/{act}", post(others::change_destination))
-        .route("/replays", get(others::replays).post(others::start_replay))
-        .route("/replays/{id}/{step}", post(others::change_replay))
-        .route("/sources", get(others::sources))
-        .route("/variants", get(others::variants))
-        .route("/audit", get(others::audit))
+        .route("/destinations", get(destinations::destinations))
+        .route("/destinations/{id}/test", post(destinations::test_destination))
+        .route("/destinations/{id}/{act}", post(destinations::change_destination))
+        .route("/replays", get(replays::replays).post(replays::start_replay))
+        .route("/replays/{id}/{step}", post(replays::change_replay))
+        .route("/sources", get(sources::list))
+        .route("/variants", get(variants::list))
+        .route("/audit", get(audit::audit))
         .route("/login", get(login::ask_for_token).post(login::log_in))
         .route("/logout", post(login::log_out))
         .route(

@@ -25,6 +25,8 @@ pub(crate) struct AlertsConfig {
     pub(crate) backlog: Span,
     /// How long before its expiry a secret raises an alert (14d).
     pub(crate) secret_ends: Span,
+    /// The shortest silence of a source that can raise an alert (30m).
+    pub(crate) silence: Span,
     /// The effects that are applied to each alert.
     pub(crate) effect: Vec<EffectSettings>,
 }
@@ -37,6 +39,7 @@ impl Default for AlertsConfig {
             again: span(3600),
             backlog: span(300),
             secret_ends: span(14 * 24 * 3600),
+            silence: span(1800),
             effect: Vec::new(),
         }
     }

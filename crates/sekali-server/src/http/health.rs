@@ -1,14 +1,16 @@
 //! Health and metrics.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 use sekali::error::{DbErrorKind, Error};
-use sekali::store::{ReadDepth, read_completeness, read_stalls};
+use sekali::store::{ReadDepth, read_stalls};
 
 use super::ServerState;
+use crate::health::Health;
 
 /// Reports that the process is running.
 pub(crate) async fn live() -> &'static str {
@@ -25,19 +27,22 @@ pub(crate) async fn ready(State(app): State<Arc<ServerState>>) -> Response {
 
 /// Renders all metrics.
 pub(crate) async fn metrics(State(app): State<Arc<ServerState>>) -> Response {
-    let with_api = app.sources.with_api();
-    let (depth, stalls, completeness) = tokio::join!(
-        app.store.read(ReadDepth),
-        read_stalls(&app.store),
-        read_completeness(&app.store, &with_api)
-    );
-    app.metrics.missing.set(&completeness.unwrap_or_default());
+    let (health, stalls) = tokio::join!(Health::read(&app.store, &app.config, &|_, _| false), read_stalls(&app.store));
+    let (problems, completeness, depth) = match health {
+        Ok(health) => (health.problems, health.completeness, health.depth),
+        Err(Error::Store { source, .. }) if matches!(source.kind(), DbErrorKind::Forbidden | DbErrorKind::Other) => {
+            // One table is unusable, but the queues may still be readable.
+            (Vec::new(), BTreeMap::new(), app.store.read(ReadDepth).await.unwrap_or_default())
+        }
+        Err(_) => Default::default(),
+    };
+    app.metrics.set_problems(&problems);
+    app.metrics.missing.set(&completeness);
     app.metrics.set_stalls(&app.sources, |source| match &stalls {
         Ok(stalls) => stalls.iter().any(|stall| stall.source == source),
         // After these errors, workers cannot read the queue either. An unavailable or slow database has its own alerts.
         Err(error) => matches!(error, Error::Store { source, .. } if matches!(source.kind(), DbErrorKind::Forbidden | DbErrorKind::Other)),
     });
-    let depth = depth.unwrap_or_default();
     let text = app.metrics.render(&app.sources, &depth, app.clock.now_ms());
     (
         [(

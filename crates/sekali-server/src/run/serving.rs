@@ -16,7 +16,7 @@ use sekali::receive::{Applications, Receiver};
 use sekali::{Clock, Destination, Engine, EngineOptions, Sources, Store, chain};
 use tokio::task::JoinHandle;
 
-use super::prune;
+use super::{history, prune};
 use crate::admin::{self, Admin};
 use crate::alerts;
 use crate::config::{ALERTS, Config, LockConfig};
@@ -107,7 +107,7 @@ impl Serving {
             tracing::warn!(event = "config.warning", "{warning}");
         }
         let pull_api = PullApi::new(engine.pull().cloned(), tokens);
-        let app = ServerState::new(&engine, process.metrics.clone(), receiver.clone(), pull_api);
+        let app = ServerState::new(&engine, config.clone(), process.metrics.clone(), receiver.clone(), pull_api);
         let app = Arc::new(app);
         let admin = config.admin.clone().map_or_else(Router::new, |settings| {
             let admin = Admin::new(&app, destinations.clone(), config, settings);
@@ -126,6 +126,10 @@ impl Serving {
             background_tasks.push(supervisor.spawn("pruning", state, |(store, config)| {
                 prune::prune(store, config, prune::FIRST_DELAY)
             }));
+        }
+        if config.admin.is_some() || config.alerts.is_some() {
+            let state = (process.store.clone(), engine.sources().clone(), config.clone());
+            background_tasks.push(process.store.supervisor().spawn("history", state, |(store, sources, config)| history::record(store, sources, config)));
         }
         background_tasks.extend(reconcilers.into_iter().map(|reconciler| {
             let state = (Arc::new(reconciler), process.store.clone());

@@ -17,6 +17,7 @@ use super::lock::LockCollector;
 use super::missing::MissingGauges;
 use super::queues::QueueGauges;
 use super::recent::{MinuteTally, Recent, Tally};
+use crate::health::HealthProblem;
 
 mod observer;
 
@@ -51,6 +52,7 @@ pub(crate) struct Metrics {
     due_to_claimed: Histograms,
     inbox: QueueGauges,
     pub(crate) missing: MissingGauges,
+    problems: Family<LabelSet<2>, Gauge>,
     stalled: Family<LabelSet<1>, Gauge>,
     messages: Counters<3>,
     sending: Histograms,
@@ -111,6 +113,7 @@ impl Metrics {
             due_to_claimed: Family::new_with_constructor(long),
             inbox: QueueGauges::default(),
             missing: MissingGauges::default(),
+            problems: Family::default(),
             stalled: Family::default(),
             messages: Family::default(),
             sending: Family::new_with_constructor(seconds),
@@ -240,6 +243,7 @@ impl Metrics {
             "1 if events of the source are due and none is being applied",
             self.stalled.clone(),
         );
+        registry.register("problem", "1 for each active alert condition, by kind and by source or destination", self.problems.clone());
         self.missing.register(registry);
         self.outbox.register(registry, "outbox", "message");
         registry.register(
@@ -279,6 +283,16 @@ impl Metrics {
             self.stalled
                 .get_or_create(&LabelSet([("source", source.id.clone())]))
                 .set(is_stalled(&source.id).into());
+        }
+    }
+
+    /// Replaces the active alert conditions.
+    pub(crate) fn set_problems(&self, problems: &[HealthProblem]) {
+        self.problems.clear();
+        for problem in problems {
+            let kind = serde_json::json!(problem.kind);
+            let labels = [("kind", kind.as_str().unwrap_or_default().into()), ("subject", problem.subject.as_str().into())];
+            self.problems.get_or_create(&LabelSet(labels)).set(1);
         }
     }
 

@@ -8,6 +8,13 @@ use serde_json::{Value, json};
 
 use crate::support::{Connection, Group, ORDERS, Reply, Server, Start, eventually, hook, order};
 
+mod api;
+mod audit;
+mod bulk;
+mod entity;
+mod fields;
+mod health;
+mod search;
 mod cross_site;
 mod redaction;
 mod scripts;
@@ -242,7 +249,7 @@ fn a_page_needs_a_session_and_a_form_its_csrf_token() {
     let away = console.page("/events", "");
     assert_eq!(
         (away.status, away.header("location")),
-        (303, Some("/login"))
+        (303, Some("/login?next=%2Fevents"))
     );
     assert_eq!(console.ask("POST /login", &[], "token=sek_00").status, 401);
     let cookie = console.log_in(&console.token("ada", "operator"));

@@ -40,6 +40,7 @@ const MIGRATIONS: &[&str] = &[
     include_str!("../../migrations/sqlite/0009_variants.sql"),
     include_str!("../../migrations/sqlite/0010_origins.sql"),
     include_str!("../../migrations/sqlite/0011_reconcile.sql"),
+    include_str!("../../migrations/sqlite/0012_traffic.sql"),
 ];
 /// The maximum number of transactions in each queue.
 const MAX_WAITING: usize = 64;

@@ -1,22 +1,12 @@
 //! The HTML components that pages share.
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sekali::store::EventRow;
+use sekali::{Clock, Reason};
 
 use crate::admin::auth::Visitor;
-use crate::format::{or_dash, origin_mark, time, time_ns};
-
-const PAGES: [(&str, &str); 8] = [
-    ("/", "Overview"),
-    ("/events", "Events"),
-    ("/variants", "Variants"),
-    ("/entities", "Entities"),
-    ("/destinations", "Destinations"),
-    ("/replays", "Replays"),
-    ("/sources", "Sources"),
-    ("/audit", "Audit log"),
-];
+use crate::format::{duration, or_dash, origin_mark, time};
 
 /// All characters except the unreserved ones of RFC 3986.
 const URL_ENCODED: &AsciiSet = &NON_ALPHANUMERIC
@@ -28,43 +18,6 @@ const URL_ENCODED: &AsciiSet = &NON_ALPHANUMERIC
 /// Percent-encodes a path segment or query value.
 pub(super) fn url_encode(text: &str) -> String {
     utf8_percent_encode(text, URL_ENCODED).to_string()
-}
-
-/// Renders a whole page.
-pub(super) fn page(visitor: Option<&Visitor>, title: &str, main: Markup) -> Markup {
-    html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                meta name="color-scheme" content="light dark";
-                title { (title) " · Sekali" }
-                link rel="icon" href="/icon.svg";
-                link rel="stylesheet" href="/style.css";
-                script src="/script.js" defer {}
-            }
-            body {
-                a.skip href="#main" { "Skip to the content" }
-                @if let Some(visitor) = visitor {
-                    header {
-                        strong { "Sekali" }
-                        nav aria-label="Pages" {
-                            @for (path, name) in PAGES {
-                                a href=(path) aria-current=[(name == title).then_some("page")] { (name) }
-                            }
-                        }
-                        form method="post" action="/logout" {
-                            input type="hidden" name="origin_key" value=(visitor.form_key());
-                            span.about { (visitor.person.name) " (" (visitor.person.role) ") " }
-                            button.plain { "Log out" }
-                        }
-                    }
-                }
-                main #main { (main) }
-            }
-        }
-    }
 }
 
 /// Renders the hidden fields of every form: the session's key and an idempotency key.
@@ -100,8 +53,8 @@ pub(super) fn table(caption: &str, head: &[&str], rows: &[Vec<Markup>]) -> Marku
                 caption { (caption) }
                 thead { tr { @for name in head { th scope="col" { (name) } } } }
                 tbody {
-                    @for row in rows { tr { @for cell in row { td { (cell) } } } }
-                    @if rows.is_empty() { tr { td colspan=(head.len()) { "No entries." } } }
+                    @for row in rows { tr { @for (name, cell) in head.iter().zip(row) { td data-label=(name) { div { (cell) } } } } }
+                    @if rows.is_empty() { tr { td.about colspan=(head.len()) { "No entries." } } }
                 }
             }
         }
@@ -109,11 +62,20 @@ pub(super) fn table(caption: &str, head: &[&str], rows: &[Vec<Markup>]) -> Marku
 }
 
 /// Renders a definition list, omitting empty values.
-pub(super) fn facts(facts: &[(&str, String)]) -> Markup {
-    let known = facts
-        .iter()
-        .filter(|(_, value)| !value.is_empty() && value != "-");
+pub(super) fn facts(facts: &[(&str, Markup)]) -> Markup {
+    let known = facts.iter().filter(|(_, value)| !matches!(value.0.trim(), "" | "-"));
     html! { dl { @for (name, value) in known { dt { (name) } dd { (value) } } } }
+}
+
+/// Renders a value to which the script adds a copy button. It does that for any element with `data-copy`.
+pub(super) fn copyable(value: &str) -> Markup {
+    html! { code data-copy=(value) { (value) } }
+}
+
+/// Builds a URL, leaving out empty parameters.
+pub(super) fn url<'v>(path: &str, parameters: impl IntoIterator<Item = (&'v str, &'v str)>) -> String {
+    let query: Vec<String> = parameters.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| format!("{}={}", url_encode(name), url_encode(value))).collect();
+    if query.is_empty() { path.to_owned() } else { format!("{path}?{}", query.join("&")) }
 }
 
 /// Renders escaped text.
@@ -121,26 +83,58 @@ pub(super) fn text(text: impl ToString) -> Markup {
     html! { (text.to_string()) }
 }
 
-/// Renders Unix milliseconds as a UTC timestamp.
+/// Renders Unix milliseconds as a relative time, with UTC on hover. The script keeps it current and adds local time.
 pub(super) fn at(at_ms: i64) -> Markup {
-    let text = time(at_ms);
-    html! { time datetime=(text) { (text) } }
+    let (utc, age_ms) = (time(at_ms), Clock::System.now_ms().saturating_sub(at_ms));
+    html! {
+        time datetime=(utc) title=(utc) {
+            @match age_ms {
+                1000.. => { (duration(age_ms)) " ago" }
+                ..=-1000 => { "in " (duration(age_ms.saturating_neg())) }
+                _ => "now",
+            }
+        }
+    }
 }
 
-/// Renders a status or outcome, coloured by severity.
-pub(super) fn status(status: &str) -> Markup {
-    let class = match status {
-        "processed" | "accepted" | "running" | "done" => "good",
-        "dead_letter" | "failed" | "unavailable" => "bad",
-        "rejected_inconsistent_duplicate" | "rejected_replay" | "rejected_signature" => "odd",
+/// Renders a time, or a dash.
+pub(super) fn at_or_dash(at_ms: Option<i64>) -> Markup {
+    at_ms.map_or_else(|| text("-"), at)
+}
+
+/// Renders a status or outcome in plain words, coloured by severity. Its code is shown on hover.
+pub(super) fn status(code: &str) -> Markup {
+    let class = match code {
+        "processed" | "accepted" | "running" | "done" | "reachable" | "delivered" | "ok" => "good",
+        "dead_letter" | "unavailable" | "unreachable" | "silent" | "stalled" => "bad",
+        "failed" | "paused" | "needs_attention" => "odd",
+        _ if code.starts_with("rejected_") => "odd",
         _ => "quiet",
     };
-    html! { span class={ "status " (class) } { (status) } }
+    html! { span class={ "status " (class) } title=(code) { (status_label(code)) } }
 }
 
-pub(super) const EVENT_HEAD: [&str; 8] = [
-    "Number", "Event", "Type", "Entity", "Version", "Occurred", "Status", "Received",
-];
+/// Returns the plain words for a status or outcome.
+pub(super) fn status_label(code: &str) -> String {
+    match code {
+        "processed" => "applied",
+        "received" => "waiting",
+        "failed" => "will retry",
+        "ignored_out_of_order" => "outdated",
+        "ignored_unmatched" => "no effect",
+        "ignored_transition" => "step not allowed",
+        "rejected_inconsistent_duplicate" => "different content",
+        other => other,
+    }
+    .replace('_', " ")
+}
+
+/// Renders a reason code in plain words, with its explanation on hover.
+pub(super) fn reason(code: &str) -> Markup {
+    html! { span.about title=[Reason::from_code(code).map(Reason::sentence)] { (code.replace('_', " ")) } }
+}
+
+pub(super) const EVENT_HEAD: [&str; 7] = ["Status", "Event", "Source", "Type", "Entity", "Version", "Received"];
 
 /// Returns the path of an entity's page.
 pub(super) fn entity_page(source: &str, scope: &str, entity_type: &str, id: &str) -> String {
@@ -162,13 +156,12 @@ pub(super) fn event_row(event: &EventRow) -> Vec<Markup> {
         &event.entity_id,
     );
     vec![
-        html! { a href={ "/events/" (event.seq) } { "#" (event.seq) } },
-        text(&event.event_id),
+        html! { (status(&event.status)) (origin_mark(event)) @if let Some(code) = &event.reason { " " (reason(code)) } },
+        html! { a.id href={ "/events/" (event.seq) } data-seq=(event.seq) { (event.event_id) } },
+        text(&event.source),
         text(&event.event_type),
-        html! { @if !event.entity_id.is_empty() { a href=(entity) { (event.entity_id) } } },
+        html! { @if !event.entity_id.is_empty() { a.id href=(entity) { (event.entity_id) } } },
         text(or_dash(event.source_version)),
-        text(or_dash(event.occurred_at.map(time_ns))),
-        html! { (status(&event.status)) (origin_mark(event)) @if let Some(reason) = &event.reason { " " (reason) } },
         at(event.received_at),
     ]
 }

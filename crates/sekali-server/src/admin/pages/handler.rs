@@ -1,6 +1,7 @@
 //! The steps that page handlers share: checking the session, reading a form, and building the response.
 
 use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 
 use axum::extract::Request;
 use axum::response::{IntoResponse, Redirect, Response};
@@ -11,17 +12,22 @@ use sekali::store::RequestKey;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
-use super::components::page;
+use super::components::url;
+use super::layout::{bare_page, console_page};
 use crate::admin::actor::Actor;
 use crate::admin::auth::Visitor;
 use crate::admin::input::fields;
 use crate::admin::problem::Problem;
 use crate::admin::state::Admin;
+use crate::health::Health;
 use crate::http::read_body;
 use crate::unsafe_text::escape;
 
 /// The largest form.
 const MAX_FORM_BYTES: usize = 64 << 10;
+
+/// A page is shown without its verdict rather than later than this.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A page's main content, or the reason it cannot be shown.
 pub(super) type PageResult = Result<Markup, PageError>;
@@ -31,6 +37,8 @@ pub(super) enum PageError {
     /// The request has no session, and is redirected to the login page.
     LogIn,
     Problem(Problem),
+    /// The input is wrong. The page says why, and keeps what the user typed.
+    Input(Markup),
 }
 
 impl<T: Into<Problem>> From<T> for PageError {
@@ -43,15 +51,17 @@ impl IntoResponse for PageError {
     fn into_response(self) -> Response {
         match self {
             Self::LogIn => Redirect::to("/login").into_response(),
-            Self::Problem(problem) => {
-                let text = html! {
-                    h1 { (problem.status.canonical_reason().unwrap_or("Problem")) }
-                    p { (problem.detail) }
-                    p { a href="/" { "Back to the overview" } }
-                };
-                (problem.status, html_response(&page(None, "Problem", text))).into_response()
-            }
+            Self::Input(main) => (StatusCode::BAD_REQUEST, html_response(&bare_page("Problem", main))).into_response(),
+            Self::Problem(problem) => (problem.status, html_response(&bare_page("Problem", explain(&problem)))).into_response(),
         }
+    }
+}
+
+fn explain(problem: &Problem) -> Markup {
+    html! {
+        h1 { (problem.status.canonical_reason().unwrap_or("Problem")) }
+        p { (problem.detail) }
+        p { a href="/" { "Back to the overview" } }
     }
 }
 
@@ -79,15 +89,52 @@ pub(super) async fn render_page(
     title: &str,
     render: impl AsyncFnOnce(&Visitor) -> PageResult,
 ) -> Response {
-    let response = async {
-        let visitor = admin
-            .visitor(&request.headers)
-            .await?
-            .ok_or(PageError::LogIn)?;
-        let main = render(&visitor).await?;
-        Ok::<_, PageError>(html_response(&page(Some(&visitor), title, main)))
+    let visitor = match visitor(admin, request).await {
+        Ok(visitor) => visitor,
+        Err(response) => return response,
     };
-    response.await.unwrap_or_else(PageError::into_response)
+    let (health, main) = tokio::join!(health(admin), render(&visitor));
+    respond(&visitor, health.as_ref(), title, main)
+}
+
+/// Like [`render_page`], for a page that shows the facts behind the verdict.
+pub(super) async fn render_with_health(
+    admin: &Admin,
+    request: &Parts,
+    title: &str,
+    render: impl AsyncFnOnce(&Visitor, &Health) -> PageResult,
+) -> Response {
+    let visitor = match visitor(admin, request).await {
+        Ok(visitor) => visitor,
+        Err(response) => return response,
+    };
+    match Health::read_all(&admin.store, &admin.config).await {
+        Ok(health) => respond(&visitor, Some(&health), title, render(&visitor, &health).await),
+        Err(error) => respond(&visitor, None, title, Err(error.into())),
+    }
+}
+
+/// Returns the user, or else a redirect to a login that leads back to this page.
+async fn visitor(admin: &Admin, request: &Parts) -> Result<Visitor, Response> {
+    let found = admin.visitor(&request.headers).await;
+    found.map_err(|problem| PageError::from(problem).into_response())?.ok_or_else(|| {
+        let next = request.uri.path_and_query().map(|path| ("next", path.as_str())).filter(|(_, path)| *path != "/");
+        Redirect::to(&url("/login", next)).into_response()
+    })
+}
+
+async fn health(admin: &Admin) -> Option<Health> {
+    tokio::time::timeout(HEALTH_TIMEOUT, Health::read_all(&admin.store, &admin.config)).await.ok()?.ok()
+}
+
+fn respond(visitor: &Visitor, health: Option<&Health>, title: &str, main: PageResult) -> Response {
+    let (status, main) = match main {
+        Ok(main) => (StatusCode::OK, main),
+        Err(PageError::Input(main)) => (StatusCode::BAD_REQUEST, main),
+        Err(PageError::Problem(problem)) => (problem.status, explain(&problem)),
+        Err(error @ PageError::LogIn) => return error.into_response(),
+    };
+    (status, html_response(&console_page(visitor, health, title, main))).into_response()
 }
 
 /// Reads the query of a request.
@@ -124,12 +171,13 @@ pub(super) async fn submit_and_redirect(
     request: Request,
     act: impl AsyncFnOnce(&Form) -> Result<String, Problem>,
 ) -> Response {
-    let response = async {
-        let form = form(admin, request).await?;
-        let to = act(&form).await?;
-        Ok::<_, PageError>(Redirect::to(&to).into_response())
-    };
-    response.await.unwrap_or_else(PageError::into_response)
+    match form(admin, request).await {
+        Ok(form) => match act(&form).await {
+            Ok(to) => Redirect::to(&to).into_response(),
+            Err(problem) => respond(&form.visitor, health(admin).await.as_ref(), "Problem", Err(problem.into())),
+        },
+        Err(error) => error.into_response(),
+    }
 }
 
 /// Runs a form's action, and renders its result.
@@ -139,12 +187,13 @@ pub(super) async fn submit_and_render(
     title: &str,
     act: impl AsyncFnOnce(&Form) -> PageResult,
 ) -> Response {
-    let response = async {
-        let form = form(admin, request).await?;
-        let main = act(&form).await?;
-        Ok::<_, PageError>(html_response(&page(Some(&form.visitor), title, main)))
-    };
-    response.await.unwrap_or_else(PageError::into_response)
+    match form(admin, request).await {
+        Ok(form) => {
+            let main = act(&form).await;
+            respond(&form.visitor, health(admin).await.as_ref(), title, main)
+        }
+        Err(error) => error.into_response(),
+    }
 }
 
 async fn form(admin: &Admin, request: Request) -> Result<Form, PageError> {

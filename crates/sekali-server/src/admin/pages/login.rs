@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Redirect, Response};
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use maud::{Markup, html};
 use subtle::ConstantTimeEq as _;
 
-use super::components::page;
+use super::components::url;
+use super::layout::bare_page;
 use super::handler::{PageError, html_response, read_form};
 use crate::admin::auth::login_key;
+use crate::admin::input::fields;
 use crate::admin::problem::Problem;
 use crate::admin::state::Admin;
 
@@ -49,26 +51,34 @@ async fn same_origin_form(
 
 pub(super) async fn ask_for_token(
     State(admin): State<Arc<Admin>>,
+    uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, PageError> {
     let (key, cookie) = admin.issue_login_key(&headers)?;
     Ok(with_cookie(
-        html_response(&login_page(Some(&key), None)),
+        html_response(&login_page(Some(&key), next_page(&uri).as_deref(), None)),
         &cookie,
     ))
 }
 
-fn login_page(key: Option<&str>, problem: Option<&str>) -> Markup {
-    page(
-        None,
+/// Returns the page that the user asked for before logging in, if it is one of the console's.
+fn next_page(uri: &Uri) -> Option<String> {
+    let (_, path) = fields(uri.query()?.as_bytes()).into_iter().find(|(name, _)| name == "next")?;
+    // Browsers read `//host` and `/\host` as another site.
+    let is_local = path.strip_prefix('/')?.starts_with(|first: char| first.is_ascii_lowercase() || first == '?');
+    (is_local && path.bytes().all(|byte| byte.is_ascii_graphic())).then_some(path)
+}
+
+fn login_page(key: Option<&str>, next: Option<&str>, problem: Option<&str>) -> Markup {
+    bare_page(
         "Log in",
         html! {
-            h1 { "Sekali" }
-            form.login method="post" action="/login" {
+            form.login.card method="post" action=(url("/login", next.map(|path| ("next", path)))) {
+                h1 { "Sekali" }
                 input type="hidden" name="origin_key" value=[key];
                 label for="token" { "Token" }
                 input #token name="token" type="password" autocomplete="current-password" required autofocus;
-                button { "Log in" }
+                button.primary { "Log in" }
                 @if let Some(problem) = problem {
                     p.problem role="alert" { (problem) }
                 }
@@ -80,6 +90,7 @@ fn login_page(key: Option<&str>, problem: Option<&str>) -> Markup {
 
 pub(super) async fn log_in(State(admin): State<Arc<Admin>>, request: Request) -> Response {
     let key = login_key(request.headers()).map(str::to_owned);
+    let next = next_page(request.uri());
     let logged_in = async {
         let token = same_origin_form(request, key.as_deref())
             .await?
@@ -88,7 +99,7 @@ pub(super) async fn log_in(State(admin): State<Arc<Admin>>, request: Request) ->
         admin.log_in(&token.unwrap_or_default().1).await
     };
     let (status, problem) = match logged_in.await {
-        Ok(Some(cookie)) => return with_cookie(Redirect::to("/").into_response(), &cookie),
+        Ok(Some(cookie)) => return with_cookie(Redirect::to(next.as_deref().unwrap_or("/")).into_response(), &cookie),
         Ok(None) => (
             StatusCode::UNAUTHORIZED,
             "This token is invalid or has expired.".to_owned(),
@@ -100,7 +111,7 @@ pub(super) async fn log_in(State(admin): State<Arc<Admin>>, request: Request) ->
     };
     (
         status,
-        html_response(&login_page(key.as_deref(), Some(&problem))),
+        html_response(&login_page(key.as_deref(), next.as_deref(), Some(&problem))),
     )
         .into_response()
 }

@@ -1,163 +1,130 @@
-//! The overview page, which summarizes health and traffic.
+//! The overview: what is wrong, how each source is doing, and the traffic of all nodes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
-use sekali::store::{AnswerLatency, WrongSignatures};
+use sekali::store::traffic::Series;
+use sekali::store::{AnswerLatency, ReadLatency};
+use serde::Deserialize;
 
-use super::components::{at, status, table, text, url_encode};
-use super::handler::render_page;
-use crate::admin::queries::Overview;
+use super::chart::{Chart, Period};
+use super::components::{at, status, table, text, url};
+use super::handler::{query, render_page, render_with_health};
+use super::layout::problem_page;
+use crate::admin::input::read;
 use crate::admin::state::Admin;
-use crate::telemetry::MinuteTally;
+use crate::health::{Health, ProblemKind};
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ChartQuery {
+    /// Empty for all sources.
+    source: String,
+    period: Period,
+}
 
 pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    render_page(&admin, &request, "Overview", async |_| {
-        let overview = admin.overview().await?;
+    render_with_health(&admin, &request, "Overview", async |_, health| {
+        let chosen: ChartQuery = read(query(&request))?;
+        let latency = admin.store.read(ReadLatency).await?;
+        let sources: Vec<&str> = admin.config.source.iter().map(|source| &*source.id).collect();
+        let rows: Vec<_> = sources.iter().map(|id| source_row(health, &latency, id)).collect();
+        let head = ["Status", "Source", "Events in 24 h", "Last event", "Last hour", "Refused in 24 h", "Waiting", "Dead letters", "Answers (p99)"];
         Ok(html! {
             h1 { "Overview" }
-            div data-refresh="5" { (summary(&overview)) }
+            div data-refresh="5" {
+                (table("Sources", &head, &rows))
+                @for (source, state) in &health.completeness {
+                    @if let Some(compared_at) = state.compared_at {
+                        p { (source) ": " strong { "events missing: " (state.missing) } ", compared with the provider " (at(compared_at)) }
+                    }
+                }
+                (deliveries(health, &sources, &chosen))
+                (problems(health))
+            }
         })
     })
     .await
 }
 
-fn summary(overview: &Overview) -> Markup {
-    let pending: i64 = overview.inbox.values().map(|depth| depth.pending).sum();
-    let dead: i64 = overview
-        .inbox
-        .values()
-        .map(|depth| depth.dead_letters)
-        .sum();
+/// A page with nothing but the verdict. The script polls it on pages that do not refresh themselves.
+pub(super) async fn verdict(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+    render_page(&admin, &request, "Verdict", async |_| Ok(html! {})).await
+}
+
+fn problems(health: &Health) -> Markup {
+    let verdict = health.verdict();
     html! {
-        @for stall in &overview.stalls {
-            p.problem { strong { "Stalled" } " " (stall) }
-        }
-        @for suspect in &overview.wrong_signatures {
-            p.problem { strong { (suspect) } "; " (WrongSignatures::ADVICE) }
-        }
-        @for (source, state) in &overview.completeness {
-            p.problem[state.missing > 0 || state.problem.is_some()] {
-                (source) ": "
-                @if let Some(compared_at) = state.compared_at {
-                    strong { "events missing: " (state.missing) } ", compared with the provider " (at(compared_at))
-                } @else { "not compared with the provider yet" }
-                @if let Some(problem) = &state.problem { "; " (problem) }
+        @if !verdict.ok {
+            section #problems .card {
+                h2 { "Problems" }
+                ul {
+                    @for problem in &verdict.problems {
+                        li {
+                            a href=(problem_page(problem)) { (problem.text) }
+                            @if let Some(detail) = &problem.detail { span.about { " – " (detail) } }
+                        }
+                    }
+                }
             }
-        }
-        ul.figures {
-            li { strong { (pending) } " events waiting" }
-            li { a href="/events?status=dead_letter" { strong { (dead) } " dead letters" } }
-            @for (name, count) in overview.statuses.iter().filter(|(name, _)| *name != "dead_letter") {
-                li { a href={ "/events?status=" (name) } { strong { (count) } " " (status(name)) } }
-            }
-        }
-        (chart(&overview.minutes))
-        (table("Last hour, this process", &[
-            "Source", "Deliveries", "Duplicates", "Wrong signature", "Refused", "Not stored", "Latency p50", "Latency p99", "Waiting", "Dead letters",
-        ], &sources(overview)))
-        (table("Recent deliveries, all processes", &[
-            "Source", "Deliveries", "Duplicates", "Latency p50", "Latency p95", "Latency p99",
-        ], &answered(overview)))
-        @if !overview.outbox.is_empty() {
-            (table("Messages to destinations", &["Destination", "Waiting", "Dead letters"], &destinations(overview)))
         }
     }
 }
 
-fn sources(overview: &Overview) -> Vec<Vec<Markup>> {
-    let names: std::collections::BTreeSet<&String> = overview
-        .sources
-        .keys()
-        .chain(overview.inbox.keys())
-        .collect();
-    let row = |name: &String| {
-        let tally = overview.sources.get(name).cloned().unwrap_or_default();
-        let depth = overview.inbox.get(name).cloned().unwrap_or_default();
-        let share = |count: u64| match tally.total() {
-            0 => "-".to_owned(),
-            total => format!("{count} ({} %)", count * 100 / total),
-        };
-        let within = |share| {
-            tally
-                .answered_within_ms(share)
-                .map_or_else(|| "-".to_owned(), |ms| format!("≤ {ms:.1} ms"))
-        };
-        vec![
-            html! { a href={ "/events?source=" (url_encode(name)) } { (name) } },
-            text(tally.total()),
-            text(share(tally.duplicates)),
-            text(share(tally.forged)),
-            text(tally.refused),
-            text(tally.unavailable),
-            text(within(0.5)),
-            text(within(0.99)),
-            text(depth.pending),
-            text(depth.dead_letters),
-        ]
+fn source_row(health: &Health, latency: &BTreeMap<String, AnswerLatency>, id: &str) -> Vec<Markup> {
+    let traffic = &health.traffic;
+    let chart = |period: Period, series| Chart::new(period, traffic.now_ms).layer("", "accent", traffic.buckets(series, id, period.bar_ms()));
+    let day = chart(Period::Day, Series::New);
+    let depth = health.depth.sources.get(id).cloned().unwrap_or_default();
+    let last_at = traffic.last_at(Series::New, id);
+    let state = if health.has(ProblemKind::Stalled, id) {
+        "stalled"
+    } else if health.has(ProblemKind::SourceSilent, id) {
+        "silent"
+    } else if health.problems.iter().any(|problem| problem.subject == id) {
+        "needs_attention"
+    } else {
+        last_at.map_or("no_events_yet", |_| "ok")
     };
-    names.into_iter().map(row).collect()
+    let page = |path| url(path, [("source", id)]);
+    vec![
+        status(state),
+        html! { a href=(page("/events")) { strong { (id) } } },
+        html! { a.nowrap href=(page("/")) { (day.small(&format!("Chart of {id}"))) (day.total()) } },
+        last_at.map_or_else(|| text("never"), at),
+        text(format!("{:.1} / min", chart(Period::Hour, Series::New).total() as f64 / 60.0)),
+        text(chart(Period::Day, Series::Refused).total()),
+        text(depth.pending),
+        html! { @if depth.dead_letters > 0 { a.problem href=(page("/failures")) { strong { (depth.dead_letters) } } } @else { "0" } },
+        latency.get(id).map_or_else(|| text("-"), |answers| text(format!("{:.1} ms", answers.p99_within_us as f64 / 1000.0))),
+    ]
 }
 
-fn answered(overview: &Overview) -> Vec<Vec<Markup>> {
-    let ms = |us: i64| text(format!("{:.1} ms", us as f64 / 1000.0));
-    let row = |(name, answered): (&String, &AnswerLatency)| {
-        vec![
-            text(name),
-            text(answered.deliveries),
-            text(answered.duplicates),
-            ms(answered.half_within_us),
-            ms(answered.p95_within_us),
-            ms(answered.p99_within_us),
-        ]
+fn deliveries(health: &Health, sources: &[&str], chosen: &ChartQuery) -> Markup {
+    let ChartQuery { source, period } = chosen;
+    let buckets = |series| {
+        sources.iter().filter(|id| source.is_empty() || *id == source).flat_map(move |id| health.traffic.buckets(series, id, period.bar_ms()))
     };
-    overview.answered.iter().map(row).collect()
-}
-
-fn destinations(overview: &Overview) -> Vec<Vec<Markup>> {
-    let row = |(name, depth): (&String, &sekali::store::QueueDepth)| {
-        vec![text(name), text(depth.pending), text(depth.dead_letters)]
-    };
-    overview.outbox.iter().map(row).collect()
-}
-
-/// Draws a stacked bar for each minute: new events at the bottom, then duplicates, then rejections.
-fn chart(minutes: &[MinuteTally]) -> Markup {
-    const HEIGHT: u64 = 80;
-    const BAR: usize = 10;
-    let parts = |minute: &MinuteTally| {
-        let tally = &minute.tally;
-        [
-            ("good", tally.accepted),
-            ("quiet", tally.duplicates),
-            ("bad", tally.forged + tally.refused + tally.unavailable),
-        ]
-    };
-    let most = minutes
-        .iter()
-        .map(|minute| minute.tally.total())
-        .max()
-        .unwrap_or_default()
-        .max(1);
-    let bars = minutes.iter().enumerate().map(|(index, minute)| {
-        let mut top = HEIGHT;
-        parts(minute).map(|(class, count)| {
-            let height = count * HEIGHT / most;
-            top = top.saturating_sub(height);
-            html! { rect class=(class) x=(index * BAR) y=(top) width=(BAR - 1) height=(height) {} }
-        })
-    });
+    let chart = Chart::new(*period, health.traffic.now_ms)
+        .layer("new", "accent", buckets(Series::New))
+        .layer("duplicate", "quiet", buckets(Series::Duplicate))
+        .layer("refused", "bad", buckets(Series::Refused));
+    let caption = if *period == Period::Hour { "Deliveries per minute" } else { "Deliveries per hour" };
+    let events = |since: &str, until: &str| Some(url("/events", [("source", &**source), ("since", since), ("until", until)]));
     html! {
-        figure {
-            svg viewBox={ "0 0 " (minutes.len() * BAR) " " (HEIGHT) } role="img" aria-label="Deliveries per minute in the last hour" {
-                @for bar in bars.flatten() { (bar) }
+        section.card {
+            div.heading {
+                h2 { "Deliveries from " @if source.is_empty() { "all sources" } @else { (source) } }
+                @if !source.is_empty() { a href="/" { "All sources" } }
+                (period.tabs("/", &[("source", source)]))
             }
-            figcaption {
-                "Deliveries per minute in the last hour, scale 0 to " (most) ": "
-                span.status.good { "new" } " " span.status.quiet { "duplicate" } " " span.status.bad { "refused" }
+            (chart.large(caption, events))
+            @if health.traffic.now_ms - health.traffic.complete_until > period.bar_ms() {
+                p.about { "Deliveries since " (at(health.traffic.complete_until)) " are still being counted." }
             }
         }
     }

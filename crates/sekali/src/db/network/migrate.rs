@@ -12,7 +12,7 @@ use crate::model::error::{DbError, DbErrorKind};
 use crate::model::error::{Error, Result, StepContext as _};
 
 /// The version of the schema that this program needs.
-const SCHEMA_VERSION: usize = 11;
+const SCHEMA_VERSION: usize = 12;
 const POSTGRES: [&str; SCHEMA_VERSION] = [
     include_str!("../../../migrations/postgres/0001_inbox.sql"),
     include_str!("../../../migrations/postgres/0002_parcels.sql"),
@@ -25,6 +25,7 @@ const POSTGRES: [&str; SCHEMA_VERSION] = [
     include_str!("../../../migrations/postgres/0009_variants.sql"),
     include_str!("../../../migrations/postgres/0010_origins.sql"),
     include_str!("../../../migrations/postgres/0011_reconcile.sql"),
+    include_str!("../../../migrations/postgres/0012_traffic.sql"),
 ];
 const MYSQL: [&str; SCHEMA_VERSION] = [
     include_str!("../../../migrations/mysql/0001_inbox.sql"),
@@ -38,6 +39,7 @@ const MYSQL: [&str; SCHEMA_VERSION] = [
     include_str!("../../../migrations/mysql/0009_variants.sql"),
     include_str!("../../../migrations/mysql/0010_origins.sql"),
     include_str!("../../../migrations/mysql/0011_reconcile.sql"),
+    include_str!("../../../migrations/mysql/0012_traffic.sql"),
 ];
 /// Marks a migration whose statements run separately, outside a transaction. Each must be safe to repeat. Such a
 /// migration changes the indexes of a large table without blocking other sessions.

@@ -1,4 +1,4 @@
-//! The pages for destinations, replays, sources, variants and the audit log.
+//! The replays, and the form that starts one.
 
 use std::sync::Arc;
 
@@ -19,82 +19,8 @@ use crate::admin::replays::{ReplayTarget, replay_step};
 use crate::admin::state::Admin;
 use crate::format::or_dash;
 
-/// The number of audit entries or variants on a page.
-const PAGE_LEN: i64 = 100;
 /// The rate of a replay started from the console, in events per second.
 const PER_SECOND: i64 = 200;
-
-pub(super) async fn destinations(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    render_page(&admin, &request, "Destinations", async |visitor| {
-        let rows = admin.destinations().await?.into_iter().map(|destination| {
-            let action = |act: &str| format!("/destinations/{}/{act}", url_encode(&destination.id));
-            let state = match destination.paused_at {
-                Some(since) => html! { (status("paused")) " since " (at(since)) " " (destination.paused_because.as_deref().unwrap_or_default()) },
-                None => status("running"),
-            };
-            let (act, verb) = match destination.paused_at {
-                Some(_) => ("resume", "Resume"),
-                None => ("pause", "Pause"),
-            };
-            vec![
-                text(&destination.id),
-                state,
-                text(destination.depth.pending),
-                text(destination.depth.dead_letters),
-                html! {
-                    (button(visitor, &action(act), verb))
-                    (button(visitor, &action("test"), "Send a test"))
-                    @if destination.depth.dead_letters > 0 { (button(visitor, &action("redrive"), "Retry dead letters")) }
-                },
-            ]
-        });
-        let rows: Vec<_> = rows.collect();
-        Ok(html! {
-            h1 { "Destinations" }
-            (table("Configured destinations", &["Destination", "Status", "Waiting", "Dead letters", ""], &rows))
-        })
-    })
-    .await
-}
-
-pub(super) async fn test_destination(
-    State(admin): State<Arc<Admin>>,
-    Path(id): Path<String>,
-    request: Request,
-) -> Response {
-    submit_and_render(&admin, request, "Destinations", async |form| {
-        // Reloading the page should send another test, not repeat the stored result.
-        let actor = Actor {
-            request: None,
-            ..form.actor()
-        };
-        let result = admin.try_out(&actor, &id).await?;
-        Ok(html! {
-            h1 { "Destinations" }
-            p role="status" { (result.sentence(&id)) }
-            p { a href="/destinations" { "Back to destinations" } }
-        })
-    })
-    .await
-}
-
-pub(super) async fn change_destination(
-    State(admin): State<Arc<Admin>>,
-    Path((id, act)): Path<(String, String)>,
-    request: Request,
-) -> Response {
-    submit_and_redirect(&admin, request, async |form| {
-        let actor = form.actor();
-        match act.as_str() {
-            "pause" => admin.pause(&actor, &id).await?,
-            "resume" => admin.resume(&actor, &id).await?,
-            "redrive" => drop(admin.redrive_messages(&actor, &id).await?),
-            _ => return Err(Problem::not_found("action", &act)),
-        }
-        Ok("/destinations".to_owned())
-    })
-    .await
-}
 
 pub(super) async fn replays(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
     render_page(&admin, &request, "Replays", async |visitor| {
@@ -225,80 +151,3 @@ pub(super) async fn change_replay(
     .await
 }
 
-pub(super) async fn sources(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    render_page(&admin, &request, "Sources", async |_| {
-        let rows = admin.sources().into_iter().map(|source| {
-            vec![
-                html! { a href={ "/events?source=" (url_encode(&source.id)) } { (source.id) } },
-                text(or_dash(source.path.as_deref())),
-                text(or_dash(source.preset.as_deref())),
-                match (source.is_signed, &source.path) {
-                    (_, None) => text("built-in source"),
-                    (true, _) => text("signed"),
-                    (false, _) => html! { span.status.bad { "not signed: anyone can send events" } },
-                },
-                text(source.secrets.join(", ")),
-                text(source.effects.join(", ")),
-            ]
-        });
-        let rows: Vec<_> = rows.collect();
-        Ok(html! {
-            h1 { "Sources" }
-            (table("Configured sources", &["Source", "Path", "Preset", "Signature", "Secrets", "Effects"], &rows))
-        })
-    })
-    .await
-}
-
-pub(super) async fn variants(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    render_page(&admin, &request, "Variants", async |_| {
-        let list = ListVariants {
-            before: None,
-            limit: PAGE_LEN,
-        };
-        let open = admin.store.read(list).await?;
-        let rows = open.iter().map(|variant| {
-            vec![
-                html! { a href={ "/events/" (variant.event_seq) "?body" } { (variant.event_id) } },
-                text(&variant.source),
-                text(variant.seen),
-                at(variant.last_at),
-            ]
-        });
-        let rows: Vec<_> = rows.collect();
-        Ok(html! {
-            h1 { "Variants" }
-            p { "A variant has a known event id but different content. Only the original is applied. Open an event to see the differences and to accept or dismiss its variant." }
-            (table("Not reviewed yet", &["Event", "Source", "Times received", "Last received"], &rows))
-        })
-    })
-    .await
-}
-
-pub(super) async fn audit(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    render_page(&admin, &request, "Audit log", async |_| {
-        let before = query(&request).into_iter().find(|(name, _)| name == "before");
-        let list = ListActs {
-            before: before.and_then(|(_, number)| number.parse().ok()),
-            limit: PAGE_LEN,
-        };
-        let acts = admin.store.read(list).await?;
-        let rows = acts.iter().map(|act| {
-            vec![
-                at(act.at),
-                text(format!("{} ({})", act.who, act.role)),
-                text(&act.action),
-                text(&act.subject),
-                text(or_dash(act.why.as_deref())),
-            ]
-        });
-        let rows: Vec<_> = rows.collect();
-        let next = acts.last().filter(|_| rows.len() as i64 == PAGE_LEN);
-        Ok(html! {
-            h1 { "Audit log" }
-            (table("User actions, newest first", &["Time", "User", "Action", "Subject", "Reason"], &rows))
-            @if let Some(next) = next { p { a rel="next" href={ "/audit?before=" (next.id) } { "Older entries" } } }
-        })
-    })
-    .await
-}

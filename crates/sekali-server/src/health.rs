@@ -1,0 +1,240 @@
+//! Decides whether everything is all right. Alerts, the console and `sekali status` all ask here, so they agree.
+//!
+//! Everything comes from the database, so each node gives the same answer. To add a condition, add a [`ProblemKind`],
+//! find it in [`Health::read`], and list it in `docs/guide/alerts.md`.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use sekali::clock::millis;
+use sekali::error::DbErrorKind;
+use sekali::store::traffic::{HOUR_MS, Series, Traffic};
+use sekali::store::{
+    AlertCondition, Completeness, Depth, PausedDestinations, PausedRow, ReadAlertConditions, ReadDepth, ReadVanishedFields, ReadWrongSignatures,
+    VanishedField, WrongSignatures, read_completeness, read_stalls,
+};
+use sekali::{Error, Result, Store};
+use serde::{Deserialize, Serialize};
+
+use crate::config::{AlertsConfig, Config};
+use crate::format::{counted, duration};
+
+mod rules;
+
+pub(crate) use rules::unreachable_since;
+
+/// A destination that has failed for this long is a problem.
+const UNREACHABLE_AFTER_MS: i64 = 60_000;
+
+/// The kinds of problems, most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ProblemKind {
+    Stalled,
+    SecretEnded,
+    WrongSignatures,
+    DestinationUnavailable,
+    SourceSilent,
+    EventsMissing,
+    FieldMissing,
+    EventDeadLetter,
+    EventBacklog,
+    MessageDeadLetter,
+    MessageBacklog,
+    ReconcileFailed,
+    InconsistentDuplicate,
+    SecretEnding,
+}
+
+/// Something that needs an operator.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub(crate) struct HealthProblem {
+    pub(crate) kind: ProblemKind,
+    /// The affected source or destination.
+    pub(crate) subject: String,
+    /// The number of affected events, messages or fields.
+    pub(crate) count: i64,
+    /// When it began, or when the latest item was affected, in milliseconds UTC. For a secret, when it expires.
+    pub(crate) at: i64,
+    /// One sentence. It contains no data from a sender.
+    pub(crate) text: String,
+    /// The cause or the next step, if that is known.
+    pub(crate) detail: Option<String>,
+}
+
+impl HealthProblem {
+    pub(crate) fn new(kind: ProblemKind, subject: &str, count: i64, at: i64, text: String) -> Self {
+        Self { kind, subject: subject.to_owned(), count, at, text, detail: None }
+    }
+}
+
+/// The answer to "is everything all right?".
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Verdict {
+    /// Whether there are no problems.
+    pub(crate) ok: bool,
+    /// The problems, most urgent first.
+    pub(crate) problems: Vec<HealthProblem>,
+}
+
+impl Verdict {
+    pub(crate) fn headline(&self) -> String {
+        if self.ok { "All is well".to_owned() } else { counted(self.problems.len(), "problem") }
+    }
+}
+
+/// Returns whether an alert is active for a kind and a subject.
+type IsAlerted<'a> = &'a (dyn Fn(ProblemKind, &str) -> bool + Sync);
+
+/// The problems, and the facts in which they were found.
+pub(crate) struct Health {
+    pub(crate) problems: Vec<HealthProblem>,
+    pub(crate) traffic: Traffic,
+    pub(crate) depth: Depth,
+    pub(crate) paused: Vec<PausedRow>,
+    pub(crate) completeness: BTreeMap<String, Completeness>,
+}
+
+impl Health {
+    /// Reads the problems that raise alerts.
+    pub(crate) async fn read(store: &Store, config: &Config, is_alerted: IsAlerted<'_>) -> Result<Self> {
+        let with_api: Vec<&str> = config.source.iter().filter(|source| source.api.is_some()).map(|source| &*source.id).collect();
+        let mut health = Self {
+            problems: Vec::new(),
+            traffic: Traffic::read(store).await?,
+            depth: store.read(ReadDepth).await?,
+            paused: store.read(PausedDestinations).await?,
+            completeness: read_completeness(store, &with_api).await?,
+        };
+        let conditions = store.read(ReadAlertConditions).await?;
+        let vanished = match store.read(ReadVanishedFields).await {
+            // A role from an earlier release lacks this table, and must still get the other alerts.
+            Err(Error::Store { source, .. }) if source.kind() == DbErrorKind::Forbidden => Vec::new(),
+            fields => fields?,
+        };
+        let settings = config.alerts.clone().unwrap_or_default();
+        let mut problems = health.queue_problems(millis(settings.backlog), is_alerted);
+        for destination in &config.destination {
+            problems.extend(health.outage(&destination.id, conditions.unreachable.get(&destination.id), is_alerted));
+        }
+        for source in &config.source {
+            let id = &source.id;
+            let ends: Vec<_> = source.secrets.iter().map(|secret| secret.until.map(Timestamp::as_millisecond)).collect();
+            problems.extend(rules::secret_expiry(id, &ends, health.traffic.now_ms, millis(settings.secret_ends)));
+            problems.extend(health.silence(id, &settings));
+            problems.extend(missing_fields(id, &vanished));
+        }
+        problems.extend(health.completeness.iter().flat_map(|(id, state)| gaps(id, state)));
+        problems.extend(conditions.variants.iter().map(|(id, open)| {
+            let text = format!("source {id} sent different content under {}", counted(open.count, "known event id"));
+            HealthProblem::new(ProblemKind::InconsistentDuplicate, id, open.count, open.latest_at, text)
+        }));
+        health.problems = problems;
+        Ok(health)
+    }
+
+    /// Also reads two problems that raise no alert. A stalled worker could not deliver one, and anybody can cause wrong
+    /// signatures.
+    pub(crate) async fn read_all(store: &Store, config: &Config) -> Result<Self> {
+        let mut health = Self::read(store, config, &|_, _| false).await?;
+        let now = health.traffic.now_ms;
+        health.problems.extend(read_stalls(store).await?.into_iter().map(|stall| HealthProblem {
+            detail: Some(stall.to_string()),
+            ..HealthProblem::new(ProblemKind::Stalled, &stall.source, stall.events, now, format!("source {} is stalled", stall.source))
+        }));
+        health.problems.extend(store.read(ReadWrongSignatures).await?.into_iter().map(|suspect| HealthProblem {
+            detail: Some(WrongSignatures::ADVICE.to_owned()),
+            ..HealthProblem::new(ProblemKind::WrongSignatures, &suspect.source, suspect.wrong as i64, now, suspect.to_string())
+        }));
+        Ok(health)
+    }
+
+    /// Returns the problems, without backlogs that another problem explains.
+    pub(crate) fn verdict(&self) -> Verdict {
+        let mut problems = self.problems.clone();
+        problems.retain(|problem| match problem.kind {
+            ProblemKind::MessageBacklog => !self.has(ProblemKind::DestinationUnavailable, &problem.subject),
+            ProblemKind::EventBacklog => !self.has(ProblemKind::Stalled, &problem.subject),
+            _ => true,
+        });
+        problems.sort_by_key(|problem| problem.kind);
+        Verdict { ok: problems.is_empty(), problems }
+    }
+
+    pub(crate) fn has(&self, kind: ProblemKind, subject: &str) -> bool {
+        self.problems.iter().any(|problem| problem.kind == kind && problem.subject == subject)
+    }
+
+    fn queue_problems(&self, max_wait_ms: i64, is_alerted: IsAlerted<'_>) -> Vec<HealthProblem> {
+        use ProblemKind::{EventBacklog, EventDeadLetter, MessageBacklog, MessageDeadLetter};
+        let mut problems = Vec::new();
+        for (owner, item, backlog, dead, queues) in [
+            ("source", "event", EventBacklog, EventDeadLetter, &self.depth.sources),
+            ("destination", "message", MessageBacklog, MessageDeadLetter, &self.depth.destinations),
+        ] {
+            for (id, queue) in queues {
+                if queue.dead_letters > 0 {
+                    let text = format!("{owner} {id} has {}", counted(queue.dead_letters, "dead letter"));
+                    problems.push(HealthProblem::new(dead, id, queue.dead_letters, queue.last_dead_at.unwrap_or_default(), text));
+                }
+                // An active alert ends at half the threshold, so that a backlog near the threshold does not flap.
+                let limit = if is_alerted(backlog, id) { max_wait_ms / 2 } else { max_wait_ms };
+                let is_paused = backlog == MessageBacklog && self.paused.iter().any(|row| row.id == *id);
+                if let Some(oldest) = queue.oldest_received_at && oldest < self.traffic.now_ms - limit && !is_paused {
+                    let text = format!("{owner} {id} has a backlog of {}", counted(queue.pending, item));
+                    problems.push(HealthProblem::new(backlog, id, queue.pending, oldest, text));
+                }
+            }
+        }
+        problems
+    }
+
+    /// An outage lasts until the destination answers again, even if all its messages have become dead letters.
+    /// `retried` is set if the waiting messages have failed five times.
+    fn outage(&self, id: &str, retried: Option<&AlertCondition>, is_alerted: IsAlerted<'_>) -> Option<HealthProblem> {
+        let kind = ProblemKind::DestinationUnavailable;
+        let since = unreachable_since(&self.traffic, id)?;
+        let lasted = self.traffic.now_ms - since;
+        let waiting = self.depth.destinations.get(id).map_or(0, |queue| queue.pending);
+        (lasted >= UNREACHABLE_AFTER_MS || retried.is_some() || is_alerted(kind, id)).then(|| HealthProblem {
+            detail: Some(format!("{} waiting", counted(waiting, "message"))),
+            ..HealthProblem::new(kind, id, waiting, retried.map_or(since, |messages| messages.latest_at), format!("{id} unreachable for {}", duration(lasted)))
+        })
+    }
+
+    fn silence(&self, id: &str, settings: &AlertsConfig) -> Option<HealthProblem> {
+        let hours: Vec<_> = self.traffic.buckets(Series::New, id, HOUR_MS).collect();
+        let usual = rules::broken_rhythm(&hours, self.traffic.complete_until, millis(settings.silence))?;
+        let last_at = hours.last()?.last_at;
+        let text = format!("{id} silent for {}, usually every {}", duration(self.traffic.now_ms - last_at), duration(usual));
+        Some(HealthProblem {
+            detail: Some("check that the webhook is still enabled at the provider, and that its URL can be reached".to_owned()),
+            ..HealthProblem::new(ProblemKind::SourceSilent, id, 1, last_at, text)
+        })
+    }
+}
+
+fn missing_fields(id: &str, vanished: &[VanishedField]) -> Option<HealthProblem> {
+    let own = vanished.iter().filter(|field| field.source == id);
+    let since = own.clone().map(|field| field.since).min()?;
+    let names: Vec<&str> = own.map(|field| &*field.field).collect();
+    let text = format!("source {id} no longer sends {}", names.join(", "));
+    Some(HealthProblem {
+        detail: Some("the provider may have changed its payloads or your API version; check the mapping".to_owned()),
+        ..HealthProblem::new(ProblemKind::FieldMissing, id, names.len() as i64, since, text)
+    })
+}
+
+fn gaps(id: &str, state: &Completeness) -> impl Iterator<Item = HealthProblem> {
+    let at = state.compared_at.unwrap_or_default();
+    let missing = (state.missing > 0).then(|| {
+        let text = format!("source {id} is missing {} that its provider lists", counted(state.missing, "event"));
+        HealthProblem { detail: Some(format!("`sekali reconcile {id}` names them")), ..HealthProblem::new(ProblemKind::EventsMissing, id, state.missing, at, text) }
+    });
+    let failed = state.problem.is_some().then(|| {
+        let text = format!("source {id} could not be fully compared with its provider's log");
+        HealthProblem { detail: state.problem.clone(), ..HealthProblem::new(ProblemKind::ReconcileFailed, id, 1, at, text) }
+    });
+    missing.into_iter().chain(failed)
+}

@@ -1,0 +1,46 @@
+//! Records the history that charts and alerts need.
+
+use std::time::Duration;
+
+use sekali::store::traffic::TrafficRecorder;
+use sekali::{Sources, Store, chain};
+
+use super::is_forbidden;
+use crate::config::Config;
+
+/// The time between two rounds. It is half of a chart's bar, so that each bar has a sample of the backlog.
+const INTERVAL: Duration = Duration::from_secs(30);
+/// With more new rows than this, rounds follow each other sooner, since every page has to count those rows itself.
+const BUSY_ROWS: i64 = 1_000;
+
+/// Records until the future is dropped. Returns if the database role lacks the tables.
+pub(super) async fn record(store: Store, sources: Sources, config: Config) {
+    let interval = config.alerts.as_ref().map_or(INTERVAL, |alerts| INTERVAL.min(alerts.every.0));
+    let mut recorder = TrafficRecorder::default();
+    loop {
+        let round = async {
+            if config.admin.is_some() && !config.destination.is_empty() {
+                recorder.record_backlog(&store).await?;
+            }
+            let left = recorder.record(&store).await?;
+            sekali::watch_fields(&store, &sources).await.map(|()| left)
+        };
+        let pause = match round.await {
+            Ok(BUSY_ROWS..) => interval.min(TrafficRecorder::SETTLE_TIME),
+            Ok(_) => interval,
+            Err(error) if is_forbidden(&error) => {
+                tracing::warn!(
+                    event = "history.disabled",
+                    error = chain(&error),
+                    "charts and alerts see only the newest deliveries; run this release's grants for the database role, and restart"
+                );
+                return;
+            }
+            Err(error) => {
+                tracing::warn!(event = "history.failed", error = chain(&error), "could not record the history for charts and alerts");
+                interval
+            }
+        };
+        tokio::time::sleep(pause).await;
+    }
+}
