@@ -1,7 +1,7 @@
 //! Errors of the console and the API. The API returns them as problem details (RFC 9457).
 
 use axum::response::{IntoResponse, Response};
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderValue, Method, StatusCode, header};
 use sekali::{Error, chain};
 use serde::Serialize;
 
@@ -31,6 +31,21 @@ impl Problem {
             code,
             detail: detail.into(),
         }
+    }
+
+    /// Returns the response body.
+    pub(super) fn body(&self) -> impl Serialize {
+        ProblemJson {
+            title: self.status.canonical_reason().unwrap_or_default(),
+            status: self.status.as_u16(),
+            code: self.code,
+            detail: &self.detail,
+        }
+    }
+
+    pub(super) fn wrong_method(method: &Method) -> Self {
+        let detail = format!("{method} is not allowed here; use a method from the Allow header");
+        Self::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", detail)
     }
 
     pub(super) fn unauthenticated() -> Self {
@@ -75,14 +90,8 @@ impl From<Error> for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let json = ProblemJson {
-            title: self.status.canonical_reason().unwrap_or_default(),
-            status: self.status.as_u16(),
-            code: self.code,
-            detail: &self.detail,
-        };
         // Serializing strings and a number cannot fail.
-        let body = serde_json::to_vec(&json).unwrap_or_default();
+        let body = serde_json::to_vec(&self.body()).unwrap_or_default();
         let kind = HeaderValue::from_static("application/problem+json");
         let mut response = (self.status, [(header::CONTENT_TYPE, kind)], body).into_response();
         if self.status == StatusCode::UNAUTHORIZED {

@@ -4,19 +4,20 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{FromRequestParts as _, RawPathParams, Request, State};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse as _;
 use axum::routing::{MethodFilter, get, on};
 use http::request::Parts;
 use http::{Method, header};
-use schemars::generate::SchemaSettings;
-use schemars::{JsonSchema, SchemaGenerator};
+use schemars::JsonSchema;
 use sekali::reason::Role;
 use sekali::store::{Person, RequestKey};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 
+use super::openapi::OpenApi;
+use super::output::{ENVELOPE, Output};
 use crate::admin::actor::Actor;
 use crate::admin::input::{fields, read};
 use crate::admin::problem::Problem;
@@ -45,44 +46,41 @@ pub(super) struct ApiCall<Q> {
 pub(super) trait EndpointInput: DeserializeOwned + JsonSchema + Send + 'static {}
 impl<T: DeserializeOwned + JsonSchema + Send + 'static> EndpointInput for T {}
 
-/// An endpoint's response body.
-pub(super) trait Output: Serialize + JsonSchema + 'static {}
-impl<T: Serialize + JsonSchema + 'static> Output for T {}
-
 /// A builder for the router and the OpenAPI document.
 pub(super) struct Endpoints {
     router: Router<Arc<Admin>>,
-    schemas: SchemaGenerator,
-    paths: Map<String, Value>,
+    document: OpenApi,
 }
 
 impl Endpoints {
     pub(super) fn new() -> Self {
-        let settings = SchemaSettings::draft2020_12().with(|settings| {
-            settings.definitions_path = "/components/schemas".into();
-            settings.meta_schema = None;
-        });
         Self {
             router: Router::new(),
-            schemas: settings.into_generator(),
-            paths: Map::new(),
+            document: OpenApi::new(),
         }
     }
 
     /// Adds a read-only endpoint, which every role may call.
-    pub(super) fn get<Q, A, F>(self, path: &str, summary: &str, answer: fn(ApiCall<Q>) -> F) -> Self
+    pub(super) fn get<Q, A, F>(
+        self,
+        path: &str,
+        id: &str,
+        summary: &str,
+        answer: fn(ApiCall<Q>) -> F,
+    ) -> Self
     where
         Q: EndpointInput,
         A: Output,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
-        self.add(Method::GET, path, summary, answer)
+        self.add(Method::GET, path, id, summary, answer)
     }
 
     /// Adds an endpoint that makes changes, which only operators may call.
     pub(super) fn post<Q, A, F>(
         self,
         path: &str,
+        id: &str,
         summary: &str,
         answer: fn(ApiCall<Q>) -> F,
     ) -> Self
@@ -91,13 +89,14 @@ impl Endpoints {
         A: Output,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
-        self.add(Method::POST, path, summary, answer)
+        self.add(Method::POST, path, id, summary, answer)
     }
 
     fn add<Q, A, F>(
         mut self,
         method: Method,
         path: &str,
+        id: &str,
         summary: &str,
         answer: fn(ApiCall<Q>) -> F,
     ) -> Self
@@ -106,15 +105,16 @@ impl Endpoints {
         A: Output,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
-        let description = describe::<Q, A>(&mut self.schemas, &method, path, summary);
-        let methods = self.paths.entry(path).or_insert_with(|| json!({}));
-        methods[method.as_str().to_ascii_lowercase()] = description;
+        self.document.add::<Q, A>(&method, path, id, summary);
         let handle = async move |State(admin): State<Arc<Admin>>, request: Request| {
-            let answered = match parse_call(admin, request).await {
+            let uri = request.uri().clone();
+            let answered = match parse_call(admin, request, A::IS_LIST).await {
                 Ok(call) => answer(call).await,
                 Err(problem) => Err(problem),
             };
-            answered.map_or_else(IntoResponse::into_response, |answer| json_response(&answer))
+            answered
+                .and_then(|answer| answer.respond(&uri))
+                .into_response()
         };
         let filter = if method == Method::POST {
             MethodFilter::POST
@@ -128,30 +128,18 @@ impl Endpoints {
     }
 
     /// Returns the router, which also serves the OpenAPI document.
-    pub(super) fn routes(mut self) -> Router<Arc<Admin>> {
-        let document = json!({
-            "openapi": "3.1.0",
-            "info": {
-                "title": "Sekali", "version": env!("CARGO_PKG_VERSION"),
-                "description": "Inspect, retry and replay received webhooks, and manage their destinations.",
-                "license": { "name": "Apache-2.0 OR MIT" },
-            },
-            "servers": [{ "url": "/api/v1" }],
-            "security": [{ "token": [] }],
-            "paths": self.paths,
-            "components": {
-                "securitySchemes": { "token": { "type": "http", "scheme": "bearer", "description": "sekali token create NAME" } },
-                "schemas": self.schemas.take_definitions(true),
-            },
-        });
-        let document = axum::body::Bytes::from(to_json(&document));
+    pub(super) fn routes(self) -> Router<Arc<Admin>> {
+        let document = axum::body::Bytes::from(self.document.finish().to_string());
         let show = async move || {
             (
                 [(header::CONTENT_TYPE, "application/json")],
                 document.clone(),
             )
         };
-        self.router.route("/api/v1/openapi.json", get(show))
+        self.router
+            .route("/api/v1/openapi.json", get(show))
+            // axum adds the `Allow` header.
+            .method_not_allowed_fallback(async |method: Method| Problem::wrong_method(&method))
     }
 }
 
@@ -159,6 +147,7 @@ impl Endpoints {
 async fn parse_call<Q: EndpointInput>(
     admin: Arc<Admin>,
     request: Request,
+    is_list: bool,
 ) -> Result<ApiCall<Q>, Problem> {
     let person = admin.caller(request.headers()).await?;
     let is_change = request.method() == Method::POST;
@@ -183,7 +172,10 @@ async fn parse_call<Q: EndpointInput>(
         members.extend(path.map(|(name, value)| (name, Value::String(value))));
         serde_json::from_value(members.into()).map_err(|error| invalid(error.to_string()))?
     } else {
-        let query = fields(parts.uri.query().unwrap_or_default().as_bytes());
+        let mut query = fields(parts.uri.query().unwrap_or_default().as_bytes());
+        if is_list {
+            query.retain(|(name, _)| name != ENVELOPE);
+        }
         read(path.chain(query))?
     };
     Ok(ApiCall {
@@ -213,75 +205,4 @@ fn request_key(person: &Person, parts: &Parts, body: &[u8]) -> Result<Option<Req
         key: key.to_owned(),
         request_hash: hasher.chain_update(body).finalize().into(),
     }))
-}
-
-fn to_json(answer: &impl Serialize) -> Vec<u8> {
-    // Serializing the API's types cannot fail.
-    serde_json::to_vec(answer).unwrap_or_default()
-}
-
-fn json_response(answer: &impl Serialize) -> Response {
-    (
-        [(header::CONTENT_TYPE, "application/json")],
-        to_json(answer),
-    )
-        .into_response()
-}
-
-/// Describes an endpoint in OpenAPI 3.1.
-fn describe<Q: EndpointInput, A: Output>(
-    schemas: &mut SchemaGenerator,
-    method: &Method,
-    path: &str,
-    summary: &str,
-) -> Value {
-    let inlined = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
-    let input = inlined
-        .into_generator()
-        .into_root_schema_for::<Q>()
-        .to_value();
-    let in_path = |name: &str| path.contains(&format!("{{{name}}}"));
-    let is_required = |name: &str| {
-        let required = input["required"].as_array();
-        required.is_some_and(|required| required.iter().any(|known| known == name))
-    };
-    let (mut parameters, mut members) = (Vec::new(), Map::new());
-    for (name, schema) in input["properties"].as_object().into_iter().flatten() {
-        if *method == Method::POST && !in_path(name) {
-            members.insert(name.clone(), schema.clone());
-            continue;
-        }
-        parameters.push(json!({
-            "name": name, "in": if in_path(name) { "path" } else { "query" }, "required": in_path(name) || is_required(name),
-            "description": schema["description"], "schema": schema,
-        }));
-    }
-    let answers = |description: &str, kind: &str, schema: Value| json!({ "description": description, "content": { (kind): { "schema": schema } } });
-    let problem = json!({
-        "type": "object", "required": ["title", "status", "code", "detail"],
-        "properties": {
-            "title": { "type": "string" }, "status": { "type": "integer" }, "code": { "type": "string" }, "detail": { "type": "string" },
-        },
-    });
-    if *method == Method::POST {
-        parameters.push(json!({
-            "name": "Idempotency-Key", "in": "header", "required": false, "schema": { "type": "string", "minLength": 1, "maxLength": 255 },
-            "description": "Repeating a request with the same key within a day returns the first result and makes no further changes.",
-        }));
-    }
-    let mut described = json!({
-        "summary": summary,
-        "parameters": parameters,
-        "responses": {
-            "200": answers("Success", "application/json", schemas.subschema_for::<A>().to_value()),
-            "default": answers("An error, as problem details (RFC 9457)", "application/problem+json", problem),
-        },
-    });
-    if *method == Method::POST {
-        let required: Vec<&String> = members.keys().filter(|name| is_required(name)).collect();
-        let schema = json!({ "type": "object", "properties": members, "required": required, "additionalProperties": false });
-        described["requestBody"] =
-            json!({ "content": { "application/json": { "schema": schema } } });
-    }
-    described
 }

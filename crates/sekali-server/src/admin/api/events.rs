@@ -5,6 +5,7 @@ use sekali::store::{EventRow, Story};
 use serde::{Deserialize, Serialize};
 
 use super::endpoint::{ApiCall, ApiResult, Changed, Endpoints};
+use super::output::{List, Page};
 use crate::admin::input::EventQuery;
 use crate::admin::problem::Problem;
 use crate::admin::state::Admin;
@@ -14,16 +15,32 @@ use crate::body;
 pub(super) fn add(api: Endpoints) -> Endpoints {
     const ACCEPT: &str = "/events/{id}/variants/{variant}/accept";
     const DISMISS: &str = "/events/{id}/variants/{variant}/dismiss";
-    api.get("/events", "List events, newest first", events)
-        .get("/events/{id}", "Get an event and its history", event)
-        .post("/events/redrive", "Retry dead letters", redrive)
+    api.get("/events", "listEvents", "List events, newest first", events)
+        .get(
+            "/events/{id}",
+            "getEvent",
+            "Get an event and its history",
+            event,
+        )
+        .post(
+            "/events/redrive",
+            "redriveEvents",
+            "Retry dead letters",
+            redrive,
+        )
         .post(
             "/events/{id}/redrive",
+            "redriveEvent",
             "Retry one event, or apply it again",
             redrive_one,
         )
-        .post(ACCEPT, "Accept a variant as a separate event", accept)
-        .post(DISMISS, "Dismiss a variant", dismiss)
+        .post(
+            ACCEPT,
+            "acceptVariant",
+            "Accept a variant as a separate event",
+            accept,
+        )
+        .post(DISMISS, "dismissVariant", "Dismiss a variant", dismiss)
 }
 
 /// A page of events.
@@ -34,11 +51,22 @@ struct Events {
     next: Option<i64>,
 }
 
-async fn events(call: ApiCall<EventQuery>) -> ApiResult<Events> {
+impl List for Events {
+    type Item = EventRow;
+
+    fn items(&self) -> &[EventRow] {
+        &self.events
+    }
+}
+
+async fn events(call: ApiCall<EventQuery>) -> ApiResult<Page<Events>> {
     let page = call.admin.events(&call.actor, &call.input).await?;
-    Ok(Events {
-        events: page.events,
-        next: page.next,
+    Ok(Page {
+        next: page.next.map(|seq| vec![("before", seq.to_string())]),
+        list: Events {
+            events: page.events,
+            next: page.next,
+        },
     })
 }
 
