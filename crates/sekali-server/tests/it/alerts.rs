@@ -10,7 +10,7 @@ use crate::support::{
 };
 
 /// Writes alerts to a file, and checks their conditions continuously.
-const ALERTS: &str = r#"
+pub(crate) const ALERTS: &str = r#"
 [alerts]
 every = "1s"
 
@@ -36,7 +36,7 @@ fn told(server: &Server) -> Vec<(String, Value)> {
         .collect()
 }
 
-fn types(server: &Server) -> Vec<String> {
+pub(crate) fn types(server: &Server) -> Vec<String> {
     told(server).into_iter().map(|(name, _)| name).collect()
 }
 

@@ -321,6 +321,21 @@ impl Effect {
         }
     }
 
+    /// Returns the keys, columns, parameters and states that are read from the body, each with its configured paths.
+    pub(crate) fn body_fields(&self) -> Vec<(String, &ColumnConfig)> {
+        let columns: Vec<_> = match &self.act {
+            EffectAction::Row(row) => row.columns().collect(),
+            EffectAction::Statements(statements) => statements.columns().collect(),
+            EffectAction::Step(step) => step.columns().chain([&step.state]).collect(),
+            EffectAction::Message(_) | EffectAction::Handler(_) => Vec::new(),
+        };
+        columns
+            .into_iter()
+            .filter(|column| column.reads_body())
+            .map(|column| (value::places(column), column))
+            .collect()
+    }
+
     /// Reads the effect's values from an event.
     pub(crate) fn plan(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> Result<Plan, Failure> {
         if let (EffectOrder::LatestWins, Some(reason)) = (self.order, unordered(event)) {

@@ -112,6 +112,25 @@ fn read_as(
     found.ok_or(Reason::FieldMissing)
 }
 
+impl ColumnConfig {
+    pub(super) fn reads_body(&self) -> bool {
+        use ValueSource::{Body, Form, Inner, Key, Xml};
+        self.from.0.iter().any(|source| {
+            matches!(
+                source,
+                FieldRef::Place(Body(_) | Form(_) | Inner(_) | Key(_) | Xml(_))
+            )
+        })
+    }
+
+    /// Returns whether the event has the field or one of its fallbacks. A null or an unusable value counts.
+    pub(crate) fn is_present(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> bool {
+        let is_found =
+            |source: &FieldRef| read_source(event, lookup, source, |_| Ok(Cell::Null)) != Ok(None);
+        self.from.0.iter().any(is_found) || is_cleared(lookup, self)
+    }
+}
+
 /// Returns whether the event explicitly clears a column's value, as opposed to omitting it.
 pub(super) fn is_cleared(lookup: &Lookup<'_>, column: &ColumnConfig) -> bool {
     column.from.0.iter().any(|source| {
