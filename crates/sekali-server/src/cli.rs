@@ -10,6 +10,7 @@ use crate::config::{Config, environment};
 use crate::role::Role;
 use crate::run;
 
+mod audit;
 mod capture;
 mod completions;
 mod demo;
@@ -116,6 +117,9 @@ enum Command {
         /// Fail on any warning whose code is not listed in `check.accept`
         #[arg(long)]
         strict: bool,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
         #[command(flatten)]
         config: ConfigArgs,
     },
@@ -125,6 +129,9 @@ enum Command {
     Status(status::StatusArgs),
     /// Diagnose problems with secrets, the database, destinations and public URLs
     Doctor {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
         #[command(flatten)]
         config: ConfigArgs,
     },
@@ -207,6 +214,7 @@ fn execute(command: Command) -> anyhow::Result<u8> {
         .build()
         .context("could not start")?;
     let result = runtime.block_on(dispatch(command));
+    audit::note_refusal();
     // Do not wait for tasks that are blocked on a hung disk or reader.
     runtime.shutdown_background();
     result
@@ -217,9 +225,13 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
         Command::Serve { config, role } => serve(config, role).await,
         Command::Demo(demo) => demo.run().await,
         Command::Init(init) => init.run().await,
-        Command::Check { config, strict } => store::check(config.load()?, strict).await,
+        Command::Check {
+            config,
+            strict,
+            json,
+        } => store::check(&config, strict, json).await,
         Command::Status(status) => status.run().await,
-        Command::Doctor { config } => doctor::doctor(config.load()?).await,
+        Command::Doctor { config, json } => doctor::doctor(&config, json).await,
         Command::Migrate { config } => store::migrate(config.load()?).await,
         Command::ImportKeys(import) => import.run().await,
         Command::Send(send) => send.run().await,

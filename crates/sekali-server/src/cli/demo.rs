@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::output;
 use super::traffic::{SendRate, SendTarget, progress, send};
 use super::{DONE, FAILED};
-use crate::admin::create_token;
+use crate::admin::new_token;
 use crate::config::Config;
 use crate::role::Role;
 use crate::run;
@@ -191,7 +191,8 @@ async fn print_next_steps(
     let config = folder.join("sekali.toml");
     let config = config.display();
     let known = traffic.an_event_with_variants();
-    let (_, token) = create_token(&server.store, "demo", reason::Role::Operator, None).await?;
+    let (add, token) = new_token("demo", reason::Role::Operator, None)?;
+    server.store.write(add).await?;
     output::line(&format!(
         "\nTo explore the result in the console, open {} and log in with\n\
          \x20 {token}\n\n\

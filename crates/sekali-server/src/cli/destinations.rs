@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use sekali::forward::Forwarder;
@@ -10,11 +11,15 @@ use sekali::store::{PauseDestination, PausedDestinations, ReadDepth, ResumeDesti
 use sekali::{Clock, Error};
 use serde::Serialize;
 
+use super::audit::{self, Audited};
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE, FAILED};
 use crate::config::Config;
 use crate::destination::try_out;
 use crate::run;
+
+/// How long `test` waits for the database, which it needs only for the audit log.
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Destinations {
@@ -157,8 +162,13 @@ impl Pause {
         let config = self.config.load()?;
         check_name(&config, &self.id)?;
         let store = run::open_store(&config).await?;
-        let (id, reason) = (self.id.clone(), self.reason);
-        store.write(PauseDestination { id, reason }).await?;
+        let (id, reason) = (self.id.clone(), self.reason.clone());
+        let change = Audited::new(
+            "destination.pause",
+            &self.id,
+            PauseDestination { id, reason },
+        );
+        store.write(change.because(self.reason)).await?;
         output::line(&format!(
             "{} is paused; delivery stops within two seconds. To resume, run `sekali destinations resume {}`",
             self.id, self.id
@@ -179,7 +189,8 @@ impl Resume {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         let id = self.id.clone();
-        store.write(ResumeDestination { id }).await?;
+        let change = Audited::new("destination.resume", &self.id, ResumeDestination { id });
+        store.write(change).await?;
         output::line(&format!("delivery to {} resumed", self.id));
         Ok(DONE)
     }
@@ -196,9 +207,14 @@ pub(crate) struct TestDestinationArgs {
 impl TestDestinationArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
-        let destinations = self.config.load()?.destinations(&forwarder)?;
+        let config = self.config.load()?;
+        let destinations = config.destinations(&forwarder)?;
         let delivery = try_out(&destinations, &self.id).await?;
         output::line(&delivery.sentence(&self.id));
+        match tokio::time::timeout(AUDIT_TIMEOUT, run::open_store(&config)).await {
+            Ok(Ok(store)) => audit::record(&store, "destination.test", &self.id).await,
+            _ => audit::note_missing("the database could not be opened"),
+        }
         Ok(if delivery.taken { DONE } else { FAILED })
     }
 }

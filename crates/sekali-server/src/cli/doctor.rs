@@ -9,16 +9,17 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::HeaderMap;
+use http::{HeaderMap, HeaderValue, header};
 use sekali::store::{
     DatabaseWarning, Ping, ReadClock, ReadDatabaseWarnings, ReadWrongSignatures, WrongSignatures,
     read_stalls,
 };
 use sekali::{Clock, Database, Source, Sources, Store, WarningCode, chain, null_columns};
 use sekali_verify::NoDocuments;
+use serde_json::json;
 
 use super::traffic::{SendRate, SendReply, SendTarget, SignedRequest, progress, send};
-use super::{DONE, FAILED, output};
+use super::{ConfigArgs, DONE, FAILED, output};
 use crate::config::{Config, LockConfig};
 use crate::run;
 
@@ -41,22 +42,42 @@ enum DoctorFinding {
 
 use DoctorFinding::{Failed, Passed, Warning};
 
-/// Runs all checks and prints each finding as soon as it is known.
-pub(crate) async fn doctor(config: Config) -> anyhow::Result<u8> {
-    let sources = config.sources()?;
+/// Runs all checks and prints each finding as soon as it is known, or all of them as JSON at the end.
+pub(crate) async fn doctor(config: &ConfigArgs, is_json: bool) -> anyhow::Result<u8> {
+    let mut findings = Vec::new();
     let mut is_healthy = true;
-    let mut report = |finding: DoctorFinding| {
+    let report = |finding: DoctorFinding| {
         is_healthy &= !matches!(finding, Failed(..));
         let (mark, text, remedy) = match finding {
             Passed(text) => ("ok", text, None),
             Warning(text, remedy) => ("warning", text, Some(remedy)),
             Failed(text, remedy) => ("error", text, Some(remedy)),
         };
+        if is_json {
+            findings.push(json!({ "level": mark, "message": text, "remedy": remedy }));
+            return;
+        }
         output::line(&format!("{mark:<7}  {text}"));
         if let Some(remedy) = remedy {
             output::line(&format!("         {remedy}"));
         }
     };
+    let result = run_checks(config, report).await;
+    if is_json {
+        let error = result.as_ref().err().map(|error| format!("{error:#}"));
+        let ok = is_healthy && error.is_none();
+        output::json(&json!({ "ok": ok, "findings": findings, "error": error }))?;
+    }
+    result?;
+    Ok(if is_healthy { DONE } else { FAILED })
+}
+
+async fn run_checks(
+    config: &ConfigArgs,
+    mut report: impl FnMut(DoctorFinding),
+) -> anyhow::Result<()> {
+    let config = config.load()?;
+    let sources = config.sources()?;
     for source in sources.received() {
         report(check_signature(source));
     }
@@ -100,7 +121,7 @@ pub(crate) async fn doctor(config: Config) -> anyhow::Result<u8> {
             report(check_public_url(source, &format!("{url}/hooks/{}", source.path)).await);
         }
     }
-    Ok(if is_healthy { DONE } else { FAILED })
+    Ok(())
 }
 
 /// Signs a request as the sender would, and checks that the source verifies it.
@@ -335,8 +356,13 @@ async fn check_public_url(source: &Source, url: &str) -> DoctorFinding {
         Ok(target) => target,
         Err(error) => return Failed(format!("{url}: {error:#}"), REMEDY),
     };
+    let mut headers = HeaderMap::new();
+    if !source.is_signed() {
+        // This source would store the probe as an event. But it refuses a compressed body without reading it.
+        headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    }
     let requests = std::iter::once(Ok(SignedRequest {
-        headers: HeaderMap::new(),
+        headers,
         body: Bytes::from_static(b"{}"),
         path: None,
         kind: "asked",

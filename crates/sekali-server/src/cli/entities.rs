@@ -9,6 +9,7 @@ use sekali::store::{
     ShowEntity, WaitingEntity,
 };
 
+use super::audit::Audited;
 use super::output::{self, or_dash, time, time_ns};
 use super::{ConfigArgs, DONE};
 use crate::hidden::redact_rows;
@@ -349,7 +350,15 @@ impl Reset {
         let store =
             run::open_store(&self.one.config.load_for_source(Some(&self.one.source))?).await?;
         let entity = self.one.key(&store).await?;
-        store.write(ResetEntity { entity }).await?;
+        let mut subject = format!(
+            "{} {} of {}",
+            entity.entity_type, entity.entity_id, entity.source
+        );
+        if !entity.scope.is_empty() {
+            subject = format!("{subject}, tenant {}", entity.scope);
+        }
+        let change = Audited::new("entity.reset", subject.trim(), ResetEntity { entity });
+        store.write(change).await?;
         output::line(&format!(
             "{} was reset; its next event will be applied regardless of its version",
             self.one.id()

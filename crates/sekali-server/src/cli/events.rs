@@ -16,6 +16,7 @@ mod replay;
 mod scan;
 mod show;
 mod tail;
+mod wait;
 
 use actions::{Accept, EraseArgs, RedriveArgs};
 use export::Export;

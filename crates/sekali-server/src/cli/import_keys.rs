@@ -12,6 +12,7 @@ use sekali_verify::Preset;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
+use super::audit::Audited;
 use super::{ConfigArgs, DONE, output};
 use crate::config::parse_database;
 use crate::run;
@@ -152,7 +153,15 @@ impl ImportKeysArgs {
             summary.completed += keys.len();
             summary.has_answers |= keys.iter().any(|key| key.answer.is_some());
             if let Some(store) = store.filter(|_| !keys.is_empty()) {
-                summary.imported += store.write(ImportKeys::new(&source.id, keys)).await?;
+                let is_first = summary.completed == keys.len();
+                let import = ImportKeys::new(&source.id, keys);
+                summary.imported += if is_first {
+                    store
+                        .write(Audited::new("keys.import", &source.id, import))
+                        .await?
+                } else {
+                    store.write(import).await?
+                };
             }
             spinner.set_message(format!("{} rows", summary.rows));
         }

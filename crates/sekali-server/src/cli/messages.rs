@@ -2,9 +2,14 @@
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use sekali::store::{ChangeMessages, ListMessages, MessageAct, MessageRow, ReadDepth, SendRow};
+use sekali::store::{
+    ChangeMessages, ListMessages, MessageAct, MessageRow, ReadDepth, ReadMessageDestination,
+    SendRow,
+};
 use sekali::{Error, Reason, Store};
+use serde_json::json;
 
+use super::audit::Audited;
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE};
 use crate::config::Config;
@@ -41,6 +46,23 @@ struct MessageSelection {
 }
 
 impl MessageSelection {
+    /// Fails if a message is not for the destination in `--to`.
+    async fn expect_destination(&self, store: &Store, seqs: &[i64]) -> anyhow::Result<()> {
+        let Some(to) = &self.to else { return Ok(()) };
+        for seq in seqs {
+            if store
+                .read(ReadMessageDestination::new(*seq))
+                .await?
+                .as_ref()
+                != Some(to)
+            {
+                let (what, name) = ("message", format!("{seq} to {to}"));
+                return Err(Error::NotFound { what, name }.into());
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the destination in `--to`, or all destinations. Fails on an unknown id, which is probably a typo.
     fn destinations(&self, config: &Config) -> anyhow::Result<Vec<String>> {
         Ok(match &self.to {
@@ -171,6 +193,9 @@ pub(crate) struct ChangeMessagesArgs {
     /// Only count the messages that would be affected
     #[arg(long)]
     dry_run: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
 }
 
 impl ChangeMessagesArgs {
@@ -192,11 +217,18 @@ impl ChangeMessagesArgs {
                 .iter()
                 .map(|text| parse_number(text))
                 .collect::<anyhow::Result<Vec<i64>>>()?;
+            self.chosen.expect_destination(&store, &seqs).await?;
             count = if self.dry_run {
                 seqs.len()
             } else {
-                store.write(ChangeMessages { seqs, act }).await?
+                let numbers: Vec<String> =
+                    seqs.iter().map(|seq| format!("message {seq}")).collect();
+                store.write(change(seqs, act, &numbers.join(", "))).await?
             };
+        }
+        if self.json {
+            output::json(&json!({ "count": count, "dry_run": self.dry_run }))?;
+            return Ok(DONE);
         }
         let tense = if self.dry_run { "would be" } else { "were" };
         output::line(&format!("{count} messages {tense} {verb}"));
@@ -230,7 +262,7 @@ impl ChangeMessagesArgs {
             count += if self.dry_run {
                 seqs.len()
             } else {
-                match store.write(ChangeMessages { seqs, act }).await {
+                match store.write(change(seqs, act, &destination)).await {
                     // Another process changed them first.
                     Err(Error::Conflict { .. }) => 0,
                     changed => changed?,
@@ -238,6 +270,14 @@ impl ChangeMessagesArgs {
             };
         }
     }
+}
+
+fn change(seqs: Vec<i64>, act: MessageAct, subject: &str) -> Audited<ChangeMessages> {
+    let action = match act {
+        MessageAct::Redrive => "messages.redrive",
+        MessageAct::Discard => "messages.discard",
+    };
+    Audited::new(action, subject, ChangeMessages { seqs, act })
 }
 
 /// Parses `#17`, `17`, or the message id that a destination received (`msg_17_…`).

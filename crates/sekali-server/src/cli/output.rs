@@ -7,13 +7,15 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::fd::AsFd as _;
 use std::sync::OnceLock;
 
-use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
 
+use crate::config::environment;
 pub(super) use crate::format::{or_dash, origin_mark, time, time_ns};
 use crate::unsafe_text::{escape, escape_json};
+
+mod layout;
 
 /// The first failed write to standard output.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();
@@ -86,15 +88,18 @@ pub(crate) fn error(error: &anyhow::Error) {
     }
 }
 
-/// Writes a table.
-pub(crate) fn table(head: &[&str], rows: Vec<Vec<String>>) {
-    let mut table = Table::new();
-    table
-        .load_style(presets::NOTHING)
-        .set_content_arrangement(ContentArrangement::Disabled);
-    table.set_header(head.iter().map(|name| name.to_uppercase()));
-    for row in rows {
-        table.add_row(row.iter().map(|cell| escape(cell)));
+/// Writes a table that fits `COLUMNS` or the terminal. In a pipe, its width is otherwise unlimited.
+pub(crate) fn table(head: &[&str], mut rows: Vec<Vec<String>>) {
+    for cell in rows.iter_mut().flatten() {
+        *cell = escape(cell).into_owned();
     }
-    line(&table.trim_fmt());
+    line(&layout::fit(head, rows, width().unwrap_or(usize::MAX)));
+}
+
+fn width() -> Option<usize> {
+    let asked = environment("COLUMNS").and_then(|text| text.parse::<usize>().ok());
+    let terminal = rustix::termios::tcgetwinsize(io::stdout())
+        .ok()
+        .map(|size| usize::from(size.ws_col));
+    asked.into_iter().chain(terminal).find(|width| *width > 0)
 }

@@ -6,7 +6,7 @@ use indicatif::ProgressBar;
 use sekali::store::SwapTables;
 use sekali::{Rebuild, Rebuilt, Sources, Store};
 
-use super::{ConfigArgs, DONE, output};
+use super::{ConfigArgs, DONE, audit, output};
 use crate::run;
 
 /// The maximum number of passes before the swap. One more pass after the swap picks up the remaining changes.
@@ -74,6 +74,8 @@ impl RebuildArgs {
             old: old.clone(),
         };
         store.write(swap).await?;
+        // MySQL commits a rename at once, so the entry cannot share its transaction.
+        audit::record(&store, "table.swap", &format!("{} with {into}", self.table)).await;
         output::note(&format!(
             "the tables are swapped; if this command is interrupted now, run `sekali rebuild {}` to catch up",
             self.table
@@ -94,6 +96,12 @@ impl RebuildArgs {
         if self.events_only {
             fresh = fresh.events_only();
         }
+        let subject = if into == self.table {
+            into.to_owned()
+        } else {
+            format!("{} into {into}", self.table)
+        };
+        audit::record(store, "table.rebuild", &subject).await;
         let progress = ProgressBar::new_spinner();
         let on_progress = |entities| {
             progress.set_message(format!("{entities} entities"));

@@ -10,7 +10,7 @@ use sekali::Clock;
 use sekali::reconcile::{MissingEvent, Obstacle, Progress, Recovery, Report, RunOptions};
 
 use super::output::{self, or_dash, time};
-use super::{ConfigArgs, DONE};
+use super::{ConfigArgs, DONE, audit};
 use crate::format::parse_time;
 use crate::run;
 
@@ -55,6 +55,16 @@ impl ReconcileArgs {
         let config = self.config.load_for_source(Some(&self.source))?;
         let reconciler = config.reconciler(&config.sources()?, &self.source)?;
         let store = run::open_store(&config).await?;
+        if self.fill {
+            let until = self.until.unwrap_or_else(|| Clock::System.now_ms());
+            let subject = format!(
+                "{} from {} to {}",
+                self.source,
+                time(self.since),
+                time(until)
+            );
+            audit::record(&store, "source.reconcile", &subject).await;
+        }
 
         let spinner = ProgressBar::new_spinner().with_message("asking the provider");
         spinner.enable_steady_tick(Duration::from_millis(120));

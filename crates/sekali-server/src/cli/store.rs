@@ -11,19 +11,38 @@ use sekali::forward::Forwarder;
 use sekali::receive::Applications;
 use sekali::store::Cursor;
 use sekali::{Database, Destination, Error, Source, Sources, Store, Warning, WarningCode};
+use serde_json::{Value, json};
 
-use super::{ConfigArgs, DONE, output};
+use super::{ConfigArgs, DONE, audit, output};
 use crate::config::{Config, LockConfig};
 use crate::{run, telemetry};
 
 /// Validates a configuration: its sources, its secrets, and its effects against the database.
 ///
 /// Changes nothing. If the SQLite file does not exist yet, a temporary database is used instead.
-pub(crate) async fn check(mut config: Config, is_strict: bool) -> anyhow::Result<u8> {
+pub(crate) async fn check(
+    config: &ConfigArgs,
+    is_strict: bool,
+    is_json: bool,
+) -> anyhow::Result<u8> {
+    let mut report = Report {
+        is_json,
+        ..Report::default()
+    };
+    let result = validate(config, is_strict, &mut report).await;
+    if is_json {
+        output::json(&report.to_json(result.as_ref().err()))?;
+    }
+    result
+}
+
+async fn validate(config: &ConfigArgs, is_strict: bool, report: &mut Report) -> anyhow::Result<u8> {
+    let mut config = config.load()?;
+    report.accept.clone_from(&config.check.accept);
     let sources = config.sources()?;
     let destinations = destinations(&config, &sources)?;
     config.check_reconcilers(&sources)?;
-    check_server(&config).await?;
+    check_server(&config, report).await?;
     let database = config.database()?;
     let scratch =
         tempfile::tempdir().context("could not create a folder for the temporary database")?;
@@ -37,10 +56,6 @@ pub(crate) async fn check(mut config: Config, is_strict: bool) -> anyhow::Result
     } else {
         run::open_store_unmigrated(&config).await?
     };
-    let mut report = Report {
-        accept: &config.check.accept,
-        shown: Vec::new(),
-    };
     report.warn(store.warnings().to_vec());
     let retired = check_retired(&store, &sources, &destinations, &config.retired).await;
     // Ignore other errors: a database that still needs migrating cannot run this query.
@@ -49,17 +64,18 @@ pub(crate) async fn check(mut config: Config, is_strict: bool) -> anyhow::Result
     }
     // The setup SQL has already run in the temporary database.
     let setup = config.setup()?.filter(|_| !is_new);
-    report.warn(check_effects(&config, &store, &sources, setup).await?);
+    let warnings = check_effects(&config, &store, &sources, setup, report).await?;
+    report.warn(warnings);
     for source in sources.iter() {
-        print_source(source);
+        describe_source(source, report);
         if config.server.public_url.is_none() && source.public_url.is_none() && source.signs_url() {
-            output::line(
+            report.line(
                 "  its signatures cover the URL, which is currently inferred from each request: set public_url",
             );
         }
     }
     for Destination { id, .. } in destinations {
-        output::line(&format!(
+        report.line(&format!(
             "destination {id}: configured (connection not tested)"
         ));
     }
@@ -69,24 +85,48 @@ pub(crate) async fn check(mut config: Config, is_strict: bool) -> anyhow::Result
         report.warn(config.oversized_bodies(&sources, max_packet));
     }
     let state = if is_new { "will be created" } else { "reached" };
-    output::line(&format!("database {database}: {state}"));
+    report.line(&format!("database {database}: {state}"));
     if config.lock.is_some() {
-        output::line("lock in Redis: configured; a Redis outage never fails a delivery");
+        report.line("lock in Redis: configured; a Redis outage never fails a delivery");
     }
     if is_strict {
         report.require_accepted()?;
     }
-    output::line("the configuration can be used");
+    report.line("the configuration can be used");
     Ok(DONE)
 }
 
-/// The warnings of one check.
-struct Report<'c> {
-    accept: &'c [WarningCode],
+/// The findings of one check. Text is printed at once, and JSON at the end.
+#[derive(Default)]
+struct Report {
+    is_json: bool,
+    accept: Vec<WarningCode>,
     shown: Vec<Warning>,
+    notes: Vec<String>,
 }
 
-impl Report<'_> {
+impl Report {
+    fn line(&mut self, text: &str) {
+        if self.is_json {
+            self.notes.push(text.trim().to_owned());
+        } else {
+            output::line(text);
+        }
+    }
+
+    fn to_json(&self, error: Option<&anyhow::Error>) -> Value {
+        let warnings: Vec<Value> = self
+            .shown
+            .iter()
+            .map(|warning| {
+                let accepted = self.accept.contains(&warning.code);
+                json!({ "code": warning.code, "message": warning.message, "accepted": accepted })
+            })
+            .collect();
+        let error = error.map(|error| format!("{error:#}"));
+        json!({ "ok": error.is_none(), "warnings": warnings, "notes": self.notes, "error": error })
+    }
+
     /// Prints each warning once, although several effects on one table may raise it.
     fn warn(&mut self, warnings: Vec<Warning>) {
         for warning in warnings {
@@ -96,7 +136,9 @@ impl Report<'_> {
                 } else {
                     "warning"
                 };
-                output::line(&format!("{label}: {warning}"));
+                if !self.is_json {
+                    output::line(&format!("{label}: {warning}"));
+                }
                 self.shown.push(warning);
             }
         }
@@ -119,7 +161,7 @@ impl Report<'_> {
 }
 
 /// Checks whatever else would keep `serve` from starting.
-async fn check_server(config: &Config) -> anyhow::Result<()> {
+async fn check_server(config: &Config, report: &mut Report) -> anyhow::Result<()> {
     telemetry::log_filter(&config.log)?;
     // Validates only the settings. An unreachable Redis is not an error.
     config.lock.as_ref().map(LockConfig::start).transpose()?;
@@ -132,7 +174,7 @@ async fn check_server(config: &Config) -> anyhow::Result<()> {
     config.pull_tokens()?;
     config.tls()?;
     for address in run::Listeners::in_use(config).await? {
-        output::line(&format!(
+        report.line(&format!(
             "{address} is in use; unless this receiver is already running there, `serve` will not start"
         ));
     }
@@ -145,6 +187,7 @@ async fn check_effects(
     store: &Store,
     sources: &Sources,
     setup: Option<String>,
+    report: &mut Report,
 ) -> anyhow::Result<Vec<Warning>> {
     let checks = |setup: Option<Setup>| {
         let checks = sources.iter().flat_map(|source| source.checks());
@@ -169,7 +212,7 @@ async fn check_effects(
             return Err(config.setup_failed(error));
         }
         checked if has_setup && !tries_setup => {
-            output::line("store.setup: read, but not tested; `sekali migrate` runs it");
+            report.line("store.setup: read, but not tested; `sekali migrate` runs it");
             checked
                 .context("if `store.setup` creates what is missing, run `sekali migrate` first")?
         }
@@ -197,14 +240,14 @@ fn destinations(config: &Config, sources: &Sources) -> anyhow::Result<Vec<Destin
     Ok(destinations)
 }
 
-fn print_source(source: &Source) {
+fn describe_source(source: &Source, report: &mut Report) {
     let id = &source.id;
     let effects = match source.effects.len() {
         1 => "1 effect".to_owned(),
         count => format!("{count} effects"),
     };
     let Some(path) = source.hook() else {
-        output::line(&format!("source {id}: alerts, {effects}"));
+        report.line(&format!("source {id}: alerts, {effects}"));
         return;
     };
     let guard = if source.has_replay_guard() {
@@ -220,7 +263,7 @@ fn print_source(source: &Source) {
     let forward = source.forward().map_or_else(String::new, |forward| {
         format!(", answered by {}", forward.url)
     });
-    output::line(&format!(
+    report.line(&format!(
         "source {id}: POST /hooks/{path}, {signed}, {guard}, {effects}{forward}"
     ));
 }
@@ -249,6 +292,7 @@ impl PruneArgs {
     pub(crate) async fn run(&self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
         let store = run::open_store(&config).await?;
+        audit::record(&store, "store.prune", "data past its retention period").await;
         let pruned = run::prune_all(&store, &config, Cursor::default()).await?.0;
         if self.json {
             output::json(&pruned)?;

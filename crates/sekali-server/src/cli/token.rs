@@ -5,9 +5,10 @@ use sekali::reason::Role;
 use sekali::source::Span;
 use sekali::store::{ListTokens, RevokeToken, TokenRow};
 
+use super::audit::Audited;
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE};
-use crate::admin::create_token;
+use crate::admin::new_token;
 use crate::run;
 
 #[derive(Debug, Subcommand)]
@@ -57,7 +58,12 @@ impl Create {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         let good_for = self.good_for.map(Into::into);
-        let (id, secret) = create_token(&store, &self.name, self.role, good_for).await?;
+        let (add, secret) = new_token(&self.name, self.role, good_for)?;
+        let id = add.id.clone();
+        let subject = format!("{id} for {} ({})", self.name, self.role.code());
+        store
+            .write(Audited::new("token.create", &subject, add))
+            .await?;
         output::line(&secret);
         output::note(&format!(
             "save this token now, it will not be shown again; its id is {id}"
@@ -112,7 +118,9 @@ impl Revoke {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         let id = self.id.clone();
-        store.write(RevokeToken { id }).await?;
+        store
+            .write(Audited::new("token.revoke", &self.id, RevokeToken { id }))
+            .await?;
         output::line(&format!("the token {} was revoked", self.id));
         Ok(DONE)
     }

@@ -69,6 +69,8 @@ struct VerificationSetup {
     settings: Settings,
     window: Window,
     public_url: Option<String>,
+    /// `server.public_url`, which applies if the source has none.
+    server_url: Option<String>,
 }
 
 /// The contents of `--key`, returned for every key lookup.
@@ -147,6 +149,14 @@ impl Verify {
         if let Some(url) = self.url.as_ref().or(setup.public_url.as_ref()) {
             return url.clone();
         }
+        // A stored rejected request already has the public URL, including any path prefix.
+        if let Some(base) = &setup.server_url
+            && !captured.url.starts_with(&format!("{base}/"))
+            && let Ok(uri) = captured.url.parse::<http::Uri>()
+            && let Some(target) = uri.path_and_query()
+        {
+            return format!("{base}{target}");
+        }
         if captured.url.contains("://") {
             return captured.url.clone();
         }
@@ -177,6 +187,7 @@ impl Verify {
             settings,
             window: preset.window(),
             public_url: None,
+            server_url: None,
         })
     }
 
@@ -282,6 +293,7 @@ fn source_setup(config: &Config, id: &str) -> anyhow::Result<VerificationSetup> 
         settings: verifier.settings().clone(),
         window: verifier.window(),
         public_url: source.public_url.clone(),
+        server_url: config.server.public_url.as_ref().map(ToString::to_string),
     })
 }
 

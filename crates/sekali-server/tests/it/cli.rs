@@ -5,6 +5,8 @@ use std::process::{Command, Output};
 
 use super::support::{Background, Server, Start, eventually};
 
+mod audit;
+mod bulk;
 mod check;
 mod config;
 mod entities;

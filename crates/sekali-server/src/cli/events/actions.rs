@@ -1,16 +1,20 @@
 //! `sekali events redrive`, `accept` and `erase`.
 
+use std::io::{IsTerminal as _, stdin, stdout};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
 use sekali::identify::restore;
-use sekali::store::{AcceptVariant, Erase, Redrive, ShowEvent};
+use sekali::store::{AcceptVariant, Erase, EventFilter, Redrive, ShowEvent};
 use sekali::{Error, Store};
+use serde_json::json;
 
 use super::EventArgs;
 use super::filter::FilterArgs;
+use crate::cli::audit::Audited;
 use crate::cli::{ConfigArgs, DONE, output};
+use crate::format::counted;
 use crate::redrive::{expect_unfinished, redrive_all};
 use crate::run;
 
@@ -25,6 +29,12 @@ pub(crate) struct RedriveArgs {
     /// Only count the events that would be retried
     #[arg(long)]
     dry_run: bool,
+    /// Retry all dead letters. At a terminal, this is required if there are no ids and no filter
+    #[arg(long, conflicts_with = "ids")]
+    all: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
 }
 
 impl RedriveArgs {
@@ -47,18 +57,43 @@ impl RedriveArgs {
         let count = if self.dry_run {
             seqs.len()
         } else {
-            store.write(redrive(seqs)).await?
+            let numbers: Vec<String> = seqs.iter().map(|seq| format!("#{seq}")).collect();
+            let change = Audited::new("event.redrive", &numbers.join(", "), redrive(seqs));
+            store.write(change).await?
         };
-        print_redriven(count, self.dry_run);
-        Ok(DONE)
+        self.print(count)
     }
 
     async fn redrive_many(self, store: &Store) -> anyhow::Result<u8> {
         let mut page = self.filter.page(None, 1)?;
+        let is_unconfirmed = page.filter == EventFilter::default() && !self.all && !self.dry_run;
         expect_unfinished(&mut page.filter).map_err(anyhow::Error::msg)?;
-        let action = (!self.dry_run).then_some(redrive);
-        let count = redrive_all(store, page, action).await?;
-        print_redriven(count, self.dry_run);
+        let must_stop = is_unconfirmed && stdin().is_terminal() && stdout().is_terminal();
+        if is_unconfirmed && !must_stop {
+            output::note(
+                "warning: without ids or a filter, all dead letters are retried; add --all to confirm that",
+            );
+        }
+        let subject = serde_json::to_string(&page.filter)?;
+        let change = |seqs| Audited::new("events.redrive", &subject, redrive(seqs));
+        let only_counts = self.dry_run || must_stop;
+        let count = redrive_all(store, page, (!only_counts).then_some(change)).await?;
+        if must_stop && count > 0 {
+            bail!(
+                "this would retry {} of all sources; add --all to do that, or a filter such as --source",
+                counted(count, "dead letter")
+            );
+        }
+        self.print(count)
+    }
+
+    fn print(&self, count: usize) -> anyhow::Result<u8> {
+        if self.json {
+            output::json(&json!({ "count": count, "dry_run": self.dry_run }))?;
+        } else {
+            let verb = if self.dry_run { "would" } else { "will" };
+            output::line(&format!("{count} events {verb} be retried"));
+        }
         Ok(DONE)
     }
 }
@@ -69,11 +104,6 @@ fn redrive(seqs: Vec<i64>) -> Redrive {
         force: false,
         note: None,
     }
-}
-
-fn print_redriven(count: usize, dry_run: bool) {
-    let verb = if dry_run { "would" } else { "will" };
-    output::line(&format!("{count} events {verb} be retried"));
 }
 
 #[derive(Debug, Args)]
@@ -102,12 +132,17 @@ impl Accept {
             .get(&story.event.source)
             .with_context(|| format!("source {} is not configured", story.event.source))?;
         let delivery = restore(&Arc::clone(source), variant, &sekali::Clock::System)?;
+        let subject = format!("variant {} of {}", variant.id, story.event.event_id);
         let event_id = delivery.event.event_id.clone();
         store
-            .write(AcceptVariant {
-                id: variant.id,
-                event: Box::new(delivery),
-            })
+            .write(Audited::new(
+                "variant.accept",
+                &subject,
+                AcceptVariant {
+                    id: variant.id,
+                    event: Box::new(delivery),
+                },
+            ))
             .await?;
         output::line(&format!("the variant was accepted as event {event_id}"));
         Ok(DONE)
@@ -129,10 +164,11 @@ impl EraseArgs {
             bail!("erasing cannot be undone; repeat the command with --yes");
         }
         let (store, story) = self.one.find().await?;
+        let event = &story.event;
+        let subject = format!("#{} {} of {}", event.seq, event.event_id, event.source);
+        let erase = Erase { seq: event.seq };
         store
-            .write(Erase {
-                seq: story.event.seq,
-            })
+            .write(Audited::new("event.erase", &subject, erase))
             .await?;
         output::line(&format!(
             "erased the content of {}; its id and hashes remain",

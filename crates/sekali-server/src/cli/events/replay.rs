@@ -6,8 +6,10 @@ use sekali::Error;
 use sekali::store::{Redrive, ShowEvent, StartReplay};
 
 use super::scan::EventSelection;
+use super::wait;
+use crate::cli::audit::{Audited, operator};
 use crate::cli::{ConfigArgs, DONE, output};
-use crate::config::{Config, environment};
+use crate::config::Config;
 use crate::run;
 
 #[derive(Debug, Args)]
@@ -35,6 +37,9 @@ pub(crate) struct Replay {
     /// Only count the matching events
     #[arg(long)]
     dry_run: bool,
+    /// Show progress until the end, then the outcome. Exits with 1 if an event failed or the replay was cancelled
+    #[arg(long, conflicts_with = "dry_run")]
+    wait: bool,
 }
 
 impl Replay {
@@ -58,7 +63,16 @@ impl Replay {
                 force: self.force,
                 note: Some(format!("replayed by {}{why}", operator())),
             };
-            store.write(redrive).await?;
+            let action = if self.force {
+                "event.replay"
+            } else {
+                "event.redrive"
+            };
+            let change = Audited::new(action, &format!("#{}", event.seq), redrive);
+            store.write(change.because(self.because.clone())).await?;
+            if self.wait {
+                return wait::for_event(&store, event.seq).await;
+            }
             output::line(&format!(
                 "{} will be applied again; run `sekali events show` to see the result",
                 event.event_id
@@ -85,7 +99,19 @@ impl Replay {
             started_by: operator(),
             reason: self.because.clone().unwrap_or_default(),
         };
-        let id = store.write(replay).await?;
+        let mut subject = serde_json::to_value(&replay.filter)?;
+        subject["destination"] = self.to.clone().into();
+        subject["force"] = self.force.into();
+        // The jq filter itself may hold private values.
+        subject["filtered_by_body"] = replay.payload_filter.is_some().into();
+        let change = Audited::new("replay.start", &subject.to_string(), replay);
+        let id = store.write(change.because(self.because.clone())).await?;
+        if self.wait {
+            output::note(&format!(
+                "the replay {id} of {count} events has started; it continues if you stop waiting"
+            ));
+            return wait::for_replay(&store, &id, count).await;
+        }
         output::line(&format!(
             "the replay {id} of {count} events has started; run `sekali replays list` to see its progress"
         ));
@@ -109,13 +135,4 @@ fn check_destination(config: &Config, to: &str) -> anyhow::Result<()> {
         bail!("no source delivers events to {to}; first add an effect with to = \"{to}\"");
     }
     Ok(())
-}
-
-/// Returns the login name to record with a replay.
-fn operator() -> String {
-    ["SUDO_USER", "USER", "LOGNAME"]
-        .into_iter()
-        .filter_map(environment)
-        .find(|name| !name.is_empty())
-        .unwrap_or_else(|| "unknown".to_owned())
 }

@@ -73,3 +73,27 @@ fn a_source_with_pending_events_cannot_be_removed_silently() {
     server.reconfigure("retired = [\"orders\"]\n");
     beside(&server, &["check"]).assert(0, "can be used");
 }
+
+#[test]
+fn check_and_doctor_print_json_even_if_they_fail() {
+    let start = Start::new(ORDERS).file("bad.toml", "[");
+    start.succeeds(&["migrate"]);
+    for command in ["check", "doctor"] {
+        assert_eq!(alone(&start, &[command, "--json"]).json()["ok"], true);
+        let ran = alone(&start, &[command, "--json", "--config", "bad.toml"]);
+        ran.assert(1, "\"ok\": false");
+        assert!(ran.json()["error"].is_string());
+    }
+}
+
+#[test]
+fn doctor_stores_no_event_at_an_unsigned_source() {
+    let source = "[[source]]\nid = 'open'\nunsigned = true\n";
+    let server = Server::start(source);
+    server.reconfigure(&format!(
+        "{source}public_url = '{}'\n",
+        server.url("/hooks/open")
+    ));
+    beside(&server, &["doctor"]).assert(0, "source open is reachable");
+    assert_eq!(server.count("select count(*) from webhook_inbox", &[]), 0);
+}

@@ -65,3 +65,18 @@ fn bidi_marks_and_line_separators_are_escaped() {
         assert!(ran.json().to_string().contains("a\u{202e}\u{2028}b"));
     }
 }
+
+#[test]
+fn a_table_fits_columns_and_is_unlimited_in_a_pipe() {
+    let entity = "0123456789".repeat(4);
+    let server = server_with_event(&entity);
+    assert_eq!(beside(&server, &["events", "list"]).out.lines().count(), 2);
+    let ran = ended(spawn(
+        server
+            .start
+            .command(&["events", "list"])
+            .env("COLUMNS", "80"),
+    ));
+    ran.assert(0, &entity);
+    assert!(ran.out.lines().all(|line| line.len() <= 80), "{}", ran.out);
+}

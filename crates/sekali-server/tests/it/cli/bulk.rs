@@ -1,0 +1,58 @@
+//! Bulk commands say how many events they affect, and how they ended.
+
+use std::process::Command;
+
+use super::{Ran, beside};
+use crate::support::{Server, hook, order, orders_with};
+
+fn with_dead_letters() -> Server {
+    let server = Server::start(&orders_with(
+        "retry = { base = '10ms', cap = '10ms', max_attempts = 1 }",
+    ));
+    server.edit("alter table orders rename to hidden");
+    for id in ["a", "b"] {
+        assert_eq!(hook(id, order(id, 1, "paid")).send(&server).status, 202);
+    }
+    server.wait_applied();
+    server
+}
+
+#[test]
+fn an_unfiltered_redrive_stops_only_at_a_terminal() {
+    const AT_TERMINAL: &str = "import os, subprocess, sys; _, tty = os.openpty(); sys.exit(subprocess.call(sys.argv[1:], stdin=tty, stdout=tty))";
+    let server = with_dead_letters();
+    let at_terminal = |more: &[&str]| {
+        let mut command = Command::new("python3");
+        command.args([
+            "-c",
+            AT_TERMINAL,
+            env!("CARGO_BIN_EXE_sekali"),
+            "events",
+            "redrive",
+        ]);
+        Ran::from(
+            command
+                .args(more)
+                .current_dir(server.folder())
+                .output()
+                .unwrap(),
+        )
+    };
+    at_terminal(&[]).assert(1, "2 dead letters of all sources; add --all");
+    assert_eq!(server.count("select count(*) from webhook_audit", &[]), 0);
+    at_terminal(&["--all"]).assert(0, "");
+    server.wait_applied();
+    let ran = beside(&server, &["events", "redrive", "--json"]);
+    ran.assert(0, "add --all");
+    assert_eq!(ran.json()["count"], 2);
+}
+
+#[test]
+fn a_replay_waits_for_its_outcome() {
+    let server = with_dead_letters();
+    let all = ["events", "replay", "--because", "test", "--wait"];
+    beside(&server, &all).assert(1, "0 applied, 2 failed");
+    beside(&server, &["events", "replay", "a", "--wait"]).assert(1, "0 applied, 1 failed");
+    server.edit("alter table hidden rename to orders");
+    beside(&server, &all).assert(0, "2 applied, 0 failed");
+}
