@@ -165,8 +165,11 @@ impl EntitiesQuery {
         Ok(ListEntities {
             source: self.source,
             scope: self.scope,
-            entity_type: self.entity_type,
-            after: self.after_type.zip(self.after_id),
+            entity_type: self.entity_type.clone(),
+            // An empty type arrives as a missing field.
+            after: self
+                .after_id
+                .map(|id| (self.after_type.or(self.entity_type).unwrap_or_default(), id)),
             limit: usize::try_from(rows(self.limit)?).unwrap_or(0),
         })
     }

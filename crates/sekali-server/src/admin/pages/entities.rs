@@ -1,4 +1,4 @@
-//! The entity list and the page of one entity, with a chart of arrival order against position.
+//! The entity list, and the entities that wait for a version.
 
 use std::sync::Arc;
 
@@ -6,15 +6,19 @@ use axum::extract::State;
 use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
-use sekali::ColumnChange;
-use sekali::store::{EntityHistory, EventRow, ListGaps, WaitingEntity};
+use sekali::store::{EntityRow, ListGaps, WaitingEntity};
 
-use super::components::{EVENT_HEAD, at, entity_page, event_row, facts, table, text};
+use super::components::{at, at_or_dash, entity_page, status, table, text, url};
 use super::handler::{query, render_page};
 use crate::admin::input::read;
-use crate::admin::queries::{EntitiesQuery, Entity, EntityQuery};
+use crate::admin::queries::EntitiesQuery;
 use crate::admin::state::Admin;
-use crate::format::{or_dash, time_ns};
+use crate::format::or_dash;
+
+mod entity;
+mod states;
+
+pub(super) use entity::show;
 
 /// The most waiting entities that are listed.
 const MAX_GAPS: i64 = 50;
@@ -28,10 +32,13 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Res
         } else {
             None
         };
-        let found = match &which {
-            Some(which) => admin.store.read(which.clone().list()?).await?,
-            None => Vec::new(),
-        };
+        let (mut found, mut next) = (Vec::new(), None);
+        if let Some(which) = &which {
+            let list = which.clone().list()?;
+            let limit = list.limit;
+            found = admin.store.read(list).await?;
+            next = found.last().filter(|_| found.len() == limit).map(|last| next_page(which, last));
+        }
         let chosen = which.as_ref().map(|which| which.source.as_str());
         let gaps = ListGaps {
             source: chosen.map(str::to_owned),
@@ -43,12 +50,11 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Res
             let source = chosen.unwrap_or_default();
             let page = entity_page(source, scope, &entity.entity_type, &entity.entity_id);
             vec![
+                html! { a.id href=(page) { (entity.entity_id) } },
                 text(&entity.entity_type),
-                html! { a href=(page) { (entity.entity_id) } },
                 text(or_dash(entity.version)),
-                text(or_dash(entity.occurred_at.map(time_ns))),
-                text(or_dash(entity.state.as_deref())),
-                text(if entity.deleted { "deleted" } else { "" }),
+                at_or_dash(entity.occurred_at.map(|ns| ns.div_euclid(1_000_000))),
+                if entity.deleted { status("deleted") } else { text(or_dash(entity.state.as_deref())) },
             ]
         });
         let rows: Vec<_> = rows.collect();
@@ -64,15 +70,29 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Res
                     }
                 }
                 span { label for="type" { "Type" } input #type name="type" value=[which.as_ref().and_then(|which| which.entity_type.as_deref())]; }
-                button { "Show" }
+                button.primary { "Show" }
             }
             @if which.is_some() {
-                (table("By type and id", &["Type", "Id", "Version", "Occurred", "State", ""], &rows))
+                (table("By type and id", &["Id", "Type", "Version", "Occurred", "State"], &rows))
             }
+            @if let Some(next) = next { p { a.button rel="next" href=(next) { "More entities" } } }
             @if !gaps.is_empty() { (waiting(&gaps)) }
         })
     })
     .await
+}
+
+fn next_page(which: &EntitiesQuery, last: &EntityRow) -> String {
+    url(
+        "/entities",
+        [
+            ("source", &*which.source),
+            ("scope", &*which.scope),
+            ("type", which.entity_type.as_deref().unwrap_or_default()),
+            ("after_type", &*last.entity_type),
+            ("after_id", &*last.entity_id),
+        ],
+    )
 }
 
 /// Lists entities whose events wait for earlier versions.
@@ -101,107 +121,4 @@ fn waiting(gaps: &[WaitingEntity]) -> Markup {
         &head,
         &rows.collect::<Vec<_>>(),
     )
-}
-
-pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
-    render_page(&admin, &request, "Entities", async |visitor| {
-        let one: EntityQuery = read(query(&request))?;
-        let Entity { history: entity, changes } = admin.entity(&visitor.actor(), one).await?;
-        let page = entity_page(&entity.source, &entity.scope, &entity.entity_type, &entity.entity_id);
-        let rows: Vec<_> = entity.events.iter().map(event_row).collect();
-        let gaps: Vec<String> = entity
-            .gaps
-            .iter()
-            .map(|gap| format!("{} to {}", gap.from, gap.to))
-            .collect();
-        Ok(html! {
-            h1 { (entity.entity_type) " " (entity.entity_id) }
-            (facts(&[
-                ("Source", entity.source.clone()),
-                ("Current version", or_dash(entity.version)),
-                ("Latest event time", or_dash(entity.occurred_at.map(time_ns))),
-                ("Latest event", or_dash(entity.last_event_id.as_deref())),
-                ("State", or_dash(entity.state.as_deref())),
-                ("Deleted", if entity.deleted { "yes".to_owned() } else { String::new() }),
-                ("Missing versions", gaps.join(", ")),
-            ]))
-            (order_chart(&entity))
-            (table("Events, latest first", &EVENT_HEAD, &rows))
-            @match changes {
-                Some(changes) => (changes_table(&entity, &changes)),
-                None => p { a href={ (page) "&changes=true" } { "Show what each event changed" } " (access is recorded in the audit log)" },
-            }
-        })
-    })
-    .await
-}
-
-/// Lists the columns that each event changed.
-fn changes_table(entity: &EntityHistory, changes: &[ColumnChange]) -> Markup {
-    let name = |seq| {
-        let event = entity.events.iter().find(|event| event.seq == seq);
-        event.map_or("", |event| &event.event_id)
-    };
-    let rows = changes.iter().map(|change| {
-        vec![
-            html! { a href={ "/events/" (change.event_seq) } { (name(change.event_seq)) } },
-            text(&change.table),
-            text(&change.column),
-            text(or_dash(change.before.as_deref())),
-            text(or_dash(change.after.as_deref())),
-        ]
-    });
-    let rows: Vec<_> = rows.collect();
-    table(
-        "Changes, oldest first",
-        &["Event", "Table", "Column", "Before", "After"],
-        &rows,
-    )
-}
-
-/// Plots arrival order against position. Events below the diagonal arrived late.
-fn order_chart(entity: &EntityHistory) -> Markup {
-    const STEP: usize = 16;
-    const EDGE: usize = 12;
-    let mut arrived: Vec<&EventRow> = entity.events.iter().collect();
-    arrived.sort_by_key(|event| event.seq);
-    let mut ordered = arrived.clone();
-    ordered.sort_by_key(|event| (event.source_version, event.occurred_at, event.seq));
-    let side = arrived.len().saturating_sub(1) * STEP + 2 * EDGE;
-    let position = |event: &EventRow| {
-        ordered
-            .iter()
-            .position(|known| known.seq == event.seq)
-            .unwrap_or(0)
-    };
-    let point = |(index, event): (usize, &&EventRow)| {
-        let (x, y) = (EDGE + index * STEP, side - EDGE - position(event) * STEP);
-        let class = match event.status.as_str() {
-            "processed" => "good",
-            "dead_letter" | "failed" => "bad",
-            _ => "quiet",
-        };
-        let version = or_dash(event.source_version);
-        html! {
-            a href={ "/events/" (event.seq) } {
-                circle class=(class) cx=(x) cy=(y) r="6" {
-                    title { (event.event_id) ", version " (version) ": " (event.status) }
-                }
-            }
-        }
-    };
-    html! {
-        @if arrived.len() > 1 {
-            figure.square {
-                svg viewBox={ "0 0 " (side) " " (side) } role="group" aria-label="Arrival and position of each event" {
-                    line class="axis" x1=(EDGE) y1=(side - EDGE) x2=(side - EDGE) y2=(EDGE) {}
-                    @for one in arrived.iter().enumerate() { (point(one)) }
-                }
-                figcaption {
-                    "Left to right: arrival order. Bottom to top: correct order. Events on the line arrived in order, and events below it arrived late. "
-                    span.status.good { "applied" } " " span.status.quiet { "ignored" } " " span.status.bad { "failed" }
-                }
-            }
-        }
-    }
 }

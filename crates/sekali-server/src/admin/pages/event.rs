@@ -10,16 +10,18 @@ use sekali::store::{Story, VariantRow};
 use sekali::{Reason, Status};
 
 use super::components::{
-    EVENT_HEAD, at, entity_page, event_row, facts, form_key, status, table, text, url_encode, why,
+    at, at_or_dash, copyable, entity_page, facts, form_key, reason, status, table, text, why,
 };
 use super::handler::{query, render_page, submit_and_redirect};
 use crate::admin::auth::Visitor;
-use crate::admin::input::{EventQuery, read};
 use crate::admin::problem::Problem;
 use crate::admin::state::Admin;
 use crate::body;
-use crate::decision::columns_note;
-use crate::format::{or_dash, signature, time, time_ns};
+use crate::format::{or_dash, signature};
+
+mod timeline;
+
+use timeline::{is_pending, micros, timeline};
 
 /// The most differences that are shown between two bodies.
 const MAX_DIFFERENCES: usize = 200;
@@ -61,98 +63,73 @@ pub(super) async fn show(
             let actor = visitor.actor();
             admin.audit_body_view(&actor, &story).await?;
         }
+        let event = &story.event;
+        let is_changing = is_pending(&event.status) || story.messages.iter().any(|message| is_pending(&message.status));
+        let explanation = event.reason.as_deref().and_then(Reason::from_code).map_or("", Reason::sentence);
         Ok(html! {
-            h1 { "Event " (story.event.event_id) }
-            (summary(&story))
-            (body_section(&admin, &story, is_open))
-            (variants(&admin, visitor, &story, is_open))
-            @if visitor.is_operator() { (retry_form(visitor, &story)) }
+            // Each refresh of an open body would add to the audit log.
+            div data-refresh=[(is_changing && !is_open).then_some(2)] {
+                div.heading {
+                    h1 { "Event " (event.event_id) }
+                    @if visitor.is_operator() { (retry_form(visitor, &story)) }
+                }
+                p { (status(&event.status)) " " (explanation) }
+                @if let Some(error) = &event.error_message { pre tabindex="0" { (error) } }
+                div.columns {
+                    section.card { h2 { "Timeline" } (timeline(&story)) }
+                    section.card { h2 { "Details" } (details(&story)) }
+                }
+                (variants(&admin, visitor, &story, is_open))
+                section #body .card { (body_section(&admin, &story, is_open)) }
+                (table("Deliveries", &["Outcome", "Received", "Reason", "HTTP status", "From", "Duration"], &deliveries(&story)))
+            }
         })
     })
     .await
 }
 
-fn summary(story: &Story) -> Markup {
+fn details(story: &Story) -> Markup {
     let event = &story.event;
-    let reason = event.reason.as_deref().and_then(Reason::from_code);
-    html! {
-        p { (status(&event.status)) " " (reason.map_or("", Reason::sentence)) }
-        (facts(&[
-            ("Source", event.source.clone()),
-            ("Type", event.event_type.clone()),
-            ("Entity", format!("{} {}", event.entity_type, event.entity_id)),
-            ("Version", or_dash(event.source_version)),
-            ("Occurred", or_dash(event.occurred_at.map(time_ns))),
-            ("Received", time(event.received_at)),
-            ("Finished", or_dash(event.processed_at.map(time))),
-            ("Next attempt", or_dash(event.next_attempt_at.map(time))),
-            ("Signature", signature(event).to_owned()),
-            ("Error", or_dash(event.error_message.as_deref())),
-            ("Body hash", format!("sha256:{}", event.payload_hash)),
-        ]))
-        (table("Deliveries", &["Received", "Outcome", "Reason", "HTTP status", "From", "Duration"], &deliveries(story)))
-        (table("Attempts", &["Started", "Attempt", "Status", "Reason", "Effects"], &attempts(story)))
-        @if !story.messages.is_empty() {
-            (table("Messages to destinations", &["Destination", "Status", "Attempts", "HTTP status", "Reason"], &messages(story)))
-        }
+    let page = entity_page(
+        &event.source,
+        &event.scope,
+        &event.entity_type,
+        &event.entity_id,
+    );
+    let entity = html! {
         @if !event.entity_id.is_empty() {
-            p { a href=(entity_page(&event.source, &event.scope, &event.entity_type, &event.entity_id)) { "All events of " (event.entity_id) } }
+            (event.entity_type) " " a.id href=(page) data-copy=(event.entity_id) { (event.entity_id) }
         }
-    }
+    };
+    facts(&[
+        ("Id", copyable(&event.event_id)),
+        ("Number", html! { "#" (event.seq) }),
+        ("Source", text(&event.source)),
+        ("Tenant", text(&event.scope)),
+        ("Type", text(&event.event_type)),
+        ("Entity", entity),
+        ("Version", text(or_dash(event.source_version))),
+        (
+            "Occurred",
+            at_or_dash(event.occurred_at.map(|ns| ns.div_euclid(1_000_000))),
+        ),
+        ("Signature", text(signature(event))),
+        (
+            "Body hash",
+            html! { @if !event.payload_hash.is_empty() { code { "sha256:" (event.payload_hash) } } },
+        ),
+    ])
 }
 
 fn deliveries(story: &Story) -> Vec<Vec<Markup>> {
     let rows = story.deliveries.iter().map(|delivery| {
         vec![
-            at(delivery.received_at),
             status(&delivery.outcome),
-            text(or_dash(delivery.reason.as_deref())),
+            at(delivery.received_at),
+            delivery.reason.as_deref().map_or_else(|| text("-"), reason),
             text(delivery.http_status),
             text(or_dash(delivery.remote_address.as_deref())),
-            text(format!("{} µs", delivery.duration_us)),
-        ]
-    });
-    rows.collect()
-}
-
-fn attempts(story: &Story) -> Vec<Vec<Markup>> {
-    let decided = |decisions: &serde_json::Value| {
-        decisions
-            .as_array()
-            .into_iter()
-            .flatten()
-            .map(|decision| {
-                let parts = ["effect", "decision", "reason"]
-                    .map(|name| decision[name].as_str().unwrap_or_default());
-                parts.join(" ").trim().to_owned() + &columns_note(decision)
-            })
-            .collect::<Vec<_>>()
-            .join("; ")
-    };
-    let rows = story.attempts.iter().map(|attempt| {
-        let who = match attempt.attempt {
-            0 => "manual".to_owned(),
-            number => number.to_string(),
-        };
-        vec![
-            at(attempt.started_at),
-            text(who),
-            status(&attempt.status),
-            text(or_dash(attempt.message.clone().or(attempt.reason.clone()))),
-            text(decided(&attempt.decisions)),
-        ]
-    });
-    rows.collect()
-}
-
-fn messages(story: &Story) -> Vec<Vec<Markup>> {
-    let rows = story.messages.iter().map(|message| {
-        vec![
-            text(&message.destination),
-            status(&message.status),
-            text(message.attempts),
-            text(or_dash(message.http_status)),
-            text(or_dash(message.message.clone().or(message.reason.clone()))),
+            text(micros(delivery.duration_us)),
         ]
     });
     rows.collect()
@@ -165,8 +142,8 @@ fn body_section(admin: &Admin, story: &Story, is_open: bool) -> Markup {
         h2 { "Body" }
         @match (&story.body, is_open) {
             (None, _) => p { "The body is no longer stored." },
-            (Some(_), false) => p { a href="?body" { "Show body" } " (access is recorded in the audit log)" },
-            (Some(body), true) => pre tabindex="0" { (body::pretty(body, private)) },
+            (Some(_), false) => p { a href="?body#body" { "Show body" } " (access is recorded in the audit log)" },
+            (Some(body), true) => pre tabindex="0" data-copy="" { (body::pretty(body, private)) },
         }
     }
 }
@@ -188,14 +165,16 @@ fn variants(admin: &Admin, visitor: &Visitor, story: &Story, is_open: bool) -> M
     let action = |act: &str| format!("/events/{}/{act}", story.event.seq);
     html! {
         @for variant in &story.variants {
-            section {
+            section.card {
                 h2 { "Variant: same id, different content" }
                 p {
-                    "Times received: " (variant.seen) ", last at " (at(variant.last_at)) "; "
+                    "Times received: " (variant.seen) ", last " (at(variant.last_at)) "; "
                     (variant.decision.as_deref().unwrap_or("not reviewed yet"))
                 }
                 @if is_open {
                     (table("Differences", &["Path", "Original", "Variant"], &differences(variant)))
+                } @else {
+                    p { a href="?body" { "Show the differences" } " (access is recorded in the audit log)" }
                 }
                 @if variant.decision.is_none() && visitor.is_operator() {
                     @for (act, verb) in [("accept", "Accept as a separate event"), ("dismiss", "Dismiss")] {
@@ -223,11 +202,10 @@ fn retry_form(visitor: &Visitor, story: &Story) -> Markup {
         Some(_) => ("replay", "Replay this finished event"),
     };
     html! {
-        form method="post" action={ "/events/" (story.event.seq) "/" (act) } {
-            h2 { (verb) }
+        form.inline method="post" action={ "/events/" (story.event.seq) "/" (act) } {
             (form_key(visitor))
             (why("why", act == "replay"))
-            button { (verb) }
+            button.primary[act == "redrive"] { (verb) }
         }
     }
 }

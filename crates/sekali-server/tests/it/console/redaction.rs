@@ -127,6 +127,8 @@ fn private_values_are_seen_in_no_page_answer_export_message_or_alert() {
     for (path, shown) in [
         ("/events/1?body", "source_version"),
         ("/entity?source=orders&id=o-1&changes=true", "last_event_id"),
+        ("/entity?source=orders&id=o-1", "Now in orders"),
+        ("/search?q=quot", "quoted"),
         ("/events?source=orders", "fine"),
         (&quoted, "cannot parse"),
         ("/variants", "fine"),
@@ -156,9 +158,16 @@ fn private_values_are_seen_in_no_page_answer_export_message_or_alert() {
         run(&["events", "export", "--private"]).contains("paid"),
         "whoever says so sees them"
     );
-    let record = console.page("/audit", &cookie).text();
-    for (look, times) in [("event.look", 2), ("entity.look", 2)] {
-        assert_eq!(record.matches(look).count(), times, "{look}");
+    let record = console
+        .api("GET /api/v1/audit", &token, &Value::Null)
+        .json();
+    for (look, times) in [("event.look", 2), ("entity.look", 3)] {
+        let looks = record
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|act| act["who"] == "eve" && act["action"] == look);
+        assert_eq!(looks.count(), times, "{look}");
     }
     assert_hidden("listen", &listened(&console), "source_version");
     let alerts = || std::fs::read_to_string(console.server.folder().join("alerts.jsonl"));

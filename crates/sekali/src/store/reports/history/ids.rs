@@ -10,6 +10,8 @@ use crate::model::error::{Result, StepContext as _};
 const STEP: &str = "look for an event's id";
 /// Maximum number of tenants to search. A thousand take up to 20 ms.
 const MAX_SCOPES: i64 = 20_000;
+/// The same for a search, which has to answer at once.
+const MAX_SEARCH_SCOPES: i64 = 1_000;
 /// Maximum number of tenants per statement.
 const SCOPES_PER_QUERY: usize = 512;
 
@@ -55,13 +57,47 @@ pub(super) async fn find(
     ids: &IdRange<'_>,
     max_len: usize,
 ) -> Result<Option<Vec<i64>>> {
-    let scopes = scopes(conn, ids.source).await?;
+    let scopes = scopes(conn, ids.source, MAX_SCOPES).await?;
     if scopes.len() as i64 > MAX_SCOPES {
         return Ok(None);
     }
+    let found = in_scopes(conn, &scopes, ids, max_len).await?;
+    Ok((found.len() <= max_len).then_some(found))
+}
+
+/// Returns the `seq` of up to `len` events whose ids start with `prefix`, exact matches first, and whether tenants
+/// were skipped.
+pub(super) async fn first_with_prefix(
+    conn: &mut Conn<'_>,
+    prefix: &str,
+    len: usize,
+) -> Result<(Vec<i64>, bool)> {
+    let scopes = scopes(conn, None, MAX_SEARCH_SCOPES).await?;
+    let mut ids = IdRange {
+        source: None,
+        first: prefix,
+        last: prefix,
+    };
+    let mut found = in_scopes(conn, &scopes, &ids, len).await?;
+    let last = prefix_upper_bound(prefix);
+    ids.last = &last;
+    let mut longer = in_scopes(conn, &scopes, &ids, len).await?;
+    longer.retain(|seq| !found.contains(seq));
+    found.extend(longer);
+    found.truncate(len);
+    Ok((found, scopes.len() as i64 > MAX_SEARCH_SCOPES))
+}
+
+/// Looks for the ids in each tenant, and stops when it has more than `max_len`.
+async fn in_scopes(
+    conn: &mut Conn<'_>,
+    scopes: &[(String, String)],
+    ids: &IdRange<'_>,
+    max_len: usize,
+) -> Result<Vec<i64>> {
     let limit = i64::try_from(max_len).unwrap_or(i64::MAX).saturating_add(1);
-    let (mut found, mut rest, mut batch_len) = (Vec::new(), &*scopes, 1);
-    while !rest.is_empty() {
+    let (mut found, mut rest, mut batch_len) = (Vec::new(), scopes, 1);
+    while !rest.is_empty() && found.len() <= max_len {
         // Start with small batches. A short prefix exceeds the limit in the first few tenants, which ends the search.
         let (scopes, others) = rest.split_at(rest.len().min(batch_len));
         (rest, batch_len) = (others, SCOPES_PER_QUERY.min(batch_len * 2));
@@ -73,24 +109,25 @@ pub(super) async fn find(
         }
         let more = conn.select_all(&WITH_IDS, &rows, |_, row| row.int(0));
         found.extend(more.await.step(STEP)?);
-        if found.len() > max_len {
-            return Ok(None);
-        }
     }
-    Ok(Some(found))
+    Ok(found)
 }
 
-/// Lists up to [`MAX_SCOPES`] + 1 pairs of source and tenant.
-async fn scopes(conn: &mut Conn<'_>, source: Option<&str>) -> Result<Vec<(String, String)>> {
+/// Lists up to `max` + 1 pairs of source and tenant.
+async fn scopes(
+    conn: &mut Conn<'_>,
+    source: Option<&str>,
+    max: i64,
+) -> Result<Vec<(String, String)>> {
     let [first, last] = [source.unwrap_or(""), source.unwrap_or(HIGHEST)].map(Value::Text);
     let scopes = if conn.has_loose_index_scan() {
-        let values = [first, last, (MAX_SCOPES + 1).into()];
+        let values = [first, last, (max + 1).into()];
         conn.fetch(DISTINCT_SCOPES, &values, |row| {
             Ok((row.text(0)?, row.text(1)?))
         })
         .await
     } else {
-        let values = [first, last, last, MAX_SCOPES.into()];
+        let values = [first, last, last, max.into()];
         conn.fetch(SCOPES, &values, |row| Ok((row.text(0)?, row.text(1)?)))
             .await
     };
