@@ -1,7 +1,7 @@
 //! Retries all events that match a filter, page by page. The command line and the console share this.
 
 use sekali::db::Transaction;
-use sekali::store::{EventFilter, ListEvents};
+use sekali::store::{EventFilter, FindRedrivable, ListEvents};
 use sekali::{Error, Reason, Result, Status, Store};
 
 /// The most events that one transaction redrives.
@@ -22,7 +22,7 @@ pub(crate) fn expect_unfinished(filter: &mut EventFilter) -> Result<(), String> 
 }
 
 /// Redrives each page with the transaction that `transaction` builds, and returns the number of events. If that is
-/// `None`, only counts them.
+/// `None`, only counts those that can be redriven.
 ///
 /// A page without any event that can be redriven is skipped, because older pages may have some.
 pub(crate) async fn redrive_all<T: Transaction<Output = usize>>(
@@ -37,7 +37,7 @@ pub(crate) async fn redrive_all<T: Transaction<Output = usize>>(
         let seqs: Vec<i64> = found.events.iter().map(|event| event.seq).collect();
         let redriven = match &transaction {
             Some(transaction) if !seqs.is_empty() => store.write(transaction(seqs)).await,
-            _ => Ok(seqs.len()),
+            _ => Ok(store.read(FindRedrivable::new(&seqs, false)).await?.len()),
         };
         match redriven {
             Ok(redriven) => count += redriven,

@@ -73,7 +73,7 @@ impl Admin {
     }
 
     /// Runs work that takes several transactions, and stores its result. If it is interrupted, a retry does the rest.
-    async fn in_steps<T>(
+    pub(super) async fn in_steps<T>(
         &self,
         actor: &Actor,
         work: impl AsyncFnOnce() -> Result<T, Problem>,

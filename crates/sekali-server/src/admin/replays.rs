@@ -49,6 +49,17 @@ impl Admin {
         query: &EventQuery,
         target: ReplayTarget,
     ) -> Result<String, Problem> {
+        self.replay_below(actor, query, target, i64::MAX).await
+    }
+
+    /// Starts a replay of the events below a sequence number, and returns its id.
+    pub(super) async fn replay_below(
+        &self,
+        actor: &Actor,
+        query: &EventQuery,
+        target: ReplayTarget,
+        end_seq: i64,
+    ) -> Result<String, Problem> {
         let reason = actor
             .why
             .clone()
@@ -70,8 +81,12 @@ impl Admin {
             started_by: actor.person.name.clone(),
             reason,
         };
-        self.record(actor, actor.audit_entry("replay.start", subject), change)
-            .await
+        self.record(
+            actor,
+            actor.audit_entry("replay.start", subject),
+            change.below(end_seq),
+        )
+        .await
     }
 
     /// Pauses, resumes or cancels a replay.

@@ -16,10 +16,15 @@ use crate::model::error::{DbErrorKind, Error, Result, StepContext as _, chain};
 use crate::model::reason::{ReplayStatus, Status};
 use crate::queue::wake::Wake;
 use crate::sources::effect::{EffectAction, Filter, Plan};
+use crate::sources::source::Sources;
 use crate::store::{
-    ListReplays, NextEvents, PastEvent, ReadPast, Redrive, ReplayProgress, ReplayRow,
+    ChangeReplay, ListReplays, NextEvents, PastEvent, ReadPast, Redrive, ReplayProgress, ReplayRow,
     advance_replay, count_replayed, deliver_again,
 };
+
+mod preview;
+
+pub use preview::ReplayPreview;
 
 /// The pause after another process committed the batch first.
 const CONFLICT_BACKOFF: Duration = Duration::from_millis(100);
@@ -91,6 +96,17 @@ impl Worker {
 
     /// Runs the next batch of a replay. Returns how long to pause.
     async fn advance_replay(&self, replay: &ReplayRow) -> Result<Duration> {
+        if replay.has_unreadable_filter() {
+            let pause = ChangeReplay {
+                id: replay.id.clone(),
+                to: ReplayStatus::Paused,
+            };
+            self.claims.store.write(pause).await?;
+            let problem = "paused, because this version cannot read its filter; upgrade and resume it, or cancel it";
+            return Err(Error::Conflict {
+                problem: problem.into(),
+            });
+        }
         let wait = replay.due_at.saturating_sub(self.clock.now_ms());
         if let Some(wait) = u64::try_from(wait).ok().filter(|wait| *wait > 0) {
             return Ok(Duration::from_millis(wait));
@@ -179,32 +195,18 @@ impl Worker {
             .transpose()
             .map_err(|problem| Error::Conflict { problem })?;
         let (mut seqs, mut planned) = (Vec::new(), Vec::new());
-        for PastEvent {
-            event,
-            status,
-            is_superseded,
-        } in events
-        {
+        for past in events {
+            let event = &past.event;
             let is_match = filter
                 .as_ref()
                 .map_or(Ok(true), |filter| filter.try_choose(event.body.as_deref()));
-            // A pending event is delivered when it is applied. A dead letter is never delivered.
-            let is_done = !status.is_pending() && status != Status::DeadLetter;
             match (is_match, &replay.destination) {
                 (Ok(false), _) => {}
                 (Ok(true), None) => seqs.push(event.seq),
-                (Ok(true), Some(to)) => {
-                    match is_done.then(|| prepare(&self.sources, event, true)) {
-                        Some(Ok(prepared)) if has_messages(&prepared, to) => {
-                            planned.push(ReplayedMessages {
-                                prepared,
-                                status,
-                                is_superseded,
-                            })
-                        }
-                        _ => *skipped += 1,
-                    }
-                }
+                (Ok(true), Some(to)) => match plan_delivery(&self.sources, past, to) {
+                    Some(messages) => planned.push(messages),
+                    None => *skipped += 1,
+                },
                 (Err(error), _) => {
                     tracing::warn!(
                         target: "sekali::worker::replay",
@@ -275,6 +277,20 @@ fn messages_for<'e>(
             }
             _ => None,
         }
+    })
+}
+
+/// Plans an event's messages for a destination. Returns `None` if a replay skips the event.
+fn plan_delivery(sources: &Sources, past: PastEvent, to: &str) -> Option<ReplayedMessages> {
+    // A pending event is delivered when it is applied. A dead letter is never delivered.
+    if past.status.is_pending() || past.status == Status::DeadLetter {
+        return None;
+    }
+    let prepared = prepare(sources, past.event, true).ok()?;
+    has_messages(&prepared, to).then_some(ReplayedMessages {
+        prepared,
+        status: past.status,
+        is_superseded: past.is_superseded,
     })
 }
 

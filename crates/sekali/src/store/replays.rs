@@ -72,7 +72,12 @@ pub struct ReplayRow {
 }
 
 impl ReplayRow {
-    /// Returns the note for each replayed event's history: who started the replay and why.
+    pub(crate) fn has_unreadable_filter(&self) -> bool {
+        self.filter == unreadable_filter()
+    }
+
+    /// Returns the note for each replayed event's history: who started the replay and why. The outcome is found by its
+    /// first words.
     pub(crate) fn note(&self) -> String {
         let Self {
             id,
@@ -93,6 +98,31 @@ impl Transaction for StartReplay {
     const STEP: &'static str = "start a replay";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
+        self.start(conn, i64::MAX).await
+    }
+}
+
+/// Starts a replay that leaves out later events. See [`StartReplay::below`].
+#[derive(Clone, Debug)]
+pub struct StartReplayBelow(StartReplay, i64);
+
+impl Transaction for StartReplayBelow {
+    /// The replay's id.
+    type Output = String;
+    const STEP: &'static str = StartReplay::STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
+        self.0.start(conn, self.1).await
+    }
+}
+
+impl StartReplay {
+    /// Limits the replay to the events below a sequence number, such as those that a preview counted.
+    pub fn below(self, end_seq: i64) -> StartReplayBelow {
+        StartReplayBelow(self, end_seq)
+    }
+
+    async fn start(&self, conn: &mut Conn<'_>, end_seq: i64) -> Result<String> {
         conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         let filter = self.filter.clone();
@@ -110,7 +140,7 @@ impl Transaction for StartReplay {
             i64::from(self.force).into(),
             self.per_second.into(),
             begin.into(),
-            end.into(),
+            end.min(end_seq).into(),
             now.into(),
             now.into(),
         ];
@@ -146,12 +176,48 @@ impl Transaction for ListReplays {
     }
 }
 
+/// Reads one replay.
+#[derive(Clone, Debug)]
+pub struct ShowReplay(String);
+
+impl ShowReplay {
+    /// Selects the replay with this id.
+    pub fn new(id: &str) -> Self {
+        Self(id.to_owned())
+    }
+}
+
+impl Transaction for ShowReplay {
+    type Output = ReplayRow;
+    const STEP: &'static str = "read a replay";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<ReplayRow> {
+        let sql = format!("{REPLAYS} where id = ?");
+        conn.fetch_one(&sql, &[Value::Text(&self.0)], replay)
+            .await
+            .step(Self::STEP)?
+            .ok_or_else(|| Error::NotFound {
+                what: "replay",
+                name: self.0.clone(),
+            })
+    }
+}
+
+/// Returns the substitute for a stored filter that cannot be parsed, such as one from a newer version. It matches no event.
+fn unreadable_filter() -> EventFilter {
+    EventFilter {
+        since_ms: Some(1),
+        until_ms: Some(0),
+        ..EventFilter::default()
+    }
+}
+
 fn replay(row: &Row<'_>) -> Result<ReplayRow, DbError> {
     Ok(ReplayRow {
         id: row.text(0)?,
         started_by: row.text(1)?,
         reason: row.text(2)?,
-        filter: serde_json::from_str(&row.text(3)?).unwrap_or_default(),
+        filter: serde_json::from_str(&row.text(3)?).unwrap_or_else(|_| unreadable_filter()),
         payload_filter: row.opt_text(4)?,
         destination: row.opt_text(5)?,
         force: row.int(6)? != 0,

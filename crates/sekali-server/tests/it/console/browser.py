@@ -62,7 +62,7 @@ def main():
         log_in(browser, VIEWER)
         browser.get(URL + "/events?status=dead_letter")
         assert "fails" in browser.page_source
-        assert not browser.find_elements(By.XPATH, "//button[normalize-space()='Redrive']"), "a viewer may redrive"
+        assert not browser.find_elements(By.XPATH, "//button[normalize-space()='Retry 1']"), "a viewer may redrive"
         press(browser, "Log out")
         log_in(browser, OPERATOR)
         for number, path in enumerate(PAGES):
@@ -72,7 +72,8 @@ def main():
             look(browser, path, f"{number}-narrow")
         browser.get(URL + "/events?status=dead_letter")
         browser.find_element(By.ID, "why").send_keys("the table is back")
-        press(browser, "Redrive")
+        press(browser, "Retry 1")
+        WebDriverWait(browser, 10).until(lambda browser: "1 applied, 0 failed" in browser.page_source)
         browser.get(URL + "/events/1?body")
         press(browser, "Accept as a separate event")
         browser.get(URL + "/audit")

@@ -1,7 +1,8 @@
 //! Operator actions on events and entities. They are recorded as attempt rows, which appear in the event's history.
 
-use crate::db::{Conn, Transaction, Value};
-use crate::model::error::{Error, Result, StepContext as _, storable};
+use crate::db::rows::{Rows, Select};
+use crate::db::{Conn, Kind, Row, Transaction, Value};
+use crate::model::error::{DbError, Error, Result, StepContext as _, storable};
 use crate::model::event::{Delivery, EntityKey};
 use crate::model::reason::{Reason, Status};
 use crate::store::attempts::{Attempt, insert_attempts};
@@ -108,22 +109,73 @@ impl Redrive {
     }
 }
 
+/// Returns the events that a [`Redrive`] would take, oldest first.
+#[derive(Clone, Debug)]
+pub struct FindRedrivable(Redrive);
+
+impl FindRedrivable {
+    /// Creates the query. The arguments are those of [`Redrive`].
+    pub fn new(seqs: &[i64], force: bool) -> Self {
+        Self(Redrive {
+            seqs: seqs.to_vec(),
+            force,
+            note: None,
+        })
+    }
+}
+
+static WITH_PAYLOAD: Select = Select::new(
+    "i.processing_status, i.event_id, i.attempts, i.status_reason",
+    "webhook_inbox i join webhook_payloads p on p.seq = i.seq",
+    "i.seq = {0}",
+    &[Kind::Int],
+);
+
+impl Transaction for FindRedrivable {
+    type Output = Vec<i64>;
+    const STEP: &'static str = "find the events that can be redriven";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
+        let Self(redrive) = self;
+        if redrive.seqs.is_empty() {
+            return Ok(Vec::new());
+        }
+        let rows: Rows<'_> = redrive.seqs.iter().copied().collect();
+        let found = conn.select_all(&WITH_PAYLOAD, &rows, |index, row| {
+            Ok(redrive
+                .check_eligible(&stored_state(row)?)
+                .is_ok()
+                .then(|| redrive.seqs[index]))
+        });
+        let mut seqs: Vec<i64> = found
+            .await
+            .step(Self::STEP)?
+            .into_iter()
+            .flatten()
+            .collect();
+        seqs.sort_unstable();
+        Ok(seqs)
+    }
+}
+
+fn stored_state(row: &Row<'_>) -> Result<StoredState, DbError> {
+    Ok(StoredState {
+        status: Status::from_code(&row.text(0)?),
+        event_id: row.text(1)?,
+        attempts: row.int(2)?,
+        reason: row.opt_text(3)?.as_deref().and_then(Reason::from_code),
+    })
+}
+
 async fn find(conn: &mut Conn<'_>, seq: i64) -> Result<StoredState> {
     let values = [seq.into()];
-    conn.fetch_one(STATE, &values, |row| {
-        Ok(StoredState {
-            status: Status::from_code(&row.text(0)?),
-            event_id: row.text(1)?,
-            attempts: row.int(2)?,
-            reason: row.opt_text(3)?.as_deref().and_then(Reason::from_code),
+    conn.fetch_one(STATE, &values, stored_state)
+        .await
+        .step("read an event's status")?
+        .ok_or_else(|| Error::NotFound {
+            what: "event",
+            name: format!("number {seq}"),
         })
-    })
-    .await
-    .step("read an event's status")?
-    .ok_or_else(|| Error::NotFound {
-        what: "event",
-        name: format!("number {seq}"),
-    })
 }
 
 /// Creates the attempt row that records an operator action.

@@ -2,11 +2,12 @@
 
 use serde::Serialize;
 
+use crate::db::rows::{BulkWrite, Rows};
 use crate::db::{Conn, Row, Transaction, Value};
-use crate::model::error::{DbError, Error, Result, StepContext as _};
+use crate::model::error::{DbError, Error, Result, StepContext as _, storable};
 use crate::model::limits::NEVER_MS;
 use crate::model::reason::{Reason, Status};
-use crate::store::outbox::wake;
+use crate::store::outbox::{ATTEMPTS, wake};
 
 /// A message that delivers an event to a destination.
 #[derive(Clone, Debug, Serialize)]
@@ -86,6 +87,23 @@ pub(in crate::store) async fn of_event(
     conn.fetch(OF_EVENT, &[seq.into()], message_row).await
 }
 
+/// Reads messages, oldest first.
+pub(super) async fn read_messages(
+    conn: &mut Conn<'_>,
+    seqs: &[i64],
+) -> Result<Vec<MessageRow>, DbError> {
+    if seqs.is_empty() {
+        return Ok(Vec::new());
+    }
+    let values: Vec<Value<'_>> = seqs.iter().copied().map(Value::Int).collect();
+    let placeholders = vec!["?"; seqs.len()].join(", ");
+    let sql = format!(
+        "select {} where seq in ({placeholders}) order by seq",
+        message_columns!()
+    );
+    conn.fetch(&sql, &values, message_row).await
+}
+
 /// An attempt to send a message.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -118,7 +136,7 @@ pub(in crate::store) async fn sends_of_event(
         a.message, case when a.status = 'processing' and (o.processing_status <> 'processing' or exists \
         (select 1 from webhook_outbox_attempts b where b.message_seq = a.message_seq and b.id > a.id)) then 1 else 0 end \
         from webhook_outbox o join webhook_outbox_attempts a on a.message_seq = o.seq \
-        where o.inbox_seq = ? order by a.id limit 200";
+        where o.inbox_seq = ? and a.attempt > 0 order by a.id limit 200";
     let read = |row: &Row<'_>| {
         let mut send = SendRow {
             message_seq: row.int(0)?,
@@ -208,6 +226,13 @@ impl Transaction for ChangeMessages {
     const STEP: &'static str = "change messages";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
+        Ok(self.change(conn).await?.len())
+    }
+}
+
+impl ChangeMessages {
+    /// Returns the sequence numbers of the messages that it changed.
+    async fn change(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
         conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         // A message whose transform failed has no body. A redrive would send the untransformed payload instead.
@@ -258,11 +283,9 @@ impl Transaction for ChangeMessages {
                 .filter_map(|(key, seq)| Some(((*key)?, *seq)));
             wake(conn, &ordered.collect::<Vec<_>>(), now).await?;
         }
-        Ok(changed.len())
+        Ok(changed.into_iter().map(|(_, seq)| seq).collect())
     }
-}
 
-impl ChangeMessages {
     async fn order_key(&self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<i64>> {
         const KEY: &str = "select order_key from webhook_outbox where seq = ?";
         let number = [seq.into()];
@@ -279,4 +302,52 @@ async fn is_overtaken(conn: &mut Conn<'_>, key: Option<i64>, seq: i64) -> Result
         .fetch_one(LATER, &[key.into(), seq.into()], |row| row.int(0))
         .await;
     Ok(later.step(ChangeMessages::STEP)?.is_some())
+}
+
+/// Redrives messages, and records a note for each as attempt 0. The outcome of a bulk retry is found by these notes.
+#[derive(Clone, Debug)]
+pub struct RetryMessages {
+    redrive: ChangeMessages,
+    note: String,
+}
+
+impl RetryMessages {
+    /// Selects the messages with these sequence numbers.
+    pub fn new(seqs: Vec<i64>, note: &str) -> Self {
+        Self {
+            redrive: ChangeMessages {
+                seqs,
+                act: MessageAct::Redrive,
+            },
+            note: storable(note),
+        }
+    }
+}
+
+impl Transaction for RetryMessages {
+    /// How many were queued.
+    type Output = usize;
+    const STEP: &'static str = "retry messages";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
+        let seqs = self.redrive.change(conn).await?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let mut rows = Rows::with_capacity(8, seqs.len());
+        for seq in &seqs {
+            rows.push([
+                Value::Int(*seq),
+                Value::Int(0),
+                now.into(),
+                Value::Int(0),
+                Value::Text(Status::Received.code()),
+                Value::Text(Reason::Redriven.code()),
+                None::<i64>.into(),
+                Value::Text(&self.note),
+            ]);
+        }
+        conn.change(BulkWrite::insert(&ATTEMPTS, rows))
+            .await
+            .step(Self::STEP)?;
+        Ok(seqs.len())
+    }
 }
