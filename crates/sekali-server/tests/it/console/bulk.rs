@@ -153,7 +153,7 @@ fn messages_are_listed_retried_and_replayed(store: &TestStore) {
         "Try 3 failed messages now",
     );
     assert_has(&ada.wait_for("/destinations", ">unreachable<"), "503");
-    ada.answer.store(422, Ordering::SeqCst);
+    ada.answer.store(410, Ordering::SeqCst);
     ada.wait_for(
         &ada.press(&page, "Try 3 failed messages now"),
         "0 delivered, 3 failed",
