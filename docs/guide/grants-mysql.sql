@@ -52,6 +52,7 @@ grant select, insert, delete on webhook_rejected_requests to sekali_receiver@'%'
 -- grant select, insert, update, delete on orders to sekali_receiver@'%';
 
 -- The keeper prunes and erases.
+grant insert on webhook_audit to sekali_keeper@'%';
 grant select on webhook_schema to sekali_keeper@'%';
 grant select on webhook_entities to sekali_keeper@'%';
 grant select on webhook_outbox_parcels to sekali_keeper@'%';

@@ -50,6 +50,7 @@ grant update (count) on webhook_rejections to sekali_receiver;
 -- grant select, insert, update, delete on orders to sekali_receiver;
 
 -- The keeper prunes and erases.
+grant insert on webhook_audit to sekali_keeper;
 grant select on webhook_schema, webhook_entities, webhook_outbox_parcels to sekali_keeper;
 grant select, delete on webhook_inbox, webhook_payloads, webhook_deliveries, webhook_rejections, webhook_variants,
     webhook_positions, webhook_handshakes, webhook_rejected_requests to sekali_keeper;

@@ -20,10 +20,11 @@ mod pages;
 mod problem;
 mod queries;
 mod replays;
+mod retries;
 mod search;
 mod state;
 
-pub(crate) use auth::create_token;
+pub(crate) use auth::new_token;
 pub(crate) use state::Admin;
 
 /// Returns the routes of the console and the API.

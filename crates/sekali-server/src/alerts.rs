@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use sekali::engine::AlertEmitter;
 use sekali::clock::millis;
+use sekali::engine::AlertEmitter;
 use sekali::store::{Latest, ReadLatest};
 use sekali::{Outcome, Store, chain};
 use serde::{Deserialize, Serialize};
@@ -97,7 +97,11 @@ async fn check(
     let is_alerted = |kind, subject: &str| is_active(&sent, &(kind, subject.to_owned()));
     let health = Health::read(store, config, &is_alerted).await?;
     let now_ms = health.traffic.now_ms;
-    let active = health.problems.into_iter().map(|problem| ((problem.kind, problem.subject.clone()), problem)).collect();
+    let active = health
+        .problems
+        .into_iter()
+        .map(|problem| ((problem.kind, problem.subject.clone()), problem))
+        .collect();
     let again_ms = millis(settings.again);
     for alert in due(&active, &sent, now_ms, again_ms) {
         // Serializing an alert cannot fail.
@@ -166,7 +170,10 @@ fn due(active: &ActiveConditions, sent: &SentAlerts, now_ms: i64, again_ms: i64)
 /// Returns whether a condition has grown since its latest alert.
 fn has_grown(kind: ProblemKind, now: &HealthProblem, then: &AlertData) -> bool {
     // A backlog's time is that of its oldest item, which also advances when the backlog shrinks.
-    let is_backlog = matches!(kind, ProblemKind::EventBacklog | ProblemKind::MessageBacklog);
+    let is_backlog = matches!(
+        kind,
+        ProblemKind::EventBacklog | ProblemKind::MessageBacklog
+    );
     now.count > then.count || (!is_backlog && time(now.at) > then.at)
 }
 

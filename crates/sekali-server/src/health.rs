@@ -11,8 +11,9 @@ use sekali::clock::millis;
 use sekali::error::DbErrorKind;
 use sekali::store::traffic::{HOUR_MS, Series, Traffic};
 use sekali::store::{
-    AlertCondition, Completeness, Depth, PausedDestinations, PausedRow, ReadAlertConditions, ReadDepth, ReadVanishedFields, ReadWrongSignatures,
-    VanishedField, WrongSignatures, read_completeness, read_stalls,
+    AlertCondition, Completeness, Depth, PausedDestinations, PausedRow, ReadAlertConditions,
+    ReadDepth, ReadVanishedFields, ReadWrongSignatures, VanishedField, WrongSignatures,
+    read_completeness, read_stalls,
 };
 use sekali::{Error, Result, Store};
 use serde::{Deserialize, Serialize};
@@ -28,7 +29,9 @@ pub(crate) use rules::unreachable_since;
 const UNREACHABLE_AFTER_MS: i64 = 60_000;
 
 /// The kinds of problems, most urgent first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ProblemKind {
     Stalled,
@@ -45,6 +48,16 @@ pub(crate) enum ProblemKind {
     ReconcileFailed,
     InconsistentDuplicate,
     SecretEnding,
+}
+
+impl ProblemKind {
+    /// Returns whether its subject is a source, and not a destination.
+    pub(crate) fn is_about_source(self) -> bool {
+        !matches!(
+            self,
+            Self::DestinationUnavailable | Self::MessageDeadLetter | Self::MessageBacklog
+        )
+    }
 }
 
 /// Something that needs an operator.
@@ -65,7 +78,14 @@ pub(crate) struct HealthProblem {
 
 impl HealthProblem {
     pub(crate) fn new(kind: ProblemKind, subject: &str, count: i64, at: i64, text: String) -> Self {
-        Self { kind, subject: subject.to_owned(), count, at, text, detail: None }
+        Self {
+            kind,
+            subject: subject.to_owned(),
+            count,
+            at,
+            text,
+            detail: None,
+        }
     }
 }
 
@@ -80,7 +100,11 @@ pub(crate) struct Verdict {
 
 impl Verdict {
     pub(crate) fn headline(&self) -> String {
-        if self.ok { "All is well".to_owned() } else { counted(self.problems.len(), "problem") }
+        if self.ok {
+            "All is well".to_owned()
+        } else {
+            counted(self.problems.len(), "problem")
+        }
     }
 }
 
@@ -98,8 +122,17 @@ pub(crate) struct Health {
 
 impl Health {
     /// Reads the problems that raise alerts.
-    pub(crate) async fn read(store: &Store, config: &Config, is_alerted: IsAlerted<'_>) -> Result<Self> {
-        let with_api: Vec<&str> = config.source.iter().filter(|source| source.api.is_some()).map(|source| &*source.id).collect();
+    pub(crate) async fn read(
+        store: &Store,
+        config: &Config,
+        is_alerted: IsAlerted<'_>,
+    ) -> Result<Self> {
+        let with_api: Vec<&str> = config
+            .source
+            .iter()
+            .filter(|source| source.api.is_some())
+            .map(|source| &*source.id)
+            .collect();
         let mut health = Self {
             problems: Vec::new(),
             traffic: Traffic::read(store).await?,
@@ -110,25 +143,54 @@ impl Health {
         let conditions = store.read(ReadAlertConditions).await?;
         let vanished = match store.read(ReadVanishedFields).await {
             // A role from an earlier release lacks this table, and must still get the other alerts.
-            Err(Error::Store { source, .. }) if source.kind() == DbErrorKind::Forbidden => Vec::new(),
+            Err(Error::Store { source, .. }) if source.kind() == DbErrorKind::Forbidden => {
+                Vec::new()
+            }
             fields => fields?,
         };
         let settings = config.alerts.clone().unwrap_or_default();
         let mut problems = health.queue_problems(millis(settings.backlog), is_alerted);
         for destination in &config.destination {
-            problems.extend(health.outage(&destination.id, conditions.unreachable.get(&destination.id), is_alerted));
+            problems.extend(health.outage(
+                &destination.id,
+                conditions.unreachable.get(&destination.id),
+                is_alerted,
+            ));
         }
         for source in &config.source {
             let id = &source.id;
-            let ends: Vec<_> = source.secrets.iter().map(|secret| secret.until.map(Timestamp::as_millisecond)).collect();
-            problems.extend(rules::secret_expiry(id, &ends, health.traffic.now_ms, millis(settings.secret_ends)));
-            problems.extend(health.silence(id, &settings));
+            let ends: Vec<_> = source
+                .secrets
+                .iter()
+                .map(|secret| secret.until.map(Timestamp::as_millisecond))
+                .collect();
+            problems.extend(rules::secret_expiry(
+                id,
+                &ends,
+                health.traffic.now_ms,
+                millis(settings.secret_ends),
+            ));
+            problems.extend(health.silence(id, &settings, is_alerted));
             problems.extend(missing_fields(id, &vanished));
         }
-        problems.extend(health.completeness.iter().flat_map(|(id, state)| gaps(id, state)));
+        problems.extend(
+            health
+                .completeness
+                .iter()
+                .flat_map(|(id, state)| gaps(id, state)),
+        );
         problems.extend(conditions.variants.iter().map(|(id, open)| {
-            let text = format!("source {id} sent different content under {}", counted(open.count, "known event id"));
-            HealthProblem::new(ProblemKind::InconsistentDuplicate, id, open.count, open.latest_at, text)
+            let text = format!(
+                "source {id} sent different content under {}",
+                counted(open.count, "known event id")
+            );
+            HealthProblem::new(
+                ProblemKind::InconsistentDuplicate,
+                id,
+                open.count,
+                open.latest_at,
+                text,
+            )
         }));
         health.problems = problems;
         Ok(health)
@@ -139,14 +201,37 @@ impl Health {
     pub(crate) async fn read_all(store: &Store, config: &Config) -> Result<Self> {
         let mut health = Self::read(store, config, &|_, _| false).await?;
         let now = health.traffic.now_ms;
-        health.problems.extend(read_stalls(store).await?.into_iter().map(|stall| HealthProblem {
-            detail: Some(stall.to_string()),
-            ..HealthProblem::new(ProblemKind::Stalled, &stall.source, stall.events, now, format!("source {} is stalled", stall.source))
-        }));
-        health.problems.extend(store.read(ReadWrongSignatures).await?.into_iter().map(|suspect| HealthProblem {
-            detail: Some(WrongSignatures::ADVICE.to_owned()),
-            ..HealthProblem::new(ProblemKind::WrongSignatures, &suspect.source, suspect.wrong as i64, now, suspect.to_string())
-        }));
+        health.problems.extend(
+            read_stalls(store)
+                .await?
+                .into_iter()
+                .map(|stall| HealthProblem {
+                    detail: Some(stall.to_string()),
+                    ..HealthProblem::new(
+                        ProblemKind::Stalled,
+                        &stall.source,
+                        stall.events,
+                        now,
+                        format!("source {} is stalled", stall.source),
+                    )
+                }),
+        );
+        health.problems.extend(
+            store
+                .read(ReadWrongSignatures)
+                .await?
+                .into_iter()
+                .map(|suspect| HealthProblem {
+                    detail: Some(WrongSignatures::ADVICE.to_owned()),
+                    ..HealthProblem::new(
+                        ProblemKind::WrongSignatures,
+                        &suspect.source,
+                        suspect.wrong as i64,
+                        now,
+                        suspect.to_string(),
+                    )
+                }),
+        );
         Ok(health)
     }
 
@@ -154,35 +239,74 @@ impl Health {
     pub(crate) fn verdict(&self) -> Verdict {
         let mut problems = self.problems.clone();
         problems.retain(|problem| match problem.kind {
-            ProblemKind::MessageBacklog => !self.has(ProblemKind::DestinationUnavailable, &problem.subject),
+            ProblemKind::MessageBacklog => {
+                !self.has(ProblemKind::DestinationUnavailable, &problem.subject)
+            }
             ProblemKind::EventBacklog => !self.has(ProblemKind::Stalled, &problem.subject),
             _ => true,
         });
         problems.sort_by_key(|problem| problem.kind);
-        Verdict { ok: problems.is_empty(), problems }
+        Verdict {
+            ok: problems.is_empty(),
+            problems,
+        }
     }
 
     pub(crate) fn has(&self, kind: ProblemKind, subject: &str) -> bool {
-        self.problems.iter().any(|problem| problem.kind == kind && problem.subject == subject)
+        self.problems
+            .iter()
+            .any(|problem| problem.kind == kind && problem.subject == subject)
     }
 
     fn queue_problems(&self, max_wait_ms: i64, is_alerted: IsAlerted<'_>) -> Vec<HealthProblem> {
         use ProblemKind::{EventBacklog, EventDeadLetter, MessageBacklog, MessageDeadLetter};
         let mut problems = Vec::new();
         for (owner, item, backlog, dead, queues) in [
-            ("source", "event", EventBacklog, EventDeadLetter, &self.depth.sources),
-            ("destination", "message", MessageBacklog, MessageDeadLetter, &self.depth.destinations),
+            (
+                "source",
+                "event",
+                EventBacklog,
+                EventDeadLetter,
+                &self.depth.sources,
+            ),
+            (
+                "destination",
+                "message",
+                MessageBacklog,
+                MessageDeadLetter,
+                &self.depth.destinations,
+            ),
         ] {
             for (id, queue) in queues {
                 if queue.dead_letters > 0 {
-                    let text = format!("{owner} {id} has {}", counted(queue.dead_letters, "dead letter"));
-                    problems.push(HealthProblem::new(dead, id, queue.dead_letters, queue.last_dead_at.unwrap_or_default(), text));
+                    let text = format!(
+                        "{owner} {id} has {}",
+                        counted(queue.dead_letters, "dead letter")
+                    );
+                    problems.push(HealthProblem::new(
+                        dead,
+                        id,
+                        queue.dead_letters,
+                        queue.last_dead_at.unwrap_or_default(),
+                        text,
+                    ));
                 }
                 // An active alert ends at half the threshold, so that a backlog near the threshold does not flap.
-                let limit = if is_alerted(backlog, id) { max_wait_ms / 2 } else { max_wait_ms };
-                let is_paused = backlog == MessageBacklog && self.paused.iter().any(|row| row.id == *id);
-                if let Some(oldest) = queue.oldest_received_at && oldest < self.traffic.now_ms - limit && !is_paused {
-                    let text = format!("{owner} {id} has a backlog of {}", counted(queue.pending, item));
+                let limit = if is_alerted(backlog, id) {
+                    max_wait_ms / 2
+                } else {
+                    max_wait_ms
+                };
+                let is_paused =
+                    backlog == MessageBacklog && self.paused.iter().any(|row| row.id == *id);
+                if let Some(oldest) = queue.oldest_received_at
+                    && oldest < self.traffic.now_ms - limit
+                    && !is_paused
+                {
+                    let text = format!(
+                        "{owner} {id} has a backlog of {}",
+                        counted(queue.pending, item)
+                    );
                     problems.push(HealthProblem::new(backlog, id, queue.pending, oldest, text));
                 }
             }
@@ -192,22 +316,58 @@ impl Health {
 
     /// An outage lasts until the destination answers again, even if all its messages have become dead letters.
     /// `retried` is set if the waiting messages have failed five times.
-    fn outage(&self, id: &str, retried: Option<&AlertCondition>, is_alerted: IsAlerted<'_>) -> Option<HealthProblem> {
+    fn outage(
+        &self,
+        id: &str,
+        retried: Option<&AlertCondition>,
+        is_alerted: IsAlerted<'_>,
+    ) -> Option<HealthProblem> {
         let kind = ProblemKind::DestinationUnavailable;
-        let since = unreachable_since(&self.traffic, id)?;
+        // Without recorded history, the failed attempts may be too old to be seen.
+        let is_unknown = self.traffic.last_at(Series::Reached, id).is_none();
+        let since = unreachable_since(&self.traffic, id).or(retried
+            .filter(|_| is_unknown)
+            .map(|messages| messages.latest_at))?;
         let lasted = self.traffic.now_ms - since;
-        let waiting = self.depth.destinations.get(id).map_or(0, |queue| queue.pending);
-        (lasted >= UNREACHABLE_AFTER_MS || retried.is_some() || is_alerted(kind, id)).then(|| HealthProblem {
-            detail: Some(format!("{} waiting", counted(waiting, "message"))),
-            ..HealthProblem::new(kind, id, waiting, retried.map_or(since, |messages| messages.latest_at), format!("{id} unreachable for {}", duration(lasted)))
+        let waiting = self
+            .depth
+            .destinations
+            .get(id)
+            .map_or(0, |queue| queue.pending);
+        (lasted >= UNREACHABLE_AFTER_MS || retried.is_some() || is_alerted(kind, id)).then(|| {
+            HealthProblem {
+                detail: Some(format!("{} waiting", counted(waiting, "message"))),
+                ..HealthProblem::new(
+                    kind,
+                    id,
+                    waiting,
+                    retried.map_or(since, |messages| messages.latest_at),
+                    format!("{id} unreachable for {}", duration(lasted)),
+                )
+            }
         })
     }
 
-    fn silence(&self, id: &str, settings: &AlertsConfig) -> Option<HealthProblem> {
+    fn silence(
+        &self,
+        id: &str,
+        settings: &AlertsConfig,
+        is_alerted: IsAlerted<'_>,
+    ) -> Option<HealthProblem> {
         let hours: Vec<_> = self.traffic.buckets(Series::New, id, HOUR_MS).collect();
-        let usual = rules::broken_rhythm(&hours, self.traffic.complete_until, millis(settings.silence))?;
+        // Deliveries that are not counted yet neither raise the alert nor end it.
+        let until = if is_alerted(ProblemKind::SourceSilent, id) {
+            self.traffic.now_ms
+        } else {
+            self.traffic.complete_until
+        };
+        let usual = rules::broken_rhythm(&hours, until, millis(settings.silence))?;
         let last_at = hours.last()?.last_at;
-        let text = format!("{id} silent for {}, usually every {}", duration(self.traffic.now_ms - last_at), duration(usual));
+        let text = format!(
+            "{id} silent for {}, usually every {}",
+            duration(self.traffic.now_ms - last_at),
+            duration(usual)
+        );
         Some(HealthProblem {
             detail: Some("check that the webhook is still enabled at the provider, and that its URL can be reached".to_owned()),
             ..HealthProblem::new(ProblemKind::SourceSilent, id, 1, last_at, text)
@@ -221,20 +381,38 @@ fn missing_fields(id: &str, vanished: &[VanishedField]) -> Option<HealthProblem>
     let names: Vec<&str> = own.map(|field| &*field.field).collect();
     let text = format!("source {id} no longer sends {}", names.join(", "));
     Some(HealthProblem {
-        detail: Some("the provider may have changed its payloads or your API version; check the mapping".to_owned()),
-        ..HealthProblem::new(ProblemKind::FieldMissing, id, names.len() as i64, since, text)
+        detail: Some(
+            "the provider may have changed its payloads or your API version; check the mapping"
+                .to_owned(),
+        ),
+        ..HealthProblem::new(
+            ProblemKind::FieldMissing,
+            id,
+            names.len() as i64,
+            since,
+            text,
+        )
     })
 }
 
 fn gaps(id: &str, state: &Completeness) -> impl Iterator<Item = HealthProblem> {
     let at = state.compared_at.unwrap_or_default();
     let missing = (state.missing > 0).then(|| {
-        let text = format!("source {id} is missing {} that its provider lists", counted(state.missing, "event"));
-        HealthProblem { detail: Some(format!("`sekali reconcile {id}` names them")), ..HealthProblem::new(ProblemKind::EventsMissing, id, state.missing, at, text) }
+        let text = format!(
+            "source {id} is missing {} that its provider lists",
+            counted(state.missing, "event")
+        );
+        HealthProblem {
+            detail: Some(format!("`sekali reconcile {id}` names them")),
+            ..HealthProblem::new(ProblemKind::EventsMissing, id, state.missing, at, text)
+        }
     });
     let failed = state.problem.is_some().then(|| {
         let text = format!("source {id} could not be fully compared with its provider's log");
-        HealthProblem { detail: state.problem.clone(), ..HealthProblem::new(ProblemKind::ReconcileFailed, id, 1, at, text) }
+        HealthProblem {
+            detail: state.problem.clone(),
+            ..HealthProblem::new(ProblemKind::ReconcileFailed, id, 1, at, text)
+        }
     });
     missing.into_iter().chain(failed)
 }

@@ -51,11 +51,29 @@ pub(crate) async fn redact_rows(
         return Ok(());
     }
     rows.iter_mut().for_each(hide_hashes);
-    let mut seqs: Vec<i64> = rows
-        .iter()
-        .filter(|row| row.error_message.is_some())
-        .map(|row| row.seq)
+    let errors = rows
+        .iter_mut()
+        .map(|row| (row.seq, &mut row.error_message))
         .collect();
+    redact_errors(errors, store, paths).await
+}
+
+/// Removes private values from errors. Each comes with the sequence number of the event that it may quote.
+pub(crate) async fn redact_errors(
+    mut errors: Vec<(i64, &mut Option<String>)>,
+    store: &Store,
+    paths: &[Pointer],
+) -> sekali::Result<()> {
+    if paths.is_empty() {
+        return Ok(());
+    }
+    let mut seqs: Vec<i64> = errors
+        .iter()
+        .filter(|(_, error)| error.is_some())
+        .map(|(seq, _)| *seq)
+        .collect();
+    seqs.sort_unstable();
+    seqs.dedup();
     while !seqs.is_empty() {
         // If the bodies are large, the store returns only some of them.
         let batch = ReadEvents { seqs: seqs.clone() };
@@ -63,9 +81,8 @@ pub(crate) async fn redact_rows(
         seqs.drain(..read_len);
         for event in events {
             let private = private(event.body.as_deref(), paths);
-            let row = rows.iter_mut().find(|row| row.seq == event.row.seq);
-            if let Some(message) = row.and_then(|row| row.error_message.as_mut()) {
-                *message = private.left_out_of(message);
+            for (_, error) in errors.iter_mut().filter(|(seq, _)| *seq == event.row.seq) {
+                **error = error.as_deref().map(|text| private.left_out_of(text));
             }
         }
     }

@@ -29,8 +29,10 @@ mod batch;
 mod chain;
 mod changes;
 mod columns;
+mod current;
 mod decide;
 mod fail;
+mod fields;
 mod filtering;
 mod forward;
 mod gate;
@@ -50,10 +52,13 @@ mod watchdog;
 mod writes;
 
 pub use changes::{ColumnChange, changes};
+pub use current::{CurrentEntity, CurrentRow, CurrentValue, RowLookup, current_entity};
+pub use fields::watch_fields;
 use filtering::{Filtering, PreparedEvents, WorkerTurn};
 pub use null_columns::null_columns;
 use prepare::Prepared;
 pub use rebuild::{Rebuild, Rebuilt};
+pub use replay::ReplayPreview;
 pub use synchronous::{Applier, Held};
 pub(crate) use watchdog::Watchdog;
 

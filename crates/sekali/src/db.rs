@@ -57,8 +57,8 @@ pub(crate) use sql::Sql;
 pub(crate) use statement_batch::StatementBatch;
 pub use tables::{Check, CheckAll, ListTables, ReadTable, Setup, Table, TableColumn, UniqueIndex};
 pub(crate) use tables::{
-    Checked, Columns, ConvertedRow, CopyRows, ExpectedValue, StateColumn, TableCopy, Write,
-    WriteKind, WriteOutcome, quoted,
+    Checked, Columns, ConvertedRow, CopyRows, ExpectedValue, ReadRow, StateColumn, TableCopy,
+    Write, WriteKind, WriteOutcome, quoted,
 };
 
 /// One unit of work against the database; it commits or rolls back as a whole.

@@ -25,6 +25,7 @@ mod chains;
 mod health;
 mod judge;
 mod outgoing;
+mod probe;
 mod pull;
 mod rate;
 mod sends;
@@ -139,6 +140,11 @@ impl Relay {
             supervisor
                 .keep("pauses", || relay.watch_pauses(&paused))
                 .await;
+        });
+        let relay = self.clone();
+        tasks.spawn(async move {
+            let supervisor = relay.claims.store.supervisor().clone();
+            supervisor.keep("redrives", || relay.watch_redrives()).await;
         });
         self.claims.scheduler.mark_all_pending();
         while let Some(Job {

@@ -67,11 +67,14 @@ pub use sources::{effect, forward, handler, outbox, source};
 
 // Only the server needs these.
 #[doc(hidden)]
-pub use apply::{ColumnChange, changes, null_columns};
+pub use apply::{
+    ColumnChange, CurrentEntity, CurrentRow, CurrentValue, RowLookup, changes, current_entity,
+    null_columns, watch_fields,
+};
 #[doc(hidden)]
 pub use model::headers;
 
-pub use apply::{Applier, Held, Rebuild, Rebuilt};
+pub use apply::{Applier, Held, Rebuild, Rebuilt, ReplayPreview};
 pub use clock::Clock;
 pub use db::{Database, Schema, Store, StoreOptions, StoreSettings};
 pub use deliver::{Ask, Lent, Pull};

@@ -13,6 +13,7 @@ mod claim;
 mod deliveries;
 mod destinations;
 mod entities;
+pub(crate) mod fields;
 mod handshakes;
 mod import;
 mod inbox;
@@ -47,6 +48,7 @@ pub(crate) use deliveries::WriteRejected;
 pub(crate) use destinations::PendingDestinations;
 pub use destinations::{PauseDestination, PausedDestinations, PausedRow, ResumeDestination};
 pub(crate) use entities::{EntityState, lock_entities, read_entity, save_entities};
+pub use fields::{ReadVanishedFields, VanishedField};
 pub use handshakes::{HandshakeOutcome, HandshakeRow, ListHandshakes, NoteHandshake};
 pub use import::{ImportKeys, ImportedKey};
 pub(crate) use inbox::{Admit, Admitted, FastAdmit, WorkerLease};
@@ -69,26 +71,40 @@ pub(crate) use queue::{EVENTS, MESSAGES, Queue};
 pub use rebuild::SwapTables;
 pub(crate) use rebuild::{EventSummary, NextEntities, history, read_event, recent_until};
 pub use rejected::{FindRejected, KeepRejected, ListRejected, RejectedRow};
-pub use replays::{ChangeReplay, ListReplays, ReplayRow, StartReplay};
+pub use replays::{
+    ChangeReplay, ListReplays, ListReplaysAfter, ReplayRow, ShowReplay, StartReplay,
+    StartReplayBelow,
+};
 pub(crate) use replays::{ReplayProgress, advance_replay, count_replayed, deliver_again};
 pub use reports::access::{
     ActRow, AddToken, AuditEntry, CloseSession, FindPerson, ListActs, ListTokens, OpenSession,
     Person, Proves, Recorded, RevokeToken, SecretHash, TokenRow,
 };
-pub use reports::admin::{AcceptVariant, DismissVariant, Erase, Redrive, ResetEntity};
+pub use reports::admin::{
+    AcceptVariant, DismissVariant, Erase, FindRedrivable, Redrive, ResetEntity,
+};
 pub use reports::alert_conditions::{AlertCondition, AlertConditions, ReadAlertConditions};
 pub use reports::database_warnings::{DatabaseWarning, ReadDatabaseWarnings};
 pub use reports::depth::{Depth, PendingSources, Ping, QueueDepth, ReadClock, ReadDepth};
+pub(crate) use reports::destination::ReadRecentRedrive;
+pub use reports::destination::{DestinationAttempts, PageMessages, ReadDestinationAttempts};
+pub(crate) use reports::history::ReadOrigins;
 pub use reports::history::{
-    AttemptRow, CountStatuses, DeliveryRow, EntityHistory, EntityRow, EntityTypes, EventFilter,
-    EventPage, EventRow, FindEntity, FindSpan, GapRow, Latest, ListEntities, ListEvents, ListGaps,
-    ListVariants, NextEvents, OpenVariant, ReadEvents, ReadLatest, ShowEntity, ShowEvent,
-    StatusCounts, StoredEvent, Story, VariantRow, WaitingEntity,
+    AttemptRow, CountRetryable, CountStatuses, DeliveryRow, EntityHistory, EntityPage, EntityRow,
+    EntityTypes, EventFilter, EventPage, EventRow, FailedEvent, FailureGroup, FindEntity, FindSpan,
+    GapRow, GroupFailures, IdMatches, Latest, ListEntities, ListEvents, ListGaps, ListGapsAfter,
+    ListVariants, NextEvents, NextRetryable, OpenVariant, ReadEntityPage, ReadEvents, ReadLatest,
+    RetryBounds, Retryable, SearchIds, ShowEntity, ShowEvent, StatusCounts, StoredEvent, Story,
+    VariantRow, WaitingEntity,
 };
 pub use reports::idempotency::{FindRequest, Finished, IdempotentChange, RequestKey};
 pub use reports::latency::{AnswerLatency, ReadLatency};
-pub use reports::messages::{ChangeMessages, ListMessages, MessageAct, MessageRow, SendRow};
+pub use reports::messages::{
+    ChangeMessages, ListMessages, MessageAct, MessageRow, ReadMessageDestination, RetryMessages,
+    SendRow,
+};
 pub use reports::missing::{Completeness, read_completeness};
+pub use reports::outcome::{BulkOutcome, ReadReplayOutcome, RetryReceipt};
 pub use reports::signatures::{ReadWrongSignatures, WrongSignatures};
 pub(crate) use settle::{AttemptResults, EncodedAnswer, RecordFailure, Settlement, settle};
 pub(crate) use stalls::{ReadDue, RecordStall, is_idle};

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use http::{HeaderMap, header};
 use ring::rand::{SecureRandom as _, SystemRandom};
-use sekali::Store;
 use sekali::reason::Role;
 use sekali::store::{AddToken, CloseSession, FindPerson, OpenSession, Person, Proves, SecretHash};
 use sha2::{Digest as _, Sha256};
@@ -21,25 +20,23 @@ const COOKIE: &str = "sekali_session";
 /// Holds the key of the login form, which is shown before there is a session.
 const LOGIN_COOKIE: &str = "sekali_login";
 
-/// Creates a token, and returns its id and secret. Only a hash is stored, so the secret cannot be shown again.
-pub(crate) async fn create_token(
-    store: &Store,
+/// Generates a token. Returns the transaction that stores its hash, and its secret.
+pub(crate) fn new_token(
     name: &str,
     role: Role,
     good_for: Option<Duration>,
-) -> anyhow::Result<(String, String)> {
+) -> anyhow::Result<(AddToken, String)> {
     let secret = new_secret()?;
     let secret_hash = secret_hash(&secret);
     let id = hex::encode(&secret_hash[..6]);
     let add = AddToken {
-        id: id.clone(),
+        id,
         name: name.to_owned(),
         role,
         secret_hash,
         good_for,
     };
-    store.write(add).await?;
-    Ok((id, secret))
+    Ok((add, secret))
 }
 
 /// Generates a secret with 256 random bits.

@@ -13,23 +13,23 @@ use http::{StatusCode, header};
 use super::problem::Problem;
 use super::state::Admin;
 
-mod components;
-mod entities;
-mod events;
-mod handler;
-mod login;
 mod audit;
 mod chart;
+mod components;
 mod destinations;
+mod entities;
 mod event;
+mod events;
 mod failures;
+mod handler;
 mod layout;
+mod login;
+mod overview;
 mod replays;
 mod retry;
 mod search;
 mod sources;
 mod variants;
-mod overview;
 
 /// Returns the routes of the console.
 pub(super) fn routes() -> Router<Arc<Admin>> {
@@ -45,10 +45,22 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
         .route("/entities", get(entities::list))
         .route("/entity", get(entities::show))
         .route("/destinations", get(destinations::destinations))
-        .route("/destinations/{id}/test", post(destinations::test_destination))
-        .route("/destinations/{id}/{act}", post(destinations::change_destination))
-        .route("/replays", get(replays::replays).post(replays::start_replay))
+        .route(
+            "/destinations/{id}/test",
+            post(destinations::test_destination),
+        )
+        .route(
+            "/destinations/{id}/{act}",
+            post(destinations::change_destination),
+        )
+        .route(
+            "/replays",
+            get(replays::replays).post(replays::start_replay),
+        )
         .route("/replays/{id}/{step}", post(replays::change_replay))
+        .route("/destinations/{id}", get(destinations::show))
+        .route("/replays/{id}", get(replays::show))
+        .route("/retry", get(retry::show))
         .route("/sources", get(sources::list))
         .route("/variants", get(variants::list))
         .route("/audit", get(audit::audit))

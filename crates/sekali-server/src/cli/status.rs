@@ -18,7 +18,9 @@ pub(crate) struct StatusArgs {
 impl StatusArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
-        let verdict = Health::read_all(&run::open_store(&config).await?, &config).await?.verdict();
+        let verdict = Health::read_all(&run::open_store(&config).await?, &config)
+            .await?
+            .verdict();
         if self.json {
             output::json(&verdict)?;
         } else {

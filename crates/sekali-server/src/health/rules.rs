@@ -22,7 +22,11 @@ pub(super) fn broken_rhythm(hours: &[Bucket], now_ms: i64, min_silence_ms: i64) 
         return None;
     }
     let usual = (last_at - first_at) / (events - 1);
-    let longest = hours.windows(2).map(|pair| pair[1].first_at - pair[0].last_at).max().unwrap_or(0);
+    let longest = hours
+        .windows(2)
+        .map(|pair| pair[1].first_at - pair[0].last_at)
+        .max()
+        .unwrap_or(0);
     let allowed = min_silence_ms.max(usual * USUAL_GAPS).max(longest * 3 / 2);
     (usual <= MAX_USUAL_GAP_MS && now_ms - last_at > allowed).then_some(usual)
 }
@@ -36,16 +40,26 @@ pub(crate) fn unreachable_since(traffic: &Traffic, id: &str) -> Option<i64> {
         return Some(hour.first_at);
     }
     // That hour also had an earlier outage. Its minutes are more precise, if they are still kept.
-    let minute = failures(MINUTE_MS).find(|minute| (reached + 1..=hour.last_at).contains(&minute.last_at));
+    let minute =
+        failures(MINUTE_MS).find(|minute| (reached + 1..=hour.last_at).contains(&minute.last_at));
     Some(minute.map_or(reached, |minute| minute.first_at.max(reached)))
 }
 
 /// Returns a problem if a secret expires within `within_ms`, or if all have expired. `ends` has each secret's expiry
 /// time, if any.
-pub(super) fn secret_expiry(id: &str, ends: &[Option<i64>], now_ms: i64, within_ms: i64) -> Option<HealthProblem> {
+pub(super) fn secret_expiry(
+    id: &str,
+    ends: &[Option<i64>],
+    now_ms: i64,
+    within_ms: i64,
+) -> Option<HealthProblem> {
     let has_ended = |end: &Option<i64>| end.is_some_and(|end| end <= now_ms);
     let (kind, at, text) = match ends.iter().flatten().filter(|end| **end > now_ms).min() {
-        Some(next) if *next < now_ms.saturating_add(within_ms) => (ProblemKind::SecretEnding, next, format!("a secret of source {id} expires soon")),
+        Some(next) if *next < now_ms.saturating_add(within_ms) => (
+            ProblemKind::SecretEnding,
+            next,
+            format!("a secret of source {id} expires soon"),
+        ),
         None if ends.iter().all(has_ended) => (
             ProblemKind::SecretEnded,
             ends.iter().flatten().max()?,
@@ -61,7 +75,11 @@ mod tests {
     use super::*;
 
     fn add(traffic: &mut Traffic, series: Series, minute: i64) {
-        traffic.add(series, "a", Bucket::new(1, minute * MINUTE_MS, minute * MINUTE_MS));
+        traffic.add(
+            series,
+            "a",
+            Bucket::new(1, minute * MINUTE_MS, minute * MINUTE_MS),
+        );
     }
 
     /// Returns whether events at these minutes, followed by a silence of so many minutes, are a problem.
@@ -69,7 +87,12 @@ mod tests {
         let mut traffic = Traffic::default();
         minutes.for_each(|minute| add(&mut traffic, Series::New, minute));
         let hours: Vec<_> = traffic.buckets(Series::New, "a", HOUR_MS).collect();
-        broken_rhythm(&hours, hours.last().unwrap().last_at + silence * MINUTE_MS, 30 * MINUTE_MS).is_some()
+        broken_rhythm(
+            &hours,
+            hours.last().unwrap().last_at + silence * MINUTE_MS,
+            30 * MINUTE_MS,
+        )
+        .is_some()
     }
 
     #[test]
@@ -93,13 +116,18 @@ mod tests {
             (Series::Reached, 201, None),
         ] {
             add(&mut traffic, series, minute);
-            assert_eq!(unreachable_since(&traffic, "a"), since.map(|minute| minute * MINUTE_MS));
+            assert_eq!(
+                unreachable_since(&traffic, "a"),
+                since.map(|minute| minute * MINUTE_MS)
+            );
         }
     }
 
     #[test]
     fn an_expiring_secret_is_a_problem_until_it_is_replaced() {
-        let kind = |ends: &[Option<i64>], now| secret_expiry("a", ends, now, 10).map(|problem| problem.kind);
+        let kind = |ends: &[Option<i64>], now| {
+            secret_expiry("a", ends, now, 10).map(|problem| problem.kind)
+        };
         assert_eq!(kind(&[None], 5), None);
         assert_eq!(kind(&[Some(20)], 5), None);
         assert_eq!(kind(&[Some(20)], 11), Some(ProblemKind::SecretEnding));

@@ -27,12 +27,21 @@ pub(crate) async fn ready(State(app): State<Arc<ServerState>>) -> Response {
 
 /// Renders all metrics.
 pub(crate) async fn metrics(State(app): State<Arc<ServerState>>) -> Response {
-    let (health, stalls) = tokio::join!(Health::read(&app.store, &app.config, &|_, _| false), read_stalls(&app.store));
+    let (health, stalls) = tokio::join!(
+        Health::read(&app.store, &app.config, &|_, _| false),
+        read_stalls(&app.store)
+    );
     let (problems, completeness, depth) = match health {
         Ok(health) => (health.problems, health.completeness, health.depth),
-        Err(Error::Store { source, .. }) if matches!(source.kind(), DbErrorKind::Forbidden | DbErrorKind::Other) => {
+        Err(Error::Store { source, .. })
+            if matches!(source.kind(), DbErrorKind::Forbidden | DbErrorKind::Other) =>
+        {
             // One table is unusable, but the queues may still be readable.
-            (Vec::new(), BTreeMap::new(), app.store.read(ReadDepth).await.unwrap_or_default())
+            (
+                Vec::new(),
+                BTreeMap::new(),
+                app.store.read(ReadDepth).await.unwrap_or_default(),
+            )
         }
         Err(_) => Default::default(),
     };

@@ -15,7 +15,10 @@ const BUSY_ROWS: i64 = 1_000;
 
 /// Records until the future is dropped. Returns if the database role lacks the tables.
 pub(super) async fn record(store: Store, sources: Sources, config: Config) {
-    let interval = config.alerts.as_ref().map_or(INTERVAL, |alerts| INTERVAL.min(alerts.every.0));
+    let interval = config
+        .alerts
+        .as_ref()
+        .map_or(INTERVAL, |alerts| INTERVAL.min(alerts.every.0));
     let mut recorder = TrafficRecorder::default();
     loop {
         let round = async {
@@ -37,7 +40,11 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config) {
                 return;
             }
             Err(error) => {
-                tracing::warn!(event = "history.failed", error = chain(&error), "could not record the history for charts and alerts");
+                tracing::warn!(
+                    event = "history.failed",
+                    error = chain(&error),
+                    "could not record the history for charts and alerts"
+                );
                 interval
             }
         };

@@ -107,7 +107,13 @@ impl Serving {
             tracing::warn!(event = "config.warning", "{warning}");
         }
         let pull_api = PullApi::new(engine.pull().cloned(), tokens);
-        let app = ServerState::new(&engine, config.clone(), process.metrics.clone(), receiver.clone(), pull_api);
+        let app = ServerState::new(
+            &engine,
+            config.clone(),
+            process.metrics.clone(),
+            receiver.clone(),
+            pull_api,
+        );
         let app = Arc::new(app);
         let admin = config.admin.clone().map_or_else(Router::new, |settings| {
             let admin = Admin::new(&app, destinations.clone(), config, settings);
@@ -128,8 +134,16 @@ impl Serving {
             }));
         }
         if config.admin.is_some() || config.alerts.is_some() {
-            let state = (process.store.clone(), engine.sources().clone(), config.clone());
-            background_tasks.push(process.store.supervisor().spawn("history", state, |(store, sources, config)| history::record(store, sources, config)));
+            let state = (
+                process.store.clone(),
+                engine.sources().clone(),
+                config.clone(),
+            );
+            background_tasks.push(process.store.supervisor().spawn(
+                "history",
+                state,
+                |(store, sources, config)| history::record(store, sources, config),
+            ));
         }
         background_tasks.extend(reconcilers.into_iter().map(|reconciler| {
             let state = (Arc::new(reconciler), process.store.clone());

@@ -243,7 +243,11 @@ impl Metrics {
             "1 if events of the source are due and none is being applied",
             self.stalled.clone(),
         );
-        registry.register("problem", "1 for each active alert condition, by kind and by source or destination", self.problems.clone());
+        registry.register(
+            "problem",
+            "1 for each active alert condition, by kind and by source or destination",
+            self.problems.clone(),
+        );
         self.missing.register(registry);
         self.outbox.register(registry, "outbox", "message");
         registry.register(
@@ -291,7 +295,10 @@ impl Metrics {
         self.problems.clear();
         for problem in problems {
             let kind = serde_json::json!(problem.kind);
-            let labels = [("kind", kind.as_str().unwrap_or_default().into()), ("subject", problem.subject.as_str().into())];
+            let labels = [
+                ("kind", kind.as_str().unwrap_or_default().into()),
+                ("subject", problem.subject.as_str().into()),
+            ];
             self.problems.get_or_create(&LabelSet(labels)).set(1);
         }
     }

@@ -11,13 +11,13 @@ use crate::support::{Connection, Group, ORDERS, Reply, Server, Start, eventually
 mod api;
 mod audit;
 mod bulk;
+mod cross_site;
 mod entity;
 mod fields;
 mod health;
-mod search;
-mod cross_site;
 mod redaction;
 mod scripts;
+mod search;
 mod secrets;
 mod stalls;
 

@@ -16,3 +16,14 @@ create table webhook_cursors (
     name     text collate "C" not null primary key,
     last_id  bigint not null
 );
+
+-- Which mapped fields each type of event has had.
+create table webhook_fields (
+    source      text collate "C" not null,
+    event_type  text collate "C" not null,
+    -- A JSON object with the state of each configured path.
+    states      text not null,
+    -- How many of them raise an alert.
+    vanished    bigint not null,
+    primary key (source, event_type)
+);

@@ -16,3 +16,14 @@ create table webhook_cursors (
     name     text not null primary key,
     last_id  integer not null
 );
+
+-- Which mapped fields each type of event has had.
+create table webhook_fields (
+    source      text not null,
+    event_type  text not null,
+    -- A JSON object with the state of each configured path.
+    states      text not null,
+    -- How many of them raise an alert.
+    vanished    integer not null,
+    primary key (source, event_type)
+);

@@ -19,6 +19,7 @@ mod describe;
 mod loose;
 mod mysql;
 mod postgres;
+mod read;
 mod risks;
 mod setup;
 mod single;
@@ -28,6 +29,7 @@ mod targets;
 
 pub(crate) use copy::{CopyRows, TableCopy};
 pub use describe::{ListTables, ReadTable, Table, TableColumn, UniqueIndex};
+pub(crate) use read::ReadRow;
 pub use setup::{CheckAll, Setup};
 pub(crate) use state::StateColumn;
 pub(crate) use targets::{ConvertedRow, ExpectedValue};

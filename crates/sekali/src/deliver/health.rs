@@ -29,6 +29,14 @@ impl Health {
         state.until.is_some_and(|until| Instant::now() < until)
     }
 
+    /// Ends a pause early and calls `on_end`, unless the destination has recovered meanwhile.
+    pub(super) fn end_pause(&self, on_end: impl FnOnce()) {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.until.take().is_some() {
+            on_end();
+        }
+    }
+
     /// Records an answer. Calls `on_change` with the length of a pause that begins, or with `None` on recovery.
     ///
     /// A permanent failure is ignored, because the message may never have left this process.

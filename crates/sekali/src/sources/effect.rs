@@ -22,6 +22,7 @@ mod config;
 mod field;
 mod filter;
 mod message;
+mod privacy;
 mod row;
 mod samples;
 mod statements;

@@ -149,6 +149,34 @@ impl StartReplay {
     }
 }
 
+/// Lists one page of replays, the newest first.
+#[derive(Clone, Debug)]
+pub struct ListReplaysAfter {
+    after: Option<(i64, String)>,
+    limit: i64,
+}
+
+impl ListReplaysAfter {
+    /// Creates the query. `after` is the start time and id of the last replay on the previous page.
+    pub fn new(after: Option<(i64, String)>, limit: i64) -> Self {
+        Self { after, limit }
+    }
+}
+
+impl Transaction for ListReplaysAfter {
+    type Output = Vec<ReplayRow>;
+    const STEP: &'static str = "list replays";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<ReplayRow>> {
+        let (at, id) = self.after.clone().unwrap_or((i64::MAX, String::new()));
+        let values = [at.into(), at.into(), Value::Text(&id), self.limit.into()];
+        let sql = format!(
+            "{REPLAYS} where started_at < ? or (started_at = ? and id > ?) order by started_at desc, id limit ?"
+        );
+        conn.fetch(&sql, &values, replay).await.step(Self::STEP)
+    }
+}
+
 /// Lists replays, the newest first.
 #[derive(Clone, Copy, Debug)]
 pub struct ListReplays {

@@ -42,7 +42,14 @@ pub enum Series {
 }
 
 impl Series {
-    const ALL: [Self; 6] = [Self::New, Self::Duplicate, Self::Refused, Self::Reached, Self::Unreachable, Self::Backlog];
+    const ALL: [Self; 6] = [
+        Self::New,
+        Self::Duplicate,
+        Self::Refused,
+        Self::Reached,
+        Self::Unreachable,
+        Self::Backlog,
+    ];
 
     fn code(self) -> &'static str {
         match self {
@@ -75,7 +82,11 @@ pub struct Bucket {
 impl Bucket {
     /// Creates a bucket.
     pub fn new(count: i64, first_at: i64, last_at: i64) -> Self {
-        Self { count, first_at, last_at }
+        Self {
+            count,
+            first_at,
+            last_at,
+        }
     }
 }
 
@@ -99,14 +110,25 @@ impl Traffic {
     /// Reads the traffic. If the database role may not read the sums, it has only the newest rows.
     pub async fn read(store: &Store) -> Result<Self> {
         match store.read(ReadTraffic { with_sums: true }).await {
-            Err(Error::Store { source, .. }) if source.kind() == DbErrorKind::Forbidden => store.read(ReadTraffic { with_sums: false }).await,
+            Err(Error::Store { source, .. }) if source.kind() == DbErrorKind::Forbidden => {
+                store.read(ReadTraffic { with_sums: false }).await
+            }
             traffic => traffic,
         }
     }
 
     /// Returns the buckets of a series that are not empty, oldest first.
-    pub fn buckets(&self, series: Series, subject: &str, span_ms: i64) -> impl DoubleEndedIterator<Item = Bucket> {
-        self.series.get(&(series, subject.to_owned(), span_ms)).into_iter().flat_map(BTreeMap::values).copied()
+    pub fn buckets(
+        &self,
+        series: Series,
+        subject: &str,
+        span_ms: i64,
+    ) -> impl DoubleEndedIterator<Item = Bucket> {
+        self.series
+            .get(&(series, subject.to_owned(), span_ms))
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .copied()
     }
 
     /// Returns when a series last counted something, however long ago that was.
@@ -122,7 +144,11 @@ impl Traffic {
                 .or_default()
                 .entry(new.first_at / span_ms * span_ms)
                 .and_modify(|old| {
-                    old.count = if series == Series::Backlog { old.count.max(new.count) } else { old.count + new.count };
+                    old.count = if series == Series::Backlog {
+                        old.count.max(new.count)
+                    } else {
+                        old.count + new.count
+                    };
                     old.first_at = old.first_at.min(new.first_at);
                     old.last_at = old.last_at.max(new.last_at);
                 })
@@ -136,9 +162,16 @@ impl Traffic {
             union all select 'cursor', name, 0, 0, last_id, 0, 0 from webhook_cursors";
         let mut traffic = Self::default();
         conn.fetch(STORED, &[], |row| {
-            let (subject, bucket) = (row.text(1)?, Bucket::new(row.int(4)?, row.int(5)?, row.int(6)?));
+            let (subject, bucket) = (
+                row.text(1)?,
+                Bucket::new(row.int(4)?, row.int(5)?, row.int(6)?),
+            );
             if let Some(series) = Series::from_code(&row.text(0)?) {
-                traffic.series.entry((series, subject, row.int(2)?)).or_default().insert(row.int(3)?, bucket);
+                traffic
+                    .series
+                    .entry((series, subject, row.int(2)?))
+                    .or_default()
+                    .insert(row.int(3)?, bucket);
             } else {
                 traffic.cursors.insert(subject, bucket.count);
             }
@@ -169,7 +202,7 @@ static AUDIT_TABLES: [AuditTable; 2] = [
         rows: "select case when a.reason = 'destination_unavailable' then 'unreachable' else 'reached' end as series, \
             (select o.destination from webhook_outbox o where o.seq = a.message_seq) as subject, a.started_at as at_ms \
             from webhook_outbox_attempts a where a.id > ? and a.id <= ? and a.attempt > 0 \
-            and (a.status = 'processed' or a.reason = 'destination_unavailable' or a.http_status is not null)",
+            and (a.status = 'processed' or a.reason in ('destination_unavailable', 'message_refused') or a.http_status is not null)",
     },
 ];
 
@@ -179,11 +212,23 @@ type MinuteCount = (Series, String, Bucket);
 impl AuditTable {
     /// Returns the id before the first row that is not summed up yet, and the last id.
     async fn unread(&self, conn: &mut Conn<'_>, cursor: i64) -> Result<(i64, i64)> {
-        let ends = format!("select (select min(id) from {0}), (select max(id) from {0})", self.name);
-        let ends = conn.fetch_one(&ends, &[], |row| Ok(row.opt_int(0)?.zip(row.opt_int(1)?))).await;
+        let ends = format!(
+            "select (select min(id) from {0}), (select max(id) from {0})",
+            self.name
+        );
+        let ends = conn
+            .fetch_one(&ends, &[], |row| Ok(row.opt_int(0)?.zip(row.opt_int(1)?)))
+            .await;
         let (first, last) = ends.step(STEP)?.flatten().unwrap_or((1, 0));
         // SQLite starts its ids again once a table is empty.
-        Ok((if (first..=last).contains(&cursor) { cursor } else { first - 1 }, last))
+        Ok((
+            if (first..=last).contains(&cursor) {
+                cursor
+            } else {
+                first - 1
+            },
+            last,
+        ))
     }
 
     async fn count(&self, conn: &mut Conn<'_>, after: i64, last: i64) -> Result<Vec<MinuteCount>> {
@@ -194,10 +239,15 @@ impl AuditTable {
             "select series, subject, count(*), min(at_ms), max(at_ms) from ({}) r group by series, subject, at_ms - at_ms % {MINUTE_MS}",
             self.rows
         );
-        let counts = conn.fetch(&sql, &[after.into(), last.into()], |row| {
-            let bucket = Bucket::new(row.int(2)?, row.int(3)?, row.int(4)?);
-            Ok(Series::from_code(&row.text(0)?).zip(row.opt_text(1)?).map(|(series, subject)| (series, subject, bucket)))
-        }).await.step(STEP)?;
+        let counts = conn
+            .fetch(&sql, &[after.into(), last.into()], |row| {
+                let bucket = Bucket::new(row.int(2)?, row.int(3)?, row.int(4)?);
+                Ok(Series::from_code(&row.text(0)?)
+                    .zip(row.opt_text(1)?)
+                    .map(|(series, subject)| (series, subject, bucket)))
+            })
+            .await
+            .step(STEP)?;
         Ok(counts.into_iter().flatten().collect())
     }
 }
@@ -215,19 +265,31 @@ impl Transaction for ReadTraffic {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Traffic> {
-        let mut traffic = if self.with_sums { Traffic::stored(conn).await? } else { Traffic::default() };
+        let mut traffic = if self.with_sums {
+            Traffic::stored(conn).await?
+        } else {
+            Traffic::default()
+        };
         traffic.now_ms = conn.now_ms().await.step(STEP)?;
         traffic.complete_until = traffic.now_ms;
-        let summed_until = traffic.series.iter()
-            .filter(|((series, ..), _)| matches!(series, Series::New | Series::Duplicate | Series::Refused))
+        let summed_until = traffic
+            .series
+            .iter()
+            .filter(|((series, ..), _)| {
+                matches!(series, Series::New | Series::Duplicate | Series::Refused)
+            })
             .filter_map(|(_, buckets)| Some(buckets.values().next_back()?.last_at))
             .max();
         for table in &AUDIT_TABLES {
-            let (after, last) = table.unread(conn, traffic.cursors.get(table.name).copied().unwrap_or(0)).await?;
+            let (after, last) = table
+                .unread(conn, traffic.cursors.get(table.name).copied().unwrap_or(0))
+                .await?;
             if last - after > MAX_TAIL {
                 traffic.complete_until = summed_until.unwrap_or(traffic.now_ms);
             }
-            for (series, subject, bucket) in table.count(conn, after.max(last - MAX_TAIL), last).await? {
+            for (series, subject, bucket) in
+                table.count(conn, after.max(last - MAX_TAIL), last).await?
+            {
                 traffic.add(series, &subject, bucket);
             }
         }

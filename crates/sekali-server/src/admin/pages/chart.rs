@@ -25,7 +25,11 @@ pub(super) enum Period {
 impl Period {
     /// Returns the time that one bar covers.
     pub(super) fn bar_ms(self) -> i64 {
-        if self == Self::Hour { MINUTE_MS } else { HOUR_MS }
+        if self == Self::Hour {
+            MINUTE_MS
+        } else {
+            HOUR_MS
+        }
     }
 
     fn bars(self) -> usize {
@@ -64,19 +68,35 @@ struct Layer {
 impl Chart {
     pub(super) fn new(period: Period, now_ms: i64) -> Self {
         let start_ms = (now_ms / period.bar_ms() + 1 - period.bars() as i64) * period.bar_ms();
-        Self { period, start_ms, layers: Vec::new() }
+        Self {
+            period,
+            start_ms,
+            layers: Vec::new(),
+        }
     }
 
     /// Adds a layer on top. `class` is its colour: `accent`, `quiet`, `odd` or `bad`.
-    pub(super) fn layer(mut self, name: &'static str, class: &'static str, buckets: impl Iterator<Item = Bucket>) -> Self {
+    pub(super) fn layer(
+        mut self,
+        name: &'static str,
+        class: &'static str,
+        buckets: impl Iterator<Item = Bucket>,
+    ) -> Self {
         let mut counts = vec![0; self.period.bars()];
         for bucket in buckets {
             let bar = (bucket.first_at - self.start_ms).div_euclid(self.period.bar_ms());
-            if let Some(count) = usize::try_from(bar).ok().and_then(|bar| counts.get_mut(bar)) {
+            if let Some(count) = usize::try_from(bar)
+                .ok()
+                .and_then(|bar| counts.get_mut(bar))
+            {
                 *count += bucket.count;
             }
         }
-        self.layers.push(Layer { name, class, counts });
+        self.layers.push(Layer {
+            name,
+            class,
+            counts,
+        });
         self
     }
 
@@ -96,10 +116,22 @@ impl Chart {
     }
 
     /// Renders a chart with axes. `link` returns the page for a bar's start and end, if it has one.
-    pub(super) fn large(&self, caption: &str, link: impl Fn(&str, &str) -> Option<String>) -> Markup {
+    pub(super) fn large(
+        &self,
+        caption: &str,
+        link: impl Fn(&str, &str) -> Option<String>,
+    ) -> Markup {
         let (top, bars) = (round_up(self.highest()), self.period.bars());
-        let format = if self.period == Period::Week { "%a %H:%M" } else { "%H:%M" };
-        let clock = |bar| Timestamp::from_millisecond(self.start_of(bar)).unwrap_or_default().strftime(format);
+        let format = if self.period == Period::Week {
+            "%a %H:%M"
+        } else {
+            "%H:%M"
+        };
+        let clock = |bar| {
+            Timestamp::from_millisecond(self.start_of(bar))
+                .unwrap_or_default()
+                .strftime(format)
+        };
         html! {
             figure.chart {
                 div.values { span { (top) } span { (top / 2) } span { "0" } }
@@ -142,7 +174,9 @@ impl Chart {
     }
 
     fn highest(&self) -> i64 {
-        (0..self.period.bars()).map(|bar| self.height_of(bar)).fold(1, i64::max)
+        (0..self.period.bars())
+            .map(|bar| self.height_of(bar))
+            .fold(1, i64::max)
     }
 
     fn view_box(&self) -> String {

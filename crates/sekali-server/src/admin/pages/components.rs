@@ -63,7 +63,9 @@ pub(super) fn table(caption: &str, head: &[&str], rows: &[Vec<Markup>]) -> Marku
 
 /// Renders a definition list, omitting empty values.
 pub(super) fn facts(facts: &[(&str, Markup)]) -> Markup {
-    let known = facts.iter().filter(|(_, value)| !matches!(value.0.trim(), "" | "-"));
+    let known = facts
+        .iter()
+        .filter(|(_, value)| !matches!(value.0.trim(), "" | "-"));
     html! { dl { @for (name, value) in known { dt { (name) } dd { (value) } } } }
 }
 
@@ -73,9 +75,20 @@ pub(super) fn copyable(value: &str) -> Markup {
 }
 
 /// Builds a URL, leaving out empty parameters.
-pub(super) fn url<'v>(path: &str, parameters: impl IntoIterator<Item = (&'v str, &'v str)>) -> String {
-    let query: Vec<String> = parameters.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| format!("{}={}", url_encode(name), url_encode(value))).collect();
-    if query.is_empty() { path.to_owned() } else { format!("{path}?{}", query.join("&")) }
+pub(super) fn url<'v>(
+    path: &str,
+    parameters: impl IntoIterator<Item = (&'v str, &'v str)>,
+) -> String {
+    let query: Vec<String> = parameters
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| format!("{}={}", url_encode(name), url_encode(value)))
+        .collect();
+    if query.is_empty() {
+        path.to_owned()
+    } else {
+        format!("{path}?{}", query.join("&"))
+    }
 }
 
 /// Renders escaped text.
@@ -134,7 +147,9 @@ pub(super) fn reason(code: &str) -> Markup {
     html! { span.about title=[Reason::from_code(code).map(Reason::sentence)] { (code.replace('_', " ")) } }
 }
 
-pub(super) const EVENT_HEAD: [&str; 7] = ["Status", "Event", "Source", "Type", "Entity", "Version", "Received"];
+pub(super) const EVENT_HEAD: [&str; 7] = [
+    "Status", "Event", "Source", "Type", "Entity", "Version", "Received",
+];
 
 /// Returns the path of an entity's page.
 pub(super) fn entity_page(source: &str, scope: &str, entity_type: &str, id: &str) -> String {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use http::request::Parts;
 use http::StatusCode;
+use http::request::Parts;
 use maud::{Markup, html};
 use sekali::Status;
 
@@ -87,4 +87,3 @@ fn filters(admin: &Admin, which: &EventQuery) -> Markup {
         }
     }
 }
-

@@ -51,8 +51,16 @@ impl IntoResponse for PageError {
     fn into_response(self) -> Response {
         match self {
             Self::LogIn => Redirect::to("/login").into_response(),
-            Self::Input(main) => (StatusCode::BAD_REQUEST, html_response(&bare_page("Problem", main))).into_response(),
-            Self::Problem(problem) => (problem.status, html_response(&bare_page("Problem", explain(&problem)))).into_response(),
+            Self::Input(main) => (
+                StatusCode::BAD_REQUEST,
+                html_response(&bare_page("Problem", main)),
+            )
+                .into_response(),
+            Self::Problem(problem) => (
+                problem.status,
+                html_response(&bare_page("Problem", explain(&problem))),
+            )
+                .into_response(),
         }
     }
 }
@@ -109,7 +117,12 @@ pub(super) async fn render_with_health(
         Err(response) => return response,
     };
     match Health::read_all(&admin.store, &admin.config).await {
-        Ok(health) => respond(&visitor, Some(&health), title, render(&visitor, &health).await),
+        Ok(health) => respond(
+            &visitor,
+            Some(&health),
+            title,
+            render(&visitor, &health).await,
+        ),
         Err(error) => respond(&visitor, None, title, Err(error.into())),
     }
 }
@@ -117,14 +130,26 @@ pub(super) async fn render_with_health(
 /// Returns the user, or else a redirect to a login that leads back to this page.
 async fn visitor(admin: &Admin, request: &Parts) -> Result<Visitor, Response> {
     let found = admin.visitor(&request.headers).await;
-    found.map_err(|problem| PageError::from(problem).into_response())?.ok_or_else(|| {
-        let next = request.uri.path_and_query().map(|path| ("next", path.as_str())).filter(|(_, path)| *path != "/");
-        Redirect::to(&url("/login", next)).into_response()
-    })
+    found
+        .map_err(|problem| PageError::from(problem).into_response())?
+        .ok_or_else(|| {
+            let next = request
+                .uri
+                .path_and_query()
+                .map(|path| ("next", path.as_str()))
+                .filter(|(_, path)| *path != "/");
+            Redirect::to(&url("/login", next)).into_response()
+        })
 }
 
 async fn health(admin: &Admin) -> Option<Health> {
-    tokio::time::timeout(HEALTH_TIMEOUT, Health::read_all(&admin.store, &admin.config)).await.ok()?.ok()
+    tokio::time::timeout(
+        HEALTH_TIMEOUT,
+        Health::read_all(&admin.store, &admin.config),
+    )
+    .await
+    .ok()?
+    .ok()
 }
 
 fn respond(visitor: &Visitor, health: Option<&Health>, title: &str, main: PageResult) -> Response {
@@ -134,7 +159,11 @@ fn respond(visitor: &Visitor, health: Option<&Health>, title: &str, main: PageRe
         Err(PageError::Problem(problem)) => (problem.status, explain(&problem)),
         Err(error @ PageError::LogIn) => return error.into_response(),
     };
-    (status, html_response(&console_page(visitor, health, title, main))).into_response()
+    (
+        status,
+        html_response(&console_page(visitor, health, title, main)),
+    )
+        .into_response()
 }
 
 /// Reads the query of a request.
@@ -174,7 +203,12 @@ pub(super) async fn submit_and_redirect(
     match form(admin, request).await {
         Ok(form) => match act(&form).await {
             Ok(to) => Redirect::to(&to).into_response(),
-            Err(problem) => respond(&form.visitor, health(admin).await.as_ref(), "Problem", Err(problem.into())),
+            Err(problem) => respond(
+                &form.visitor,
+                health(admin).await.as_ref(),
+                "Problem",
+                Err(problem.into()),
+            ),
         },
         Err(error) => error.into_response(),
     }

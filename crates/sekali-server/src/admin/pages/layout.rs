@@ -23,7 +23,12 @@ const PAGES: [(&str, &str); 9] = [
 const MAX_NAMED: usize = 3;
 
 /// Renders a page for a user who is logged in. `health` is `None` if it could not be read.
-pub(super) fn console_page(visitor: &Visitor, health: Option<&Health>, title: &str, main: Markup) -> Markup {
+pub(super) fn console_page(
+    visitor: &Visitor,
+    health: Option<&Health>,
+    title: &str,
+    main: Markup,
+) -> Markup {
     let header = html! {
         a.skip href="#main" { "Skip to the content" }
         header {
@@ -74,7 +79,9 @@ fn document(title: &str, header: Markup, main: Markup) -> Markup {
 
 fn verdict(health: Option<&Health>) -> Markup {
     let verdict = health.map(Health::verdict);
-    let tone = verdict.as_ref().map_or("odd", |verdict| if verdict.ok { "good" } else { "bad" });
+    let tone = verdict
+        .as_ref()
+        .map_or("odd", |verdict| if verdict.ok { "good" } else { "bad" });
     html! {
         div #verdict class=(tone) {
             p {
@@ -100,11 +107,17 @@ pub(super) fn problem_page(problem: &HealthProblem) -> String {
     use ProblemKind as Kind;
     let source = ("source", &*problem.subject);
     match problem.kind {
-        Kind::DestinationUnavailable | Kind::MessageBacklog | Kind::MessageDeadLetter => format!("/destinations/{}", url_encode(&problem.subject)),
+        Kind::DestinationUnavailable | Kind::MessageBacklog | Kind::MessageDeadLetter => {
+            format!("/destinations/{}", url_encode(&problem.subject))
+        }
         Kind::EventDeadLetter => url("/failures", [source]),
         Kind::EventBacklog | Kind::FieldMissing => url("/events", [source]),
         Kind::InconsistentDuplicate => "/variants".to_owned(),
         Kind::SecretEnded | Kind::SecretEnding => "/sources".to_owned(),
-        Kind::SourceSilent | Kind::Stalled | Kind::WrongSignatures | Kind::EventsMissing | Kind::ReconcileFailed => url("/", [source]),
+        Kind::SourceSilent
+        | Kind::Stalled
+        | Kind::WrongSignatures
+        | Kind::EventsMissing
+        | Kind::ReconcileFailed => url("/", [source]),
     }
 }

@@ -9,8 +9,8 @@ use maud::{Markup, html};
 use subtle::ConstantTimeEq as _;
 
 use super::components::url;
-use super::layout::bare_page;
 use super::handler::{PageError, html_response, read_form};
+use super::layout::bare_page;
 use crate::admin::auth::login_key;
 use crate::admin::input::fields;
 use crate::admin::problem::Problem;
@@ -63,9 +63,13 @@ pub(super) async fn ask_for_token(
 
 /// Returns the page that the user asked for before logging in, if it is one of the console's.
 fn next_page(uri: &Uri) -> Option<String> {
-    let (_, path) = fields(uri.query()?.as_bytes()).into_iter().find(|(name, _)| name == "next")?;
+    let (_, path) = fields(uri.query()?.as_bytes())
+        .into_iter()
+        .find(|(name, _)| name == "next")?;
     // Browsers read `//host` and `/\host` as another site.
-    let is_local = path.strip_prefix('/')?.starts_with(|first: char| first.is_ascii_lowercase() || first == '?');
+    let is_local = path
+        .strip_prefix('/')?
+        .starts_with(|first: char| first.is_ascii_lowercase() || first == '?');
     (is_local && path.bytes().all(|byte| byte.is_ascii_graphic())).then_some(path)
 }
 
@@ -99,7 +103,12 @@ pub(super) async fn log_in(State(admin): State<Arc<Admin>>, request: Request) ->
         admin.log_in(&token.unwrap_or_default().1).await
     };
     let (status, problem) = match logged_in.await {
-        Ok(Some(cookie)) => return with_cookie(Redirect::to(next.as_deref().unwrap_or("/")).into_response(), &cookie),
+        Ok(Some(cookie)) => {
+            return with_cookie(
+                Redirect::to(next.as_deref().unwrap_or("/")).into_response(),
+                &cookie,
+            );
+        }
         Ok(None) => (
             StatusCode::UNAUTHORIZED,
             "This token is invalid or has expired.".to_owned(),

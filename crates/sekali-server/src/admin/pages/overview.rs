@@ -77,7 +77,13 @@ fn problems(health: &Health) -> Markup {
 
 fn source_row(health: &Health, latency: &BTreeMap<String, AnswerLatency>, id: &str) -> Vec<Markup> {
     let traffic = &health.traffic;
-    let chart = |period: Period, series| Chart::new(period, traffic.now_ms).layer("", "accent", traffic.buckets(series, id, period.bar_ms()));
+    let chart = |period: Period, series| {
+        Chart::new(period, traffic.now_ms).layer(
+            "",
+            "accent",
+            traffic.buckets(series, id, period.bar_ms()),
+        )
+    };
     let day = chart(Period::Day, Series::New);
     let depth = health.depth.sources.get(id).cloned().unwrap_or_default();
     let last_at = traffic.last_at(Series::New, id);
@@ -85,7 +91,11 @@ fn source_row(health: &Health, latency: &BTreeMap<String, AnswerLatency>, id: &s
         "stalled"
     } else if health.has(ProblemKind::SourceSilent, id) {
         "silent"
-    } else if health.problems.iter().any(|problem| problem.subject == id) {
+    } else if health
+        .problems
+        .iter()
+        .any(|problem| problem.kind.is_about_source() && problem.subject == id)
+    {
         "needs_attention"
     } else {
         last_at.map_or("no_events_yet", |_| "ok")
@@ -96,25 +106,43 @@ fn source_row(health: &Health, latency: &BTreeMap<String, AnswerLatency>, id: &s
         html! { a href=(page("/events")) { strong { (id) } } },
         html! { a.nowrap href=(page("/")) { (day.small(&format!("Chart of {id}"))) (day.total()) } },
         last_at.map_or_else(|| text("never"), at),
-        text(format!("{:.1} / min", chart(Period::Hour, Series::New).total() as f64 / 60.0)),
+        text(format!(
+            "{:.1} / min",
+            chart(Period::Hour, Series::New).total() as f64 / 60.0
+        )),
         text(chart(Period::Day, Series::Refused).total()),
         text(depth.pending),
         html! { @if depth.dead_letters > 0 { a.problem href=(page("/failures")) { strong { (depth.dead_letters) } } } @else { "0" } },
-        latency.get(id).map_or_else(|| text("-"), |answers| text(format!("{:.1} ms", answers.p99_within_us as f64 / 1000.0))),
+        latency.get(id).map_or_else(
+            || text("-"),
+            |answers| text(format!("{:.1} ms", answers.p99_within_us as f64 / 1000.0)),
+        ),
     ]
 }
 
 fn deliveries(health: &Health, sources: &[&str], chosen: &ChartQuery) -> Markup {
     let ChartQuery { source, period } = chosen;
     let buckets = |series| {
-        sources.iter().filter(|id| source.is_empty() || *id == source).flat_map(move |id| health.traffic.buckets(series, id, period.bar_ms()))
+        sources
+            .iter()
+            .filter(|id| source.is_empty() || *id == source)
+            .flat_map(move |id| health.traffic.buckets(series, id, period.bar_ms()))
     };
     let chart = Chart::new(*period, health.traffic.now_ms)
         .layer("new", "accent", buckets(Series::New))
         .layer("duplicate", "quiet", buckets(Series::Duplicate))
         .layer("refused", "bad", buckets(Series::Refused));
-    let caption = if *period == Period::Hour { "Deliveries per minute" } else { "Deliveries per hour" };
-    let events = |since: &str, until: &str| Some(url("/events", [("source", &**source), ("since", since), ("until", until)]));
+    let caption = if *period == Period::Hour {
+        "Deliveries per minute"
+    } else {
+        "Deliveries per hour"
+    };
+    let events = |since: &str, until: &str| {
+        Some(url(
+            "/events",
+            [("source", &**source), ("since", since), ("until", until)],
+        ))
+    };
     html! {
         section.card {
             div.heading {

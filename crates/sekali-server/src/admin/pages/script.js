@@ -66,13 +66,13 @@ const enhance = (root) => {
 };
 
 /**
- * Replaces an element, unless the user is typing or selecting in it. The focus stays on the same link.
+ * Replaces an element, unless the user is using a form or selecting text in it. The focus stays on the same link.
  * @type {(old: HTMLElement, newer: HTMLElement) => void}
  */
 const replace = (old, newer) => {
   const selection = getSelection();
   const isTyping = [...old.querySelectorAll("input")].some((input) => input.value !== input.defaultValue);
-  if (isTyping || old.querySelector("input:focus, button:focus") || (selection?.type === "Range" && selection.containsNode(old, true))) return;
+  if (isTyping || old.querySelector("form :focus") || (selection?.type === "Range" && selection.containsNode(old, true))) return;
   const link = old.querySelector("a:focus")?.getAttribute("href");
   const scrolled = all(".scroll", old).map((table) => table.scrollLeft);
   old.replaceWith(newer);

@@ -36,4 +36,3 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Res
     })
     .await
 }
-

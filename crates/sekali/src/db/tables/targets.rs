@@ -173,6 +173,10 @@ impl<'c> ConvertedRow<'c> {
         }
     }
 
+    pub(super) fn column_type(&self, column: usize) -> &ColumnType {
+        &self.targets.columns[column].column_type
+    }
+
     pub(super) fn cells(&self) -> impl Iterator<Item = &Cell> {
         (0..self.conversions.len()).map(|column| self.cell(column))
     }

@@ -199,6 +199,14 @@ impl Origins {
             .map(|origin| self.events.get(origin?))
     }
 
+    /// Returns the event that set a column.
+    pub(crate) fn of_column(&self, table: &str, column: &str) -> Option<&Position> {
+        let origin = self.tables.get(table).map_or(self.rest, |row| {
+            row.older.get(column).copied().unwrap_or(row.newest)
+        });
+        self.events.get(origin?)
+    }
+
     /// Replaces the origins of the tables that `other` lists.
     pub(crate) fn adopt(&mut self, other: Self) {
         let offset = self.events.len();

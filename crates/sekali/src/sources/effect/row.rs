@@ -102,7 +102,7 @@ impl RowEffect {
     }
 
     /// Returns the value sources of each column.
-    pub(super) fn columns(&self) -> impl Iterator<Item = &ColumnConfig> {
+    pub(crate) fn columns(&self) -> impl Iterator<Item = &ColumnConfig> {
         self.columns.iter().map(|(_, column)| &column.value)
     }
 

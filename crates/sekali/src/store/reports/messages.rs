@@ -294,6 +294,31 @@ impl ChangeMessages {
     }
 }
 
+/// Reads the destination of a message, or `None` if there is no such message.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadMessageDestination {
+    seq: i64,
+}
+
+impl ReadMessageDestination {
+    /// Creates the query for the message with this number.
+    pub fn new(seq: i64) -> Self {
+        Self { seq }
+    }
+}
+
+impl Transaction for ReadMessageDestination {
+    type Output = Option<String>;
+    const STEP: &'static str = "look up a message";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<String>> {
+        const DESTINATION: &str = "select destination from webhook_outbox where seq = ?";
+        conn.fetch_one(DESTINATION, &[self.seq.into()], |row| row.text(0))
+            .await
+            .step(Self::STEP)
+    }
+}
+
 /// Returns whether a later message with the same order key has been sent.
 async fn is_overtaken(conn: &mut Conn<'_>, key: Option<i64>, seq: i64) -> Result<bool> {
     const LATER: &str = "select 1 from webhook_outbox where order_key = ? and seq > ? and processing_status = 'processed' limit 1";

@@ -27,7 +27,9 @@ impl TrafficRecorder {
     pub async fn record(&mut self, store: &Store) -> Result<i64> {
         let mut left = 0;
         for (table, seen) in AUDIT_TABLES.iter().zip(&mut self.seen) {
-            let settled = seen.take_if(|(_, at)| at.elapsed() >= Self::SETTLE_TIME).map_or(0, |(id, _)| id);
+            let settled = seen
+                .take_if(|(_, at)| at.elapsed() >= Self::SETTLE_TIME)
+                .map_or(0, |(id, _)| id);
             loop {
                 let batch = store.read(ReadBatch { table, settled }).await?;
                 let (last, unread) = (batch.table_end, batch.table_end - batch.new_cursor);
@@ -49,7 +51,9 @@ impl TrafficRecorder {
             return Ok(());
         }
         let now = store.read(ReadClock).await?;
-        let counts = depths.into_iter().map(|(id, depth)| (Series::Backlog, id, Bucket::new(depth.pending, now, now)));
+        let counts = depths
+            .into_iter()
+            .map(|(id, depth)| (Series::Backlog, id, Bucket::new(depth.pending, now, now)));
         store.write(AddCounts(counts.collect())).await
     }
 }
@@ -67,11 +71,21 @@ impl Transaction for ReadBatch {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<SaveBatch> {
         const CURSOR: &str = "select last_id from webhook_cursors where name = ?";
         let table = self.table;
-        let old_cursor = conn.fetch_one(CURSOR, &[table.name.into()], |row| row.int(0)).await.step(STEP)?.unwrap_or(0);
+        let old_cursor = conn
+            .fetch_one(CURSOR, &[table.name.into()], |row| row.int(0))
+            .await
+            .step(STEP)?
+            .unwrap_or(0);
         let (after, table_end) = table.unread(conn, old_cursor).await?;
         let new_cursor = self.settled.min(table_end).clamp(after, after + BATCH_LEN);
         let counts = AddCounts(table.count(conn, after, new_cursor).await?);
-        Ok(SaveBatch { table, table_end, old_cursor, new_cursor, counts })
+        Ok(SaveBatch {
+            table,
+            table_end,
+            old_cursor,
+            new_cursor,
+            counts,
+        })
     }
 }
 
@@ -83,17 +97,32 @@ struct SaveBatch {
     counts: AddCounts,
 }
 
-static NEW_CURSOR: Insert = Insert::new("webhook_cursors", &[("name", Kind::Key), ("last_id", Kind::Int)], OnConflict::Ignore);
+static NEW_CURSOR: Insert = Insert::new(
+    "webhook_cursors",
+    &[("name", Kind::Key), ("last_id", Kind::Int)],
+    OnConflict::Ignore,
+);
 
 /// Moves a cursor, which starts at 0. Returns false if another node has moved it.
-pub(crate) async fn move_cursor(conn: &mut Conn<'_>, name: &str, from: i64, to: i64) -> Result<bool> {
+pub(crate) async fn move_cursor(
+    conn: &mut Conn<'_>,
+    name: &str,
+    from: i64,
+    to: i64,
+) -> Result<bool> {
     const MOVE: &str = "update webhook_cursors set last_id = ? where name = ? and last_id = ?";
     if from == 0 {
         let mut rows = Rows::with_capacity(2, 1);
         rows.push([Value::Text(name), from.into()]);
-        conn.change(BulkWrite::insert(&NEW_CURSOR, rows)).await.step(STEP)?;
+        conn.change(BulkWrite::insert(&NEW_CURSOR, rows))
+            .await
+            .step(STEP)?;
     }
-    Ok(conn.execute(MOVE, &[to.into(), name.into(), from.into()]).await.step(STEP)? > 0)
+    Ok(conn
+        .execute(MOVE, &[to.into(), name.into(), from.into()])
+        .await
+        .step(STEP)?
+        > 0)
 }
 
 impl Transaction for SaveBatch {
@@ -115,8 +144,19 @@ struct AddCounts(Vec<MinuteCount>);
 
 static BUCKETS: Insert = Insert::new(
     "webhook_traffic",
-    &[("series", Kind::Key), ("subject", Kind::Key), ("span_ms", Kind::Int), ("start_at", Kind::Int), ("count", Kind::Int), ("first_at", Kind::Int), ("last_at", Kind::Int)],
-    OnConflict::Update { key: "series, subject, span_ms, start_at", columns: &["count", "first_at", "last_at"] },
+    &[
+        ("series", Kind::Key),
+        ("subject", Kind::Key),
+        ("span_ms", Kind::Int),
+        ("start_at", Kind::Int),
+        ("count", Kind::Int),
+        ("first_at", Kind::Int),
+        ("last_at", Kind::Int),
+    ],
+    OnConflict::Update {
+        key: "series, subject, span_ms, start_at",
+        columns: &["count", "first_at", "last_at"],
+    },
 );
 
 impl Transaction for AddCounts {
@@ -134,18 +174,38 @@ impl Transaction for AddCounts {
         let mut rows = Rows::with_capacity(7, self.0.len());
         for (key @ (series, subject, span_ms), buckets) in &after.series {
             let stored = before.series.get(key);
-            let name = [series.code().into(), Value::Text(subject), (*span_ms).into()];
-            let kept_ms = if *span_ms == HOUR_MS { 8 * 24 * HOUR_MS } else { 2 * HOUR_MS };
-            let oldest = buckets.keys().next_back().map_or(now, |newest| now.min(*newest)) - kept_ms;
+            let name = [
+                series.code().into(),
+                Value::Text(subject),
+                (*span_ms).into(),
+            ];
+            let kept_ms = if *span_ms == HOUR_MS {
+                8 * 24 * HOUR_MS
+            } else {
+                2 * HOUR_MS
+            };
+            let oldest = buckets
+                .keys()
+                .next_back()
+                .map_or(now, |newest| now.min(*newest))
+                - kept_ms;
             if stored.is_some_and(|stored| stored.range(..oldest).next().is_some()) {
-                conn.execute(DELETE, &[&name[..], &[oldest.into()]].concat()).await.step(STEP)?;
+                conn.execute(DELETE, &[&name[..], &[oldest.into()]].concat())
+                    .await
+                    .step(STEP)?;
             }
             for (start, bucket) in buckets.range(oldest..) {
                 if stored.and_then(|stored| stored.get(start)) != Some(bucket) {
-                    rows.push_both(name, [*start, bucket.count, bucket.first_at, bucket.last_at].map(Value::from));
+                    rows.push_both(
+                        name,
+                        [*start, bucket.count, bucket.first_at, bucket.last_at].map(Value::from),
+                    );
                 }
             }
         }
-        conn.change(BulkWrite::insert(&BUCKETS, rows)).await.step(STEP).map(drop)
+        conn.change(BulkWrite::insert(&BUCKETS, rows))
+            .await
+            .step(STEP)
+            .map(drop)
     }
 }
