@@ -62,7 +62,12 @@ impl Admin {
             let mut receipt = RetryReceipt::new(None, self.store.read(ReadClock).await?);
             let seqs = self.store.read(FindRedrivable::new(seqs, false)).await?;
             if let (Some(first), Some(last)) = (seqs.first(), seqs.last()) {
-                let subject = format!("a group of {}, from #{first} to #{last}", seqs.len());
+                let sample = self.story(&format!("#{first}"), None).await?.event;
+                let (source, reason) = (sample.source, sample.reason.unwrap_or_default());
+                let subject = format!(
+                    "a group of {} of {source} ({reason}), from #{first} to #{last}",
+                    seqs.len()
+                );
                 let act = actor.audit_entry("events.redrive", subject);
                 self.requeue(actor, &act, &seqs, &mut receipt).await?;
             }

@@ -88,7 +88,7 @@ pub(crate) fn error(error: &anyhow::Error) {
     }
 }
 
-/// Writes a table that fits `COLUMNS` or the terminal. In a pipe, its width is otherwise unlimited.
+/// Writes a table that fits the terminal. In a pipe, each row stays one line, since scripts read it.
 pub(crate) fn table(head: &[&str], mut rows: Vec<Vec<String>>) {
     for cell in rows.iter_mut().flatten() {
         *cell = escape(cell).into_owned();
@@ -98,8 +98,9 @@ pub(crate) fn table(head: &[&str], mut rows: Vec<Vec<String>>) {
 
 fn width() -> Option<usize> {
     let asked = environment("COLUMNS").and_then(|text| text.parse::<usize>().ok());
-    let terminal = rustix::termios::tcgetwinsize(io::stdout())
-        .ok()
-        .map(|size| usize::from(size.ws_col));
-    asked.into_iter().chain(terminal).find(|width| *width > 0)
+    let terminal = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
+    asked
+        .into_iter()
+        .chain([terminal.ws_col.into()])
+        .find(|width| *width > 0)
 }

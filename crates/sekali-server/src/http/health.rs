@@ -1,6 +1,5 @@
 //! Health and metrics.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -27,24 +26,16 @@ pub(crate) async fn ready(State(app): State<Arc<ServerState>>) -> Response {
 
 /// Renders all metrics.
 pub(crate) async fn metrics(State(app): State<Arc<ServerState>>) -> Response {
-    let (health, stalls) = tokio::join!(
+    // The depth is read separately, so that it does not depend on every table that health reads.
+    let (depth, health, stalls) = tokio::join!(
+        app.store.read(ReadDepth),
         Health::read(&app.store, &app.config, &|_, _| false),
         read_stalls(&app.store)
     );
-    let (problems, completeness, depth) = match health {
-        Ok(health) => (health.problems, health.completeness, health.depth),
-        Err(Error::Store { source, .. })
-            if matches!(source.kind(), DbErrorKind::Forbidden | DbErrorKind::Other) =>
-        {
-            // One table is unusable, but the queues may still be readable.
-            (
-                Vec::new(),
-                BTreeMap::new(),
-                app.store.read(ReadDepth).await.unwrap_or_default(),
-            )
-        }
-        Err(_) => Default::default(),
-    };
+    let depth = depth.unwrap_or_default();
+    let (problems, completeness) = health
+        .map(|health| (health.problems, health.completeness))
+        .unwrap_or_default();
     app.metrics.set_problems(&problems);
     app.metrics.missing.set(&completeness);
     app.metrics.set_stalls(&app.sources, |source| match &stalls {

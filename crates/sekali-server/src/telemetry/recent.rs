@@ -1,4 +1,4 @@
-//! Counts this process's deliveries in the last hour, by minute and source, for the console's overview. The metrics
+//! Counts this process's deliveries in the last hour, by minute and source, for the API's overview. The metrics
 //! cover longer periods and all processes.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -11,8 +11,6 @@ use serde::Serialize;
 
 /// How many minutes are kept.
 const MINUTES: usize = 60;
-/// The number of latency buckets. The first ends at 64 µs, and each bound doubles the previous one.
-const BUCKETS: usize = 24;
 
 /// The last hour.
 #[derive(Default)]
@@ -39,8 +37,6 @@ pub(crate) struct Tally {
     pub(crate) refused: u64,
     /// Deliveries that could not be stored, and that the sender must retry.
     pub(crate) unavailable: u64,
-    #[serde(skip)]
-    latencies: [u64; BUCKETS],
 }
 
 /// One minute over all sources.
@@ -61,11 +57,6 @@ impl Tally {
             Outcome::Unavailable => &mut self.unavailable,
             _ => &mut self.refused,
         } += 1;
-        let micros = (received.seconds * 1e6) as u64;
-        let bucket = (micros >> 6)
-            .checked_ilog2()
-            .map_or(0, |log| log as usize + 1);
-        self.latencies[bucket.min(BUCKETS - 1)] += 1;
     }
 
     fn add(&mut self, other: &Self) {
@@ -74,25 +65,6 @@ impl Tally {
         self.forged += other.forged;
         self.refused += other.refused;
         self.unavailable += other.unavailable;
-        for (sum, part) in self.latencies.iter_mut().zip(&other.latencies) {
-            *sum += part;
-        }
-    }
-
-    /// Returns how many deliveries there were.
-    pub(crate) fn total(&self) -> u64 {
-        self.latencies.iter().sum()
-    }
-
-    /// Returns an upper bound for a quantile of the response time, in milliseconds.
-    pub(crate) fn answered_within_ms(&self, quantile: f64) -> Option<f64> {
-        let wanted = (self.total() as f64 * quantile).ceil() as u64;
-        let mut so_far = 0;
-        let bucket = self.latencies.iter().position(|count| {
-            so_far += count;
-            so_far >= wanted && so_far > 0
-        })?;
-        Some((64u64 << bucket) as f64 / 1000.0)
     }
 }
 
@@ -152,9 +124,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeps_one_hour_and_reports_quantiles() {
+    fn keeps_one_hour() {
         let (recent, clock) = (Recent::default(), Clock::manual(3_600_000_000));
-        let count = |outcome, seconds| {
+        let count = |outcome| {
             let received = Received {
                 source: "shop",
                 event_type: None,
@@ -162,27 +134,24 @@ mod tests {
                 entity_id: None,
                 outcome,
                 reason: None,
-                seconds,
+                seconds: 0.0,
                 drift_seconds: None,
                 traceparent: None,
                 caller: None,
             };
             recent.count(&received, &clock);
         };
-        count(Outcome::Accepted, 0.5);
+        count(Outcome::Accepted);
         clock.advance(59 * 60_000);
-        (0..98).for_each(|_| count(Outcome::Accepted, 0.001));
-        count(Outcome::Duplicate, 0.1);
+        (0..98).for_each(|_| count(Outcome::Accepted));
+        count(Outcome::Duplicate);
         let (sources, minutes) = recent.last_hour(clock.now_ms());
-        assert_eq!((sources["shop"].total(), minutes.len()), (100, 60));
+        assert_eq!((sources["shop"].accepted, minutes.len()), (99, 60));
         assert_eq!(
             (minutes[0].tally.accepted, minutes[59].tally.accepted),
             (1, 98)
         );
-        let within = |quantile| sources["shop"].answered_within_ms(quantile).unwrap();
-        assert!(within(0.5) < 2.1 && within(0.99) < 140.0 && within(1.0) > 500.0);
         clock.advance(60_000);
-        assert_eq!(recent.last_hour(clock.now_ms()).0["shop"].total(), 99);
-        assert_eq!(Tally::default().answered_within_ms(0.5), None);
+        assert_eq!(recent.last_hour(clock.now_ms()).0["shop"].accepted, 98);
     }
 }

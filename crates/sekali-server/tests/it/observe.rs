@@ -138,7 +138,10 @@ fn alerts_and_dashboard_use_only_existing_metrics() {
         [[destination]]\nid = \"log\"\nkind = \"file\"\npath = \"log.jsonl\"\n";
     let ends = "secrets = [{ from = \"env:ORDERS_SECRET\", until = \"2100-01-01T00:00:00Z\" }]";
     let orders = ORDERS.replace("secrets = [\"env:ORDERS_SECRET\"]", ends);
-    let other = Server::start(&format!("{orders}\n{hands_on}"));
+    let with_api = "[[source]]\nid = 'stripe'\npreset = 'stripe'\nsecrets = ['env:ORDERS_SECRET']\n\
+        api = { key = 'env:ORDERS_SECRET', url = 'https://localhost' }";
+    let other = Server::start(&format!("{orders}\n{hands_on}{with_api}"));
+    other.edit("insert into webhook_reconciliations (source, api_host, compared_at) values ('stripe', '', 1)");
     assert_eq!(
         hook("o-1", order("o-1", 1, "paid")).send(&other).status,
         202

@@ -117,8 +117,14 @@ pub async fn current_entity(
     Ok(CurrentEntity {
         rows,
         has_counted_versions: source.mapping.counts_changes(),
-        is_state_private: transitions(source).any(|step| step.state.may_read(&source.private)),
+        is_state_private: is_all_private(source)
+            || transitions(source).any(|step| step.state.may_read(&source.private)),
     })
+}
+
+/// A form is hidden as a whole, and so is the document inside it.
+fn is_all_private(source: &Source) -> bool {
+    !source.private.is_empty() && source.mapping.decode.document.is_some()
 }
 
 /// Reads events and plans their rows. Returns them by id.
@@ -349,8 +355,7 @@ impl<'a> RowReader<'a> {
 
     fn is_private(&self, column: &str) -> bool {
         let private = &self.source.private;
-        // A form is hidden as a whole, and so is the document inside it.
-        (!private.is_empty() && self.source.mapping.decode.document.is_some())
+        is_all_private(self.source)
             || self
                 .transition(column)
                 .is_some_and(|step| step.state.may_read(private))

@@ -110,6 +110,15 @@ pub(super) fn at(at_ms: i64) -> Markup {
     }
 }
 
+/// Renders the time of a next attempt, which has passed if the attempt waits for its turn.
+pub(super) fn due_at(at_ms: i64) -> Markup {
+    if at_ms > Clock::System.now_ms() {
+        at(at_ms)
+    } else {
+        text("due now")
+    }
+}
+
 /// Renders a time, or a dash.
 pub(super) fn at_or_dash(at_ms: Option<i64>) -> Markup {
     at_ms.map_or_else(|| text("-"), at)

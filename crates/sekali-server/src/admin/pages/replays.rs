@@ -81,7 +81,7 @@ pub(super) async fn replays(State(admin): State<Arc<Admin>>, request: Parts) -> 
             (top) (start)
             // Counting is slow, so a page with a count does not refresh itself.
             div data-refresh=[(!is_counting).then_some("3")] {
-                (table("Newest first", &["Status", "Replay", "Action", "Replayed", "Skipped", "Started by", "Reason", "Started"], &rows))
+                (table("Newest first", &["Status", "Replay", "Action", "Queued", "Outcome", "Skipped", "Started by", "Reason", "Started"], &rows))
             }
         })
     })
@@ -94,6 +94,7 @@ fn row(replay: &ReplayRow) -> Vec<Markup> {
         html! { a.id href=(page(&replay.id)) { (replay.id) } },
         action(replay),
         text(replay.replayed),
+        html! { a href=(page(&replay.id)) { "Show" } },
         text(replay.passed_over),
         text(&replay.started_by),
         text(&replay.reason),
@@ -126,7 +127,7 @@ pub(super) async fn show(
             ("Action", action(&replay)),
             ("Source", text(or_dash(replay.filter.source.as_deref()))),
             ("Type", text(or_dash(replay.filter.event_type.as_deref()))),
-            ("Replayed", text(replay.replayed)),
+            ("Queued", text(replay.replayed)),
             ("Skipped", text(replay.passed_over)),
             ("Started", html! { (at(replay.started_at)) " by " (replay.started_by) }),
             ("Reason", text(&replay.reason)),

@@ -42,7 +42,7 @@ const copyButton = (element) => {
   const button = Object.assign(document.createElement("button"), { type: "button", className: "copy", textContent: "Copy" });
   button.addEventListener("click", async () => {
     try {
-      await navigator.clipboard.writeText(element.dataset.copy || element.innerText);
+      await navigator.clipboard.writeText(element.dataset.copy || element.textContent || "");
       button.textContent = "Copied";
     } catch {
       // Without HTTPS there is no clipboard.
@@ -122,11 +122,15 @@ document.addEventListener("keydown", (event) => {
 
 /** @type {() => Promise<void>} */
 const poll = async () => {
+  let tookMs = 0;
   while (document.querySelector("#verdict")) {
     const seconds = Number(all("[data-refresh]")[0]?.dataset.refresh ?? POLL_SECONDS);
-    await new Promise((resolve) => setTimeout(resolve, seconds * 1000));
+    // A slow page is polled less often, so that open tabs cannot keep the database busy.
+    await new Promise((resolve) => setTimeout(resolve, Math.max(seconds * 1000, Math.min(tookMs * 10, 60_000))));
     if (document.hidden) await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
+    const began = Date.now();
     trouble = await refresh().catch(() => "connection lost");
+    tookMs = Date.now() - began;
     tick();
   }
 };

@@ -25,18 +25,18 @@ pub(super) async fn for_replay(store: &Store, id: &str, total: usize) -> anyhow:
                 limit: RECENT_REPLAYS,
             })
             .await?;
-        let status = replays
-            .iter()
-            .find(|replay| replay.id == id)
-            .map(|replay| replay.status);
+        let replay = replays.iter().find(|replay| replay.id == id);
         let outcome = store.read(ReadReplayOutcome::new(id)).await?;
-        match status {
+        match replay.map(|replay| replay.status) {
             Some(ReplayStatus::Cancelled) => {
                 progress.finish(&outcome.to_string());
                 anyhow::bail!("the replay {id} was cancelled");
             }
             Some(ReplayStatus::Done) | None if outcome.is_finished() => {
                 progress.finish(&outcome.to_string());
+                if let Some(skipped @ 1..) = replay.map(|replay| replay.passed_over) {
+                    output::note(&format!("{skipped} of the {total} events were skipped"));
+                }
                 return Ok(if outcome.failed == 0 { DONE } else { FAILED });
             }
             Some(ReplayStatus::Paused) => progress.explain(&format!(

@@ -70,13 +70,23 @@ fn bidi_marks_and_line_separators_are_escaped() {
 fn a_table_fits_columns_and_is_unlimited_in_a_pipe() {
     let entity = "0123456789".repeat(4);
     let server = server_with_event(&entity);
-    assert_eq!(beside(&server, &["events", "list"]).out.lines().count(), 2);
-    let ran = ended(spawn(
-        server
-            .start
-            .command(&["events", "list"])
-            .env("COLUMNS", "80"),
-    ));
+    let mut piped = server.start.command(&["events", "list"]);
+    assert_eq!(
+        ended(spawn(piped.env("COLUMNS", "80"))).out.lines().count(),
+        2
+    );
+    let at_terminal = std::process::Command::new("python3")
+        .args([
+            "-c",
+            "import pty, sys; pty.spawn(sys.argv[1:])",
+            env!("CARGO_BIN_EXE_sekali"),
+            "events",
+            "list",
+        ])
+        .env("COLUMNS", "80")
+        .current_dir(server.folder())
+        .output();
+    let ran = super::Ran::from(at_terminal.unwrap());
     ran.assert(0, &entity);
     assert!(ran.out.lines().all(|line| line.len() <= 80), "{}", ran.out);
 }

@@ -65,6 +65,8 @@ fn bidi_marks_are_escaped_in_text_and_kept_in_forms() {
     for path in ["/events", "/events/1"] {
         let page = console.page(path, &session).text();
         assert_has(&page, r"a\u{202e}b");
+        // A copy button has the real value.
+        let page = page.replace("data-copy=\"a\u{202e}b\"", "");
         assert!(!page.contains('\u{202e}'), "{page}");
     }
     let filtered = console.page("/events?entity=a%E2%80%AEb", &session).text();

@@ -18,7 +18,7 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 3600);
 #[derive(Clone, Debug)]
 pub(crate) struct Transition {
     pub(crate) machine: Machine,
-    pub(super) state: ColumnConfig,
+    pub(crate) state: ColumnConfig,
     values: BTreeMap<String, String>,
     /// The user's column that stores the authoritative state, if there is one.
     pub(crate) column: Option<StateColumn>,

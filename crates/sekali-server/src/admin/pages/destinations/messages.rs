@@ -6,7 +6,7 @@ use sekali::{Reason, Status};
 
 use super::{DestinationQuery, page};
 use crate::admin::auth::Visitor;
-use crate::admin::pages::components::{at, at_or_dash, form_key, reason, status, table, text, url};
+use crate::admin::pages::components::{at, due_at, form_key, reason, status, table, text, url};
 use crate::admin::pages::handler::PageResult;
 use crate::admin::pages::retry::bounds_fields;
 use crate::admin::state::Admin;
@@ -113,7 +113,7 @@ fn row(visitor: &Visitor, message: &MessageRow) -> Vec<Markup> {
         text(message.attempts),
         html! { @if let Some(error) = &message.message { (error) } @else if let Some(code) = &message.reason { (reason(code)) } },
         html! {
-            @if state == Some(Status::Received) { "queued" } @else { (at_or_dash(message.next_attempt_at)) }
+            @if state == Some(Status::Received) { "queued" } @else { (message.next_attempt_at.map_or_else(|| text("-"), due_at)) }
             @if let (true, Some(act)) = (visitor.is_operator(), act) { " " (retry_form(visitor, &message.destination, act, only, "Try now")) }
         },
     ]

@@ -4,7 +4,9 @@ use maud::{Markup, html};
 use sekali::Status;
 use sekali::store::{AttemptRow, MessageRow, Story};
 
-use crate::admin::pages::components::{at, copyable, reason, status, status_label, url_encode};
+use crate::admin::pages::components::{
+    at, copyable, due_at, reason, status, status_label, url_encode,
+};
 use crate::decision::columns_note;
 use crate::format::{counted, duration, origin_mark};
 
@@ -38,7 +40,7 @@ fn outcome(code: &str, next_at: Option<i64>, finished_at: Option<i64>, received_
             (status(code)) " "
             @match (is_pending(code), next_at, finished_at) {
                 // During an attempt, that time is the end of the lease.
-                (true, Some(next), _) => { @if code != Status::Processing.code() { "next attempt " (at(next)) } }
+                (true, Some(next), _) if code != Status::Processing.code() => { "next attempt " (due_at(next)) }
                 (false, _, Some(finished)) => { (duration(finished - received_at)) " after it was received" }
                 _ => {}
             }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::filter::EventFilter;
-use super::{EventRow, event_columns, event_row, ids, times};
+use super::{EventRow, candidates, event_columns, event_row, ids, times};
 use crate::db::rows::{Kind, Rows, Select};
 use crate::db::{Conn, Transaction};
 use crate::model::error::{Result, StepContext as _};
@@ -42,6 +42,14 @@ impl Transaction for FindSpan {
         }
         if let Some(until_ms) = self.filter.until_ms {
             end = end.min(times::first_after(conn, until_ms).await?);
+        }
+        // A new or small source may begin late in a large inbox.
+        let of_source = EventFilter {
+            source: self.filter.source.clone(),
+            ..EventFilter::default()
+        };
+        if let Some(all) = candidates::find(conn, &of_source, end).await? {
+            begin = begin.max(all.seqs.last().copied().unwrap_or(end));
         }
         Ok((begin, end))
     }
