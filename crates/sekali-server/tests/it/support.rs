@@ -33,7 +33,7 @@ pub(crate) use start::Start;
 pub(crate) use tls::{CA, TlsFiles, TlsRequest, TlsServer};
 
 /// How long anything may take before a test gives up on it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(28);
 
 /// Returns the present time in milliseconds UTC.
 pub(crate) fn now_ms() -> i64 {

@@ -50,6 +50,7 @@ fn a_stop_in_the_middle_of_a_batch_repeats_nothing() {
         server.count(written, &[]) < 200,
         "everything was done before the stop"
     );
+    server.edit("drop trigger order_slow");
     server.restart();
     server.wait_applied();
     assert_eq!(server.count(written, &[]), 200);
