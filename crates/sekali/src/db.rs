@@ -82,6 +82,13 @@ pub trait Transaction: Send + Sync + 'static {
 
     /// Returns the user's statement batches that it runs, so that the session can install them first.
     fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> + Send {
+        #[expect(deprecated, reason = "an older program may override it")]
+        self.routines()
+    }
+
+    /// The former name of [`Self::statement_batches`].
+    #[deprecated(note = "use `statement_batches`")]
+    fn routines(&self) -> impl Iterator<Item = &StatementBatch> + Send {
         std::iter::empty()
     }
 

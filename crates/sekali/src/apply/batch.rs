@@ -339,7 +339,7 @@ impl<'e> Batch<'e> {
             Readiness::WaitsUntil(until, reason) => {
                 return Ok(waiting(prepared, reason, until).into());
             }
-            Readiness::Missing(failure) => return Ok(dead_letter(prepared, &failure).into()),
+            Readiness::Fails(failure) => return Ok(dead_letter(prepared, &failure).into()),
         }
         self.run_effects(conn, index, locked, &decisions, rows)
             .await?;
@@ -415,7 +415,8 @@ impl<'e> Batch<'e> {
             }
             (EffectAction::Step(transition), Plan::Step(step)) => {
                 let began = self.writes.begin_unbuffered(conn, effect).await?;
-                let result = transition.run(conn, step).await;
+                let time_offset = self.events[index].source.time_offset();
+                let result = transition.run(conn, step, time_offset).await;
                 self.writes.end_unbuffered(conn, owner, began, result)?;
             }
             (EffectAction::Message(message), Plan::Message(planned)) => {

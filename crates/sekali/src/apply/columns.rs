@@ -132,11 +132,11 @@ impl<'e> EntityUpdate<'e> {
                 && let Some(state) = transition
                     .column
                     .as_ref()
-                    .filter(|state| state.table == table.name)
+                    .filter(|state| state.table() == table.name)
             {
                 self.origins
                     .assign(&self.event, &table.name, &table.columns, |column| {
-                        column == state.column
+                        column == state.column()
                     });
             }
         }

@@ -345,7 +345,7 @@ impl<'a> RowReader<'a> {
         transitions(self.source).find(|step| {
             step.column
                 .as_ref()
-                .is_some_and(|state| state.table == self.table.name && state.column == column)
+                .is_some_and(|state| state.table() == self.table.name && state.column() == column)
         })
     }
 

@@ -231,7 +231,7 @@ impl SourceWriter {
 /// Returns the table in which a state machine keeps its states.
 fn state_table(effect: &Effect) -> Option<&str> {
     match effect.action() {
-        EffectAction::Step(transition) => transition.column.as_ref().map(|column| &*column.table),
+        EffectAction::Step(transition) => transition.column.as_ref().map(|column| column.table()),
         _ => None,
     }
 }

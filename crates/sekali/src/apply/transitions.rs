@@ -4,12 +4,12 @@
 
 use super::decide::Decision;
 use super::prepare::Prepared;
-use super::writes::{EventEffect, Writes};
+use super::writes::{EventEffect, Writes, refused};
 use crate::db::Conn;
-use crate::model::error::{Failure, Result};
+use crate::model::error::{Failure, Result, StepContext as _};
 use crate::model::machine::Step;
 use crate::model::reason::Reason;
-use crate::sources::effect::{Effect, EffectAction, Plan, PlannedStep, Transition, values};
+use crate::sources::effect::{Effect, EffectAction, Plan};
 use crate::store::EntityState;
 
 /// How often a waiting event checks whether another program changed the state column.
@@ -21,8 +21,8 @@ pub(super) enum Readiness {
     Ready,
     /// The event waits until this time for a row or an earlier transition.
     WaitsUntil(i64, Reason),
-    /// The row that holds the state did not appear in time.
-    Missing(Failure),
+    /// The row that holds the state did not appear in time, or a value does not fit its column.
+    Fails(Failure),
 }
 
 /// Checks an event's transitions and records the results in `decisions`.
@@ -59,12 +59,27 @@ pub(super) async fn check_transitions(
             deadline
         };
         let owner = EventEffect { index, effect };
-        let Some(from) = current_state(conn, writes, owner, transition, step, state).await? else {
-            return Ok(if is_timed_out {
-                Readiness::Missing(row_missing(effect))
-            } else {
-                Readiness::WaitsUntil(until, Reason::WaitingForRow)
-            });
+        let from = match &transition.column {
+            None => state
+                .and_then(|state| state.machine_state.clone())
+                .unwrap_or_else(|| transition.machine.initial().to_owned()),
+            Some(column) => {
+                let row = column
+                    .row(conn, &step.key, to, prepared.source.time_offset())
+                    .await
+                    .step("read the types of columns")?;
+                let row = match row {
+                    Ok(row) => row,
+                    Err(problem) => return Ok(Readiness::Fails(refused(effect, &problem))),
+                };
+                let began = writes.begin_unbuffered(conn, effect).await?;
+                let read = row.read(conn, &transition.machine).await;
+                match writes.end_unbuffered(conn, owner, began, read)? {
+                    Some(from) => from,
+                    None if is_timed_out => return Ok(Readiness::Fails(row_missing(effect))),
+                    None => return Ok(Readiness::WaitsUntil(until, Reason::WaitingForRow)),
+                }
+            }
         };
         match transition.machine.judge(&from, to) {
             Step::Allowed => decision.take_transition(&from, to),
@@ -77,26 +92,6 @@ pub(super) async fn check_transitions(
         }
     }
     Ok(Readiness::Ready)
-}
-
-/// Reads the state from the entity or the user's column. Returns `None` if the user's row does not exist.
-async fn current_state(
-    conn: &mut Conn<'_>,
-    writes: &mut Writes<'_>,
-    owner: EventEffect<'_>,
-    transition: &Transition,
-    step: &PlannedStep,
-    state: Option<&EntityState>,
-) -> Result<Option<String>> {
-    let initial = || transition.machine.initial().to_owned();
-    let Some(column) = &transition.column else {
-        let stored = state.and_then(|state| state.machine_state.clone());
-        return Ok(Some(stored.unwrap_or_else(initial)));
-    };
-    let began = writes.begin_unbuffered(conn, owner.effect).await?;
-    let read = column.read(conn, &values(&step.key)).await;
-    let row = writes.end_unbuffered(conn, owner, began, read)?;
-    Ok(row.map(|state| state.unwrap_or_else(initial)))
 }
 
 fn row_missing(effect: &Effect) -> Failure {

@@ -396,6 +396,16 @@ fn handler_blocked(effect: &Effect) -> Failure {
     }
 }
 
+/// Returns the failure of an effect with a value that cannot fit its column.
+pub(super) fn refused(effect: &Effect, problem: &str) -> Failure {
+    Failure {
+        reason: Reason::Constraint,
+        message: format!("{}: {problem}", effect.name()),
+        is_permanent: true,
+        retry_after: None,
+    }
+}
+
 /// Returns the failure of a write whose row has a higher version than the event.
 fn guard_failure(effect: &Effect) -> Failure {
     Failure {

@@ -13,7 +13,7 @@ mod time;
 
 pub(crate) use cell::Cell;
 pub(crate) use column_type::{ColumnType, Vendor};
-use number::parse_boolean;
+use number::{is_number, parse_boolean};
 
 /// What to do with a value.
 #[derive(Debug, PartialEq, Eq)]
@@ -26,6 +26,17 @@ pub(crate) enum Conversion {
     Doubtful,
     /// Do not write it, for this reason.
     Refused(&'static str),
+}
+
+impl Conversion {
+    /// Returns the value to bind in place of `cell`, or `None` if it is refused.
+    pub(crate) fn applied_to(self, cell: &Cell) -> Option<Cell> {
+        match self {
+            Self::Fits | Self::Doubtful => Some(cell.clone()),
+            Self::Becomes(converted) => Some(converted),
+            Self::Refused(_) => None,
+        }
+    }
 }
 
 /// Converts the values of one source for one database.
@@ -48,6 +59,7 @@ impl Converter<'_> {
             ColumnType::Enum(labels) => to_enum(cell, &text, labels),
             ColumnType::Set => nested::to_set(&text),
             ColumnType::Json => nested::to_json(cell, &text),
+            ColumnType::Bytes if self.vendor == Vendor::MySql => self.text(cell, &text, None),
             ColumnType::Bytes => to_bytea(&text),
             ColumnType::Computed => Conversion::Refused("the database computes this column"),
             ColumnType::Other => Conversion::Doubtful,
@@ -64,6 +76,24 @@ impl Converter<'_> {
             ColumnType::Date | ColumnType::Timestamp { .. } => self.time(cell, &text, column),
             ColumnType::Uuid => to_uuid(&text),
             ColumnType::Array(element) => self.array(&text, element),
+        }
+    }
+
+    /// Converts a value that is compared with a column to find rows.
+    ///
+    /// MySQL refuses to store `7abc` in a column of numbers, but finds the row 7 by it, and the row 0 by `abc` or an empty text.
+    pub(crate) fn convert_key(self, cell: &Cell, column: &ColumnType) -> Conversion {
+        let conversion = self.convert(cell, column);
+        let (Cell::Text(text) | Cell::Raw(text)) = cell else {
+            return conversion;
+        };
+        match conversion {
+            Conversion::Doubtful | Conversion::Becomes(Cell::Null)
+                if self.vendor == Vendor::MySql && column.is_numeric() && !is_number(text) =>
+            {
+                Conversion::Refused("it is not a number")
+            }
+            conversion => conversion,
         }
     }
 

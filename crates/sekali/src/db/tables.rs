@@ -284,8 +284,8 @@ impl Check {
 
     async fn risks(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>, DbError> {
         let (table, keys) = match &self.checked {
-            Checked::Write(write, _) => (&write.columns.table, &write.columns.keys),
-            Checked::State(column) => (&column.table, &column.keys),
+            Checked::Write(write, _) => (write.table(), &write.columns.keys[..]),
+            Checked::State(column) => (column.table(), column.keys()),
             Checked::Sql(_) => return Ok(Vec::new()),
         };
         let loose = loose::find(conn, table, keys).await?;

@@ -15,6 +15,7 @@ mod foreign_keys;
 mod groups;
 mod handlers;
 mod hard_streams;
+mod keys;
 mod leases;
 mod lists;
 mod model;

@@ -5,10 +5,9 @@ use std::borrow::Cow;
 use crate::apply::columns::EntityUpdate;
 use crate::apply::decide::Decision;
 use crate::apply::prepare::Prepared;
-use crate::apply::writes::RowWrite;
+use crate::apply::writes::{RowWrite, refused};
 use crate::db::{Cell, Conn, Write};
 use crate::model::error::{Failure, Result, StepContext as _};
-use crate::model::reason::Reason;
 use crate::sources::effect::{EffectAction, Plan, RowEffect};
 
 /// For each plan of an event, the row that it writes, if any.
@@ -56,14 +55,7 @@ pub(super) async fn convert_rows<'e>(
                             row: converted,
                         })
                     }
-                    Err(problem) => {
-                        return Ok(Err(Failure {
-                            reason: Reason::Constraint,
-                            message: format!("{}: {problem}", effect.name()),
-                            is_permanent: true,
-                            retry_after: None,
-                        }));
-                    }
+                    Err(problem) => return Ok(Err(refused(effect, &problem))),
                 }
             }
             _ => None,

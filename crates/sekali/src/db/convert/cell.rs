@@ -5,6 +5,7 @@ use std::fmt;
 
 use sekali_verify::Json;
 
+use super::Vendor;
 use crate::db::{Kind, Value};
 
 /// A value to write.
@@ -52,6 +53,15 @@ impl Cell {
             Self::Bool(value) => Value::Int(i64::from(*value)),
             Self::Int(value) => Value::Int(*value),
             Self::Text(text) | Self::Raw(text) => Value::Text(text),
+        }
+    }
+
+    /// Returns the cell to bind for a placeholder. PostgreSQL fixes the types of a statement's values when it first
+    /// prepares it, so it always gets text.
+    pub(crate) fn bound_on(&self, vendor: Vendor) -> Self {
+        match (vendor, self.as_value()) {
+            (Vendor::Postgres, Value::Int(number)) => Self::Text(number.to_string()),
+            _ => self.clone(),
         }
     }
 

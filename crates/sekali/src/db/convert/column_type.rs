@@ -34,7 +34,7 @@ pub(crate) enum ColumnType {
     },
     Uuid,
     Json,
-    /// PostgreSQL's `bytea`.
+    /// PostgreSQL's `bytea`, and MySQL's binary strings.
     Bytes,
     Array(Box<Self>),
     /// The database computes the column, and takes no value for it.
@@ -68,8 +68,8 @@ impl ColumnType {
             _ => -(1 << (bits - 1))..=(1 << (bits - 1)) - 1,
         };
         match name {
-            "" | "text" | "citext" | "mediumtext" | "longtext" | "char" | "varchar"
-            | "character" => Self::Text {
+            "" | "text" | "citext" | "tinytext" | "mediumtext" | "longtext" | "char"
+            | "varchar" | "character" => Self::Text {
                 max_chars: sizes.first().and_then(|size| (*size).try_into().ok()),
             },
             "tinyint" if lower.contains("(1)") => Self::Flag(range(8)),
@@ -95,8 +95,21 @@ impl ColumnType {
             "uuid" if vendor != Vendor::Sqlite => Self::Uuid,
             "json" | "jsonb" => Self::Json,
             "bytea" if vendor == Vendor::Postgres => Self::Bytes,
+            "binary" | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob"
+                if vendor == Vendor::MySql =>
+            {
+                Self::Bytes
+            }
             _ => Self::Other,
         }
+    }
+
+    /// Returns whether the column holds numbers. A boolean is one on MySQL and SQLite.
+    pub(crate) fn is_numeric(&self) -> bool {
+        matches!(
+            self,
+            Self::Integer(_) | Self::Number { .. } | Self::Boolean | Self::Flag(_)
+        )
     }
 }
 

@@ -33,6 +33,10 @@ pub(super) fn to_integer(cell: &Cell, text: &str, range: &RangeInclusive<i128>) 
     }
 }
 
+pub(super) fn is_number(text: &str) -> bool {
+    split_decimal(text.trim()).is_some()
+}
+
 /// Splits a number into its digits without trailing zeros and their power of ten: `-1.50e3` is `-15` and 2.
 fn split_decimal(text: &str) -> Option<(String, i64)> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::describe::{TableColumn, read_columns};
 use super::postgres::cast;
 use super::{ConvertedRow, Write, list, quoted, vendor};
-use crate::db::convert::Vendor;
+use crate::db::convert::{ColumnType, Converter, Vendor};
 use crate::db::exact::expect_exact;
 use crate::db::{Cell, Conn, Transaction, Value};
 use crate::model::error::{DbError, Result, StepContext as _};
@@ -44,6 +44,15 @@ impl CopiedTable {
                 _ => Arc::default(),
             },
         })
+    }
+
+    fn column_type(&self, name: &str, vendor: Vendor) -> ColumnType {
+        self.columns
+            .iter()
+            .find(|column| column.is_named(name, vendor))
+            .map_or(ColumnType::Other, |column| {
+                ColumnType::parse(&column.declared, vendor)
+            })
     }
 
     fn cast(&self, expression: &str, column: &str) -> String {
@@ -107,6 +116,9 @@ impl TableCopy {
         write: &Write,
         row: &ConvertedRow<'_>,
     ) -> Result<bool, DbError> {
+        let Some(old_key) = self.old_key(write, row) else {
+            return Ok(false);
+        };
         let given: Vec<_> = write
             .columns
             .names()
@@ -120,7 +132,7 @@ impl TableCopy {
             }
             if cell.is_value() {
                 filled.push(((*name).clone(), self.new.cast("?", name)));
-                values.push(cell);
+                values.push(*cell);
             }
         }
         filled.extend(self.copied(|column| {
@@ -138,18 +150,32 @@ impl TableCopy {
                 self.new.table
             ),
         );
-        let key = &given[..keys.len()];
-        values.extend(key.iter().chain(key).map(|(_, cell)| cell));
-        // PostgreSQL fixes the types of a statement's values when it first prepares it.
         let cells: Vec<Cell> = values
             .into_iter()
-            .map(|cell| match (self.vendor, cell.as_value()) {
-                (Vendor::Postgres, Value::Int(number)) => Cell::Text(number.to_string()),
-                _ => Cell::clone(cell),
-            })
+            .chain(&old_key)
+            .chain(row.cells().take(keys.len()))
+            .map(|cell| cell.bound_on(self.vendor))
             .collect();
         let values: Vec<_> = cells.iter().map(Cell::as_value).collect();
         Ok(conn.execute(&sql, &values).await? > 0)
+    }
+
+    /// Converts a row's key to the old table's types. Returns `None` if no old row can have that key.
+    fn old_key(&self, write: &Write, row: &ConvertedRow<'_>) -> Option<Vec<Cell>> {
+        let converter = Converter {
+            vendor: self.vendor,
+            time_offset: None,
+        };
+        let convert = |(name, cell): (&String, &Cell)| {
+            let old = self.old.column_type(name, self.vendor);
+            if self.vendor == Vendor::MySql && old != self.new.column_type(name, self.vendor) {
+                converter.convert_key(cell, &old).applied_to(cell)
+            } else {
+                Some(cell.clone())
+            }
+        };
+        let keys = write.columns.keys.iter();
+        keys.zip(row.cells()).map(convert).collect()
     }
 
     /// Lists shared columns, each with the expression for its old value.
@@ -187,6 +213,20 @@ impl TableCopy {
         }
     }
 
+    /// Returns the expression for an old key, in a form that the new table's column is compared with exactly. MySQL
+    /// would compare text with a number as floats, which cannot tell long ids apart.
+    fn old_key_value(&self, column: &str) -> String {
+        let value = self.old_value(column);
+        let [was_numeric, is_numeric] =
+            [&self.old, &self.new].map(|side| side.column_type(column, self.vendor).is_numeric());
+        match (self.vendor, was_numeric, is_numeric) {
+            // Unlike a cast, this takes the collation of the column that it is compared with.
+            (Vendor::MySql, true, false) => format!("concat({value})"),
+            (Vendor::MySql, false, true) => format!("cast({value} as decimal(65,30))"),
+            _ => value,
+        }
+    }
+
     fn matching(
         &self,
         side: &CopiedTable,
@@ -220,7 +260,7 @@ impl TableCopy {
 
     /// Returns the condition under which an old and a new row are the same one.
     fn same_row(&self) -> String {
-        let by_key = self.matching(&self.new, &self.keys, |name| self.old_value(name));
+        let by_key = self.matching(&self.new, &self.keys, |name| self.old_key_value(name));
         let primary: Vec<String> = self
             .shared
             .iter()
@@ -231,7 +271,7 @@ impl TableCopy {
             return by_key;
         }
         // Rows that the user's code inserted may have no provider id.
-        let by_primary = self.matching(&self.new, &primary, |name| self.old_value(name));
+        let by_primary = self.matching(&self.new, &primary, |name| self.old_key_value(name));
         let [old_key, new_key] = [&self.old, &self.new]
             .map(|side| format!("{}.{}", side.table, quoted(&self.keys[0], self.quote)));
         format!("({by_key}) or ({by_primary} and ({old_key} is null or {new_key} is null))")

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{Write, quoted};
+use super::{Write, quoted, vendor};
 use crate::db::convert::{Cell, ColumnType};
 use crate::db::{Conn, Transaction};
 use crate::model::error::{DbError, Error, Result, StepContext as _};
@@ -46,7 +46,12 @@ impl Transaction for ReadRow {
         }
         let expected = expected.map_err(|problem| Error::Conflict { problem })?;
         let sql = self.sql(conn).await.step(Self::STEP)?;
-        let key = write.key_of(&expected);
+        let key: Vec<Cell> = expected
+            .cells()
+            .take(write.key_len())
+            .map(|cell| cell.bound_on(vendor(conn)))
+            .collect();
+        let key: Vec<_> = key.iter().map(Cell::as_value).collect();
         conn.fetch_one(&sql, &key, |row| {
             let mut values = Vec::new();
             for index in 0..self.expected.len() {

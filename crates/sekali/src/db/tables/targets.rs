@@ -22,6 +22,8 @@ struct TargetColumn {
     value_source: String,
     declared: String,
     column_type: ColumnType,
+    /// Whether rows are found by it.
+    is_key: bool,
     is_nullable: bool,
     /// Whether a new row needs a value for it.
     is_required: bool,
@@ -33,7 +35,12 @@ struct TargetColumn {
 
 impl TargetColumn {
     fn convert(&self, converter: Converter<'_>, cell: &Cell) -> Conversion {
-        match converter.convert(cell, &self.column_type) {
+        let conversion = if self.is_key {
+            converter.convert_key(cell, &self.column_type)
+        } else {
+            converter.convert(cell, &self.column_type)
+        };
+        match conversion {
             // A required column has no default to reset to.
             _ if *cell == Cell::Default && self.is_required => Conversion::Becomes(Cell::Keep),
             _ if *cell == Cell::Null && self.replaces_null => Conversion::Becomes(Cell::Default),
@@ -344,7 +351,8 @@ impl Write {
                 .iter()
                 .find(|column| column.is_named(name, vendor))
                 .unwrap_or(&missing);
-            let is_assigned = self.kind == WriteKind::Upsert && !written.keys.contains(name);
+            let is_key = written.keys.contains(name);
+            let is_assigned = self.kind == WriteKind::Upsert && !is_key;
             TargetColumn {
                 name: name.clone(),
                 value_source: value_source.clone(),
@@ -354,6 +362,7 @@ impl Write {
                 } else {
                     ColumnType::parse(&column.declared, vendor)
                 },
+                is_key,
                 // A null key would find no row, and each event would add one.
                 is_nullable: column.is_nullable && is_assigned,
                 // An enum's implicit default on MySQL does not count: it applies to inserts, but an update cannot use

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::value::read;
+use super::value::{places, read};
 use super::{Cell, ColumnConfig, EffectSettings, Statements, check_name, values};
 use crate::db::{Checked, Conn, StateColumn, StatementBatch};
 use crate::model::error::{DbError, Failure};
@@ -56,7 +56,11 @@ impl Transition {
                 "values: {state} is not a state listed in transitions"
             ));
         }
-        let column = state_column(config)?;
+        let state = ColumnConfig {
+            from,
+            optional: true,
+        };
+        let column = state_column(config, &state)?;
         if column.is_none() && !machine.states().all(|state| state.is_ascii()) {
             return Err(
                 "transitions: state names must be ASCII unless table, key and column are set"
@@ -67,10 +71,7 @@ impl Transition {
         let on = on_states(config, &machine)?;
         Ok(Self {
             machine,
-            state: ColumnConfig {
-                from,
-                optional: true,
-            },
+            state,
             values: config.values.clone(),
             column,
             key: config
@@ -106,11 +107,17 @@ impl Transition {
 
     /// Runs a transition that the caller validated while holding the lock on the state. The update checks the previous
     /// state again as a safeguard.
-    pub(crate) async fn run(&self, conn: &mut Conn<'_>, step: &PlannedStep) -> Result<(), DbError> {
+    pub(crate) async fn run(
+        &self,
+        conn: &mut Conn<'_>,
+        step: &PlannedStep,
+        time_offset: Option<&str>,
+    ) -> Result<(), DbError> {
         if let (Some(column), Some(to)) = (&self.column, &step.to) {
-            let from: Vec<&str> = self.machine.before(to).collect();
-            let (key, initial) = (values(&step.key), self.machine.initial());
-            if !column.change(conn, &key, &from, to, initial).await? {
+            // The caller converted the same values. If they are refused now, the next attempt says why.
+            let row = column.row(conn, &step.key, to, time_offset).await?;
+            let row = row.map_err(|_| DbError::Gone)?;
+            if !row.change(conn, &self.machine).await? {
                 return Err(DbError::Gone);
             }
         }
@@ -161,7 +168,10 @@ impl Transition {
 }
 
 /// Returns the user's state column, if one is configured.
-fn state_column(config: &EffectSettings) -> Result<Option<StateColumn>, String> {
+fn state_column(
+    config: &EffectSettings,
+    state: &ColumnConfig,
+) -> Result<Option<StateColumn>, String> {
     let (table, column) = match (&config.table, &config.column, config.key.is_empty()) {
         (None, None, true) => return Ok(None),
         (Some(table), Some(column), false) => (table, column),
@@ -174,11 +184,12 @@ fn state_column(config: &EffectSettings) -> Result<Option<StateColumn>, String> 
     };
     let mut names = [table, column].into_iter().chain(config.key.keys());
     names.try_for_each(|name| check_name(name))?;
-    Ok(Some(StateColumn {
-        table: table.clone(),
-        keys: config.key.keys().cloned().collect(),
-        column: column.clone(),
-    }))
+    Ok(Some(StateColumn::new(
+        table.clone(),
+        config.key.keys().cloned().collect(),
+        column.clone(),
+        config.key.values().chain([state]).map(places).collect(),
+    )))
 }
 
 /// Parses the `on` statements of each state.
