@@ -38,52 +38,67 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! This crate is the stable interface. It re-exports from `sekali-model`, `sekali-db`, `sekali-engine` and `sekali-ops`,
+//! which are outside of semver.
 
-mod admit;
-mod apply;
-mod compat;
+// Every item is named, so that nothing becomes public by accident. Former names stay as aliases. Traits and enums are
+// re-exported instead, because an alias can neither be implemented nor have its variants imported.
+
+pub mod admission;
+pub mod clock;
 pub mod db;
-mod deliver;
+pub mod effect;
 pub mod engine;
-mod model;
-mod queue;
+pub mod error;
+pub mod event;
+pub mod forward;
+pub mod handler;
+#[doc(hidden)]
+pub mod headers;
+pub mod identify;
+pub mod limits;
+#[cfg(feature = "redis-lock")]
+pub mod lock;
+pub mod machine;
+pub mod observer;
+pub mod order;
+pub mod outbox;
+pub mod private;
+pub mod reason;
 #[cfg(feature = "axum")]
 pub mod receive;
 #[cfg(feature = "axum")]
 #[doc(hidden)]
 pub mod reconcile;
-mod sources;
+pub mod retry;
+pub mod source;
 #[doc(hidden)]
 pub mod store;
 
-pub use admit::{admission, identify};
 #[cfg(feature = "axum")]
 #[doc(no_inline)]
-pub use compat::receiver;
-pub use model::{clock, error, event, limits, machine, observer, order, private, reason, retry};
-#[cfg(feature = "redis-lock")]
-pub use queue::lock;
-pub use sources::{effect, forward, handler, outbox, source};
+pub use receive as receiver;
 
-// Only the server needs these.
-#[doc(hidden)]
-pub use apply::{
-    ColumnChange, CurrentEntity, CurrentRow, CurrentValue, RowLookup, changes, current_entity,
-    null_columns, watch_fields,
-};
-#[doc(hidden)]
-pub use model::headers;
-
-pub use apply::{Applier, Held, Rebuild, Rebuilt, ReplayPreview};
 pub use clock::Clock;
 pub use db::{Database, Schema, Store, StoreOptions, StoreSettings};
-pub use deliver::{Ask, Lent, Pull};
 pub use engine::{Engine, EngineOptions};
 pub use error::{Error, Result, chain};
 pub use limits::Limits;
-pub use model::supervisor::Supervisor;
-pub use model::warning::{Warning, WarningCode};
 pub use observer::Observer;
 pub use outbox::Destination;
 pub use reason::{Outcome, Reason, Status};
+pub use sekali_engine::apply::{Applier, Held};
+pub use sekali_engine::deliver::{Ask, Lent, Pull};
+pub use sekali_model::supervisor::Supervisor;
+pub use sekali_model::warning::{Warning, WarningCode};
+#[doc(hidden)]
+pub use sekali_ops::fields::watch_fields;
+pub use sekali_ops::rebuild::{Rebuild, Rebuilt};
+pub use sekali_ops::reports::ReplayPreview;
+#[doc(hidden)]
+pub use sekali_ops::reports::{
+    ColumnChange, CurrentEntity, CurrentRow, CurrentValue, RowLookup, changes, current_entity,
+    null_columns,
+};
 pub use source::{Source, SourceConfig, SourceSettings, Sources};

@@ -9,7 +9,7 @@ use sekali_testkit::mysql::{self, Flavor};
 use sekali_testkit::postgres;
 use tempfile::TempDir;
 
-const MYSQL: &str = include_str!("../migrations/mysql/0001_inbox.sql");
+const MYSQL: &str = include_str!("../../sekali-db/migrations/mysql/0001_inbox.sql");
 /// The number of migrations.
 const VERSIONS: &str = "12";
 /// Words that MySQL 8 and 9 reserve, but MariaDB allows in at least some positions.

@@ -21,13 +21,16 @@ const BODY: &str = "{}";
 const FIRST_SCHEMAS: [(&str, &str); 3] = [
     (
         "sqlite",
-        include_str!("../migrations/sqlite/0001_inbox.sql"),
+        include_str!("../../sekali-db/migrations/sqlite/0001_inbox.sql"),
     ),
     (
         "postgres",
-        include_str!("../migrations/postgres/0001_inbox.sql"),
+        include_str!("../../sekali-db/migrations/postgres/0001_inbox.sql"),
     ),
-    ("mysql", include_str!("../migrations/mysql/0001_inbox.sql")),
+    (
+        "mysql",
+        include_str!("../../sekali-db/migrations/mysql/0001_inbox.sql"),
+    ),
 ];
 
 /// Gets a row each time an event is applied.

@@ -77,6 +77,6 @@ fn assert_no_upward_imports(name: &str) {
 
 #[test]
 fn modules_use_only_lower_layers() {
-    assert_no_upward_imports("sekali");
+    assert_no_upward_imports("sekali-engine");
     assert_no_upward_imports("sekali-verify");
 }

@@ -1,0 +1,32 @@
+//! Differences between the databases that callers need to know about.
+
+use super::Conn;
+
+impl Conn<'_> {
+    /// Returns the type name for a cast to an integer.
+    #[doc(hidden)]
+    pub fn integer(&self) -> &'static str {
+        match self {
+            Self::MySql { .. } => "signed",
+            Self::Sqlite { .. } | Self::Postgres { .. } => "bigint",
+        }
+    }
+
+    /// Returns whether an insert reports which of its rows are new.
+    #[doc(hidden)]
+    pub fn reports_new_rows(&self) -> bool {
+        !matches!(self, Self::MySql { .. })
+    }
+
+    /// Returns whether the database uses a loose index scan to list the distinct values of an index.
+    #[doc(hidden)]
+    pub fn has_loose_index_scan(&self) -> bool {
+        matches!(self, Self::MySql { .. })
+    }
+
+    /// Returns whether statements run in this process. They then need no round trip, but block all other writes.
+    #[doc(hidden)]
+    pub fn is_local(&self) -> bool {
+        matches!(self, Self::Sqlite { .. })
+    }
+}

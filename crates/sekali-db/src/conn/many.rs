@@ -1,0 +1,208 @@
+//! Runs bulk statements. On a networked database, all rows share one round trip.
+
+use std::collections::HashMap;
+
+use super::{Conn, Row, Value, mysql, postgres};
+use crate::error::DbError;
+use crate::rows::{BulkWrite, Insert, Native, Rows, Select};
+
+impl Conn<'_> {
+    /// Inserts the rows that do not exist yet. Returns the id of each new row, and `None` for each existing one.
+    ///
+    /// The first `key` columns identify a row. MySQL does not report which rows are new, so there the last column must
+    /// hold a marker that is unique to this insert.
+    #[doc(hidden)]
+    pub async fn insert_new(
+        &mut self,
+        insert: &Insert,
+        key: usize,
+        rows: &Rows<'_>,
+    ) -> Result<Vec<Option<i64>>, DbError> {
+        if rows.is_empty() {
+            return Ok(Vec::new());
+        }
+        match self {
+            Self::Sqlite { db, .. } => {
+                let mut statement = db.prepare_cached(&insert.texts().sqlite)?;
+                let mut inserted_ids = Vec::with_capacity(rows.len());
+                for row in rows.iter() {
+                    let changed = statement.execute(rusqlite::params_from_iter(row))?;
+                    inserted_ids.push((changed == 1).then(|| db.last_insert_rowid()));
+                }
+                Ok(inserted_ids)
+            }
+            Self::Postgres { db, .. } => postgres::insert_new(db, insert, key, rows).await,
+            Self::MySql { db, .. } => mysql::insert_new(db, insert, key, rows).await,
+        }
+    }
+
+    /// Runs `changes`, then inserts one row and returns its id.
+    #[doc(hidden)]
+    pub async fn insert_after(
+        &mut self,
+        changes: &[BulkWrite<'_>],
+        insert: &'static Insert,
+        row: Rows<'_>,
+    ) -> Result<Option<i64>, DbError> {
+        if let Self::MySql { db, .. } = self {
+            let insert = BulkWrite::insert(insert, row);
+            let statements = changes
+                .iter()
+                .chain([&insert])
+                .filter(|change| !change.rows.is_empty())
+                .map(mysql::literal_change)
+                .collect();
+            let ended = mysql::run_several(db, statements).await?;
+            return Ok(ended
+                .last()
+                .and_then(|ended| ended.first_id.try_into().ok()));
+        }
+        self.change_all(changes).await?;
+        Ok(self.insert_new(insert, 1, &row).await?.pop().flatten())
+    }
+
+    /// Runs one bulk write and returns the number of affected rows. MySQL also counts unchanged rows that matched.
+    #[doc(hidden)]
+    pub async fn change(&mut self, change: BulkWrite<'_>) -> Result<u64, DbError> {
+        Ok(self.change_all(&[change]).await?.into_iter().sum())
+    }
+
+    /// Runs independent bulk writes and returns how many rows each one changed.
+    ///
+    /// On a networked database they share one round trip.
+    #[doc(hidden)]
+    pub async fn change_all(&mut self, changes: &[BulkWrite<'_>]) -> Result<Vec<u64>, DbError> {
+        let has_rows = |change: &&BulkWrite<'_>| !change.rows.is_empty();
+        let non_empty: Vec<&BulkWrite<'_>> = changes.iter().filter(has_rows).collect();
+        let changed = match self {
+            _ if non_empty.is_empty() => Vec::new(),
+            Self::Sqlite { db, .. } => {
+                let one = |change: &&BulkWrite<'_>| {
+                    execute_per_row(db, &change.texts().sqlite, &change.rows)
+                };
+                non_empty
+                    .iter()
+                    .map(one)
+                    .collect::<Result<Vec<u64>, DbError>>()?
+            }
+            Self::Postgres { db, .. } => postgres::change_all(db, &non_empty).await?,
+            Self::MySql { db, .. } => mysql::change_all(db, &non_empty).await?,
+        };
+        let mut changed = changed.into_iter();
+        let count = |change: &BulkWrite<'_>| {
+            if change.rows.is_empty() {
+                0
+            } else {
+                changed.next().unwrap_or(0)
+            }
+        };
+        Ok(changes.iter().map(count).collect())
+    }
+
+    /// Runs a PostgreSQL-only statement. Callers must not use it on other databases.
+    #[doc(hidden)]
+    pub async fn run_native<T: Send>(
+        &mut self,
+        native: &Native,
+        rows: &Rows<'_>,
+        mut map: impl FnMut(&Row<'_>) -> Result<T, DbError> + Send,
+    ) -> Result<Vec<T>, DbError> {
+        match self {
+            _ if rows.is_empty() => Ok(Vec::new()),
+            Self::Postgres { db, .. } => {
+                let rows = postgres::fetch_all(db, native.text(), native.kinds(), rows).await?;
+                rows.iter().map(|row| map(&Row::Postgres(row, 0))).collect()
+            }
+            Self::Sqlite { .. } | Self::MySql { .. } => Err(DbError::Gone),
+        }
+    }
+
+    /// Selects the matches of each input row. `map` also receives the index of the input row.
+    #[doc(hidden)]
+    pub async fn select_all<T: Send>(
+        &mut self,
+        select: &Select,
+        rows: &Rows<'_>,
+        mut map: impl FnMut(usize, &Row<'_>) -> Result<T, DbError> + Send,
+    ) -> Result<Vec<T>, DbError> {
+        let texts = select.texts();
+        let input_index = |number: i64| usize::try_from(number - 1).unwrap_or_default();
+        match self {
+            _ if rows.is_empty() => Ok(Vec::new()),
+            Self::Sqlite { db, .. } => {
+                let mut statement = db.prepare_cached(&texts.sqlite)?;
+                let mut found = Vec::with_capacity(rows.len());
+                for (index, row) in rows.iter().enumerate() {
+                    let mut results = statement.query(rusqlite::params_from_iter(row))?;
+                    while let Some(row) = results.next()? {
+                        found.push(map(index, &Row::Sqlite(row))?);
+                    }
+                }
+                Ok(found)
+            }
+            Self::Postgres { db, .. } => {
+                let results =
+                    postgres::fetch_all(db, &texts.postgres, select.kinds(), rows).await?;
+                results
+                    .iter()
+                    .map(|row| {
+                        let number = Row::Postgres(row, 0).int(0)?;
+                        map(input_index(number), &Row::Postgres(row, 1))
+                    })
+                    .collect()
+            }
+            Self::MySql { db, .. } => {
+                let results = if select.is_by_row_on_mysql() {
+                    mysql::fetch_each(db, &texts.mysql, rows).await?
+                } else if rows.len() == 1 {
+                    mysql::fetch_each(db, &select.single_row_mysql_sql(), rows).await?
+                } else {
+                    mysql::fetch_all(db, &texts.mysql, rows).await?
+                };
+                results
+                    .iter()
+                    .map(|row| {
+                        let number = Row::MySql(row, 0).int(0)?;
+                        map(input_index(number), &Row::MySql(row, 1))
+                    })
+                    .collect()
+            }
+        }
+    }
+}
+
+/// Returns the id of each input row that was inserted. Each row in `new` has the id, followed by the key columns.
+pub(super) fn inserted_ids<'r>(
+    new: impl ExactSizeIterator<Item = Row<'r>>,
+    key: usize,
+    rows: &Rows<'_>,
+) -> Result<Vec<Option<i64>>, DbError> {
+    let mut ids_by_key: HashMap<Vec<String>, i64> = HashMap::with_capacity(new.len());
+    for row in new {
+        let key: Result<Vec<String>, DbError> = (1..=key).map(|index| row.text(index)).collect();
+        ids_by_key.insert(key?, row.int(0)?);
+    }
+    let number = |row: &[Value<'_>]| {
+        let text = |value: &Value<'_>| match *value {
+            Value::Text(text) => Some(text.to_owned()),
+            _ => None,
+        };
+        let key: Option<Vec<String>> = row.iter().take(key).map(text).collect();
+        ids_by_key.get(&key?).copied()
+    };
+    Ok(rows.iter().map(number).collect())
+}
+
+/// Runs a statement once per row and returns the total number of changed rows.
+fn execute_per_row(
+    db: &mut rusqlite::Connection,
+    sql: &str,
+    rows: &Rows<'_>,
+) -> Result<u64, DbError> {
+    let mut statement = db.prepare_cached(sql)?;
+    let mut changed = 0;
+    for row in rows.iter() {
+        changed += statement.execute(rusqlite::params_from_iter(row))?;
+    }
+    Ok(changed as u64)
+}

@@ -1,0 +1,47 @@
+//! The state of a server connection that the driver does not track.
+
+use std::time::Instant;
+
+use sekali_model::clock::Clock;
+
+use crate::error::DbError;
+use crate::statement_batch::SessionFunctions;
+
+/// The clock, statement deadline and session functions of a server connection.
+#[derive(Clone, Copy, Debug)]
+pub struct ConnectionState<'c> {
+    /// A test's manual clock overrides the server's time.
+    pub(super) clock: &'c Clock,
+    /// The deadline for statements, if one is set.
+    pub(super) deadline: Option<Instant>,
+    /// The server's time when the transaction began, in milliseconds UTC.
+    pub(super) now: Option<i64>,
+    /// The statement batches installed in the session.
+    pub(crate) functions: &'c SessionFunctions,
+}
+
+impl<'c> ConnectionState<'c> {
+    pub(crate) fn new(clock: &'c Clock, now: Option<i64>, functions: &'c SessionFunctions) -> Self {
+        Self {
+            clock,
+            deadline: None,
+            now,
+            functions,
+        }
+    }
+
+    /// Awaits a statement until the deadline. A timeout leaves the connection unusable.
+    pub(crate) async fn within<T>(
+        self,
+        answer: impl Future<Output = Result<T, DbError>> + Send,
+    ) -> Result<T, DbError> {
+        let Some(deadline) = self.deadline else {
+            return answer.await;
+        };
+        let left = deadline.saturating_duration_since(Instant::now());
+        match tokio::time::timeout(left, answer).await {
+            Ok(answer) => answer,
+            Err(_) => Err(DbError::TooSlow(left)),
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Converts a value by the type of its column. Nothing here does I/O.
+//!
+//! The databases' grammars are not repeated here. A value is rewritten if the database would misread or refuse a spelling that
+//! providers use, and refused if it can never fit or would be garbled. The database decides about the rest.
+//!
+//! To support another type, add it to [`ColumnType`], to [`Converter::convert`] and to the matrix in `fixtures/conversions.txt`.
+
+mod cell;
+mod column_type;
+mod nested;
+mod number;
+mod time;
+
+pub use cell::Cell;
+pub(crate) use column_type::{ColumnType, Vendor};
+use number::{is_number, parse_boolean};
+
+/// What to do with a value.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Conversion {
+    /// Write it as it is.
+    Fits,
+    /// Write this instead.
+    Becomes(Cell),
+    /// Write it as it is, and name it if the database refuses the row.
+    Doubtful,
+    /// Do not write it, for this reason.
+    Refused(&'static str),
+}
+
+impl Conversion {
+    /// Returns the value to bind in place of `cell`, or `None` if it is refused.
+    pub(crate) fn applied_to(self, cell: &Cell) -> Option<Cell> {
+        match self {
+            Self::Fits | Self::Doubtful => Some(cell.clone()),
+            Self::Becomes(converted) => Some(converted),
+            Self::Refused(_) => None,
+        }
+    }
+}
+
+/// Converts the values of one source for one database.
+#[derive(Clone, Copy)]
+pub(crate) struct Converter<'a> {
+    pub(crate) vendor: Vendor,
+    /// The UTC offset to assume for times that have none.
+    pub(crate) time_offset: Option<&'a str>,
+}
+
+impl Converter<'_> {
+    pub(crate) fn convert(self, cell: &Cell, column: &ColumnType) -> Conversion {
+        let Some(text) = cell.to_text() else {
+            return Conversion::Fits;
+        };
+        let as_boolean =
+            || parse_boolean(&text).map(|value| Conversion::Becomes(Cell::Bool(value)));
+        match column {
+            ColumnType::Text { max_chars } => self.text(cell, &text, *max_chars),
+            ColumnType::Enum(labels) => to_enum(cell, &text, labels),
+            ColumnType::Set => nested::to_set(&text),
+            ColumnType::Json => nested::to_json(cell, &text),
+            ColumnType::Bytes if self.vendor == Vendor::MySql => self.text(cell, &text, None),
+            ColumnType::Bytes => to_bytea(&text),
+            ColumnType::Computed => Conversion::Refused("the database computes this column"),
+            ColumnType::Other => Conversion::Doubtful,
+            // The remaining types have no empty value.
+            _ if text.trim().is_empty() => Conversion::Becomes(Cell::Null),
+            ColumnType::Integer(range) => number::to_integer(cell, &text, range),
+            ColumnType::Number { whole_digits } => {
+                number::to_number(cell, &text, *whole_digits, self.vendor)
+            }
+            ColumnType::Boolean => as_boolean().unwrap_or(Conversion::Doubtful),
+            ColumnType::Flag(range) => {
+                as_boolean().unwrap_or_else(|| number::to_integer(cell, &text, range))
+            }
+            ColumnType::Date | ColumnType::Timestamp { .. } => self.time(cell, &text, column),
+            ColumnType::Uuid => to_uuid(&text),
+            ColumnType::Array(element) => self.array(&text, element),
+        }
+    }
+
+    /// Converts a value that is compared with a column to find rows.
+    ///
+    /// MySQL refuses to store `7abc` in a column of numbers, but finds the row 7 by it, and the row 0 by `abc` or an empty text.
+    pub(crate) fn convert_key(self, cell: &Cell, column: &ColumnType) -> Conversion {
+        let conversion = self.convert(cell, column);
+        let (Cell::Text(text) | Cell::Raw(text)) = cell else {
+            return conversion;
+        };
+        match conversion {
+            Conversion::Doubtful | Conversion::Becomes(Cell::Null)
+                if self.vendor == Vendor::MySql && column.is_numeric() && !is_number(text) =>
+            {
+                Conversion::Refused("it is not a number")
+            }
+            conversion => conversion,
+        }
+    }
+
+    fn text(self, cell: &Cell, text: &str, max_chars: Option<usize>) -> Conversion {
+        let is_longer = |max: usize| text.len() > max && text.trim_end().chars().count() > max;
+        match cell {
+            // MySQL compares text with a number as floats, so that the key 7 would also find `007`.
+            Cell::Bool(value) if self.vendor == Vendor::MySql => {
+                Conversion::Becomes(Cell::Text(u8::from(*value).to_string()))
+            }
+            Cell::Bool(_) => Conversion::Fits,
+            // A cast to a domain would truncate it.
+            _ if max_chars.is_some_and(is_longer) => Conversion::Refused("it is too long"),
+            Cell::Int(_) if self.vendor == Vendor::MySql => {
+                Conversion::Becomes(Cell::Text(text.to_owned()))
+            }
+            _ => Conversion::Fits,
+        }
+    }
+}
+
+fn to_enum(cell: &Cell, text: &str, labels: &[String]) -> Conversion {
+    let label = labels.iter().find(|label| match cell {
+        Cell::Bool(value) => parse_boolean(label) == Some(*value),
+        _ => *label == text,
+    });
+    match label {
+        Some(label) => Conversion::Becomes(Cell::Text(label.clone())),
+        // MySQL would read a number as the index of a label.
+        None if matches!(cell, Cell::Bool(_)) || text.trim().parse::<i64>().is_ok() => {
+            Conversion::Refused("it is not one of the enum's values")
+        }
+        // The collation may ignore case.
+        None => Conversion::Doubtful,
+    }
+}
+
+fn to_uuid(text: &str) -> Conversion {
+    let mut digits = text.bytes().filter(|byte| !b"-{}".contains(byte));
+    if digits.clone().count() == 32 && digits.all(|digit| digit.is_ascii_hexdigit()) {
+        Conversion::Fits
+    } else {
+        Conversion::Refused("it is not a UUID")
+    }
+}
+
+/// The column gets the text's own bytes, unless the text is in PostgreSQL's hex format.
+fn to_bytea(text: &str) -> Conversion {
+    if !text.contains('\\')
+        || text
+            .strip_prefix("\\x")
+            .is_some_and(|digits| hex::decode(digits).is_ok())
+    {
+        Conversion::Fits
+    } else {
+        Conversion::Becomes(Cell::Raw(text.replace('\\', "\\\\")))
+    }
+}

@@ -1,0 +1,78 @@
+//! Values for columns of numbers and booleans.
+
+use std::ops::RangeInclusive;
+
+use super::{Cell, Conversion, Vendor};
+use crate::exact::is_rounded;
+
+pub(super) fn to_integer(cell: &Cell, text: &str, range: &RangeInclusive<i128>) -> Conversion {
+    match cell {
+        Cell::Bool(_) => return Conversion::Fits,
+        Cell::Int(value) if range.contains(&(*value).into()) => return Conversion::Fits,
+        _ => {}
+    }
+    // PostgreSQL accepts other notations, such as `0x1F`.
+    let Some((digits, exponent)) = split_decimal(text.trim()) else {
+        return Conversion::Doubtful;
+    };
+    // MySQL would round it.
+    let Ok(exponent) = u32::try_from(exponent) else {
+        return Conversion::Refused("it is not a whole number");
+    };
+    let value = digits
+        .parse::<i128>()
+        .ok()
+        .and_then(|digits| digits.checked_mul(10_i128.checked_pow(exponent)?));
+    match value.filter(|value| range.contains(value)) {
+        Some(value) => Conversion::Becomes(
+            value
+                .try_into()
+                .map_or_else(|_| Cell::Raw(value.to_string()), Cell::Int),
+        ),
+        None => Conversion::Doubtful,
+    }
+}
+
+pub(super) fn is_number(text: &str) -> bool {
+    split_decimal(text.trim()).is_some()
+}
+
+/// Splits a number into its digits without trailing zeros and their power of ten: `-1.50e3` is `-15` and 2.
+fn split_decimal(text: &str) -> Option<(String, i64)> {
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    // This checks the syntax. The float's value is not used.
+    if !mantissa.parse::<f64>().is_ok_and(f64::is_finite) {
+        return None;
+    }
+    let exponent: i32 = exponent.parse().ok()?;
+    let all = format!("{whole}{fraction}");
+    let digits = all.trim_end_matches('0');
+    if digits.trim_start_matches(['+', '-']).is_empty() {
+        return Some(("0".to_owned(), 0));
+    }
+    let shift = i64::try_from(whole.len()).ok()? - i64::try_from(digits.len()).ok()?;
+    Some((digits.to_owned(), i64::from(exponent) + shift))
+}
+
+/// The digits stay as they were sent.
+pub(super) fn to_number(cell: &Cell, text: &str, whole_digits: i32, vendor: Vendor) -> Conversion {
+    let is_in_range = text
+        .parse::<f64>()
+        .is_ok_and(|number| number.abs() < 10_f64.powi(whole_digits));
+    if matches!(cell, Cell::Bool(_))
+        || (is_in_range && !(vendor == Vendor::Sqlite && is_rounded(text)))
+    {
+        Conversion::Fits
+    } else {
+        Conversion::Doubtful
+    }
+}
+
+pub(super) fn parse_boolean(text: &str) -> Option<bool> {
+    match &*text.trim().to_ascii_lowercase() {
+        "true" | "t" | "yes" | "y" | "on" | "1" => Some(true),
+        "false" | "f" | "no" | "n" | "off" | "0" => Some(false),
+        _ => None,
+    }
+}

@@ -1,0 +1,107 @@
+//! The engine's errors, grouped by what the caller can do about them.
+
+use sekali_model::error::Failure;
+
+mod database;
+
+pub use database::{DbError, DbErrorKind};
+
+/// The engine's result.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// An error of the engine.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A queue is full. The caller still has the event and can retry.
+    #[error("the {queue} queue is full")]
+    Busy {
+        /// Which queue.
+        queue: &'static str,
+    },
+    /// The engine is shutting down.
+    #[error("the engine is shutting down")]
+    Closed,
+    /// The requested item does not exist.
+    #[error("{what} not found: {name}")]
+    NotFound {
+        /// The kind of item.
+        what: &'static str,
+        /// Its name.
+        name: String,
+    },
+    /// The request conflicts with the current state.
+    #[error("{problem}")]
+    Conflict {
+        /// The conflict, as a sentence without its full stop.
+        problem: String,
+    },
+    /// The database stayed unreachable after retries.
+    #[error("{problem}")]
+    Unreachable {
+        /// What was tried, as a sentence without its full stop.
+        problem: String,
+    },
+    /// Another worker took the event over; this one must not commit.
+    #[error("the lease on event {seq} was lost")]
+    LostLease {
+        /// The event's number in the inbox.
+        seq: i64,
+    },
+    /// A setting cannot be used.
+    #[error("{field}: {problem}")]
+    Config {
+        /// The setting's name as in the config file.
+        field: String,
+        /// What is wrong with it, as a sentence without its full stop.
+        problem: String,
+    },
+    /// An effect of one event failed.
+    #[error("an effect of event {index} of the batch failed")]
+    Effect {
+        /// The event's index in the batch.
+        index: usize,
+        /// What failed.
+        #[source]
+        failure: Failure,
+    },
+    /// A write for several events failed. Running them separately finds the faulty one.
+    #[error("a write for several events failed")]
+    Together {
+        /// The events' indexes in the batch. An empty list means all events.
+        places: Vec<usize>,
+        /// What failed.
+        #[source]
+        failure: Failure,
+    },
+    /// The store failed.
+    #[error("could not {step}")]
+    Store {
+        /// The operation that failed.
+        step: &'static str,
+        /// The database's error.
+        #[source]
+        source: DbError,
+    },
+}
+
+impl Error {
+    /// Creates a configuration error.
+    pub fn config(field: impl Into<String>, problem: impl Into<String>) -> Self {
+        Self::Config {
+            field: field.into(),
+            problem: problem.into(),
+        }
+    }
+}
+
+/// Adds the failed operation to a database error.
+pub trait StepContext<T> {
+    /// Names the operation. The text follows "could not" in the message.
+    fn step(self, step: &'static str) -> Result<T>;
+}
+
+impl<T> StepContext<T> for Result<T, DbError> {
+    fn step(self, step: &'static str) -> Result<T> {
+        self.map_err(|source| Error::Store { step, source })
+    }
+}

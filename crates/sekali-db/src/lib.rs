@@ -1,0 +1,372 @@
+//! Database access: connections, transactions, and everything that differs between the databases.
+//!
+//! Every unit of work is a [`Transaction`]: a named value that runs against a [`Conn`] and commits or rolls back as a
+//! whole. SQLite has one writer on its own thread, so a transaction costs one thread switch. Admission has priority,
+//! but one other transaction may run after each of its transactions. Reads use separate connections. PostgreSQL and
+//! MySQL use connection pools, and retry a transaction that conflicts with another.
+//!
+//! Queries on Sekali's own tables belong in the crates above this one.
+//!
+//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
+//! Programs depend on `sekali`.
+
+use std::fmt;
+use std::future::Future;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use sekali_model::supervisor::Supervisor;
+use sekali_model::warning::Warning;
+use sqlx::ConnectOptions as _;
+
+use crate::error::{Error, Result};
+
+/// The savepoint that starts every MySQL transaction. If it is missing later, the transaction has ended early.
+macro_rules! savepoint {
+    () => {
+        "savepoint sekali"
+    };
+}
+
+mod conn;
+mod convert;
+pub mod error;
+mod exact;
+mod foreign;
+mod guard;
+mod network;
+pub mod rows;
+mod settings;
+mod sql;
+mod sqlite;
+mod statement_batch;
+mod tables;
+
+pub use conn::{Conn, QueryOutput, Row, Value};
+pub use convert::Cell;
+#[doc(hidden)]
+pub use foreign::{TextRow, query_foreign};
+pub use guard::Interruption;
+use network::CommitMode;
+pub use network::ListenerEvent;
+pub use rows::Kind;
+pub use settings::{Pooler, Safeguard, Schema, StoreSettings};
+pub use sql::ParameterKind;
+pub use sql::Sql;
+pub use statement_batch::StatementBatch;
+pub use tables::{Check, CheckAll, ListTables, ReadTable, Setup, Table, TableColumn, UniqueIndex};
+pub use tables::{
+    Checked, Columns, ConvertedRow, CopyRows, ExpectedValue, ReadRow, StateColumn, TableCopy,
+    Write, WriteKind, WriteOutcome, quoted,
+};
+
+/// One unit of work against the database; it commits or rolls back as a whole.
+///
+/// It may run more than once. After a conflict with another transaction, it is rolled back and retried.
+pub trait Transaction: Send + Sync + 'static {
+    /// The result of the transaction.
+    type Output: Send + 'static;
+    /// Names the operation in errors, after the words "could not".
+    const STEP: &'static str;
+
+    /// Returns the timeout for the whole transaction on a database server.
+    fn within(&self) -> Duration {
+        Duration::from_secs(120)
+    }
+
+    /// Returns how long one of its statements may run. Behind a transaction pooler the server enforces this limit.
+    fn statement_timeout(&self) -> Duration {
+        self.within()
+    }
+
+    /// Returns the user's statement batches that it runs, so that the session can install them first.
+    fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> + Send {
+        #[expect(deprecated, reason = "an older program may override it")]
+        self.routines()
+    }
+
+    /// The former name of [`Self::statement_batches`].
+    #[deprecated(note = "use `statement_batches`")]
+    fn routines(&self) -> impl Iterator<Item = &StatementBatch> + Send {
+        std::iter::empty()
+    }
+
+    /// Runs the statements; an error rolls everything back.
+    fn run(&self, conn: &mut Conn<'_>) -> impl Future<Output = Result<Self::Output>> + Send;
+}
+
+/// A database, as it is named in the configuration.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Database {
+    /// The path of a SQLite file.
+    Sqlite(PathBuf),
+    /// The URL of a PostgreSQL database.
+    Postgres(String),
+    /// The URL of a MySQL or MariaDB database.
+    MySql(String),
+}
+
+impl Database {
+    /// Parses a database URL. The error shows the accepted forms.
+    pub fn parse(url: &str) -> Result<Self, String> {
+        let (scheme, rest) = url.split_once(':').unwrap_or(("", url));
+        match scheme {
+            "sqlite" => {
+                let path = rest.strip_prefix("//").unwrap_or(rest);
+                match path {
+                    "" => Err("the file path is missing; write it like sqlite:sekali.db".to_owned()),
+                    path => Ok(Self::Sqlite(path.into())),
+                }
+            }
+            "postgres" | "postgresql" => Ok(Self::Postgres(url.to_owned())),
+            "mysql" | "mariadb" => Ok(Self::MySql(url.to_owned())),
+            _ => Err(
+                "write it like sqlite:sekali.db, postgres://user@host/name or mysql://user@host/name"
+                    .to_owned(),
+            ),
+        }
+    }
+}
+
+/// Uses the connection options of an application's existing pool. The store opens its own connections.
+impl From<&sqlx::PgPool> for Database {
+    fn from(pool: &sqlx::PgPool) -> Self {
+        Self::Postgres(pool.connect_options().to_url_lossy().into())
+    }
+}
+
+/// Uses the connection options of an application's existing pool. The store opens its own connections.
+impl From<&sqlx::MySqlPool> for Database {
+    fn from(pool: &sqlx::MySqlPool) -> Self {
+        Self::MySql(pool.connect_options().to_url_lossy().into())
+    }
+}
+
+/// Shows where the database is, without a password.
+impl fmt::Display for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let url = match self {
+            Self::Sqlite(path) => return write!(f, "{}", path.display()),
+            Self::Postgres(url) | Self::MySql(url) => url,
+        };
+        let (url, query) = url.split_once('?').unwrap_or((url, ""));
+        if query.contains('@') && !url.contains('@') {
+            // The question mark may be part of a password.
+            return write!(f, "{}://…", url.split(':').next().unwrap_or_default());
+        }
+        match (url.split_once("://"), url.rsplit_once('@')) {
+            (Some((scheme, _)), Some((_, address))) => write!(f, "{scheme}://{address}"),
+            _ => f.write_str(url),
+        }
+    }
+}
+
+// A URL may hold a password.
+impl fmt::Debug for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Database({self})")
+    }
+}
+
+/// A handle on the database; clones share it.
+#[derive(Clone)]
+pub struct Store {
+    inner: Arc<StoreState>,
+}
+
+struct StoreState {
+    backend: Backend,
+    options: StoreSettings,
+    /// Whether an engine has already started on this store.
+    is_used: AtomicBool,
+    supervisor: Supervisor,
+}
+
+enum Backend {
+    Sqlite(sqlite::SqliteStore),
+    Postgres(network::PostgresStore),
+    MySql(network::MySqlStore),
+}
+
+/// Selects a transaction's connection pool, or its queue on SQLite.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Priority {
+    Admission,
+    Normal,
+}
+
+impl Store {
+    /// Opens the database. Depending on the settings, also migrates the schema and takes SQLite's serving lock.
+    pub async fn open(settings: impl Into<StoreSettings>) -> Result<Self> {
+        let options = settings.into();
+        if options.pooler == Pooler::Transaction
+            && !matches!(options.database, Database::Postgres(_))
+        {
+            let problem =
+                "transaction pooling is only supported for PostgreSQL; remove this setting";
+            return Err(Error::config("store.pooler", problem));
+        }
+        let backend = match &options.database {
+            Database::Sqlite(path) => Backend::Sqlite(sqlite::SqliteStore::open(path, &options)?),
+            Database::Postgres(url) => {
+                Backend::Postgres(network::PostgresStore::open(url, &options).await?)
+            }
+            Database::MySql(url) => Backend::MySql(network::MySqlStore::open(url, &options).await?),
+        };
+        Ok(Self {
+            inner: Arc::new(StoreState {
+                backend,
+                options,
+                is_used: AtomicBool::new(false),
+                supervisor: Supervisor::default(),
+            }),
+        })
+    }
+
+    /// Returns the supervisor of the tasks that use this store.
+    pub fn supervisor(&self) -> &Supervisor {
+        &self.inner.supervisor
+    }
+
+    /// Runs a transaction that writes.
+    pub async fn write<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
+        self.run(transaction, Priority::Normal, CommitMode::Atomic)
+            .await
+    }
+
+    /// Runs a write transaction with admission's priority.
+    #[doc(hidden)]
+    pub async fn write_with_priority<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
+        self.run(transaction, Priority::Admission, CommitMode::Atomic)
+            .await
+    }
+
+    /// Runs a single [`rows::Native`] statement in autocommit mode, with admission's priority.
+    #[doc(hidden)]
+    pub async fn write_autocommit<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
+        self.run(transaction, Priority::Admission, CommitMode::Autocommit)
+            .await
+    }
+
+    async fn run<T: Transaction>(
+        &self,
+        transaction: T,
+        priority: Priority,
+        mode: CommitMode,
+    ) -> Result<T::Output> {
+        match &self.inner.backend {
+            Backend::Sqlite(store) => store.run(transaction, priority).await,
+            Backend::Postgres(store) => store.run(&transaction, priority, mode).await,
+            Backend::MySql(store) => store.run(&transaction, priority, mode).await,
+        }
+    }
+
+    /// Runs a read-only transaction, concurrently with writes.
+    pub async fn read<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
+        match &self.inner.backend {
+            Backend::Sqlite(store) => store.read(transaction).await,
+            Backend::Postgres(_) | Backend::MySql(_) => {
+                self.run(transaction, Priority::Normal, CommitMode::Autocommit)
+                    .await
+            }
+        }
+    }
+
+    /// Returns whether the database supports [`rows::Native`] statements.
+    #[doc(hidden)]
+    pub fn has_native_statements(&self) -> bool {
+        matches!(self.inner.backend, Backend::Postgres(_))
+    }
+
+    /// Returns whether this node can notify others. It can behind a pooler too, and they may connect directly.
+    #[doc(hidden)]
+    pub fn can_notify(&self) -> bool {
+        matches!(self.inner.backend, Backend::Postgres(_))
+    }
+
+    /// Returns whether notifications can reach this node.
+    #[doc(hidden)]
+    pub fn can_listen(&self) -> bool {
+        matches!(&self.inner.backend, Backend::Postgres(store) if !store.is_pooled())
+    }
+
+    /// Notifies the other nodes that events are due.
+    #[doc(hidden)]
+    pub async fn notify_nodes(&self, sender: u64) -> Result<()> {
+        match &self.inner.backend {
+            Backend::Postgres(store) => store.notify_nodes(sender).await,
+            Backend::Sqlite(_) | Backend::MySql(_) => Ok(()),
+        }
+    }
+
+    /// Calls `on_event` for each notification. Returns immediately if the database has no notifications.
+    #[doc(hidden)]
+    pub async fn listen(&self, on_event: impl FnMut(ListenerEvent) + Send) {
+        if let Backend::Postgres(store) = &self.inner.backend {
+            store.listen(on_event).await;
+        }
+    }
+
+    /// Returns the risks that were found in the connection and in the server's settings when the store was opened.
+    pub fn warnings(&self) -> &[Warning] {
+        match &self.inner.backend {
+            Backend::Sqlite(_) => &[],
+            Backend::Postgres(store) => &store.warnings,
+            Backend::MySql(store) => &store.warnings,
+        }
+    }
+
+    /// Returns the largest packet that the server accepts, in bytes. Only MySQL and MariaDB have such a limit.
+    pub fn max_packet(&self) -> Option<usize> {
+        match &self.inner.backend {
+            Backend::MySql(store) => store.max_packet,
+            Backend::Sqlite(_) | Backend::Postgres(_) => None,
+        }
+    }
+
+    /// Returns the database.
+    pub fn database(&self) -> &Database {
+        &self.inner.options.database
+    }
+
+    /// Returns whether the database supports only one node, as SQLite does.
+    pub fn is_alone(&self) -> bool {
+        matches!(self.inner.backend, Backend::Sqlite(_))
+    }
+
+    /// Marks the store as used by an engine. Returns `true` only for the first call.
+    #[doc(hidden)]
+    pub fn mark_used(&self) -> bool {
+        !self.inner.is_used.swap(true, Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn databases_are_read_and_shown_without_their_password() {
+        for (url, shown) in [
+            ("sqlite:a/b.db", "a/b.db"),
+            ("sqlite:///tmp/b.db", "/tmp/b.db"),
+            (
+                "postgres://me:fake@h:1/name?sslmode=require",
+                "postgres://h:1/name",
+            ),
+            ("postgresql://h/name", "postgresql://h/name"),
+            ("mysql://me:f@ke@h/name", "mysql://h/name"),
+            ("postgres://me:fake?x@h/name", "postgres://…"),
+            ("mariadb://h/name", "mariadb://h/name"),
+        ] {
+            let database = Database::parse(url).unwrap();
+            assert_eq!(database.to_string(), shown);
+            assert!(!format!("{database:?}").contains("fake"));
+        }
+        for url in ["", "sqlite:", "oracle://h", "sekali.db"] {
+            assert!(Database::parse(url).is_err(), "{url}");
+        }
+    }
+}

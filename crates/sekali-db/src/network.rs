@@ -1,0 +1,210 @@
+//! Connection pools and transaction retries for PostgreSQL and MySQL.
+//!
+//! Admission has its own pool, so workers and commands cannot make a delivery wait for a connection. Every transaction
+//! runs at READ COMMITTED. After a deadlock, a serialization failure or a lock timeout, the whole transaction is
+//! retried a bounded number of times.
+//!
+//! A connection is reused only if its transaction ended cleanly. It is closed if the transaction was abandoned, or if
+//! the server is unavailable (shutting down, read-only or full). The next transaction opens a new connection, which may
+//! reach a healthy server.
+
+use std::time::{Duration, Instant};
+
+use sekali_model::clock::Clock;
+use sekali_model::warning::Warning;
+
+use crate::conn::ConnectionState;
+use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
+use crate::{Priority, Transaction};
+
+pub(crate) mod driver;
+mod durability;
+mod migrate;
+mod mysql;
+mod notifications;
+mod open;
+mod pool;
+mod pooler;
+mod postgres;
+mod reach;
+mod tls;
+
+use driver::{Driver, Session};
+pub use notifications::ListenerEvent;
+use pool::{ConnectionPool, PooledConnection};
+
+/// The maximum number of runs of a transaction that conflicts with others.
+const MAX_TRIES: u32 = 10;
+
+/// How the statements of a [`Transaction`] commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CommitMode {
+    /// They commit or roll back as a whole.
+    Atomic,
+    /// Each commits separately. Used for single statements and for reads.
+    Autocommit,
+}
+
+/// A database server with two connection pools: one for admission, one for everything else.
+pub(crate) struct NetworkStore<DB: Driver> {
+    admission: ConnectionPool<DB>,
+    normal: ConnectionPool<DB>,
+    shared: DB::Shared,
+    clock: Clock,
+    pub(crate) warnings: Vec<Warning>,
+    pub(crate) max_packet: Option<usize>,
+}
+
+/// PostgreSQL.
+pub(crate) type PostgresStore = NetworkStore<sqlx::Postgres>;
+/// MySQL or MariaDB.
+pub(crate) type MySqlStore = NetworkStore<sqlx::MySql>;
+
+impl<DB: Driver> NetworkStore<DB> {
+    /// Returns whether the connections lead through a transaction pooler.
+    pub(crate) fn is_pooled(&self) -> bool {
+        self.normal.session().is_pooled
+    }
+
+    pub(crate) async fn run<T: Transaction>(
+        &self,
+        transaction: &T,
+        priority: Priority,
+        mode: CommitMode,
+    ) -> Result<T::Output> {
+        let pool = match priority {
+            Priority::Admission => &self.admission,
+            Priority::Normal => &self.normal,
+        };
+        let mut tries = Tries::default();
+        let deadline = Instant::now() + transaction.within();
+        loop {
+            match self.run_once(pool, transaction, mode).await {
+                Err(error) if tries.should_retry(&error) && Instant::now() < deadline => {
+                    tries.back_off().await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn run_once<T: Transaction>(
+        &self,
+        pool: &ConnectionPool<DB>,
+        transaction: &T,
+        mode: CommitMode,
+    ) -> Result<T::Output> {
+        let limit = transaction.within();
+        let deadline = Instant::now() + limit;
+        loop {
+            let mut pooled = pool.acquire().await.step(T::STEP)?;
+            let work = self.run_on_connection(pool.session(), &mut pooled, transaction, mode);
+            let left = deadline.saturating_duration_since(Instant::now());
+            let result = match tokio::time::timeout(left, work).await {
+                Ok(Ok(result)) => result,
+                // The reused connection was dead. Nothing has run yet, so try another.
+                Ok(Err(_)) if !pooled.is_new => continue,
+                Ok(Err(error)) => Err(error).step(T::STEP),
+                Err(_) => Err(DbError::TooSlow(limit)).step(T::STEP),
+            };
+            match &result {
+                // The statement is still running on the server and holds its locks.
+                Err(error) if is_timeout(error) => {
+                    if let Some(backend) = pooled.backend() {
+                        pool.end_session(backend);
+                    }
+                }
+                Err(error) if !leaves_usable(error) => {}
+                _ => pooled.release(),
+            }
+            return result;
+        }
+    }
+
+    /// Runs a transaction on one connection. The outer error means that the transaction could not begin.
+    async fn run_on_connection<T: Transaction>(
+        &self,
+        session: &Session,
+        pooled: &mut PooledConnection<DB>,
+        transaction: &T,
+        mode: CommitMode,
+    ) -> Result<Result<T::Output>, DbError> {
+        // Behind a transaction pooler, settings and prepared statements only last for a transaction. Reads need one, too.
+        let autocommits = mode == CommitMode::Autocommit && !session.is_pooled;
+        if autocommits {
+            pooled.ping_if_idle().await?;
+        }
+        let (db, functions) = pooled.session();
+        if !session.is_pooled {
+            for statement_batch in transaction.statement_batches() {
+                DB::install_batch(db, statement_batch, functions).await?;
+            }
+        }
+        let now = if autocommits {
+            None
+        } else {
+            DB::begin(db, session, mode, transaction.statement_timeout()).await?
+        };
+        let mut conn = DB::conn(
+            &mut *db,
+            ConnectionState::new(&self.clock, now, functions),
+            &self.shared,
+        );
+        let result = transaction.run(&mut conn).await;
+        if autocommits {
+            return Ok(result);
+        }
+        let result = match result {
+            Ok(output) => DB::commit(db, session).await.step(T::STEP).map(|()| output),
+            Err(error) => Err(error),
+        };
+        if result.as_ref().is_err_and(leaves_usable) && DB::roll_back(db, session).await.is_err() {
+            pooled.is_dirty = true;
+        }
+        Ok(result)
+    }
+}
+
+/// Counts how often a transaction was run.
+#[derive(Default)]
+struct Tries(u32);
+
+impl Tries {
+    /// Counts a failed run and returns whether to retry the transaction.
+    fn should_retry(&mut self, error: &Error) -> bool {
+        let Error::Store { source, .. } = error else {
+            return false;
+        };
+        self.0 += 1;
+        source.kind() == DbErrorKind::Contended && self.0 < MAX_TRIES
+    }
+
+    async fn back_off(&self) {
+        let max_ms = 2_u64 << self.0.min(7);
+        tokio::time::sleep(Duration::from_millis(fastrand::u64(1..=max_ms))).await;
+    }
+}
+
+/// Returns whether a connection can be reused after this error.
+fn leaves_usable(error: &Error) -> bool {
+    match error {
+        Error::Store { source, .. } => {
+            !matches!(source, DbError::TooSlow(_)) && source.kind() != DbErrorKind::Unavailable
+        }
+        _ => !is_timeout(error),
+    }
+}
+
+/// Returns whether the client timed out, so that a statement may still be running on the server.
+fn is_timeout(error: &Error) -> bool {
+    let (Error::Effect { failure, .. } | Error::Together { failure, .. }) = error else {
+        return matches!(
+            error,
+            Error::Store {
+                source: DbError::TooSlow(_),
+                ..
+            }
+        );
+    };
+    failure.reason == sekali_model::reason::Reason::EffectTimeout
+}

@@ -1,0 +1,124 @@
+//! The operations that differ between PostgreSQL and MySQL.
+
+use std::time::Duration;
+
+use sqlx::Connection;
+
+use super::CommitMode;
+use super::durability::{Durability, ServerSettings};
+use crate::StatementBatch;
+use crate::conn::{Conn, ConnectionState};
+use crate::error::{DbError, Result};
+use crate::statement_batch::SessionFunctions;
+
+/// The options with which a driver connects.
+pub(crate) type Options<DB> = <<DB as sqlx::Database>::Connection as Connection>::Options;
+
+/// The settings that are applied to each new connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Session {
+    /// How long a statement waits for a lock.
+    pub(crate) lock_wait: Duration,
+    /// How long a transaction may idle before the database ends it. A frozen node keeps its locks until then.
+    pub(crate) idle: Duration,
+    /// Whether the connection belongs to admission's pool.
+    pub(crate) is_admission: bool,
+    /// Whether a transaction pooler shares the server's session with other clients.
+    pub(crate) is_pooled: bool,
+    /// The durability that the server must provide.
+    pub(crate) durability: Durability,
+}
+
+/// A networked database.
+pub(crate) trait Driver: sqlx::Database {
+    /// The state that all connections of a store share.
+    type Shared: Default + Send + Sync + 'static;
+
+    /// Parses a database URL.
+    fn read_url(url: &str) -> sqlx::Result<Options<Self>>;
+
+    /// Returns the options for a second try, if the database's own client would make one after this error.
+    fn tls_fallback(_options: Options<Self>, _error: &sqlx::Error) -> Option<Options<Self>> {
+        None
+    }
+
+    /// Returns whether a connection leads through a transaction pooler. Leaves nothing in the session.
+    fn is_pooled(
+        _db: &mut Self::Connection,
+        _options: &Options<Self>,
+    ) -> impl Future<Output = Result<bool, DbError>> + Send {
+        std::future::ready(Ok(false))
+    }
+
+    /// Prepares a connection and reads its server's settings.
+    fn begin_session(
+        db: &mut Self::Connection,
+        session: &Session,
+    ) -> impl Future<Output = sqlx::Result<ServerSettings>> + Send;
+
+    /// Returns the server's id for the session.
+    fn backend(db: &mut Self::Connection) -> impl Future<Output = sqlx::Result<i64>> + Send;
+
+    /// Installs a statement batch as a session function, if the database supports that.
+    fn install_batch(
+        _db: &mut Self::Connection,
+        _statement_batch: &StatementBatch,
+        _functions: &mut SessionFunctions,
+    ) -> impl Future<Output = sqlx::Result<()>> + Send {
+        std::future::ready(Ok(()))
+    }
+
+    /// Begins a transaction in one round trip. For [`CommitMode::Atomic`], returns the server's time in milliseconds
+    /// UTC.
+    fn begin(
+        db: &mut Self::Connection,
+        session: &Session,
+        mode: CommitMode,
+        statement_timeout: Duration,
+    ) -> impl Future<Output = sqlx::Result<Option<i64>>> + Send;
+
+    /// Commits the transaction that [`Self::begin`] started. Fails if the server has replaced it with another.
+    fn commit(
+        db: &mut Self::Connection,
+        session: &Session,
+    ) -> impl Future<Output = std::result::Result<(), DbError>> + Send;
+
+    /// Rolls back the open transaction.
+    fn roll_back(
+        db: &mut Self::Connection,
+        session: &Session,
+    ) -> impl Future<Output = sqlx::Result<()>> + Send;
+
+    /// Ends another session.
+    fn end_session(
+        db: &mut Self::Connection,
+        backend: i64,
+    ) -> impl Future<Output = sqlx::Result<()>> + Send;
+
+    /// Wraps the driver's connection in a [`Conn`].
+    fn conn<'c>(
+        db: &'c mut Self::Connection,
+        wire: ConnectionState<'c>,
+        shared: &'c Self::Shared,
+    ) -> Conn<'c>;
+
+    /// Reads the version of the schema, if there is one. Leaves nothing in the session.
+    fn schema_version(
+        db: &mut Self::Connection,
+    ) -> impl Future<Output = Result<Option<i64>, DbError>> + Send;
+
+    /// Brings the schema up to date.
+    fn migrate(db: &mut Self::Connection) -> impl Future<Output = Result<()>> + Send;
+
+    /// Returns whether a connection error with this SQLSTATE or MySQL error number may be temporary.
+    fn may_be_starting(code: &str, number: Option<u16>) -> bool;
+}
+
+/// Rounds up to whole seconds, with a minimum of one.
+pub(crate) fn whole_seconds(span: Duration) -> u64 {
+    span.as_millis()
+        .div_ceil(1000)
+        .max(1)
+        .try_into()
+        .unwrap_or(u64::MAX)
+}

@@ -1,0 +1,304 @@
+//! Schema migrations on PostgreSQL and MySQL. The first node migrates while the others wait.
+//!
+//! If the schema is up to date, only its version is read. So a role without DDL privileges can run the server.
+
+use std::time::{Duration, Instant};
+
+use sqlx::{AssertSqlSafe, Executor as _, MySqlConnection, PgConnection, Row as _};
+
+use super::driver::Driver;
+use crate::Schema;
+use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
+
+/// The version of the schema that this program needs.
+const SCHEMA_VERSION: usize = 12;
+const POSTGRES: [&str; SCHEMA_VERSION] = [
+    include_str!("../../migrations/postgres/0001_inbox.sql"),
+    include_str!("../../migrations/postgres/0002_parcels.sql"),
+    include_str!("../../migrations/postgres/0003_parked.sql"),
+    include_str!("../../migrations/postgres/0004_indexes.sql"),
+    include_str!("../../migrations/postgres/0005_outbox.sql"),
+    include_str!("../../migrations/postgres/0006_replays.sql"),
+    include_str!("../../migrations/postgres/0007_people.sql"),
+    include_str!("../../migrations/postgres/0008_requests.sql"),
+    include_str!("../../migrations/postgres/0009_variants.sql"),
+    include_str!("../../migrations/postgres/0010_origins.sql"),
+    include_str!("../../migrations/postgres/0011_reconcile.sql"),
+    include_str!("../../migrations/postgres/0012_traffic.sql"),
+];
+const MYSQL: [&str; SCHEMA_VERSION] = [
+    include_str!("../../migrations/mysql/0001_inbox.sql"),
+    include_str!("../../migrations/mysql/0002_parcels.sql"),
+    include_str!("../../migrations/mysql/0003_parked.sql"),
+    include_str!("../../migrations/mysql/0004_indexes.sql"),
+    include_str!("../../migrations/mysql/0005_outbox.sql"),
+    include_str!("../../migrations/mysql/0006_replays.sql"),
+    include_str!("../../migrations/mysql/0007_people.sql"),
+    include_str!("../../migrations/mysql/0008_requests.sql"),
+    include_str!("../../migrations/mysql/0009_variants.sql"),
+    include_str!("../../migrations/mysql/0010_origins.sql"),
+    include_str!("../../migrations/mysql/0011_reconcile.sql"),
+    include_str!("../../migrations/mysql/0012_traffic.sql"),
+];
+/// Marks a migration whose statements run separately, outside a transaction. Each must be safe to repeat. Such a
+/// migration changes the indexes of a large table without blocking other sessions.
+const CONCURRENTLY: &str = "-- concurrently";
+const STEP: &str = "bring the schema up to date";
+/// How long a node waits for another node's migration.
+const MIGRATION_LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long to keep trying to lock a table that another session is using.
+const TABLE_LOCK_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The key of the advisory lock that a node holds while it migrates.
+const LOCK: i64 = 0x5e6a_11b0;
+
+/// Returns whether the schema has to be migrated, or fails if it cannot be used as it is.
+pub(super) async fn is_needed<DB: Driver>(db: &mut DB::Connection, schema: Schema) -> Result<bool> {
+    needs_migration(schema, DB::schema_version(db).await.step(STEP)?)
+}
+
+/// Brings the schema up to date.
+pub(super) async fn run<DB: Driver>(db: &mut DB::Connection) -> Result<()> {
+    let current = DB::schema_version(db).await.step(STEP)?;
+    DB::migrate(db).await.map_err(|error| match error {
+        Error::Store { source, .. } => migration_error(source, current),
+        other => other,
+    })
+}
+
+pub(super) async fn postgres(db: &mut PgConnection) -> Result<()> {
+    migrate_postgres(db).await.step(STEP)
+}
+
+pub(super) async fn postgres_schema_version(db: &mut PgConnection) -> Result<Option<i64>, DbError> {
+    let exists = db.fetch_one("select to_regclass('webhook_schema') is not null");
+    if !exists.await?.try_get::<bool, _>(0)? {
+        return Ok(None);
+    }
+    let version = db.fetch_one("select max(version) from webhook_schema");
+    Ok(version.await?.try_get(0)?)
+}
+
+async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbError> {
+    db.execute("set lock_timeout = 0").await?;
+    lock_postgres(db).await?;
+    db.execute("create table if not exists webhook_schema (version bigint primary key)")
+        .await?;
+    let current = postgres_schema_version(db).await?.unwrap_or(0);
+    for (index, sql) in POSTGRES
+        .iter()
+        .enumerate()
+        .skip(usize::try_from(current).unwrap_or(0))
+    {
+        let version = i64::try_from(index + 1).unwrap_or(i64::MAX);
+        let record_version =
+            sqlx::query("insert into webhook_schema (version) values ($1)").bind(version);
+        if sql.starts_with(CONCURRENTLY) {
+            // A concurrent index build waits for all open transactions, however long they take.
+            drop_invalid_indexes(db).await?;
+            for statement in statements(sql) {
+                if statement.starts_with("alter table") {
+                    alter_with_retries(db, statement).await?
+                } else {
+                    db.execute(sqlx::raw_sql(statement)).await.map(drop)?
+                }
+            }
+            record_version.execute(&mut *db).await?;
+            continue;
+        }
+        let mut transaction = sqlx::Connection::begin(&mut *db).await?;
+        transaction.execute(sqlx::raw_sql(*sql)).await?;
+        record_version.execute(&mut *transaction).await?;
+        transaction.commit().await?;
+    }
+    Ok(())
+}
+
+/// Drops the invalid indexes that an interrupted build left behind.
+async fn drop_invalid_indexes(db: &mut PgConnection) -> Result<(), DbError> {
+    const UNFINISHED: &str = "select c.relname::text from pg_index i join pg_class c on c.oid = i.indexrelid \
+        where not i.indisvalid and c.relname like 'webhook@_%' escape '@' and pg_table_is_visible(c.oid)";
+    for row in sqlx::query(UNFINISHED).fetch_all(&mut *db).await? {
+        let name: String = row.try_get(0)?;
+        let sql = AssertSqlSafe(format!("drop index concurrently if exists \"{name}\""));
+        db.execute(sqlx::raw_sql(sql)).await?;
+    }
+    Ok(())
+}
+
+/// Alters a busy table. A session that waits for a table lock blocks all sessions queued behind it, so the statement is
+/// retried with a short lock timeout.
+async fn alter_with_retries(db: &mut PgConnection, statement: &'static str) -> Result<(), DbError> {
+    let deadline = Instant::now() + TABLE_LOCK_TIMEOUT;
+    db.execute("set lock_timeout = '500ms'").await?;
+    loop {
+        let done = db.execute(sqlx::raw_sql(statement)).await;
+        match done.map_err(DbError::Network) {
+            Err(error) if error.kind() == DbErrorKind::Contended && Instant::now() < deadline => {
+                tokio::time::sleep(POLL_INTERVAL * 10).await;
+            }
+            done => {
+                db.execute("set lock_timeout = 0").await?;
+                return done.map(drop);
+            }
+        }
+    }
+}
+
+/// Takes the migration lock by polling. A blocking call would be an open transaction, and the other node's concurrent
+/// index build would wait for it.
+async fn lock_postgres(db: &mut PgConnection) -> Result<(), DbError> {
+    let deadline = Instant::now() + MIGRATION_LOCK_TIMEOUT;
+    loop {
+        // The lock is released when the connection closes. The connection is not used for anything else.
+        let locked = sqlx::query("select pg_try_advisory_lock($1)").bind(LOCK);
+        if locked.fetch_one(&mut *db).await?.try_get(0)? {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return Err(DbError::TooSlow(MIGRATION_LOCK_TIMEOUT));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Splits a migration into statements, skipping its first line.
+fn statements(sql: &'static str) -> impl Iterator<Item = &'static str> {
+    let without_head = sql.split_once('\n').map_or("", |(_, rest)| rest);
+    without_head
+        .split(";\n")
+        .map(str::trim)
+        .filter(|statement| !statement.is_empty())
+}
+
+pub(super) async fn mysql(db: &mut MySqlConnection) -> Result<()> {
+    let name = "sekali_schema";
+    let taken: Option<i64> = sqlx::query("select get_lock(?, ?)")
+        .bind(name)
+        .bind(MIGRATION_LOCK_TIMEOUT.as_secs())
+        .fetch_one(&mut *db)
+        .await
+        .and_then(|row| row.try_get(0))
+        .map_err(DbError::Network)
+        .step(STEP)?;
+    if taken != Some(1) {
+        return Err(Error::Conflict {
+            problem: format!(
+                "another node has been changing the schema for {} seconds",
+                MIGRATION_LOCK_TIMEOUT.as_secs()
+            ),
+        });
+    }
+    let migrated = migrate_mysql(db).await;
+    // If this fails, closing the connection releases the lock.
+    let _ = sqlx::query("select release_lock(?)")
+        .bind(name)
+        .execute(&mut *db)
+        .await;
+    migrated.step(STEP)
+}
+
+pub(super) async fn mysql_schema_version(db: &mut MySqlConnection) -> Result<Option<i64>, DbError> {
+    const TABLE_EXISTS: &str = "select count(*) from information_schema.tables \
+        where table_schema = database() and table_name = 'webhook_schema'";
+    if sqlx::query(TABLE_EXISTS)
+        .fetch_one(&mut *db)
+        .await?
+        .try_get::<i64, _>(0)?
+        == 0
+    {
+        return Ok(None);
+    }
+    let version = sqlx::query("select max(version) from webhook_schema").fetch_one(db);
+    Ok(version.await?.try_get(0)?)
+}
+
+/// MySQL commits each statement separately. All are safe to repeat, so the next start finishes an interrupted
+/// migration.
+async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
+    db.execute(
+        "create table if not exists webhook_schema (version bigint primary key) engine = innodb",
+    )
+    .await?;
+    let current = mysql_schema_version(db).await?.unwrap_or(0);
+    for (index, sql) in MYSQL
+        .iter()
+        .enumerate()
+        .skip(usize::try_from(current).unwrap_or(0))
+    {
+        if sql.starts_with(CONCURRENTLY) {
+            for statement in statements(sql) {
+                run_idempotently(db, statement).await?;
+            }
+        } else {
+            db.execute(sqlx::raw_sql(*sql)).await?;
+        }
+        let version = i64::try_from(index + 1).unwrap_or(i64::MAX);
+        let record_version =
+            sqlx::query("insert ignore into webhook_schema (version) values (?)").bind(version);
+        record_version.execute(&mut *db).await?;
+    }
+    Ok(())
+}
+
+/// Runs a statement that may have been run before.
+async fn run_idempotently(
+    db: &mut MySqlConnection,
+    statement: &'static str,
+) -> Result<(), DbError> {
+    /// The column exists, the index exists, or there is nothing to drop.
+    const ALREADY_APPLIED: [u16; 3] = [1060, 1061, 1091];
+    match db.execute(sqlx::raw_sql(statement)).await {
+        Err(sqlx::Error::Database(error))
+            if error
+                .try_downcast_ref::<sqlx::mysql::MySqlDatabaseError>()
+                .is_some_and(|error| ALREADY_APPLIED.contains(&error.number())) =>
+        {
+            Ok(())
+        }
+        done => Ok(done.map(drop)?),
+    }
+}
+
+/// Returns whether to migrate. Fails if the schema is newer than this program, or older than `schema` allows.
+fn needs_migration(schema: Schema, current: Option<i64>) -> Result<bool> {
+    let current = usize::try_from(current.unwrap_or(0)).unwrap_or(0);
+    let problem = match schema {
+        _ if current > SCHEMA_VERSION => {
+            format!(
+                "the schema has version {current}, but this program only supports up to {SCHEMA_VERSION}; upgrade Sekali"
+            )
+        }
+        Schema::Expect if current == 0 => {
+            "there are no tables yet; run `sekali serve` or `sekali migrate` to create them"
+                .to_owned()
+        }
+        Schema::Expect if current < SCHEMA_VERSION => format!(
+            "the schema has version {current}, this program needs {SCHEMA_VERSION}; run `sekali migrate`"
+        ),
+        _ => return Ok(schema == Schema::Make && current < SCHEMA_VERSION),
+    };
+    Err(Error::Conflict { problem })
+}
+
+/// Explains a failed migration. The role that runs the server may lack DDL privileges.
+fn migration_error(error: DbError, current: Option<i64>) -> Error {
+    if error.kind() != DbErrorKind::Forbidden {
+        return Error::Store {
+            step: STEP,
+            source: error,
+        };
+    }
+    let status = match current {
+        None | Some(0) => "there are no tables yet".to_owned(),
+        Some(current) => {
+            format!("the schema has version {current}, this program needs {SCHEMA_VERSION}")
+        }
+    };
+    Error::Conflict {
+        problem: format!(
+            "{status}, and this database role may not change the schema ({error}); run `sekali migrate` with a role that may"
+        ),
+    }
+}

@@ -1,0 +1,123 @@
+//! The [`Driver`] for MySQL and MariaDB.
+//!
+//! The server may silently roll back a transaction. A Galera member does so if another member's commit conflicts with
+//! it between two statements of one packet. The remaining statements would then autocommit without the first half. To
+//! prevent this, autocommit is off during a transaction, and the commit requires the savepoint that was set at its
+//! start.
+
+use std::time::Duration;
+
+use sqlx::mysql::MySqlConnectOptions;
+use sqlx::{AssertSqlSafe, Executor as _, MySql, MySqlConnection, Row as _};
+
+use super::driver::{Driver, Session, whole_seconds};
+use super::durability::{self, ServerSettings};
+use super::{CommitMode, migrate};
+use crate::conn::{Conn, ConnectionState, lacks_savepoint, script};
+use crate::error::{DbError, Result};
+
+const BEGIN: &str = concat!(
+    savepoint!(),
+    "; select cast(unix_timestamp(now(3)) * 1000 as signed)"
+);
+const COMMIT: &str = concat!(
+    "release ",
+    savepoint!(),
+    "; COMMIT; set autocommit = 1, wait_timeout = default"
+);
+const ROLLBACK: &str = "rollback; set autocommit = 1, wait_timeout = default";
+
+impl Driver for MySql {
+    type Shared = ();
+
+    fn read_url(url: &str) -> sqlx::Result<MySqlConnectOptions> {
+        let url = match url.strip_prefix("mariadb://") {
+            Some(rest) => format!("mysql://{rest}"),
+            None => url.to_owned(),
+        };
+        let options: MySqlConnectOptions = url.parse()?;
+        Ok(options.statement_cache_capacity(256))
+    }
+
+    async fn begin_session(
+        db: &mut MySqlConnection,
+        session: &Session,
+    ) -> sqlx::Result<ServerSettings> {
+        // Only MariaDB runs what is written in `/*M! … */`.
+        let sql = format!(
+            "set session transaction isolation level read committed; \
+             set session sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION,NO_ZERO_DATE,NO_ZERO_IN_DATE,\
+             ERROR_FOR_DIVISION_BY_ZERO'; set session time_zone = '+00:00'; \
+             set session innodb_lock_wait_timeout = {} /*M! , session idle_transaction_timeout = {} */",
+            whole_seconds(session.lock_wait),
+            whole_seconds(session.idle)
+        );
+        db.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
+        let rows = db.fetch_all(durability::MYSQL).await?;
+        rows.iter()
+            .map(|row| {
+                Ok((
+                    row.try_get_unchecked(0)?,
+                    row.try_get_unchecked::<Option<String>, _>(1)?
+                        .unwrap_or_default(),
+                ))
+            })
+            .collect::<sqlx::Result<_>>()
+            .map(ServerSettings)
+    }
+
+    async fn backend(db: &mut MySqlConnection) -> sqlx::Result<i64> {
+        db.fetch_one("select cast(connection_id() as signed)")
+            .await?
+            .try_get(0)
+    }
+
+    async fn begin(
+        db: &mut MySqlConnection,
+        session: &Session,
+        _: CommitMode,
+        _: Duration,
+    ) -> sqlx::Result<Option<i64>> {
+        // MySQL has no limit for idle transactions, only one for idle connections. Set for the whole session, it would
+        // close the connection in every pause between deliveries.
+        let sql = format!(
+            "set autocommit = 0, wait_timeout = {}; {BEGIN}",
+            whole_seconds(session.idle)
+        );
+        let begun = db.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
+        begun.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)
+    }
+
+    async fn commit(db: &mut MySqlConnection, _: &Session) -> Result<(), DbError> {
+        match script(db, COMMIT).await {
+            Err(error) if lacks_savepoint(&error) => Err(DbError::Broken),
+            done => done,
+        }
+    }
+
+    async fn roll_back(db: &mut MySqlConnection, _: &Session) -> sqlx::Result<()> {
+        db.execute(sqlx::raw_sql(ROLLBACK)).await.map(drop)
+    }
+
+    async fn end_session(db: &mut MySqlConnection, backend: i64) -> sqlx::Result<()> {
+        let kill = AssertSqlSafe(format!("kill {backend}"));
+        db.execute(sqlx::raw_sql(kill)).await.map(drop)
+    }
+
+    fn conn<'c>(db: &'c mut MySqlConnection, wire: ConnectionState<'c>, (): &'c ()) -> Conn<'c> {
+        Conn::MySql { db, wire }
+    }
+
+    async fn schema_version(db: &mut MySqlConnection) -> Result<Option<i64>, DbError> {
+        migrate::mysql_schema_version(db).await
+    }
+
+    async fn migrate(db: &mut MySqlConnection) -> Result<()> {
+        migrate::mysql(db).await
+    }
+
+    fn may_be_starting(_code: &str, number: Option<u16>) -> bool {
+        // Too many connections, shutting down, or a cluster member that is not ready.
+        matches!(number, Some(1040 | 1053 | 1047))
+    }
+}

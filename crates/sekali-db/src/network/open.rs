@@ -1,0 +1,150 @@
+//! Opens a store on a server: connects, detects a pooler, checks the server's settings and migrates.
+//!
+//! The order matters. Nothing may change the session before it is known that no other client shares it.
+
+use std::mem::discriminant;
+use std::time::Duration;
+
+use sekali_model::warning::{Warning, WarningCode};
+use sqlx::Connection as _;
+
+use super::driver::{Driver, Session};
+use super::durability::Durability;
+use super::pool::ConnectionPool;
+use super::reach::{Connected, reach};
+use super::{NetworkStore, migrate, pooler};
+use crate::error::{DbError, Error, Result, StepContext as _};
+use crate::{Database, Pooler, Schema, StoreSettings};
+
+/// The size of admission's pool. More connections would make batches smaller without making them cheaper.
+const ADMISSION_CONNECTIONS: usize = 2;
+/// The size of the pool for everything else.
+const NORMAL_CONNECTIONS: usize = 8;
+/// Admission's lock timeout and idle transaction timeout. A node that freezes during admission holds locks on keys that
+/// other nodes need to insert.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(4);
+/// The lock timeout of all other statements. On MySQL it only ends the statement, and a frozen node keeps its earlier
+/// locks until the idle timeout. So other nodes may wait for the sum of both timeouts.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+
+const STEP: &str = "begin a session";
+
+impl<DB: Driver> NetworkStore<DB> {
+    pub(crate) async fn open(url: &str, settings: &StoreSettings) -> Result<Self> {
+        let Connected {
+            mut db,
+            options,
+            mut warnings,
+        } = reach::<DB>(
+            url,
+            "read store.url",
+            &settings.database,
+            settings.connect_within,
+        )
+        .await?;
+        let mut is_pooled = settings.pooler == Pooler::Transaction;
+        if !is_pooled && DB::is_pooled(&mut db, &options).await.step(STEP)? {
+            is_pooled = true;
+            let message = format!(
+                "store.url {}; set store.pooler = \"transaction\" and store.direct_url",
+                pooler::FOUND
+            );
+            warnings.push(Warning::new(WarningCode::UndeclaredPooler, message));
+        }
+        let admission = Session {
+            lock_wait: ADMISSION_TIMEOUT,
+            idle: ADMISSION_TIMEOUT,
+            is_admission: true,
+            is_pooled,
+            durability: Durability::from(settings),
+        };
+        let normal = Session {
+            // One session of a frozen node may be waiting for another of its sessions. It must give up before the
+            // database ends that one. Otherwise it would get the locks and hold them for a second idle timeout.
+            lock_wait: LOCK_TIMEOUT.min(settings.lease / 2),
+            idle: settings.lease,
+            is_admission: false,
+            ..admission.clone()
+        };
+        let server = DB::begin_session(&mut db, &normal)
+            .await
+            .map_err(DbError::Network)
+            .step(STEP)?;
+        normal
+            .durability
+            .check(&server)
+            .map_err(|problem| Error::config("store.allow_unsafe_durability", problem))?;
+        warnings.extend(normal.durability.warnings(&server));
+        if migrate::is_needed::<DB>(&mut db, settings.schema).await? {
+            warnings.extend(Self::migrate(&mut db, &normal, settings).await?);
+        }
+        // An error while closing does not matter.
+        let _ = db.close().await;
+        Ok(Self {
+            admission: ConnectionPool::new(&options, ADMISSION_CONNECTIONS, admission),
+            normal: ConnectionPool::new(&options, NORMAL_CONNECTIONS, normal),
+            shared: DB::Shared::default(),
+            clock: settings.clock.clone(),
+            warnings,
+            max_packet: server.get("max_allowed_packet").parse().ok(),
+        })
+    }
+
+    /// Migrates over the direct URL if there is one. The lock that orders migrations belongs to a session.
+    /// Returns the risks of that URL.
+    async fn migrate(
+        db: &mut DB::Connection,
+        session: &Session,
+        settings: &StoreSettings,
+    ) -> Result<Vec<Warning>> {
+        let refuse = |problem: &str| Err(Error::config("store.direct_url", problem));
+        let (direct, url) = match &settings.direct {
+            None if !session.is_pooled => return migrate::run::<DB>(db).await.map(|()| Vec::new()),
+            None => {
+                return refuse(&format!(
+                    "the schema has to be migrated, but store.url {}; set store.pooler = \"transaction\", and set \
+                     store.direct_url to the database's address without the pooler",
+                    pooler::FOUND
+                ));
+            }
+            Some(direct @ (Database::Postgres(url) | Database::MySql(url)))
+                if discriminant(direct) == discriminant(&settings.database) =>
+            {
+                (direct, url)
+            }
+            Some(_) => return refuse("it names another kind of database than store.url"),
+        };
+        let mut direct = reach::<DB>(
+            url,
+            "read store.direct_url",
+            direct,
+            settings.connect_within,
+        )
+        .await?;
+        if DB::is_pooled(&mut direct.db, &direct.options)
+            .await
+            .step(STEP)?
+        {
+            return refuse(&format!(
+                "it {}; use the database's own address",
+                pooler::FOUND
+            ));
+        }
+        let session = Session {
+            is_pooled: false,
+            ..session.clone()
+        };
+        DB::begin_session(&mut direct.db, &session)
+            .await
+            .map_err(DbError::Network)
+            .step(STEP)?;
+        migrate::run::<DB>(&mut direct.db).await?;
+        let _ = direct.db.close().await;
+        if migrate::is_needed::<DB>(db, Schema::Make).await? {
+            return refuse(
+                "the tables that were migrated there are not visible at store.url; both must name one database",
+            );
+        }
+        Ok(direct.warnings)
+    }
+}

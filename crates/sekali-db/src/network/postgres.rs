@@ -1,0 +1,200 @@
+//! The [`Driver`] for PostgreSQL.
+
+use std::time::Duration;
+
+use sqlx::postgres::{PgConnectOptions, PgSslMode};
+use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, Postgres, Row as _};
+
+use super::driver::{Driver, Session};
+use super::durability::{self, ServerSettings};
+use super::{CommitMode, migrate, pooler, tls};
+use crate::StatementBatch;
+use crate::conn::{ColumnTypes, Conn, ConnectionState};
+use crate::error::{DbError, Result};
+use crate::statement_batch::SessionFunctions;
+
+/// Every statement finds its rows by key, a batch at a time. The planner does not yet know that a new table has grown,
+/// and would keep a plan that scans all of it.
+const NO_SEQSCAN: &str = "enable_seqscan = off";
+/// JIT compiles a statement with a high cost estimate on every execution. A claim on a large inbox has such an
+/// estimate, although it only reads the head of an index.
+const NO_JIT: &str = "jit = off";
+/// Admission has a few statements whose plans do not depend on their values, and which take long to plan.
+const GENERIC_PLANS: &str = "force_generic_plan";
+/// Flushes a session's writes early. Otherwise they pile up until a checkpoint syncs them all, which stalls concurrent
+/// commits. At the same rate, the measured stall was 0.6 seconds without this setting and 0.14 with it.
+const FLUSH_AFTER: &str = "256kB";
+/// Makes the server notice within a moment that the pooler closed the connection of an abandoned statement. Otherwise the
+/// statement keeps its locks until `statement_timeout`. PostgreSQL has this since version 14, and not on every system.
+const WATCH_CLIENT: &str = "select set_config('client_connection_check_interval', '250', true) \
+    where current_setting('client_connection_check_interval', true) = '0' and version() like '%linux%'";
+
+/// Allocates the transaction id before reading the time. Once no transaction with a lower id is running, no row with an
+/// earlier time can still be written.
+const TRANSACTION_ID_AND_TIME: &str =
+    "select pg_current_xact_id()::text, (extract(epoch from clock_timestamp()) * 1000)::bigint";
+
+impl Driver for Postgres {
+    type Shared = ColumnTypes;
+
+    fn read_url(url: &str) -> sqlx::Result<PgConnectOptions> {
+        let options: PgConnectOptions = url.parse()?;
+        Ok(options
+            .application_name("sekali")
+            // PgBouncer refuses this start-up parameter. Floats are exact without it since PostgreSQL 12.
+            .extra_float_digits(None)
+            .statement_cache_capacity(256))
+    }
+
+    fn tls_fallback(options: PgConnectOptions, error: &sqlx::Error) -> Option<PgConnectOptions> {
+        let other = match options.get_ssl_mode() {
+            PgSslMode::Prefer => PgSslMode::Disable,
+            PgSslMode::Allow => PgSslMode::Require,
+            _ => return None,
+        };
+        tls::is_refusal(error).then(|| options.ssl_mode(other))
+    }
+
+    async fn is_pooled(db: &mut PgConnection, options: &PgConnectOptions) -> Result<bool, DbError> {
+        Ok(pooler::detect(db, options).await?)
+    }
+
+    async fn begin_session(
+        db: &mut PgConnection,
+        session: &Session,
+    ) -> sqlx::Result<ServerSettings> {
+        if !session.is_pooled {
+            // Use statements, because poolers refuse these settings as start-up parameters.
+            let sql = format!(
+                "set default_transaction_isolation = 'read committed'; {}",
+                settings(session)
+            );
+            db.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
+        }
+        let rows = db.fetch_all(durability::POSTGRES).await?;
+        rows.iter()
+            .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)))
+            .collect::<sqlx::Result<_>>()
+            .map(ServerSettings)
+    }
+
+    async fn backend(db: &mut PgConnection) -> sqlx::Result<i64> {
+        let row = db.fetch_one("select pg_backend_pid()::bigint").await?;
+        row.try_get(0)
+    }
+
+    async fn install_batch(
+        db: &mut PgConnection,
+        statement_batch: &StatementBatch,
+        functions: &mut SessionFunctions,
+    ) -> sqlx::Result<()> {
+        statement_batch.install(db, functions).await
+    }
+
+    async fn begin(
+        db: &mut PgConnection,
+        session: &Session,
+        mode: CommitMode,
+        statement_timeout: Duration,
+    ) -> sqlx::Result<Option<i64>> {
+        let begin = if session.is_pooled {
+            format!(
+                "begin isolation level read committed; {}; set local statement_timeout = {}; {WATCH_CLIENT}",
+                settings(session),
+                i32::try_from(statement_timeout.as_millis()).unwrap_or(i32::MAX)
+            )
+        } else {
+            "begin".to_owned()
+        };
+        match mode {
+            CommitMode::Atomic => {
+                let begun = db
+                    .fetch_all(sqlx::raw_sql(AssertSqlSafe(format!(
+                        "{begin}; {TRANSACTION_ID_AND_TIME}"
+                    ))))
+                    .await?;
+                begun.last().ok_or(sqlx::Error::RowNotFound)?.try_get(1)
+            }
+            CommitMode::Autocommit => db
+                .execute(sqlx::raw_sql(AssertSqlSafe(begin)))
+                .await
+                .map(|_| None),
+        }
+    }
+
+    async fn commit(db: &mut PgConnection, session: &Session) -> Result<(), DbError> {
+        Ok(end(db, session, "COMMIT").await?)
+    }
+
+    async fn roll_back(db: &mut PgConnection, session: &Session) -> sqlx::Result<()> {
+        end(db, session, "rollback").await
+    }
+
+    async fn end_session(db: &mut PgConnection, backend: i64) -> sqlx::Result<()> {
+        let ended = sqlx::query("select pg_terminate_backend($1::int)").bind(backend);
+        ended.execute(db).await.map(drop)
+    }
+
+    fn conn<'c>(
+        db: &'c mut PgConnection,
+        wire: ConnectionState<'c>,
+        types: &'c ColumnTypes,
+    ) -> Conn<'c> {
+        Conn::Postgres { db, wire, types }
+    }
+
+    async fn schema_version(db: &mut PgConnection) -> Result<Option<i64>, DbError> {
+        migrate::postgres_schema_version(db).await
+    }
+
+    async fn migrate(db: &mut PgConnection) -> Result<()> {
+        migrate::postgres(db).await
+    }
+
+    fn may_be_starting(code: &str, _number: Option<u16>) -> bool {
+        // Starting up, shutting down, or too many connections.
+        matches!(code, "57P03" | "57P01" | "57P02" | "53300")
+    }
+}
+
+/// Returns the statements that apply Sekali's settings. Behind a transaction pooler they only last for the transaction.
+fn settings(session: &Session) -> String {
+    let is_local = session.is_pooled;
+    let set = if is_local { "set local" } else { "set" };
+    let plans = if session.is_admission {
+        GENERIC_PLANS
+    } else {
+        "auto"
+    };
+    let mut sql = format!(
+        "{set} timezone = 'UTC'; {set} client_min_messages = 'warning'; {set} {NO_SEQSCAN}; {set} {NO_JIT}; \
+         {set} plan_cache_mode = {plans}; {set} lock_timeout = {}; {set} idle_in_transaction_session_timeout = {}; \
+         select set_config('backend_flush_after', '{FLUSH_AFTER}', {is_local}) \
+         where current_setting('backend_flush_after', true) = '0'",
+        session.lock_wait.as_millis(),
+        session.idle.as_millis()
+    );
+    if session.durability.is_required {
+        // A role or a database may have set it to `off`, or to `local`, which does not wait for the standby.
+        sql += &format!(
+            "; select set_config('synchronous_commit', 'on', {is_local}) \
+             where current_setting('synchronous_commit') in ('off', 'local')"
+        );
+    }
+    sql
+}
+
+/// Ends a transaction with `statement`.
+///
+/// Behind a transaction pooler, its prepared statements are closed first. So the pooler does not have to track
+/// them. The price is that each transaction prepares its statements again, one round trip each.
+async fn end(
+    db: &mut PgConnection,
+    session: &Session,
+    statement: &'static str,
+) -> sqlx::Result<()> {
+    if session.is_pooled {
+        db.clear_cached_statements().await?;
+    }
+    db.execute(sqlx::raw_sql(statement)).await.map(drop)
+}

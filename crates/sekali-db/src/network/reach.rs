@@ -1,0 +1,153 @@
+//! Opens connections. At start-up, waits a limited time for a database that is not reachable yet.
+
+use std::time::Duration;
+
+use sekali_model::error::{chain, seconds};
+use sekali_model::warning::{Warning, WarningCode};
+use sqlx::Connection;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::driver::{Driver, Options};
+use super::tls;
+use crate::Database;
+use crate::error::{DbError, Error, Result, StepContext as _};
+
+/// The timeout of one connection attempt.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay between connection attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+const PLUGIN_NOT_LOADED: u16 = 1524;
+
+/// A connection, the options that it was made from, and the risks that were found.
+pub(super) struct Connected<DB: Driver> {
+    pub(super) db: DB::Connection,
+    pub(super) options: Options<DB>,
+    pub(super) warnings: Vec<Warning>,
+}
+
+/// Connects, and waits for a database that cannot be reached yet for at most `within`.
+///
+/// A permanent error, such as a wrong password or a missing database, is returned immediately.
+pub(super) async fn reach<DB: Driver>(
+    url: &str,
+    parse_step: &'static str,
+    database: &Database,
+    within: Duration,
+) -> Result<Connected<DB>> {
+    let (url, warnings) = tls::normalize(url, database)
+        .map_err(|problem| sqlx::Error::Configuration(problem.into()).into())
+        .step(parse_step)?;
+    let options = DB::read_url(&url)
+        .map_err(DbError::Network)
+        .step(parse_step)?;
+    let deadline = Instant::now() + within;
+    let mut has_logged = false;
+    loop {
+        let attempt = timeout_at(
+            Instant::now() + CONNECT_TIMEOUT,
+            connect::<DB>(options.clone(), warnings.clone()),
+        );
+        let error = match attempt.await {
+            Ok(Ok(connected)) => return Ok(connected),
+            Ok(Err(error)) if tls::is_handshake_error(&error) => {
+                let problem = format!(
+                    "TLS with the database {database} failed: {error}. In the URL, sslrootcert=FILE names a private authority, \
+                     sslmode=require skips the check of the certificate, and sslmode=disable turns TLS off"
+                );
+                return Err(Error::Unreachable { problem });
+            }
+            Ok(Err(error)) if !is_transient::<DB>(&error) => {
+                // MySQL picks a login method at random for an unknown user, also one that it has switched off.
+                let step = if mysql_number(&error) == Some(PLUGIN_NOT_LOADED) {
+                    "connect to the database, which denied the login (the user is unknown, or needs caching_sha2_password)"
+                } else {
+                    "connect to the database"
+                };
+                return Err(DbError::Network(error)).step(step);
+            }
+            Ok(Err(error)) => DbError::Network(error),
+            Err(_) => DbError::TooSlow(CONNECT_TIMEOUT),
+        };
+        if Instant::now() + RETRY_DELAY >= deadline {
+            let problem = if within.is_zero() {
+                format!(
+                    "the database {database} cannot be reached: {}",
+                    chain(&error)
+                )
+            } else {
+                format!(
+                    "the database {database} could not be reached within {}: {}",
+                    seconds(within),
+                    chain(&error)
+                )
+            };
+            return Err(Error::Unreachable { problem });
+        }
+        if !has_logged {
+            has_logged = true;
+            tracing::warn!(
+                event = "store.unreachable",
+                %database,
+                error = chain(&error),
+                within = seconds(within),
+                "waiting for the database"
+            );
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Connects once, and once more with or without TLS if the mode leaves that choice to the client.
+pub(super) async fn connect<DB: Driver>(
+    options: Options<DB>,
+    mut warnings: Vec<Warning>,
+) -> sqlx::Result<Connected<DB>> {
+    let error = match DB::Connection::connect_with(&options).await {
+        Ok(db) => {
+            return Ok(Connected {
+                db,
+                options,
+                warnings,
+            });
+        }
+        Err(error) => error,
+    };
+    let Some(fallback) = DB::tls_fallback(options.clone(), &error) else {
+        return Err(error);
+    };
+    match DB::Connection::connect_with(&fallback).await {
+        Ok(db) => {
+            if tls::is_handshake_error(&error) {
+                let message = format!(
+                    "the connection to the database is not encrypted, because TLS failed ({error}); replace the server's \
+                     certificate, or write sslmode=disable"
+                );
+                warnings.push(Warning::new(WarningCode::DatabaseTls, message));
+            }
+            Ok(Connected {
+                db,
+                options,
+                warnings,
+            })
+        }
+        // The server refuses the fallback too. Report the error for the mode that the user preferred.
+        Err(second) if tls::is_refusal(&second) => Err(error),
+        Err(second) => Err(second),
+    }
+}
+
+/// Returns whether connecting may succeed a moment later.
+fn is_transient<DB: Driver>(error: &sqlx::Error) -> bool {
+    match error {
+        sqlx::Error::Io(_) | sqlx::Error::PoolTimedOut => true,
+        sqlx::Error::Database(refusal) => {
+            DB::may_be_starting(&refusal.code().unwrap_or_default(), mysql_number(error))
+        }
+        _ => false,
+    }
+}
+
+fn mysql_number(error: &sqlx::Error) -> Option<u16> {
+    let error: &sqlx::mysql::MySqlDatabaseError = error.as_database_error()?.try_downcast_ref()?;
+    Some(error.number())
+}

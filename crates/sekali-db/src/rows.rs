@@ -1,0 +1,107 @@
+//! Bulk statements, each written once for all databases, and their input rows.
+//!
+//! In a statement, `{0}`, `{1}`, … are placeholders for the values of a row. SQLite has no round trips, so it runs the
+//! statement once per row. PostgreSQL receives the columns as arrays, and MySQL receives all rows as one JSON document.
+//! Both read them as a table. So a batch of any size takes one round trip and uses the same prepared statement. Inserts
+//! on MySQL use literals instead, which cost the server half as much.
+
+use crate::Value;
+
+mod change;
+mod dialect;
+mod native;
+mod select;
+mod statement;
+
+pub use change::BulkWrite;
+pub(crate) use change::combine_writes;
+pub(crate) use dialect::{Binding, PostgresText, fill_placeholders};
+pub use native::Native;
+pub use select::Select;
+pub use statement::{Delete, Insert, OnConflict, Update};
+
+/// The type of a parameter, including a null one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A 64-bit integer.
+    Int,
+    /// Text of any length.
+    Text,
+    /// Text of at most 255 bytes that is used to look up rows.
+    Key,
+    /// Bytes.
+    Bytes,
+}
+
+/// Rows of values, all of one width.
+pub struct Rows<'v> {
+    width: usize,
+    values: Vec<Value<'v>>,
+}
+
+impl<'v> Rows<'v> {
+    /// Creates an empty list with room for `len` rows of `width` values.
+    pub fn with_capacity(width: usize, len: usize) -> Self {
+        Self {
+            width,
+            values: Vec::with_capacity(width * len),
+        }
+    }
+
+    /// Appends a row.
+    pub fn push<const N: usize>(&mut self, row: [Value<'v>; N]) {
+        debug_assert_eq!(N, self.width, "wrong row width");
+        self.values.extend(row);
+    }
+
+    /// Adds one row: the values of `first`, then those of `rest`.
+    pub fn push_both<const N: usize, const M: usize>(
+        &mut self,
+        first: [Value<'v>; N],
+        rest: [Value<'v>; M],
+    ) {
+        debug_assert_eq!(N + M, self.width, "wrong row width");
+        self.values.extend(first.into_iter().chain(rest));
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.values.len() / self.width
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.values.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &[Value<'v>]> {
+        self.values.chunks_exact(self.width)
+    }
+
+    /// Returns the values of one column.
+    pub(crate) fn column(&self, index: usize) -> impl Iterator<Item = Value<'v>> {
+        self.values.iter().skip(index).step_by(self.width).copied()
+    }
+}
+
+impl<'v> FromIterator<i64> for Rows<'v> {
+    fn from_iter<T: IntoIterator<Item = i64>>(numbers: T) -> Self {
+        Self {
+            width: 1,
+            values: numbers.into_iter().map(Value::Int).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn column_returns_one_value_per_row() {
+        let mut rows = Rows::with_capacity(2, 2);
+        rows.push([1.into(), Value::Text("a")]);
+        rows.push([2.into(), Value::Null(Kind::Text)]);
+        let numbers: Vec<_> = rows.column(0).collect();
+        assert!(matches!(numbers[..], [Value::Int(1), Value::Int(2)]));
+        assert_eq!((rows.len(), rows.iter().len()), (2, 2));
+    }
+}

@@ -1,0 +1,89 @@
+//! Changes to several tables that go to the database together.
+
+use super::Rows;
+use super::dialect::{Binding, renumbered};
+use super::statement::{Delete, DialectTexts, Insert, Update};
+use crate::{Kind, Value};
+
+/// A statement that writes, with its rows.
+pub struct BulkWrite<'v> {
+    statement: BulkStatement,
+    pub(crate) rows: Rows<'v>,
+}
+
+enum BulkStatement {
+    Insert(&'static Insert),
+    Update(&'static Update),
+    Delete(&'static Delete),
+}
+
+impl<'v> BulkWrite<'v> {
+    /// Inserts the rows.
+    pub fn insert(insert: &'static Insert, rows: Rows<'v>) -> Self {
+        let statement = BulkStatement::Insert(insert);
+        Self { statement, rows }
+    }
+
+    /// Runs the update for each row.
+    pub fn update(update: &'static Update, rows: Rows<'v>) -> Self {
+        let statement = BulkStatement::Update(update);
+        Self { statement, rows }
+    }
+
+    /// Runs the delete for each row.
+    pub fn delete(delete: &'static Delete, rows: Rows<'v>) -> Self {
+        let statement = BulkStatement::Delete(delete);
+        Self { statement, rows }
+    }
+
+    pub(crate) fn texts(&self) -> &'static DialectTexts {
+        match self.statement {
+            BulkStatement::Insert(insert) => insert.texts(),
+            BulkStatement::Update(update) => update.texts(),
+            BulkStatement::Delete(delete) => delete.texts(),
+        }
+    }
+
+    pub(crate) fn kinds(&self) -> Vec<Kind> {
+        match self.statement {
+            BulkStatement::Insert(insert) => insert.kinds().collect(),
+            BulkStatement::Update(update) => update.kinds().collect(),
+            BulkStatement::Delete(delete) => delete.kinds().collect(),
+        }
+    }
+
+    /// Renders a simpler MySQL statement without `json_table`, if the rows allow it.
+    pub(crate) fn simple_mysql_sql(
+        &self,
+        literal: impl Fn(&Value<'_>) -> String,
+    ) -> Option<String> {
+        match self.statement {
+            BulkStatement::Update(update) => update.simple_mysql_sql(&self.rows, literal),
+            BulkStatement::Delete(delete) => delete.single_row_mysql_sql(&self.rows, literal),
+            BulkStatement::Insert(_) => None,
+        }
+    }
+
+    /// Returns whether MySQL receives the rows as literals instead of JSON.
+    pub(crate) fn is_literal(&self) -> bool {
+        matches!(self.statement, BulkStatement::Insert(_))
+    }
+}
+
+/// Combines bulk writes into one PostgreSQL statement that returns how many rows each one changed. All of them see the
+/// same snapshot, and no two may change the same row.
+pub(crate) fn combine_writes(changes: &[&BulkWrite<'_>], binding: Binding) -> String {
+    let (mut parts, mut counts, mut values) = (Vec::new(), Vec::new(), 0);
+    for (index, change) in changes.iter().enumerate() {
+        let text = renumbered(change.texts().postgres.get(binding), values);
+        values += change.kinds().len();
+        let returning = if text.contains(" returning ") {
+            ""
+        } else {
+            " returning 1"
+        };
+        parts.push(format!("w{index} as ({text}{returning})"));
+        counts.push(format!("(select count(*) from w{index})"));
+    }
+    format!("with {} select {}", parts.join(", "), counts.join(", "))
+}

@@ -1,0 +1,118 @@
+//! The settings with which a store is opened.
+
+use std::time::Duration;
+
+use sekali_model::clock::Clock;
+use sekali_model::limits::Limits;
+use serde::Deserialize;
+
+use crate::Database;
+
+/// How a store is opened. Start from [`Self::serving`] or [`Self::beside`], then set fields.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct StoreSettings {
+    /// The database.
+    pub database: Database,
+    /// The clock for SQLite. A test's manual clock also overrides the time of a database server.
+    pub clock: Clock,
+    /// Whether this process serves the SQLite file. Only one process can.
+    pub exclusive: bool,
+    /// Whether to migrate or check the schema on a database server.
+    pub schema: Schema,
+    /// How long to wait for a database that is not reachable yet.
+    pub connect_within: Duration,
+    /// How long a transaction may idle before the database ends it. This is the lease duration, because work that
+    /// finishes later may not commit.
+    pub lease: Duration,
+    /// Whether to accept a server that may lose commits if its machine crashes.
+    pub allow_unsafe_durability: bool,
+    /// Safeguards that the server does not need, because its storage protects commits in another way.
+    pub durable_without: Vec<Safeguard>,
+    /// How a pooler in front of the database shares its connections.
+    pub pooler: Pooler,
+    /// The same database without the pooler. Only migrations connect to it.
+    pub direct: Option<Database>,
+}
+
+impl StoreSettings {
+    /// Returns the settings for the process that serves the database.
+    pub fn serving(database: Database) -> Self {
+        Self {
+            database,
+            clock: Clock::System,
+            exclusive: true,
+            schema: Schema::Make,
+            connect_within: Duration::from_secs(30),
+            lease: Limits::default().lease,
+            allow_unsafe_durability: false,
+            durable_without: Vec::new(),
+            pooler: Pooler::default(),
+            direct: None,
+        }
+    }
+
+    /// Returns the settings for a command that runs alongside the serving process.
+    pub fn beside(database: Database) -> Self {
+        Self {
+            exclusive: false,
+            schema: Schema::Expect,
+            connect_within: Duration::ZERO,
+            ..Self::serving(database)
+        }
+    }
+}
+
+/// How opening a store treats the schema. A SQLite file is always migrated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Schema {
+    /// Migrates the schema.
+    Make,
+    /// Fails if the schema is not up to date.
+    Expect,
+    /// Accepts a missing or outdated schema.
+    Any,
+}
+
+/// How a connection pooler shares the server's connections among its clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Pooler {
+    /// A client keeps its server connection until it disconnects, as it does without a pooler.
+    #[default]
+    #[serde(alias = "none")]
+    Session,
+    /// Each transaction may run on another server connection. PostgreSQL only.
+    Transaction,
+}
+
+/// A server setting that protects commits from a crash of the machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Safeguard {
+    /// PostgreSQL waits for the disk.
+    Fsync,
+    /// PostgreSQL can repair half-written pages.
+    FullPageWrites,
+    /// InnoDB waits for the disk at each commit.
+    InnodbFlushLogAtTrxCommit,
+    /// InnoDB can repair half-written pages.
+    InnodbDoublewrite,
+    /// The binary log is written to disk.
+    SyncBinlog,
+}
+
+impl Safeguard {
+    /// Returns the server's name for the setting.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Fsync => "fsync",
+            Self::FullPageWrites => "full_page_writes",
+            Self::InnodbFlushLogAtTrxCommit => "innodb_flush_log_at_trx_commit",
+            Self::InnodbDoublewrite => "innodb_doublewrite",
+            Self::SyncBinlog => "sync_binlog",
+        }
+    }
+}

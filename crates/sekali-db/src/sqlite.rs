@@ -1,0 +1,415 @@
+//! SQLite: one writer on its own thread, and connections for readers.
+//!
+//! The thread takes transactions from two queues. Admission's queue has priority, but one transaction from the other
+//! queue runs after each of its transactions. So a flood of deliveries cannot starve the worker.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use rusqlite::{Connection, OpenFlags};
+use sekali_model::clock::Clock;
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::conn::Conn;
+use crate::error::{DbError, Error, Result, StepContext as _};
+use crate::guard::StatementGuard;
+use crate::{Priority, StoreSettings, Transaction};
+
+mod checkpoint;
+mod file;
+
+use checkpoint::Progress;
+use file::{OpenFiles, lock, refuse_other_link};
+
+const MIGRATIONS: &[&str] = &[
+    include_str!("../migrations/sqlite/0001_inbox.sql"),
+    include_str!("../migrations/sqlite/0002_parcels.sql"),
+    include_str!("../migrations/sqlite/0003_parked.sql"),
+    include_str!("../migrations/sqlite/0004_indexes.sql"),
+    include_str!("../migrations/sqlite/0005_outbox.sql"),
+    include_str!("../migrations/sqlite/0006_replays.sql"),
+    include_str!("../migrations/sqlite/0007_people.sql"),
+    include_str!("../migrations/sqlite/0008_requests.sql"),
+    include_str!("../migrations/sqlite/0009_variants.sql"),
+    include_str!("../migrations/sqlite/0010_origins.sql"),
+    include_str!("../migrations/sqlite/0011_reconcile.sql"),
+    include_str!("../migrations/sqlite/0012_traffic.sql"),
+];
+/// The maximum number of transactions in each queue.
+const MAX_WAITING: usize = 64;
+/// Connections that read at once. Each takes two file descriptors and a thread.
+const MAX_READERS: usize = 16;
+/// How long a statement waits for another process that writes, such as `sekali prune`.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The number of SQLite virtual machine steps between calls to the guard.
+const GUARD_STEPS: i32 = 4000;
+
+/// The size of the page cache. SQLite reads a negative value as KiB. With 32 MiB, random ids caused cache misses.
+const CACHE_KIB: i64 = -64_000;
+
+/// The page size of a new file. An event changes some twenty pages, and each is logged whole. This writes half as much to
+/// disk as SQLite's 4096 bytes, and costs about a tenth of the full rate.
+const PAGE_BYTES: i64 = 1024;
+
+type WriterJob = Box<dyn FnOnce(&mut Conn<'_>) + Send>;
+
+/// The writer, and the connections of readers.
+pub(crate) struct SqliteStore {
+    // Closed before the writer: the last connection removes the log, and a reader cannot.
+    readers: Arc<Mutex<Vec<Connection>>>,
+    free_readers: Arc<Semaphore>,
+    writer: WriterThread,
+    path: PathBuf,
+    clock: Clock,
+    // Held as long as the store: the operating system frees it when the process ends, however it ends.
+    _lock: Option<File>,
+}
+
+impl SqliteStore {
+    pub(crate) fn open(path: &Path, options: &StoreSettings) -> Result<Self> {
+        let lock = options.exclusive.then(|| lock(path)).transpose()?;
+        refuse_other_link(path, options.exclusive)?;
+        Ok(Self {
+            writer: WriterThread::start(path, options)?,
+            readers: Arc::default(),
+            free_readers: Arc::new(Semaphore::new(MAX_READERS)),
+            path: path.to_owned(),
+            clock: options.clock.clone(),
+            _lock: lock,
+        })
+    }
+
+    pub(crate) async fn run<T: Transaction>(
+        &self,
+        transaction: T,
+        priority: Priority,
+    ) -> Result<T::Output> {
+        self.writer.run(transaction, priority).await
+    }
+
+    /// Runs a read-only transaction, concurrently with the writer.
+    pub(crate) async fn read<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
+        let (readers, path, clock) = (self.readers.clone(), self.path.clone(), self.clock.clone());
+        let files = self.writer.files.clone();
+        let permit = self.free_readers.clone().acquire_owned().await;
+        let task = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            files.check().step(T::STEP)?;
+            let all = || readers.lock().unwrap_or_else(PoisonError::into_inner);
+            let idle = all().pop();
+            let mut db = match idle {
+                Some(db) => db,
+                None => open_reader(&path).step("open the database for reading")?,
+            };
+            let output = run_read(&mut db, &clock, &transaction);
+            all().push(db);
+            output
+        });
+        task.await.map_err(|_| Error::Closed)?
+    }
+}
+
+/// The thread that owns the writing connection.
+struct WriterThread {
+    queues: Arc<JobQueues>,
+    files: Arc<OpenFiles>,
+    checkpoints: Arc<Progress>,
+    threads: Vec<std::thread::JoinHandle<()>>,
+}
+
+#[derive(Default)]
+struct JobQueues {
+    state: Mutex<QueuedJobs>,
+    arrived: Condvar,
+    guard: Arc<StatementGuard>,
+}
+
+#[derive(Default)]
+struct QueuedJobs {
+    admission: VecDeque<WriterJob>,
+    normal: VecDeque<WriterJob>,
+    is_closed: bool,
+    served_admission_last: bool,
+}
+
+impl WriterThread {
+    fn start(path: &Path, options: &StoreSettings) -> Result<Self> {
+        let mut db = open_writer(path).step("open the database")?;
+        migrate(&mut db)?;
+        let queues = Arc::new(JobQueues::default());
+        let guard = queues.guard.clone();
+        db.progress_handler(GUARD_STEPS, Some(move || guard.should_interrupt()))
+            .map_err(DbError::from)
+            .step("set up the database")?;
+        let no_thread = |error: std::io::Error| Error::Conflict {
+            problem: format!("could not start a database thread: {error}"),
+        };
+        let checkpoints = Arc::new(Progress::default());
+        let mut threads = Vec::new();
+        // Only a server needs a checkpoint thread. A short command relies on the server's thread, or on SQLite's
+        // automatic checkpoints.
+        if options.exclusive {
+            let own = open_writer(path).step("open the database")?;
+            threads.push(checkpoint::start(&db, own, &checkpoints).map_err(no_thread)?);
+        }
+        let (shared, options, progress) = (queues.clone(), options.clone(), checkpoints.clone());
+        let writer = std::thread::Builder::new()
+            .name("sekali-sqlite".into())
+            .spawn(move || serve(&mut db, &shared, &progress, &options));
+        threads.push(writer.map_err(no_thread)?);
+        Ok(Self {
+            queues,
+            files: Arc::new(OpenFiles::at(path)),
+            checkpoints,
+            threads,
+        })
+    }
+
+    async fn run<T: Transaction>(&self, transaction: T, priority: Priority) -> Result<T::Output> {
+        let (answer, waiting) = oneshot::channel();
+        let files = self.files.clone();
+        let job: WriterJob = Box::new(move |conn| {
+            // Check before the transaction too. Otherwise the log would carry the changes into a file that replaced the
+            // database.
+            let check = || files.check().step(T::STEP);
+            let output = check().and_then(|()| transact(conn, &transaction));
+            // A caller that went away does not undo what was committed.
+            let _ = answer.send(output.and_then(|output| check().map(|()| output)));
+        });
+        self.queues.push(job, priority)?;
+        waiting.await.map_err(|_| Error::Closed)?
+    }
+}
+
+impl Drop for WriterThread {
+    fn drop(&mut self) {
+        self.queues.lock().is_closed = true;
+        self.queues.arrived.notify_all();
+        self.checkpoints.end();
+        // The last handle may be dropped on a thread of ours, by a job that held it.
+        let own = std::thread::current().id();
+        for thread in self.threads.drain(..) {
+            if thread.thread().id() != own {
+                let _ = thread.join();
+            }
+        }
+    }
+}
+
+impl JobQueues {
+    fn lock(&self) -> std::sync::MutexGuard<'_, QueuedJobs> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn push(&self, job: WriterJob, priority: Priority) -> Result<()> {
+        let mut state = self.lock();
+        if state.is_closed {
+            return Err(Error::Closed);
+        }
+        let queue = if priority == Priority::Admission {
+            &mut state.admission
+        } else {
+            &mut state.normal
+        };
+        if queue.len() >= MAX_WAITING {
+            return Err(Error::Busy { queue: "database" });
+        }
+        queue.push_back(job);
+        self.guard.set_waiting(state.admission.len());
+        drop(state);
+        self.arrived.notify_one();
+        Ok(())
+    }
+
+    /// Waits for the next job. Returns `None` once the store is closed and both queues are empty.
+    fn next(&self, progress: &Progress) -> Option<WriterJob> {
+        let mut state = self.lock();
+        loop {
+            let job = if state.served_admission_last && !state.normal.is_empty() {
+                state.served_admission_last = false;
+                state.normal.pop_front()
+            } else {
+                state.served_admission_last = !state.admission.is_empty();
+                state
+                    .admission
+                    .pop_front()
+                    .or_else(|| state.normal.pop_front())
+            };
+            self.guard.set_waiting(state.admission.len());
+            if job.is_some() || state.is_closed {
+                return job;
+            }
+            progress.set_idle(true);
+            state = self
+                .arrived
+                .wait(state)
+                .unwrap_or_else(PoisonError::into_inner);
+            progress.set_idle(false);
+        }
+    }
+}
+
+fn serve(db: &mut Connection, queues: &JobQueues, progress: &Progress, options: &StoreSettings) {
+    let clock = &options.clock;
+    while let Some(job) = queues.next(progress) {
+        let run = AssertUnwindSafe(|| {
+            job(&mut Conn::Sqlite {
+                db,
+                clock,
+                guard: &queues.guard,
+            })
+        });
+        // A panic ends only its transaction. The caller sees its result channel close.
+        if catch_unwind(run).is_err() {
+            queues.guard.disarm();
+            let _ = db.execute_batch("rollback");
+        }
+        progress.committed(db);
+    }
+    if options.exclusive {
+        // Merge the log into the database file. If this fails, the log just stays on disk.
+        let _ = db.execute_batch("pragma optimize; pragma wal_checkpoint(truncate);");
+    }
+}
+
+/// Runs one transaction, then commits it or rolls it back.
+fn transact<T: Transaction>(conn: &mut Conn<'_>, transaction: &T) -> Result<T::Output> {
+    writer(conn)
+        .execute_batch("begin immediate")
+        .map_err(DbError::from)
+        .step(T::STEP)?;
+    let output = ready(transaction.run(conn));
+    conn.unguard();
+    let db = writer(conn);
+    let finished = match output {
+        Ok(output) => db
+            .execute_batch("commit")
+            .map_err(DbError::from)
+            .step(T::STEP)
+            .map(|()| output),
+        Err(error) => Err(error),
+    };
+    if finished.is_err() && !db.is_autocommit() {
+        // This only fails if SQLite has already rolled back.
+        let _ = db.execute_batch("rollback");
+    }
+    finished
+}
+
+fn writer<'c>(conn: &'c mut Conn<'_>) -> &'c mut Connection {
+    match conn {
+        Conn::Sqlite { db, .. } => db,
+        Conn::Postgres { .. } | Conn::MySql { .. } => {
+            unreachable!("SQLite's thread is handed SQLite's connection")
+        }
+    }
+}
+
+/// Runs a transaction that only reads, on a reader's connection.
+fn run_read<T: Transaction>(
+    db: &mut Connection,
+    clock: &Clock,
+    transaction: &T,
+) -> Result<T::Output> {
+    db.execute_batch("begin")
+        .map_err(DbError::from)
+        .step(T::STEP)?;
+    let guard = Arc::new(StatementGuard::default());
+    let output = ready(transaction.run(&mut Conn::Sqlite {
+        db,
+        clock,
+        guard: &guard,
+    }));
+    db.execute_batch("rollback")
+        .map_err(DbError::from)
+        .step(T::STEP)?;
+    output
+}
+
+/// Polls a future once and returns its result. Transactions on SQLite never yield.
+fn ready<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => output,
+        Poll::Pending => unreachable!("a transaction on SQLite has nothing to wait for"),
+    }
+}
+
+fn open_writer(path: &Path) -> Result<Connection, DbError> {
+    let db = Connection::open(path)?;
+    db.busy_timeout(BUSY_TIMEOUT)?;
+    db.set_prepared_statement_cache_capacity(128);
+    db.pragma_update(None, "page_size", PAGE_BYTES)?;
+    let journal = checkpoint::enable_wal(&db, BUSY_TIMEOUT)?;
+    if journal != "wal" {
+        tracing::warn!(
+            target: "sekali::db::sqlite", event = "store.wal_unavailable",
+            journal,
+            "SQLite cannot use a write-ahead log here, so readers and deliveries wait for each other"
+        );
+    }
+    // Without that log, a commit is only durable once the removal of its journal is.
+    db.pragma_update(
+        None,
+        "synchronous",
+        if journal == "wal" { "full" } else { "extra" },
+    )?;
+    // On macOS, a plain fsync leaves the data in the drive's cache.
+    db.pragma_update(None, "fullfsync", "on")?;
+    db.pragma_update(None, "cache_size", CACHE_KIB)?;
+    db.pragma_update(None, "temp_store", "memory")?;
+    db.pragma_update(None, "foreign_keys", "on")?;
+    Ok(db)
+}
+
+/// Opens a connection that cannot write.
+fn open_reader(path: &Path) -> Result<Connection, DbError> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_ONLY
+        | OpenFlags::SQLITE_OPEN_NO_MUTEX
+        | OpenFlags::SQLITE_OPEN_URI;
+    let db = Connection::open_with_flags(path, flags)?;
+    db.busy_timeout(BUSY_TIMEOUT)?;
+    Ok(db)
+}
+
+/// Migrates the schema. Fails if the schema is newer than this program.
+fn migrate(db: &mut Connection) -> Result<()> {
+    const STEP: &str = "bring the schema up to date";
+    let transaction = db
+        .transaction_with_behavior(rusqlite::TransactionBehavior::Immediate)
+        .map_err(DbError::from)
+        .step(STEP)?;
+    let version: i64 = transaction
+        .pragma_query_value(None, "user_version", |row| row.get(0))
+        .map_err(DbError::from)
+        .step(STEP)?;
+    let version = usize::try_from(version).unwrap_or(usize::MAX);
+    if version > MIGRATIONS.len() {
+        return Err(Error::Conflict {
+            problem: format!(
+                "the schema has version {version}, but this program only supports up to {}; upgrade Sekali",
+                MIGRATIONS.len()
+            ),
+        });
+    }
+    for (index, sql) in MIGRATIONS.iter().enumerate().skip(version) {
+        transaction
+            .execute_batch(sql)
+            .map_err(DbError::from)
+            .step(STEP)?;
+        transaction
+            .pragma_update(
+                None,
+                "user_version",
+                i64::try_from(index + 1).unwrap_or(i64::MAX),
+            )
+            .map_err(DbError::from)
+            .step(STEP)?;
+    }
+    transaction.commit().map_err(DbError::from).step(STEP)
+}

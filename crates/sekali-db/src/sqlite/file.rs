@@ -1,0 +1,105 @@
+//! Makes sure that the database's path leads to the file that is open, and that only one process serves that file.
+
+use std::fs::{File, TryLockError};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rusqlite::{Connection, ErrorCode, ffi};
+
+use crate::error::{DbError, Error, Result};
+
+/// The database and its log as they were opened: each path with its device and inode.
+pub(super) struct OpenFiles(Vec<(PathBuf, (u64, u64))>);
+
+impl OpenFiles {
+    pub(super) fn at(path: &Path) -> Self {
+        let files = [path.to_owned(), beside(path, "-wal")];
+        Self(
+            files
+                .iter()
+                .filter_map(|file| Some((std::path::absolute(file).ok()?, identity(file)?)))
+                .collect(),
+        )
+    }
+
+    /// Fails if a file was removed or replaced. Commits to such a file are lost when the process ends.
+    pub(super) fn check(&self) -> Result<(), DbError> {
+        match self
+            .0
+            .iter()
+            .find(|(path, opened)| identity(path) != Some(*opened))
+        {
+            None => Ok(()),
+            Some((path, _)) => {
+                let message = format!(
+                    "{} was removed or replaced while it was open; put it back, or restart",
+                    path.display()
+                );
+                Err(rusqlite::Error::SqliteFailure(
+                    ffi::Error::new(ffi::SQLITE_CANTOPEN),
+                    Some(message),
+                )
+                .into())
+            }
+        }
+    }
+}
+
+fn identity(path: &Path) -> Option<(u64, u64)> {
+    path.metadata().ok().map(|file| (file.dev(), file.ino()))
+}
+
+/// Names a file beside the database. Like SQLite, it follows symbolic links, also to a file that does not exist yet.
+fn beside(path: &Path, suffix: &str) -> PathBuf {
+    const MAX_LINKS: usize = 40;
+    let follow = |path: &PathBuf| Some(path.parent()?.join(path.read_link().ok()?));
+    let mut name = std::iter::successors(Some(path.to_owned()), follow)
+        .take(MAX_LINKS)
+        .last()
+        .unwrap_or_default()
+        .into_os_string();
+    name.push(suffix);
+    name.into()
+}
+
+/// Takes the lock of the serving process.
+pub(super) fn lock(path: &Path) -> Result<File> {
+    let name = beside(path, "-serve.lock");
+    let problem = |what: String| Error::Conflict { problem: what };
+    let file =
+        File::create(&name).map_err(|error| problem(format!("{}: {error}", name.display())))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(problem(format!(
+            "{} is already served by another process; SQLite supports only one node, so use PostgreSQL or MySQL to run several",
+            path.display()
+        ))),
+        Err(TryLockError::Error(error)) => Err(problem(format!("{}: {error}", name.display()))),
+    }
+}
+
+/// Refuses a file that another process has open under another hard link. Each name has its own log, so two would corrupt it.
+///
+/// This probes SQLite's own file lock. A separate lock would need a second descriptor, and closing that would drop
+/// SQLite's locks.
+pub(super) fn refuse_other_link(path: &Path, is_serving: bool) -> Result<()> {
+    // A command beside a server is fine if it shares that server's log.
+    let may_clash = path.metadata().is_ok_and(|file| file.nlink() > 1)
+        && (is_serving || !beside(path, "-wal").exists());
+    let probe = || {
+        let db = Connection::open(path)?;
+        db.busy_timeout(Duration::from_millis(500))?;
+        db.execute_batch("pragma locking_mode = exclusive; begin exclusive; commit")
+    };
+    if may_clash
+        && probe().is_err_and(|error| error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy))
+    {
+        let problem = format!(
+            "{} has several hard links and is already served or opened by another process; use one name for it",
+            path.display()
+        );
+        return Err(Error::Conflict { problem });
+    }
+    Ok(())
+}

@@ -1,0 +1,359 @@
+//! Copies values from a table into the one that replaces it. They never leave the database, so every type survives.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::describe::{TableColumn, read_columns};
+use super::postgres::cast;
+use super::{ConvertedRow, Write, list, quoted, vendor};
+use crate::convert::{ColumnType, Converter, Vendor};
+use crate::error::{DbError, Result, StepContext as _};
+use crate::exact::expect_exact;
+use crate::{Cell, Conn, Transaction, Value};
+
+/// The old table and the new one.
+#[derive(Debug)]
+pub struct TableCopy {
+    vendor: Vendor,
+    quote: char,
+    old: CopiedTable,
+    new: CopiedTable,
+    /// The key by which rows of the two are matched.
+    keys: Vec<String>,
+    /// The new table's columns that the old one has too.
+    shared: Vec<TableColumn>,
+}
+
+#[derive(Debug)]
+struct CopiedTable {
+    /// The table's name, quoted.
+    table: String,
+    columns: Vec<TableColumn>,
+    /// Empty unless the database needs casts.
+    types: Arc<HashMap<String, String>>,
+}
+
+impl CopiedTable {
+    async fn read(conn: &mut Conn<'_>, table: &str, quote: char) -> Result<Self, DbError> {
+        Ok(Self {
+            table: quoted(table, quote),
+            columns: read_columns(conn, table).await?,
+            types: match conn {
+                Conn::Postgres { db, types, .. } => types.of(db, table).await?,
+                _ => Arc::default(),
+            },
+        })
+    }
+
+    fn column_type(&self, name: &str, vendor: Vendor) -> ColumnType {
+        self.columns
+            .iter()
+            .find(|column| column.is_named(name, vendor))
+            .map_or(ColumnType::Other, |column| {
+                ColumnType::parse(&column.declared, vendor)
+            })
+    }
+
+    fn cast(&self, expression: &str, column: &str) -> String {
+        self.types.get(column).map_or_else(
+            || expression.to_owned(),
+            |kind| cast(&format!("{expression}::text"), kind),
+        )
+    }
+}
+
+impl TableCopy {
+    /// Compares the table `old` with the one that a write fills. `None` if the old one lacks the write's key.
+    pub async fn read(
+        conn: &mut Conn<'_>,
+        old: &str,
+        write: &Write,
+    ) -> Result<Option<Self>, DbError> {
+        let vendor = vendor(conn);
+        let quote = if vendor == Vendor::MySql { '`' } else { '"' };
+        let (old, new) = (
+            CopiedTable::read(conn, old, quote).await?,
+            CopiedTable::read(conn, write.table(), quote).await?,
+        );
+        let is_old = |name: &String| {
+            old.columns
+                .iter()
+                .any(|column| column.is_named(name, vendor))
+        };
+        let keys = write.columns.keys.clone();
+        let shared = new
+            .columns
+            .iter()
+            .filter(|column| !column.is_computed && is_old(&column.name))
+            .cloned()
+            .collect();
+        Ok(keys.iter().all(is_old).then_some(Self {
+            vendor,
+            quote,
+            old,
+            new,
+            keys,
+            shared,
+        }))
+    }
+
+    /// Returns whether the database numbers the rows. A new row could then take a number that an old one needs.
+    pub fn has_counter(&self) -> bool {
+        self.shared.iter().any(|column| self.is_counter(column))
+    }
+
+    fn is_counter(&self, column: &TableColumn) -> bool {
+        (column.is_generated && column.type_name.contains("int"))
+            || column.is_row_number(self.vendor)
+    }
+
+    /// Inserts a row, and fills its missing columns from the old row. Returns `false` and does nothing if the old table
+    /// lacks the row or the new table already has it.
+    pub async fn insert(
+        &self,
+        conn: &mut Conn<'_>,
+        write: &Write,
+        row: &ConvertedRow<'_>,
+    ) -> Result<bool, DbError> {
+        let Some(old_key) = self.old_key(write, row) else {
+            return Ok(false);
+        };
+        let given: Vec<_> = write
+            .columns
+            .names()
+            .zip(row.cells())
+            .filter(|(_, cell)| **cell != Cell::Keep)
+            .collect();
+        let (mut filled, mut values) = (Vec::new(), Vec::new());
+        for (name, cell) in &given {
+            if self.vendor == Vendor::Sqlite {
+                expect_exact(conn, write.table(), name, cell.as_value()).await?;
+            }
+            if cell.is_value() {
+                filled.push(((*name).clone(), self.new.cast("?", name)));
+                values.push(*cell);
+            }
+        }
+        filled.extend(self.copied(|column| {
+            !given
+                .iter()
+                .any(|(name, _)| column.is_named(name, self.vendor))
+        }));
+        let keys = &write.columns.keys;
+        let [in_old, in_new] = [&self.old, &self.new]
+            .map(|side| self.matching(side, keys, |name| side.cast("?", name)));
+        let sql = self.insert_select(
+            filled,
+            &format!(
+                "{in_old} and not exists (select 1 from {} where {in_new})",
+                self.new.table
+            ),
+        );
+        let cells: Vec<Cell> = values
+            .into_iter()
+            .chain(&old_key)
+            .chain(row.cells().take(keys.len()))
+            .map(|cell| cell.bound_on(self.vendor))
+            .collect();
+        let values: Vec<_> = cells.iter().map(Cell::as_value).collect();
+        Ok(conn.execute(&sql, &values).await? > 0)
+    }
+
+    /// Converts a row's key to the old table's types. Returns `None` if no old row can have that key.
+    fn old_key(&self, write: &Write, row: &ConvertedRow<'_>) -> Option<Vec<Cell>> {
+        let converter = Converter {
+            vendor: self.vendor,
+            time_offset: None,
+        };
+        let convert = |(name, cell): (&String, &Cell)| {
+            let old = self.old.column_type(name, self.vendor);
+            if self.vendor == Vendor::MySql && old != self.new.column_type(name, self.vendor) {
+                converter.convert_key(cell, &old).applied_to(cell)
+            } else {
+                Some(cell.clone())
+            }
+        };
+        let keys = write.columns.keys.iter();
+        keys.zip(row.cells()).map(convert).collect()
+    }
+
+    /// Lists shared columns, each with the expression for its old value.
+    fn copied(&self, is_selected: impl Fn(&TableColumn) -> bool) -> Vec<(String, String)> {
+        self.shared
+            .iter()
+            .filter(|column| is_selected(column))
+            .map(|column| {
+                let value = self.old_value(&column.name);
+                let was_nullable = self
+                    .old
+                    .columns
+                    .iter()
+                    .any(|old| old.name == column.name && old.is_nullable);
+                let default = column
+                    .default
+                    .as_ref()
+                    .filter(|_| was_nullable && !column.is_nullable);
+                (
+                    column.name.clone(),
+                    default
+                        .map(|default| format!("coalesce({value}, {default})"))
+                        .unwrap_or(value),
+                )
+            })
+            .collect()
+    }
+
+    fn old_value(&self, column: &str) -> String {
+        let value = format!("{}.{}", self.old.table, quoted(column, self.quote));
+        if self.old.types.get(column) == self.new.types.get(column) {
+            value
+        } else {
+            self.new.cast(&value, column)
+        }
+    }
+
+    /// Returns the expression for an old key, in a form that the new table's column is compared with exactly. MySQL
+    /// would compare text with a number as floats, which cannot tell long ids apart.
+    fn old_key_value(&self, column: &str) -> String {
+        let value = self.old_value(column);
+        let [was_numeric, is_numeric] =
+            [&self.old, &self.new].map(|side| side.column_type(column, self.vendor).is_numeric());
+        match (self.vendor, was_numeric, is_numeric) {
+            // Unlike a cast, this takes the collation of the column that it is compared with.
+            (Vendor::MySql, true, false) => format!("concat({value})"),
+            (Vendor::MySql, false, true) => format!("cast({value} as decimal(65,30))"),
+            _ => value,
+        }
+    }
+
+    fn matching(
+        &self,
+        side: &CopiedTable,
+        keys: &[String],
+        value: impl Fn(&str) -> String,
+    ) -> String {
+        let pair = |name: &String| {
+            format!(
+                "{}.{} = {}",
+                side.table,
+                quoted(name, self.quote),
+                value(name)
+            )
+        };
+        keys.iter().map(pair).collect::<Vec<_>>().join(" and ")
+    }
+
+    fn insert_select(&self, filled: Vec<(String, String)>, condition: &str) -> String {
+        let (names, values): (Vec<_>, Vec<_>) = filled.into_iter().unzip();
+        let (names, values) = (list(&names, self.quote), values.join(", "));
+        let overriding = if self.vendor == Vendor::Postgres {
+            "overriding system value"
+        } else {
+            ""
+        };
+        format!(
+            "insert into {} ({names}) {overriding} select {values} from {} where {condition}",
+            self.new.table, self.old.table
+        )
+    }
+
+    /// Returns the condition under which an old and a new row are the same one.
+    fn same_row(&self) -> String {
+        let by_key = self.matching(&self.new, &self.keys, |name| self.old_key_value(name));
+        let primary: Vec<String> = self
+            .shared
+            .iter()
+            .filter(|column| column.is_primary)
+            .map(|column| column.name.clone())
+            .collect();
+        if primary.is_empty() || primary == self.keys {
+            return by_key;
+        }
+        // Rows that the user's code inserted may have no provider id.
+        let by_primary = self.matching(&self.new, &primary, |name| self.old_key_value(name));
+        let [old_key, new_key] = [&self.old, &self.new]
+            .map(|side| format!("{}.{}", side.table, quoted(&self.keys[0], self.quote)));
+        format!("({by_key}) or ({by_primary} and ({old_key} is null or {new_key} is null))")
+    }
+
+    async fn refresh(&self, conn: &mut Conn<'_>) -> Result<u64, DbError> {
+        let (old, new, same_row) = (&self.old.table, &self.new.table, self.same_row());
+        // Old values may not fit a column that was changed, and events may be about to replace them.
+        let is_unchanged = |new: &TableColumn| {
+            self.old.columns.iter().any(|old| {
+                old.name == new.name
+                    && old.declared == new.declared
+                    && old.is_nullable == new.is_nullable
+            })
+        };
+        let prefix = if self.vendor == Vendor::MySql {
+            format!("{new}.")
+        } else {
+            String::new()
+        };
+        let sets = self
+            .copied(|column| !column.is_primary && !self.is_counter(column) && is_unchanged(column))
+            .iter()
+            .map(|(name, value)| format!("{prefix}{} = {value}", quoted(name, self.quote)))
+            .collect::<Vec<_>>()
+            .join(", ");
+        let sql = match self.vendor {
+            _ if sets.is_empty() => return Ok(0),
+            Vendor::MySql => format!("update {new} join {old} on {same_row} set {sets}"),
+            _ => format!("update {new} set {sets} from {old} where {same_row}"),
+        };
+        conn.execute(&sql, &[]).await
+    }
+
+    async fn add_absent(&self, conn: &mut Conn<'_>) -> Result<u64, DbError> {
+        let new = &self.new.table;
+        let absent = format!("not exists (select 1 from {new} where {})", self.same_row());
+        let added = conn
+            .execute(&self.insert_select(self.copied(|_| true), &absent), &[])
+            .await?;
+        for column in &self.shared {
+            // The other databases move a counter past every number that is inserted.
+            if self.vendor == Vendor::Postgres && self.is_counter(column) {
+                let sql = format!(
+                    "select setval(pg_get_serial_sequence(?, ?), greatest(max(\"{}\"), nextval(pg_get_serial_sequence(?, ?)))) from {new}",
+                    column.name
+                );
+                conn.fetch(
+                    &sql,
+                    &[new, &column.name, &self.old.table, &column.name]
+                        .map(|name| Value::Text(name)),
+                    |_| Ok(()),
+                )
+                .await?;
+            }
+        }
+        Ok(added)
+    }
+}
+
+/// Copies whole rows.
+pub enum CopyRows {
+    /// Refreshes the rows that an earlier run left in the new table. The user's code may have changed the originals.
+    Again(Arc<TableCopy>),
+    /// Adds the rows that the new table lacks.
+    Absent(Arc<TableCopy>),
+}
+
+impl Transaction for CopyRows {
+    /// How many rows were copied.
+    type Output = u64;
+    const STEP: &'static str = "copy rows of the old table (--events-only leaves them out)";
+
+    fn within(&self) -> Duration {
+        Duration::from_hours(1)
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
+        match self {
+            Self::Again(copy) => copy.refresh(conn).await,
+            Self::Absent(copy) => copy.add_absent(conn).await,
+        }
+        .step(Self::STEP)
+    }
+}

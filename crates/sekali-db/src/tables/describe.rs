@@ -1,0 +1,251 @@
+//! Reads the columns and indexes of a user's table from the database's catalogue.
+
+use std::collections::BTreeMap;
+
+use crate::convert::Vendor;
+use crate::error::{DbError, Result, StepContext as _};
+use crate::{Conn, Row, Transaction, Value, quoted};
+
+/// A user's table.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Table {
+    /// Its columns, in their order.
+    pub columns: Vec<TableColumn>,
+    /// Its unique indexes, the primary key among them.
+    pub unique: Vec<UniqueIndex>,
+    /// Whether it is a view, whose constraints are those of other tables.
+    pub is_view: bool,
+}
+
+/// A column of a user's table.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct TableColumn {
+    /// Its name.
+    pub name: String,
+    /// The database's name for its type, in lower case. For an enum, it starts with `enum`.
+    pub type_name: String,
+    /// Whether it is part of the primary key.
+    pub is_primary: bool,
+    /// Whether it may be null.
+    pub is_nullable: bool,
+    /// Its default, as SQL.
+    pub default: Option<String>,
+    /// Whether the database generates its values, as for a computed or auto-increment column.
+    pub is_generated: bool,
+    /// Whether it is a computed column, which cannot be written.
+    pub(super) is_computed: bool,
+    /// Its type with sizes and labels. A domain is replaced by its base type.
+    pub(super) declared: String,
+}
+
+impl TableColumn {
+    /// Returns whether a new row needs a value for it.
+    pub(super) fn is_required(&self, vendor: Vendor) -> bool {
+        !(self.is_nullable
+            || self.default.is_some()
+            || self.is_generated
+            || self.is_row_number(vendor)
+            // MySQL takes an enum's first label.
+            || (vendor == Vendor::MySql && self.type_name.starts_with("enum")))
+    }
+
+    /// SQLite auto-increments an `integer` primary key implicitly.
+    pub(super) fn is_row_number(&self, vendor: Vendor) -> bool {
+        vendor == Vendor::Sqlite && self.is_primary && self.type_name == "integer"
+    }
+
+    pub(super) fn is_named(&self, name: &str, vendor: Vendor) -> bool {
+        self.name == name || (vendor != Vendor::Postgres && self.name.eq_ignore_ascii_case(name))
+    }
+}
+
+/// A unique index.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct UniqueIndex {
+    /// Its columns. An expression has an empty name.
+    pub columns: Vec<String>,
+    /// Whether an upsert can rely on it. It cannot if the index is partial, deferrable or invalid.
+    pub is_usable: bool,
+}
+
+// Each list has the query for SQLite, for PostgreSQL and for MySQL.
+const COLUMNS: [&str; 3] = [
+    "select name, lower(type), pk > 0, \"notnull\" = 0, dflt_value, hidden > 0, hidden > 1, lower(type) \
+     from pragma_table_xinfo(?) order by cid",
+    "select a.attname::text, case t.typtype when 'e' then 'enum' else lower(format_type(a.atttypid, null)) end, \
+     exists (select from pg_index i where i.indrelid = a.attrelid and i.indisprimary and a.attnum = any (i.indkey)), \
+     not a.attnotnull, coalesce(pg_get_expr(d.adbin, d.adrelid), t.typdefault, case when a.attidentity <> '' then \
+     'nextval(' || quote_literal(pg_get_serial_sequence(a.attrelid::regclass::text, a.attname)) || ')' end), \
+     a.attidentity <> '' or a.attgenerated <> '' or coalesce(pg_get_expr(d.adbin, d.adrelid), '') like 'nextval(%', \
+     a.attgenerated <> '', ( \
+     with recursive base (id, size, brackets, depth) as (select a.atttypid, a.atttypmod, '', 0 union all \
+     select case b.typtype when 'd' then b.typbasetype else b.typelem end, greatest(size, b.typtypmod), \
+     case b.typtype when 'd' then brackets else '[]' end, depth + 1 \
+     from base join pg_type b on b.oid = id where b.typtype = 'd' or b.typcategory = 'A') \
+     select coalesce((select 'enum(' || string_agg('''' || replace(enumlabel::text, '''', '''''') || '''', ',' \
+     order by enumsortorder) || ')' from pg_enum where enumtypid = id), format_type(id, size)) || brackets \
+     from base order by depth desc limit 1) \
+     from pg_attribute a join pg_type t on t.oid = a.atttypid \
+     left join pg_attrdef d on d.adrelid = a.attrelid and d.adnum = a.attnum \
+     where a.attrelid = to_regclass(?) and a.attnum > 0 and not a.attisdropped order by a.attnum",
+    // MariaDB shows a default as SQL. MySQL shows a constant without its quotes.
+    "select column_name, lower(column_type), cast(column_key = 'PRI' as signed), cast(is_nullable = 'YES' as signed), \
+     if(version() like '%MariaDB%' or extra like '%DEFAULT_GENERATED%', column_default, \
+     concat('''', replace(column_default, '''', ''''''), '''')), \
+     cast(extra like '%auto_increment%' or extra like '% GENERATED%' or extra like '%on update%' as signed), \
+     cast(extra like '% GENERATED%' as signed), column_type \
+     from information_schema.columns where table_schema = coalesce(nullif(?, ''), database()) and table_name = ? \
+     order by ordinal_position",
+];
+
+const IS_MARIADB: &str = "select 1 from dual where version() like '%MariaDB%'";
+
+const MARIADB_CHECKS: &str = "select check_clause from information_schema.check_constraints \
+    where constraint_schema = coalesce(nullif(?, ''), database()) and table_name = ?";
+
+const UNIQUE: [&str; 3] = [
+    // An integer primary key is the row's number and has no index.
+    "select i.name, c.name, not i.partial from pragma_index_list(?1) i, pragma_index_info(i.name) c where i.\"unique\" \
+     union all select '', name, 1 from pragma_table_info(?1) where pk > 0",
+    "select i.indexrelid::text, a.attname::text, i.indpred is null and i.indimmediate and i.indisvalid \
+     from pg_index i cross join unnest(i.indkey) with ordinality k (attnum, place) \
+     left join pg_attribute a on a.attrelid = i.indrelid and a.attnum = k.attnum \
+     where i.indrelid = to_regclass(?) and i.indisunique and k.place <= i.indnkeyatts",
+    "select index_name, column_name, cast(1 as signed) from information_schema.statistics \
+     where table_schema = coalesce(nullif(?, ''), database()) and table_name = ? and non_unique = 0",
+];
+
+const VIEW: [&str; 3] = [
+    "select 1 from sqlite_schema where name = ? collate nocase and type = 'view'",
+    "select 1 from pg_class where oid = to_regclass(?) and relkind = 'v'",
+    "select 1 from information_schema.tables \
+     where table_schema = coalesce(nullif(?, ''), database()) and table_name = ? and table_type = 'VIEW'",
+];
+
+/// Reads the description of a table, if there is such a table.
+#[derive(Clone, Debug)]
+pub struct ReadTable {
+    name: String,
+}
+
+impl ReadTable {
+    /// Creates the query for a table, named as in an effect's configuration.
+    pub fn new(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+        }
+    }
+}
+
+impl Transaction for ReadTable {
+    type Output = Option<Table>;
+    const STEP: &'static str = "read a table's definition";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<Table>> {
+        read_table(conn, &self.name).await.step(Self::STEP)
+    }
+}
+
+/// Returns no columns if there is no such table.
+pub(super) async fn read_columns(
+    conn: &mut Conn<'_>,
+    name: &str,
+) -> Result<Vec<TableColumn>, DbError> {
+    let mut columns = query_catalogue(conn, name, COLUMNS, |row| {
+        Ok(TableColumn {
+            name: row.text(0)?,
+            type_name: row.text(1)?,
+            is_primary: row.int(2)? != 0,
+            is_nullable: row.int(3)? != 0,
+            default: row
+                .opt_text(4)?
+                .filter(|sql| !sql.eq_ignore_ascii_case("null") && !sql.starts_with("NULL::")),
+            is_generated: row.opt_int(5)? == Some(1),
+            is_computed: row.opt_int(6)? == Some(1),
+            declared: row.text(7)?,
+        })
+    })
+    .await?;
+    // MariaDB's `json` is a `longtext` with a check.
+    if matches!(conn, Conn::MySql { .. })
+        && columns.iter().any(|column| column.declared == "longtext")
+        && conn.fetch_one(IS_MARIADB, &[], |_| Ok(())).await?.is_some()
+    {
+        let checks = query_catalogue(conn, name, [MARIADB_CHECKS; 3], |row| row.text(0)).await?;
+        for column in &mut columns {
+            if checks.contains(&format!("json_valid(`{}`)", column.name)) {
+                "json".clone_into(&mut column.declared);
+            }
+        }
+    }
+    Ok(columns)
+}
+
+pub(super) async fn read_table(conn: &mut Conn<'_>, name: &str) -> Result<Option<Table>, DbError> {
+    let columns = read_columns(conn, name).await?;
+    if columns.is_empty() {
+        return Ok(None);
+    }
+    let mut unique = BTreeMap::<String, UniqueIndex>::new();
+    let parts = query_catalogue(conn, name, UNIQUE, |row| {
+        Ok((row.text(0)?, row.opt_text(1)?, row.int(2)? != 0))
+    });
+    for (index, column, is_usable) in parts.await? {
+        let index = unique.entry(index).or_default();
+        index.columns.push(column.unwrap_or_default());
+        index.is_usable = is_usable;
+    }
+    Ok(Some(Table {
+        columns,
+        unique: unique.into_values().collect(),
+        is_view: !query_catalogue(conn, name, VIEW, |_| Ok(()))
+            .await?
+            .is_empty(),
+    }))
+}
+
+/// Lists the tables of the database, named as effects write them.
+#[derive(Clone, Copy, Debug)]
+pub struct ListTables;
+
+impl Transaction for ListTables {
+    type Output = Vec<String>;
+    const STEP: &'static str = "list the tables";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<String>> {
+        let sql = match conn {
+            Conn::Sqlite { .. } => "select name from sqlite_schema where type = 'table'",
+            Conn::Postgres { .. } => {
+                "select concat(nullif(schemaname, current_schema()) || '.', tablename) from pg_tables \
+                 where schemaname not in ('pg_catalog', 'information_schema')"
+            }
+            Conn::MySql { .. } => {
+                "select table_name from information_schema.tables where table_schema = database()"
+            }
+        };
+        conn.fetch(sql, &[], |row| row.text(0))
+            .await
+            .step(Self::STEP)
+    }
+}
+
+/// Runs this database's query about a table. Each takes the table's name in the way that its catalogue needs.
+pub(super) async fn query_catalogue<T: Send>(
+    conn: &mut Conn<'_>,
+    table: &str,
+    [sqlite, postgres, mysql]: [&str; 3],
+    map: impl FnMut(&Row<'_>) -> Result<T, DbError> + Send,
+) -> Result<Vec<T>, DbError> {
+    let (schema, name) = table.split_once('.').unwrap_or(("", table));
+    // `to_regclass` folds a name without quotes to lower case.
+    let exact = quoted(table, '"');
+    let (sql, names): (_, &[Value<'_>]) = match conn {
+        Conn::Sqlite { .. } => (sqlite, &[Value::Text(name)]),
+        Conn::Postgres { .. } => (postgres, &[Value::Text(&exact)]),
+        Conn::MySql { .. } => (mysql, &[Value::Text(schema), Value::Text(name)]),
+    };
+    conn.fetch(sql, names, map).await
+}

@@ -1,0 +1,223 @@
+//! Writes rows on MySQL: in one statement if possible, otherwise row by row.
+//!
+//! `on duplicate key update` reacts to every unique key of the table, not only the effect's key. It also needs a value
+//! for every column without a default. So the statement checks the conflicting row. If that row has another key or a
+//! higher version, the statement leaves it unchanged and signals this through `last_insert_id(…)`.
+//!
+//! In that case, or if the server refuses the statement, each row is updated or inserted separately, which reveals the
+//! cause. The entity's lock keeps other workers from writing between those statements. Another program still can, which
+//! shows as a constraint violation.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use sqlx::MySqlConnection;
+
+use super::single::SingleRow;
+use super::{ConvertedRow, Write, WriteKind, WriteOutcome, equal, list, quoted};
+use crate::Cell;
+use crate::conn::{PACKET_BYTES, literal_rows, push_literal, rendered, run_several};
+use crate::error::{DbError, DbErrorKind};
+
+/// Writes the rows of one effect.
+#[derive(Clone, Debug, Default)]
+pub(super) struct MySqlRowWriter {
+    /// Whether the multi-row statement has turned out not to work for this table.
+    is_row_by_row: Arc<AtomicBool>,
+}
+
+impl MySqlRowWriter {
+    pub(super) async fn run(
+        &self,
+        write: &Write,
+        db: &mut MySqlConnection,
+        rows: &[ConvertedRow<'_>],
+        uses_guard: bool,
+    ) -> Result<WriteOutcome, DbError> {
+        let may_batch = write.kind == WriteKind::Upsert
+            && !write.columns.others.is_empty()
+            && !self.is_row_by_row.load(Ordering::Relaxed);
+        let (batched, mut separate): (Vec<_>, Vec<_>) = rows
+            .iter()
+            .partition(|row| may_batch && row.is_insertable());
+        let is_refused = !batched.is_empty()
+            && match run_batched(write, db, &batched, uses_guard).await {
+                Ok(is_written) => !is_written,
+                Err(error) if error.kind().refuses_row() || error.kind() == DbErrorKind::Other => {
+                    true
+                }
+                Err(error) => return Err(error),
+            };
+        if is_refused {
+            separate = rows.iter().collect();
+        }
+        let outcome = run_row_by_row(single(write, uses_guard), db, &separate).await?;
+        if is_refused && outcome == WriteOutcome::Done {
+            // Nothing is wrong with the rows, so the cause is the table: it numbers its rows itself, for example.
+            self.is_row_by_row.store(true, Ordering::Relaxed);
+        }
+        Ok(outcome)
+    }
+}
+
+fn single(write: &Write, uses_guard: bool) -> SingleRow<'_> {
+    SingleRow {
+        write,
+        quote: '`',
+        default: |_| "default".to_owned(),
+        uses_guard,
+    }
+}
+
+/// Returns statements that need the same columns and privileges as the write.
+pub(super) fn to_check(write: &Write) -> Vec<String> {
+    let columns = &write.columns;
+    let (table, names) = (
+        quoted(&columns.table, '`'),
+        [&columns.keys[..], &columns.others].concat(),
+    );
+    let compared = equal(
+        &[&columns.keys[..], columns.version.as_slice()].concat(),
+        '`',
+        " and ",
+    );
+    let insert = single(write, false).insert_into(&names);
+    match write.kind {
+        WriteKind::Delete => vec![format!("delete from {table} where {compared}")],
+        WriteKind::Upsert if columns.others.is_empty() => vec![insert],
+        WriteKind::Upsert => vec![
+            format!(
+                "update {table} set {} where {compared}",
+                equal(&columns.others, '`', ", ")
+            ),
+            insert,
+        ],
+    }
+}
+
+/// Changes the rows that exist and inserts the others, in at most three round trips.
+async fn run_row_by_row(
+    single: SingleRow<'_>,
+    db: &mut MySqlConnection,
+    rows: &[&ConvertedRow<'_>],
+) -> Result<WriteOutcome, DbError> {
+    let changes: Vec<_> = rows.iter().map(|row| single.change(row)).collect();
+    let texts = changes
+        .iter()
+        .flatten()
+        .map(|(sql, values)| rendered(sql, values))
+        .collect();
+    let mut results = run_several(db, texts).await?.into_iter();
+    // Each untouched row: whether its guard may be the cause, and how to insert it if it is absent.
+    let (mut untouched, mut finds) = (Vec::new(), Vec::new());
+    for (row, change) in rows.iter().zip(&changes) {
+        if change.is_some() && results.next().is_some_and(|result| result.changed > 0) {
+            continue;
+        }
+        let (is_guarded, insert) = (single.uses_guard && change.is_some(), single.insert(row));
+        if is_guarded || insert.is_some() {
+            let (sql, key) = single.find(row);
+            finds.push(rendered(&sql, &key) + " for update");
+            untouched.push((is_guarded, insert));
+        }
+    }
+    let mut inserts = Vec::new();
+    for (result, (is_guarded, insert)) in run_several(db, finds).await?.iter().zip(&untouched) {
+        if result.found == 0 {
+            inserts.extend(insert.iter().map(|(sql, values)| rendered(sql, values)));
+        } else if *is_guarded {
+            return Ok(WriteOutcome::BlockedByGuard);
+        }
+    }
+    run_several(db, inserts).await?;
+    Ok(WriteOutcome::Done)
+}
+
+/// Writes all rows. Returns whether each one was inserted or updated the intended row.
+async fn run_batched(
+    write: &Write,
+    db: &mut MySqlConnection,
+    rows: &[&ConvertedRow<'_>],
+    uses_guard: bool,
+) -> Result<bool, DbError> {
+    let mut statements = vec!["do last_insert_id(0)".to_owned()];
+    let mut rest = rows;
+    while !rest.is_empty() {
+        let mut len = 0;
+        let fits = |row: &&&ConvertedRow<'_>| {
+            len += row.values().map(|value| value.size()).sum::<usize>() * 2;
+            len < PACKET_BYTES
+        };
+        let (some, more) = rest.split_at(rest.iter().take_while(fits).count().max(1));
+        statements.push(upsert_sql(write, some, uses_guard));
+        rest = more;
+    }
+    statements.push("select 1 from dual where last_insert_id() > 0".to_owned());
+    let results = run_several(db, statements).await?;
+    Ok(results.iter().all(|result| result.found == 0))
+}
+
+/// Builds the one statement for these rows.
+fn upsert_sql(write: &Write, rows: &[&ConvertedRow<'_>], uses_guard: bool) -> String {
+    let columns = &write.columns;
+    let table = quoted(&columns.table, '`');
+    let old = |name: &String| format!("{table}.`{name}`");
+    let new = |name: &String| format!("values(`{name}`)");
+    let mut may_update: Vec<String> = columns
+        .keys
+        .iter()
+        .map(|name| format!("{} <=> {}", old(name), new(name)))
+        .collect();
+    if let Some(version) = columns.version.as_ref().filter(|_| uses_guard) {
+        // It is assigned last, so the other assignments still see its old value.
+        may_update.push(format!("({} > {}) is not true", old(version), new(version)));
+    }
+    let (may_update, row) = (may_update.join(" and "), new(&columns.keys[0]));
+    let set = |(index, name): (usize, &String)| {
+        let (old, mut new) = (old(name), new(name));
+        // The inserted row cannot say which of its values are only defaults, so the rows that keep theirs are named by key.
+        let keeping: Vec<_> = rows
+            .iter()
+            .filter(|row| *row.cell(write.key_len() + index) == Cell::Keep)
+            .map(|row| write.key_of(row))
+            .collect();
+        if !keeping.is_empty() {
+            let keys = literal_rows(keeping.iter().map(Vec::as_slice));
+            new = format!(
+                "if(({}) in ({keys}), {old}, {new})",
+                list(&columns.keys, '`')
+            );
+        }
+        let kept = match index {
+            // A constant would be evaluated before any row is looked at.
+            0 => format!("if(last_insert_id(1 + ifnull(length({row}), 0)) = 0, null, {old})"),
+            _ => old,
+        };
+        format!("`{name}` = if({may_update}, {new}, {kept})")
+    };
+    let sets: Vec<String> = columns.others.iter().enumerate().map(set).collect();
+    let names = list(&[&columns.keys[..], &columns.others].concat(), '`');
+    format!(
+        "insert into {table} ({names}) values {} on duplicate key update {}",
+        tuples(rows),
+        sets.join(", ")
+    )
+}
+
+/// Writes rows as `(…), (…)`.
+fn tuples(rows: &[&ConvertedRow<'_>]) -> String {
+    let mut text = String::with_capacity(rows.len() * 512);
+    for row in rows {
+        let mut separator = if text.is_empty() { "(" } else { ", (" };
+        for cell in row.cells() {
+            text.push_str(std::mem::replace(&mut separator, ", "));
+            if cell.is_value() {
+                push_literal(&mut text, &cell.as_value());
+            } else {
+                text.push_str("default");
+            }
+        }
+        text.push(')');
+    }
+    text
+}

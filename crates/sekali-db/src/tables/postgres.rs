@@ -1,0 +1,225 @@
+//! PostgreSQL: all rows in one statement.
+
+use std::collections::HashMap;
+
+use sqlx::{AssertSqlSafe, Executor as _, PgConnection, SqlSafeStr as _};
+
+use super::{ConvertedRow, Write, WriteKind, WriteOutcome, list, quoted};
+use crate::Value;
+use crate::conn::ColumnTypes;
+use crate::error::DbError;
+
+mod partial;
+
+/// A write, with or without its version guard.
+pub(super) struct PostgresWrite<'w> {
+    write: &'w Write,
+    uses_guard: bool,
+}
+
+impl<'w> PostgresWrite<'w> {
+    pub(super) fn new(write: &'w Write, uses_guard: bool) -> Self {
+        Self {
+            uses_guard: uses_guard && write.columns.version.is_some(),
+            write,
+        }
+    }
+
+    pub(super) async fn run(
+        &self,
+        db: &mut PgConnection,
+        types: &ColumnTypes,
+        rows: &[ConvertedRow<'_>],
+    ) -> Result<WriteOutcome, DbError> {
+        let names = self.names();
+        let column_types = types.of(db, &self.write.columns.table).await?;
+        let rows = &rows.iter().collect::<Vec<_>>();
+        if !rows.iter().all(|row| row.is_whole()) {
+            return self.run_partial(db, &column_types, rows).await;
+        }
+        let changed = bound(&self.text(&names, &column_types)?, names.len(), rows)
+            .execute(&mut *db)
+            .await?
+            .rows_affected();
+        let changed_all = usize::try_from(changed).is_ok_and(|changed| changed == rows.len());
+        if changed_all || !self.uses_guard {
+            return Ok(WriteOutcome::Done);
+        }
+        // A delete may also have found no row.
+        let exists = self.write.kind == WriteKind::Upsert
+            || self.any_row_exists(db, &column_types, rows).await?;
+        Ok(if exists {
+            WriteOutcome::BlockedByGuard
+        } else {
+            WriteOutcome::Done
+        })
+    }
+
+    /// Prepares the statement without running it.
+    pub(super) async fn check(
+        &self,
+        db: &mut PgConnection,
+        types: &ColumnTypes,
+    ) -> Result<(), DbError> {
+        let column_types = types.of(db, &self.write.columns.table).await?;
+        let sql = self.text(&self.names(), &column_types)?;
+        db.prepare(AssertSqlSafe(sql).into_sql_str()).await?;
+        Ok(())
+    }
+
+    /// Lists the columns whose values are bound.
+    fn names(&self) -> Vec<&'w String> {
+        let columns = &self.write.columns;
+        let others: Vec<&String> = match self.write.kind {
+            WriteKind::Upsert => columns.others.iter().collect(),
+            WriteKind::Delete => columns.version.iter().filter(|_| self.uses_guard).collect(),
+        };
+        columns.keys.iter().chain(others).collect()
+    }
+
+    fn text(&self, names: &[&String], types: &HashMap<String, String>) -> Result<String, DbError> {
+        let columns = &self.write.columns;
+        let (table, keys) = (quoted(&columns.table, '"'), &names[..columns.keys.len()]);
+        let rows = rows_of(names.len());
+        let version = columns
+            .version
+            .as_ref()
+            .filter(|_| self.uses_guard)
+            .map(|name| quoted(name, '"'));
+        if self.write.kind == WriteKind::Delete {
+            let guard = match (&version, names.last()) {
+                (Some(version), Some(name)) => {
+                    let value = self.value(keys.len(), name, types)?;
+                    format!(" and ({table}.{version} > {value}) is not true")
+                }
+                _ => String::new(),
+            };
+            let matching = self.matching(types)?;
+            return Ok(format!(
+                "delete from {table} using {rows} where {matching}{guard}"
+            ));
+        }
+        let values: Result<Vec<String>, DbError> = names
+            .iter()
+            .enumerate()
+            .map(|(index, name)| self.value(index, name, types))
+            .collect();
+        let all: Vec<String> = names.iter().map(|name| (*name).clone()).collect();
+        let head = format!(
+            "insert into {table} ({}) select {} from {rows} on conflict ({})",
+            list(&all, '"'),
+            values?.join(", "),
+            list(&columns.keys, '"')
+        );
+        if columns.others.is_empty() {
+            return Ok(format!("{head} do nothing"));
+        }
+        let set = |name: &String| format!("{0} = excluded.{0}", quoted(name, '"'));
+        let sets: Vec<String> = columns.others.iter().map(set).collect();
+        let guard = match version {
+            Some(version) => format!(" where ({table}.{version} > excluded.{version}) is not true"),
+            None => String::new(),
+        };
+        Ok(format!("{head} do update set {}{guard}", sets.join(", ")))
+    }
+
+    async fn any_row_exists(
+        &self,
+        db: &mut PgConnection,
+        types: &HashMap<String, String>,
+        rows: &[&ConvertedRow<'_>],
+    ) -> Result<bool, DbError> {
+        let (table, keys) = (quoted(self.write.table(), '"'), self.write.key_len());
+        let sql = format!(
+            "select 1 from {table} join {} on {} limit 1",
+            rows_of(keys),
+            self.matching(types)?
+        );
+        Ok(bound(&sql, keys, rows).fetch_optional(db).await?.is_some())
+    }
+
+    fn matching(&self, types: &HashMap<String, String>) -> Result<String, DbError> {
+        let table = quoted(&self.write.columns.table, '"');
+        let pair = |(index, name): (usize, &String)| {
+            let value = self.value(index, name, types)?;
+            Ok(format!("{table}.{} = {value}", quoted(name, '"')))
+        };
+        let pairs: Result<Vec<String>, DbError> = self
+            .write
+            .columns
+            .keys
+            .iter()
+            .enumerate()
+            .map(pair)
+            .collect();
+        Ok(pairs?.join(" and "))
+    }
+
+    /// Casts a value to the type of its column.
+    fn value(
+        &self,
+        index: usize,
+        name: &str,
+        types: &HashMap<String, String>,
+    ) -> Result<String, DbError> {
+        let kind = self.type_of(name, types)?;
+        Ok(cast(&format!("webhook_rows.c{index}"), kind))
+    }
+
+    fn type_of<'t>(
+        &self,
+        name: &str,
+        types: &'t HashMap<String, String>,
+    ) -> Result<&'t String, DbError> {
+        types.get(name).ok_or_else(|| DbError::NoColumn {
+            table: self.write.columns.table.clone(),
+            column: name.to_owned(),
+        })
+    }
+}
+
+/// Casts an expression of type `text`.
+pub(super) fn cast(text: &str, kind: &str) -> String {
+    match kind {
+        // A direct cast would drop a zone that only PostgreSQL reads, such as `PDT`.
+        "pg_catalog.\"timestamp\"" => format!("{text}::timestamptz::{kind}"),
+        "pg_catalog._timestamp" => format!("{text}::timestamptz[]::{kind}"),
+        _ => format!("{text}::{kind}"),
+    }
+}
+
+fn rows_of(width: usize) -> String {
+    let arrays: Vec<String> = (1..=width)
+        .map(|number| {
+            if number == 1 {
+                // Hides the length from the planner. For a short array it would otherwise make a new plan every time.
+                "(select $1::text[])".to_owned()
+            } else {
+                format!("${number}::text[]")
+            }
+        })
+        .collect();
+    let names: Vec<String> = (0..width).map(|index| format!("c{index}")).collect();
+    format!(
+        "unnest({}) with ordinality as webhook_rows({}, number)",
+        arrays.join(", "),
+        names.join(", ")
+    )
+}
+
+fn bound<'q>(
+    sql: &str,
+    width: usize,
+    rows: &[&ConvertedRow<'_>],
+) -> sqlx::query::Query<'q, sqlx::Postgres, sqlx::postgres::PgArguments> {
+    let text = |value: &Value<'_>| match *value {
+        Value::Int(value) => Some(value.to_string()),
+        Value::Text(value) => Some(value.to_owned()),
+        Value::Null(_) | Value::Bytes(_) => None,
+    };
+    let query = sqlx::query(AssertSqlSafe(sql.to_owned()));
+    (0..width).fold(query, |query, index| {
+        let column = rows.iter().map(|row| text(&row.cell(index).as_value()));
+        query.bind(column.collect::<Vec<Option<String>>>())
+    })
+}

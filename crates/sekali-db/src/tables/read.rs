@@ -1,0 +1,147 @@
+//! Reads one row of a user's table for display, and compares it with the values that events wrote. It locks nothing.
+
+use std::borrow::Cow;
+
+use super::{Write, quoted, vendor};
+use crate::convert::{Cell, ColumnType};
+use crate::error::{DbError, Error, Result, StepContext as _};
+use crate::{Conn, Transaction};
+
+/// Longer values are cut.
+const MAX_CHARS: usize = 2_000;
+
+/// Reads the columns of `write` from the row that has the key of `expected`.
+pub struct ReadRow {
+    /// Names the table and its columns.
+    pub write: Write,
+    /// A cell for each column, keys first. It is [`Cell::Keep`] if the value is unknown.
+    pub expected: Vec<Cell>,
+    /// The UTC offset to assume for times that have none.
+    pub time_offset: Option<String>,
+}
+
+/// A value in a user's table.
+pub struct StoredValue {
+    pub text: Option<String>,
+    /// Whether it is certainly not the expected value.
+    pub differs: bool,
+}
+
+impl Transaction for ReadRow {
+    type Output = Option<Vec<StoredValue>>;
+    const STEP: &'static str = "read an entity's row";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let (write, offset) = (&self.write, self.time_offset.as_deref());
+        let mut expected = write
+            .convert(conn, Cow::Borrowed(&self.expected[..]), offset)
+            .await
+            .step(Self::STEP)?;
+        if expected.is_err() {
+            // A column or its mapping has changed since the event. The key is enough to find the row.
+            let mut key = self.expected.clone();
+            key[write.key_len()..].fill(Cell::Keep);
+            expected = write
+                .convert(conn, Cow::Owned(key), offset)
+                .await
+                .step(Self::STEP)?;
+        }
+        let expected = expected.map_err(|problem| Error::Conflict { problem })?;
+        let sql = self.sql(conn).await.step(Self::STEP)?;
+        let key: Vec<Cell> = expected
+            .cells()
+            .take(write.key_len())
+            .map(|cell| cell.bound_on(vendor(conn)))
+            .collect();
+        let key: Vec<_> = key.iter().map(Cell::as_value).collect();
+        conn.fetch_one(&sql, &key, |row| {
+            let mut values = Vec::new();
+            for index in 0..self.expected.len() {
+                values.push(match row.opt_text(index)? {
+                    Some(text) if text.chars().count() >= MAX_CHARS => StoredValue {
+                        text: Some(text + "…"),
+                        differs: false,
+                    },
+                    text => StoredValue {
+                        differs: differs(
+                            expected.column_type(index),
+                            expected.cell(index),
+                            text.as_deref(),
+                        ),
+                        text,
+                    },
+                });
+            }
+            Ok(values)
+        })
+        .await
+        .step(Self::STEP)
+    }
+}
+
+impl ReadRow {
+    async fn sql(&self, conn: &mut Conn<'_>) -> Result<String, DbError> {
+        let columns = self.write.columns();
+        let (quote, text, types) = match conn {
+            Conn::Sqlite { .. } => ('"', "text", None),
+            Conn::MySql { .. } => ('`', "char", None),
+            Conn::Postgres { db, types, .. } => {
+                ('"', "text", Some(types.of(db, &columns.table).await?))
+            }
+        };
+        // Without `t.`, SQLite would read the name of a missing column as a string.
+        let values: Vec<String> = columns
+            .names()
+            .map(|name| {
+                format!(
+                    "substr(cast(t.{} as {text}), 1, {MAX_CHARS})",
+                    quoted(name, quote)
+                )
+            })
+            .collect();
+        let equal = |name: &String| match types.as_ref().and_then(|types| types.get(name)) {
+            Some(kind) => format!(
+                "t.{} = cast(cast(? as text) as {kind})",
+                quoted(name, quote)
+            ),
+            None => format!("t.{} = ?", quoted(name, quote)),
+        };
+        let keys: Vec<String> = columns.keys.iter().map(equal).collect();
+        Ok(format!(
+            "select {} from {} t where {} limit 1",
+            values.join(", "),
+            quoted(&columns.table, quote),
+            keys.join(" and ")
+        ))
+    }
+}
+
+/// Returns whether writing `written` cannot result in `stored`. Types that databases respell, such as times and JSON,
+/// are not compared.
+fn differs(column: &ColumnType, written: &Cell, stored: Option<&str>) -> bool {
+    let (text, stored) = match (written.to_text(), stored) {
+        (Some(text), Some(stored)) => (text, stored),
+        (Some(_), None) => return true,
+        // For a null, MySQL may make up a number or a time.
+        (None, Some(_)) => {
+            return *written == Cell::Null && matches!(column, ColumnType::Text { .. });
+        }
+        (None, None) => return false,
+    };
+    match (column, written) {
+        (_, Cell::Bool(true)) => matches!(stored, "0" | "false"),
+        (_, Cell::Bool(false)) => matches!(stored, "1" | "true"),
+        (ColumnType::Text { .. }, _) => text.trim_end() != stored.trim_end(),
+        (ColumnType::Enum(labels), _) => {
+            text != stored && labels.iter().any(|label| *label == *text)
+        }
+        (ColumnType::Integer(_) | ColumnType::Flag(_), _) => {
+            matches!((text.parse::<i128>(), stored.parse::<i128>()), (Ok(one), Ok(other)) if one != other)
+        }
+        // The column may round to whole numbers, or to the six digits of a float.
+        (ColumnType::Number { .. }, _) => {
+            matches!((text.parse::<f64>(), stored.parse::<f64>()), (Ok(one), Ok(other)) if (one - other).abs() > 0.5 + one.abs() * 1e-5)
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,103 @@
+//! Single-row statements for SQLite and MySQL. They name only the columns that the row sets.
+
+use std::fmt::Write as _;
+
+use super::{ConvertedRow, Write, WriteKind, equal, list, quoted};
+use crate::{Cell, Value};
+
+/// SQL with the values for its question marks.
+pub(super) type BoundStatement<'r> = (String, Vec<Value<'r>>);
+
+/// Builds the statements of a write.
+#[derive(Clone, Copy)]
+pub(super) struct SingleRow<'w> {
+    pub(super) write: &'w Write,
+    pub(super) quote: char,
+    /// Turns a default from the catalogue into the expression that assigns it.
+    pub(super) default: fn(&str) -> String,
+    pub(super) uses_guard: bool,
+}
+
+impl SingleRow<'_> {
+    /// Updates or deletes the row if it exists. `None` if there is nothing to set.
+    pub(super) fn change<'r>(self, row: &'r ConvertedRow<'_>) -> Option<BoundStatement<'r>> {
+        let (columns, table) = (&self.write.columns, self.table());
+        let (mut sql, mut values) = match self.write.kind {
+            WriteKind::Delete => (format!("delete from {table}"), Vec::new()),
+            WriteKind::Upsert => self.update(row)?,
+        };
+        sql.extend([" where ", &equal(&columns.keys, self.quote, " and ")]);
+        values.extend(self.write.key_of(row));
+        if let Some(version) = columns.version.as_ref().filter(|_| self.uses_guard) {
+            let _ = write!(
+                sql,
+                " and ({} > ?) is not true",
+                quoted(version, self.quote)
+            );
+            values.extend(row.values().last());
+        }
+        Some((sql, values))
+    }
+
+    fn update<'r>(self, row: &'r ConvertedRow<'_>) -> Option<BoundStatement<'r>> {
+        let (columns, q) = (&self.write.columns, self.quote);
+        let (mut sets, mut values) = (Vec::new(), Vec::new());
+        for (index, name) in columns.names().enumerate().skip(columns.keys.len()) {
+            match row.cell(index) {
+                _ if row.is_late && Some(index) == columns.version_index() => {}
+                Cell::Keep => {}
+                Cell::Default => sets.push(format!(
+                    "{q}{name}{q} = {}",
+                    (self.default)(row.default(index))
+                )),
+                cell => {
+                    sets.push(format!("{q}{name}{q} = ?"));
+                    values.push(cell.as_value());
+                }
+            }
+        }
+        (!sets.is_empty()).then(|| {
+            (
+                format!("update {} set {}", self.table(), sets.join(", ")),
+                values,
+            )
+        })
+    }
+
+    pub(super) fn find<'r>(self, row: &'r ConvertedRow<'_>) -> BoundStatement<'r> {
+        let keys = equal(&self.write.columns.keys, self.quote, " and ");
+        (
+            format!("select 1 from {} where {keys}", self.table()),
+            self.write.key_of(row),
+        )
+    }
+
+    /// `None` if the row is not to be inserted.
+    pub(super) fn insert<'r>(self, row: &'r ConvertedRow<'_>) -> Option<BoundStatement<'r>> {
+        if row.is_late || self.write.kind == WriteKind::Delete {
+            return None;
+        }
+        let (names, values): (Vec<_>, Vec<_>) = self
+            .write
+            .columns
+            .names()
+            .zip(row.cells())
+            .filter(|(_, cell)| cell.is_value())
+            .map(|(name, cell)| (name.clone(), cell.as_value()))
+            .unzip();
+        Some((self.insert_into(&names), values))
+    }
+
+    pub(super) fn insert_into(self, names: &[String]) -> String {
+        let marks = vec!["?"; names.len()].join(", ");
+        format!(
+            "insert into {} ({}) values ({marks})",
+            self.table(),
+            list(names, self.quote)
+        )
+    }
+
+    fn table(self) -> String {
+        quoted(&self.write.columns.table, self.quote)
+    }
+}

@@ -1,0 +1,391 @@
+//! Reads the types of a write's columns from the database catalogue, and converts rows to those types.
+
+use std::borrow::Cow;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use sekali_model::warning::{Warning, WarningCode};
+
+use super::describe::{TableColumn, read_columns};
+use super::{Write, WriteKind, vendor};
+use crate::convert::{Cell, ColumnType, Conversion, Converter, Vendor};
+use crate::error::DbError;
+use crate::{Conn, Value};
+
+/// How long types are used before they are read again, because tables are altered while Sekali runs.
+const TYPE_CACHE_TTL: Duration = Duration::from_secs(10);
+
+/// A column that a write fills.
+#[derive(Debug, PartialEq, Eq)]
+struct TargetColumn {
+    name: String,
+    /// Where its value comes from.
+    value_source: String,
+    declared: String,
+    column_type: ColumnType,
+    /// Whether rows are found by it.
+    is_key: bool,
+    is_nullable: bool,
+    /// Whether a new row needs a value for it.
+    is_required: bool,
+    /// Its default, as SQL.
+    default: Option<String>,
+    /// Whether it is optional in the effect and `not null` with a default in the table.
+    replaces_null: bool,
+}
+
+impl TargetColumn {
+    fn convert(&self, converter: Converter<'_>, cell: &Cell) -> Conversion {
+        let conversion = if self.is_key {
+            converter.convert_key(cell, &self.column_type)
+        } else {
+            converter.convert(cell, &self.column_type)
+        };
+        match conversion {
+            // A required column has no default to reset to.
+            _ if *cell == Cell::Default && self.is_required => Conversion::Becomes(Cell::Keep),
+            _ if *cell == Cell::Null && self.replaces_null => Conversion::Becomes(Cell::Default),
+            Conversion::Becomes(Cell::Null) if self.replaces_null => {
+                Conversion::Becomes(Cell::Default)
+            }
+            // SQLite keeps any value as it is, whatever the column's type.
+            Conversion::Refused(_) if converter.vendor == Vendor::Sqlite => Conversion::Doubtful,
+            // For a null, MySQL would make up a number or a time.
+            Conversion::Becomes(Cell::Null) if !self.is_nullable => Conversion::Doubtful,
+            conversion => conversion,
+        }
+    }
+
+    fn describe(&self, cell: &Cell) -> String {
+        format!(
+            "column {} ({}) got {cell} from {}",
+            self.name, self.declared, self.value_source
+        )
+    }
+
+    fn never_accepts(&self, converter: Converter<'_>, sample: &ExpectedValue) -> bool {
+        let (ExpectedValue::Constant(cell) | ExpectedValue::Like(cell)) = sample;
+        match (
+            &self.column_type,
+            converter.convert(cell, &self.column_type),
+        ) {
+            // The sample is only an example. A real value may be shorter, or a valid enum label.
+            (ColumnType::Text { .. } | ColumnType::Enum(_), _)
+                if matches!(sample, ExpectedValue::Like(Cell::Text(_) | Cell::Int(_))) =>
+            {
+                false
+            }
+            (ColumnType::Enum(labels), Conversion::Doubtful) => !labels.iter().any(|label| {
+                cell.to_text()
+                    .is_some_and(|text| text.eq_ignore_ascii_case(label))
+            }),
+            (
+                ColumnType::Integer(_)
+                | ColumnType::Number { .. }
+                | ColumnType::Boolean
+                | ColumnType::Flag(_),
+                Conversion::Doubtful,
+            )
+            | (_, Conversion::Refused(_)) => true,
+            _ => false,
+        }
+    }
+}
+
+/// A value that a column may get, as far as that is known before any event arrives.
+#[derive(Clone, Debug)]
+pub enum ExpectedValue {
+    /// Exactly this value.
+    Constant(Cell),
+    /// A value of this kind.
+    Like(Cell),
+}
+
+/// The targets of a write, in the order of a row's values.
+#[derive(Debug)]
+struct Targets {
+    columns: Vec<TargetColumn>,
+    /// The other columns that a new row needs a value for.
+    unfilled: Vec<String>,
+    read_at: Instant,
+}
+
+/// The targets that were read last.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TargetCache(Arc<Mutex<Option<Arc<Targets>>>>);
+
+impl TargetCache {
+    fn lock(&self) -> MutexGuard<'_, Option<Arc<Targets>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn forget(&self) {
+        *self.lock() = None;
+    }
+}
+
+/// A row whose values suit their columns.
+pub struct ConvertedRow<'c> {
+    targets: Arc<Targets>,
+    received: Cow<'c, [Cell]>,
+    conversions: Vec<Conversion>,
+    /// Whether the event is late. It then only updates an existing row, and its version is checked but not written.
+    pub is_late: bool,
+}
+
+impl<'c> ConvertedRow<'c> {
+    fn new(
+        targets: Arc<Targets>,
+        received: Cow<'c, [Cell]>,
+        converter: Converter<'_>,
+    ) -> Result<Self, String> {
+        let conversions = targets
+            .columns
+            .iter()
+            .zip(&*received)
+            .map(|(target, cell)| target.convert(converter, cell))
+            .collect();
+        let row = Self {
+            targets,
+            received,
+            conversions,
+            is_late: false,
+        };
+        let refusals: Vec<String> = row
+            .columns()
+            .filter_map(|((target, cell), conversion)| match conversion {
+                Conversion::Refused(why) => Some(format!("{}, but {why}", target.describe(cell))),
+                _ => None,
+            })
+            .collect();
+        if refusals.is_empty() {
+            Ok(row)
+        } else {
+            Err(refusals.join("; "))
+        }
+    }
+
+    fn columns(&self) -> impl Iterator<Item = ((&TargetColumn, &Cell), &Conversion)> {
+        self.targets
+            .columns
+            .iter()
+            .zip(&*self.received)
+            .zip(&self.conversions)
+    }
+
+    /// Returns the converted value of a column.
+    pub(super) fn cell(&self, column: usize) -> &Cell {
+        match &self.conversions[column] {
+            Conversion::Becomes(converted) => converted,
+            _ => &self.received[column],
+        }
+    }
+
+    pub(super) fn column_type(&self, column: usize) -> &ColumnType {
+        &self.targets.columns[column].column_type
+    }
+
+    pub(super) fn cells(&self) -> impl Iterator<Item = &Cell> {
+        (0..self.conversions.len()).map(|column| self.cell(column))
+    }
+
+    /// Returns the values to bind, with null for a column that gets none.
+    pub fn values(&self) -> impl Iterator<Item = Value<'_>> {
+        self.cells().map(Cell::as_value)
+    }
+
+    /// Returns a column's default, as SQL.
+    pub(super) fn default(&self, column: usize) -> &str {
+        self.targets.columns[column]
+            .default
+            .as_deref()
+            .unwrap_or("null")
+    }
+
+    /// Names the columns that a new row needs and this one lacks.
+    pub fn lacking(&self) -> impl Iterator<Item = &str> {
+        self.targets
+            .columns
+            .iter()
+            .zip(self.cells())
+            .filter(|(target, cell)| target.is_required && !cell.is_value())
+            .map(|(target, _)| &target.name)
+            .chain(&self.targets.unfilled)
+            .map(String::as_str)
+    }
+
+    /// Returns whether a database's message is about a column that the row lacks, and not about one that it sets to null.
+    pub fn lacks_column_named_in(&self, message: &str) -> bool {
+        message
+            .split(['\'', '"', '.'])
+            .any(|word| self.lacking().any(|name| name.eq_ignore_ascii_case(word)))
+    }
+
+    /// Returns whether the row may be inserted and has every required column.
+    pub(crate) fn is_insertable(&self) -> bool {
+        !self.is_late && self.lacking().next().is_none()
+    }
+
+    /// Returns whether a plain upsert writes it.
+    pub(super) fn is_whole(&self) -> bool {
+        self.is_insertable() && self.cells().all(Cell::is_value)
+    }
+
+    /// Adds the values that may have caused the database's error to its message.
+    pub fn explain(&self, message: &str) -> String {
+        let mut explained = message.to_owned();
+        // MySQL quotes the converted value, but redaction only recognises a private value as the sender wrote it.
+        for ((_, cell), conversion) in self.columns() {
+            if let Conversion::Becomes(Cell::Text(converted)) = conversion {
+                explained = explained.replace(&format!("'{converted}'"), &cell.to_string());
+            }
+        }
+        [vec![explained], self.suspects(message)]
+            .concat()
+            .join("; ")
+    }
+
+    /// Describes the values that may have caused the error.
+    fn suspects(&self, message: &str) -> Vec<String> {
+        let quoted: Vec<&str> = message.split(['\'', '"', '`']).collect();
+        let is_doubtful = |target: &TargetColumn, conversion: &Conversion| {
+            *conversion == Conversion::Doubtful
+                || matches!(target.column_type, ColumnType::Array(_))
+        };
+        let mut suspects: Vec<_> = self
+            .columns()
+            .filter(|((target, cell), conversion)| {
+                quoted.contains(&&*target.name)
+                    || (is_doubtful(target, conversion)
+                        && cell.to_text().is_some_and(|text| quoted.contains(&&*text)))
+            })
+            .collect();
+        if suspects.is_empty() {
+            suspects.extend(
+                self.columns()
+                    .filter(|((target, _), conversion)| is_doubtful(target, conversion)),
+            );
+        }
+        suspects
+            .iter()
+            .map(|((target, cell), _)| target.describe(cell))
+            .collect()
+    }
+}
+
+impl Write {
+    /// Converts a row. The inner error names every value that is refused.
+    pub async fn convert<'c>(
+        &self,
+        conn: &mut Conn<'_>,
+        cells: Cow<'c, [Cell]>,
+        time_offset: Option<&str>,
+    ) -> Result<Result<ConvertedRow<'c>, String>, DbError> {
+        let converter = Converter {
+            vendor: vendor(conn),
+            time_offset,
+        };
+        let cached = self.targets.lock().clone();
+        // A refusal is final, so it is never based on cached types.
+        if let Some(cached) = cached
+            .clone()
+            .filter(|cached| cached.read_at.elapsed() < TYPE_CACHE_TTL)
+            && let Ok(row) = ConvertedRow::new(cached, cells.clone(), converter)
+        {
+            return Ok(Ok(row));
+        }
+        let fresh = Arc::new(self.read_targets(conn).await?);
+        if let Conn::Postgres { types, .. } = conn
+            && cached.is_none_or(|cached| cached.columns != fresh.columns)
+        {
+            types.forget();
+        }
+        *self.targets.lock() = Some(fresh.clone());
+        Ok(ConvertedRow::new(fresh, cells, converter))
+    }
+
+    /// Warns about each column that accepts none of its samples. A column without samples may get any value.
+    pub(super) async fn type_mismatches(
+        &self,
+        conn: &mut Conn<'_>,
+        samples: &[Vec<ExpectedValue>],
+    ) -> Result<Vec<Warning>, DbError> {
+        let converter = Converter {
+            vendor: vendor(conn),
+            time_offset: None,
+        };
+        let mut warnings = Vec::new();
+        for (target, samples) in self.read_targets(conn).await?.columns.iter().zip(samples) {
+            let advice = if target.column_type == ColumnType::Computed {
+                "the database computes the column, so remove it from the effect"
+            } else if !samples.is_empty()
+                && samples
+                    .iter()
+                    .all(|sample| target.never_accepts(converter, sample))
+            {
+                "map another field, or change the column's type"
+            } else {
+                continue;
+            };
+            let TargetColumn {
+                name,
+                declared,
+                value_source,
+                ..
+            } = target;
+            let message = format!(
+                "{value_source} never fits {}.{name} ({declared}); {advice}",
+                self.columns.table
+            );
+            warnings.push(Warning::new(WarningCode::TypeMismatch, message));
+        }
+        Ok(warnings)
+    }
+
+    async fn read_targets(&self, conn: &mut Conn<'_>) -> Result<Targets, DbError> {
+        let (written, vendor) = (&self.columns, vendor(conn));
+        let existing = read_columns(conn, &written.table).await?;
+        // The database reports a missing column when the row is written.
+        let missing = TableColumn::default();
+        let target = |(name, value_source): (&String, &String)| {
+            let column = existing
+                .iter()
+                .find(|column| column.is_named(name, vendor))
+                .unwrap_or(&missing);
+            let is_key = written.keys.contains(name);
+            let is_assigned = self.kind == WriteKind::Upsert && !is_key;
+            TargetColumn {
+                name: name.clone(),
+                value_source: value_source.clone(),
+                declared: column.declared.clone(),
+                column_type: if column.is_computed && is_assigned {
+                    ColumnType::Computed
+                } else {
+                    ColumnType::parse(&column.declared, vendor)
+                },
+                is_key,
+                // A null key would find no row, and each event would add one.
+                is_nullable: column.is_nullable && is_assigned,
+                // An enum's implicit default on MySQL does not count: it applies to inserts, but an update cannot use
+                // it.
+                is_required: !column.is_nullable
+                    && column.default.is_none()
+                    && !column.is_generated,
+                default: column.default.clone(),
+                replaces_null: written.optional.contains(name)
+                    && !column.is_nullable
+                    && column.default.is_some(),
+            }
+        };
+        Ok(Targets {
+            columns: written.names().zip(&written.places).map(target).collect(),
+            unfilled: existing
+                .iter()
+                .filter(|column| self.kind == WriteKind::Upsert && column.is_required(vendor))
+                .filter(|column| !written.names().any(|name| column.is_named(name, vendor)))
+                .map(|column| column.name.clone())
+                .collect(),
+            read_at: Instant::now(),
+        })
+    }
+}

@@ -1,0 +1,161 @@
+//! Records rejected deliveries in the background. Above a limit per source and minute, they are only counted.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use sekali_db::Store;
+use sekali_model::error::chain;
+use sekali_model::event::Rejected;
+use sekali_model::reason::Outcome;
+use tokio::sync::mpsc;
+
+use crate::store::{ReadWrongSignatures, WriteRejected, WrongSignatures};
+
+/// How many rows one transaction writes.
+const BATCH_LEN: usize = 128;
+/// The pause between writes, in which rows accumulate. No request waits for them.
+const GATHER: Duration = Duration::from_millis(200);
+/// Checks for a wrong secret, per source and minute. Anyone can send wrong signatures, so this bounds the log.
+const SECRET_CHECKS: u32 = 5;
+
+type RejectionKey = (i64, Arc<str>, Outcome);
+
+/// Counts the rejections that get no row, by minute, source and outcome. The number of sources bounds its size.
+#[derive(Default)]
+pub(super) struct Overflow {
+    counts: Mutex<HashMap<RejectionKey, i64>>,
+}
+
+impl Overflow {
+    pub(super) fn count(&self, rejected: &Rejected) {
+        let key = (
+            rejected.received_at / 60_000,
+            rejected.source.clone(),
+            rejected.outcome,
+        );
+        *self
+            .counts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(key)
+            .or_default() += 1;
+    }
+
+    fn take(&self) -> HashMap<RejectionKey, i64> {
+        std::mem::take(&mut *self.counts.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+pub(super) struct RejectionWriter {
+    store: Store,
+    per_minute: u32,
+    overflow: Arc<Overflow>,
+    minute: i64,
+    written: HashMap<Arc<str>, u32>,
+    secret_checks: HashMap<Arc<str>, u32>,
+}
+
+impl RejectionWriter {
+    pub(super) fn new(store: Store, per_minute: u32, overflow: Arc<Overflow>) -> Self {
+        Self {
+            store,
+            per_minute,
+            overflow,
+            minute: 0,
+            written: HashMap::new(),
+            secret_checks: HashMap::new(),
+        }
+    }
+
+    pub(super) async fn run(&mut self, queue: &mut mpsc::Receiver<Rejected>) {
+        let mut batch = Vec::with_capacity(BATCH_LEN);
+        while queue.recv_many(&mut batch, BATCH_LEN).await > 0 {
+            let rows: Vec<_> = batch
+                .drain(..)
+                .filter(|rejected| self.has_room(rejected))
+                .collect();
+            let unverified = rows
+                .iter()
+                .filter(|row| row.outcome == Outcome::Signature)
+                .map(|row| row.source.clone())
+                .collect();
+            self.write(rows).await;
+            self.log_wrong_secrets(unverified).await;
+            if !queue.is_closed() {
+                tokio::time::sleep(GATHER).await;
+            }
+        }
+        self.write(Vec::new()).await;
+    }
+
+    async fn log_wrong_secrets(&mut self, mut sources: HashSet<Arc<str>>) {
+        sources.retain(|source| {
+            let checks = self.secret_checks.entry(source.clone()).or_default();
+            *checks += 1;
+            *checks <= SECRET_CHECKS
+        });
+        if sources.is_empty() {
+            return;
+        }
+        // If the store fails, writing the rows has just logged that.
+        for suspect in self
+            .store
+            .read(ReadWrongSignatures)
+            .await
+            .unwrap_or_default()
+        {
+            if sources.contains(&*suspect.source) {
+                tracing::warn!(
+                    target: "sekali::admission::rejected",
+                    event = "source.secret_suspected",
+                    source = suspect.source,
+                    "{suspect}; {}",
+                    WrongSignatures::ADVICE
+                );
+            }
+        }
+    }
+
+    /// Charges a row to its source's budget for this minute. If that is used up, counts the rejection and returns
+    /// `false`.
+    fn has_room(&mut self, rejected: &Rejected) -> bool {
+        let minute = rejected.received_at / 60_000;
+        if minute != self.minute {
+            self.minute = minute;
+            self.written.clear();
+            self.secret_checks.clear();
+        }
+        let written = self.written.entry(rejected.source.clone()).or_default();
+        let has_room = *written < self.per_minute;
+        if has_room {
+            *written += 1
+        } else {
+            self.overflow.count(rejected)
+        }
+        has_room
+    }
+
+    async fn write(&self, rows: Vec<Rejected>) {
+        let counted: Vec<_> = self
+            .overflow
+            .take()
+            .into_iter()
+            .map(|((minute, source, outcome), count)| (minute, source, outcome, count))
+            .collect();
+        if rows.is_empty() && counted.is_empty() {
+            return;
+        }
+        let len = rows.len();
+        if let Err(error) = self.store.write(WriteRejected { rows, counted }).await {
+            // No accepted event is lost, and the metrics still count these rejections.
+            tracing::warn!(
+                target: "sekali::admission::rejected",
+                event = "rejection.record_failed",
+                rows = len,
+                error = chain(&error),
+                "could not record rejected deliveries"
+            );
+        }
+    }
+}

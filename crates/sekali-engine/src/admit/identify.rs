@@ -1,0 +1,355 @@
+//! Reads the events of a verified delivery from its headers and body.
+//!
+//! This module finds each event's id, entity and position, or the [`Reason`] why the delivery is unusable. It decides
+//! nothing about duplicates or order. Numbers are taken as written and never pass through a float.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use http::HeaderMap;
+use sekali_db::error::{Error, Result};
+use sekali_model::clock::Clock;
+use sekali_model::event::{Delivery, Entry, Hash, NewEvent, variant_id, with_suffix};
+use sekali_model::order::Position;
+use sekali_model::reason::Reason;
+use sekali_verify::{
+    Element, EventIds, Json, JsonError, Opening, Repeats, Request, Revision, Stale, ValueSource,
+    Verified, View, all_hold, elements,
+};
+use sha2::{Digest as _, Sha256};
+
+use crate::sources::mapping::{IdGenerator, Lookup, MappedFields, Mapping, Matched, traceparent};
+use crate::sources::source::Source;
+use crate::store::VariantRow;
+
+mod usable;
+
+pub use sekali_verify::parse_time;
+use usable::entry;
+
+/// Why a verified delivery is not an event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The reason code.
+    pub reason: Reason,
+    /// The event's id, if it was found.
+    pub event_id: Option<String>,
+}
+
+impl Refusal {
+    fn of(reason: Reason) -> Self {
+        Self {
+            reason,
+            event_id: None,
+        }
+    }
+}
+
+/// The context in which a delivery arrived.
+#[derive(Clone, Copy, Debug)]
+pub struct Arrival<'a> {
+    /// The delivery's headers.
+    pub headers: &'a HeaderMap,
+    /// The request with its URL, if that is still known.
+    pub url: Option<Request<'a>>,
+    /// The current time in milliseconds UTC.
+    pub now_ms: i64,
+}
+
+/// Identifies the events that a verified delivery carries: one, or each element of a batch.
+pub fn identify(
+    source: &Source,
+    verified: &Verified,
+    arrival: Arrival<'_>,
+) -> Result<Vec<NewEvent>, Refusal> {
+    let replay_key = source.has_replay_guard().then(|| verified.signed_digest());
+    read(source, verified.body(), replay_key, arrival)
+}
+
+/// Identifies the events of a delivery outside of the time window, only to look them up among the known ones.
+pub fn identify_late(
+    source: &Source,
+    stale: &Stale,
+    arrival: Arrival<'_>,
+) -> Result<Vec<NewEvent>, Refusal> {
+    read(source, stale.body(), None, arrival)
+}
+
+/// Restores a variant as a delivery of its own, `<id>#<first 16 hex digits of its hash>`.
+///
+/// It was verified when it arrived; an operator vouches for it now.
+pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Result<Delivery> {
+    let gone = || Error::Conflict {
+        problem: "the content of the variant was erased".into(),
+    };
+    let body = Bytes::from(variant.body.clone().ok_or_else(gone)?);
+    let headers = sekali_model::headers::read(&variant.headers);
+    let received_at = clock.now_ms();
+    let arrival = Arrival {
+        headers: &headers,
+        url: None,
+        now_ms: received_at,
+    };
+    // A stored variant is always one event, even if it came in a batch.
+    let event = source.mapping.look(&headers, &body, |lookup| {
+        let raw = RawEvent {
+            body: &body,
+            replay_key: None,
+            problem: None,
+        };
+        map_event(source, lookup, arrival, raw)
+    });
+    let mut event = event.map_err(|refusal| Error::Conflict {
+        problem: refusal.reason.sentence().into(),
+    })?;
+    if matches!(event.entry, Entry::Held(_)) {
+        // No request waits for it, so a worker applies it.
+        event.entry = Entry::Due;
+    }
+    // If it has an id of its own by now, it keeps that, because the provider may have sent it again.
+    if event
+        .event_id
+        .rsplit_once('@')
+        .is_none_or(|(former, _)| former != variant.event_id)
+    {
+        event.event_id = variant_id(&variant.event_id, &event.payload_hash);
+        event.position.event_id.clone_from(&event.event_id);
+    }
+    Ok(Delivery {
+        source: source.sender.clone(),
+        event,
+        received_at,
+        started: Instant::now(),
+        remote_address: None,
+        only_if_known: None,
+    })
+}
+
+/// One event's bytes, before the mapping is applied.
+struct RawEvent<'a> {
+    body: &'a Bytes,
+    replay_key: Option<Hash>,
+    /// Why the body as a whole cannot be read.
+    problem: Option<Reason>,
+}
+
+/// A delivery whose body is decoded and parsed.
+struct ParsedDelivery<'a> {
+    source: &'a Source,
+    arrival: Arrival<'a>,
+    body: &'a Bytes,
+    decoded: &'a Opening<'a>,
+    json: Result<&'a Json<'a>, &'a JsonError>,
+    view: View<'a>,
+}
+
+fn read(
+    source: &Source,
+    body: &Bytes,
+    replay_key: Option<Hash>,
+    arrival: Arrival<'_>,
+) -> Result<Vec<NewEvent>, Refusal> {
+    let request = arrival
+        .url
+        .unwrap_or_else(|| Request::post(arrival.headers, body));
+    let decoded = source.mapping.decode.open(&request);
+    let json = decoded.json();
+    let delivery = ParsedDelivery {
+        source,
+        arrival,
+        body,
+        decoded: &decoded,
+        json: json.as_ref(),
+        view: View::whole(arrival.headers, arrival.url, &decoded, body),
+    };
+    match delivery.batch_elements(&request)? {
+        None => Ok(vec![delivery.read_single(replay_key)?]),
+        Some((document, elements)) => elements
+            .iter()
+            .map(|element| delivery.read_element(document, element))
+            .collect(),
+    }
+}
+
+impl ParsedDelivery<'_> {
+    /// Returns the JSON document and its elements if the delivery is a batch.
+    fn batch_elements(
+        &self,
+        request: &Request<'_>,
+    ) -> Result<Option<(&Json<'_>, Vec<Element>)>, Refusal> {
+        let mapping = &self.source.mapping;
+        let Ok(document) = self.json else {
+            return Ok(None);
+        };
+        if !mapping.has_batches() || !all_hold(&mapping.batch_when, request) {
+            return Ok(None);
+        }
+        let found = elements(self.decoded.document(), &mapping.batch)
+            .map_err(|_| Refusal::of(Reason::BatchTooLarge))?;
+        Ok(found.map(|elements| (document, elements)))
+    }
+
+    fn read_single(&self, replay_key: Option<Hash>) -> Result<NewEvent, Refusal> {
+        let mapping = &self.source.mapping;
+        let expects_json = !self.decoded.is_no_json_by_right()
+            && (mapping.reads_the_body() || !self.body.is_empty());
+        let raw = RawEvent {
+            body: self.body,
+            replay_key,
+            problem: self.json.err().filter(|_| expects_json).map(json_reason),
+        };
+        mapping.with_inner(self.view, self.json.ok().as_slice(), |lookup| {
+            map_event(self.source, lookup, self.arrival, raw)
+        })
+    }
+
+    fn read_element(&self, document: &Json<'_>, element: &Element) -> Result<NewEvent, Refusal> {
+        let mapping = &self.source.mapping;
+        let range = element.bytes.clone();
+        let body = match mapping.decode.document {
+            None => self.body.slice(range),
+            // The document was decoded from a form field, so it is not a slice of the body.
+            Some(_) => Bytes::copy_from_slice(&self.decoded.document()[range]),
+        };
+        let raw = RawEvent {
+            body: &body,
+            replay_key: None,
+            problem: None,
+        };
+        let view = self.view.of_element(element, &body);
+        mapping.with_inner(view, &element.lineage(document), |lookup| {
+            map_event(self.source, lookup, self.arrival, raw)
+        })
+    }
+}
+
+fn map_event(
+    source: &Source,
+    lookup: Lookup<'_>,
+    arrival: Arrival<'_>,
+    raw: RawEvent<'_>,
+) -> Result<NewEvent, Refusal> {
+    let (mapping, body) = (&source.mapping, raw.body);
+    let rules = mapping.rules.matched(&lookup, mapping.rules.revision);
+    let event_id = event_id(mapping, &rules, &lookup, raw.problem)?;
+    let refusal = |reason| Refusal {
+        reason,
+        event_id: Some(event_id.clone()),
+    };
+    let (mut found, entry) = map_fields(source, lookup, &rules, &raw, arrival.now_ms);
+    let entry = match (entry.map_err(refusal)?, source.sync_lease) {
+        (Entry::Due, Some(lease)) => {
+            Entry::Held(i64::try_from(lease.as_millis()).unwrap_or(i64::MAX))
+        }
+        (entry, _) => entry,
+    };
+    let event_type = found
+        .event_type
+        .take()
+        .unwrap_or_else(|| "unknown".to_owned());
+    let payload_hash: Hash = Sha256::digest(body).into();
+    let position = Position {
+        version: found.version,
+        occurred_at: found.occurred_at,
+        rank: mapping.rank_of(&event_type),
+        event_id: event_id.clone(),
+    };
+    Ok(NewEvent {
+        scope: found.scope.take().unwrap_or_default(),
+        event_id,
+        event_type,
+        entity_type: found.entity_type.take().unwrap_or_default(),
+        entity_id: found.entity_id.take().unwrap_or_default(),
+        position,
+        provenance: std::mem::take(&mut found.provenance),
+        payload_hash,
+        fingerprint: source
+            .sender
+            .fingerprinter
+            .of(lookup.view.json(), payload_hash),
+        replay_key: raw.replay_key,
+        signature_valid: source.is_signed().then_some(true),
+        headers: source.kept_headers.write(arrival.headers),
+        body: Bytes::clone(body),
+        traceparent: traceparent(arrival.headers),
+        entry,
+    })
+}
+
+/// Finds an event's entity and position, and decides its initial state.
+fn map_fields<'l>(
+    source: &Source,
+    lookup: Lookup<'l>,
+    rules: &Matched<'_>,
+    raw: &RawEvent<'_>,
+    now_ms: i64,
+) -> (MappedFields<'l>, Result<Entry, Reason>) {
+    let mapping = &source.mapping;
+    let find = |rules: &Matched<'_>| {
+        let found = mapping.find(lookup, rules);
+        MappedFields {
+            problem: raw.problem.or(found.problem),
+            has_escapes: raw.body.windows(2).any(|pair| pair == b"\\u"),
+            ..found
+        }
+    };
+    let is_usable =
+        |entry: &Result<Entry, Reason>| !matches!(entry, Err(_) | Ok(Entry::Settled(..)));
+    let found = find(rules);
+    let first = entry(source, &found, now_ms);
+    // An event that the source's revision cannot apply has no key to protect, so the newest revision may map it.
+    if !is_usable(&first) && mapping.rules.revision < Revision::NEWEST {
+        let rescued = MappedFields {
+            event_type: found.event_type.clone(),
+            ..find(&mapping.rules.matched(&lookup, Revision::NEWEST))
+        };
+        let second = entry(source, &rescued, now_ms);
+        if is_usable(&second) {
+            return (rescued, second);
+        }
+    }
+    (found, first)
+}
+
+fn event_id(
+    mapping: &Mapping,
+    rules: &Matched<'_>,
+    lookup: &Lookup<'_>,
+    problem: Option<Reason>,
+) -> Result<String, Refusal> {
+    let has_no_id = rules
+        .iter()
+        .any(|rule| rule.repeats == Some(Repeats::WithoutId));
+    let (EventIds::From(id_sources), false) = (&mapping.event_id, has_no_id) else {
+        return Ok(IdGenerator::mint());
+    };
+    let reads_body = |value_source: &ValueSource| matches!(value_source, ValueSource::Body(_));
+    let Some(id) = lookup.id(&id_sources.0).map_err(Refusal::of)? else {
+        // If the id is missing because the body is unreadable, report that cause.
+        let reason = problem.filter(|_| id_sources.all().any(reads_body));
+        return Err(Refusal::of(reason.unwrap_or(Reason::EventIdMissing)));
+    };
+    for value_source in &mapping.event_id_same_as {
+        let other = lookup
+            .scalar_at(value_source)
+            .map_err(|_| Refusal::of(Reason::EventIdInvalid))?;
+        if other.is_some_and(|other| other.as_text() != id) {
+            return Err(Refusal::of(Reason::IdMismatch));
+        }
+    }
+    Ok(
+        match lookup.scalar(rules.places(|rule| &rule.event_id_suffix, &[])) {
+            Ok(Some(suffix)) => with_suffix(id, suffix.as_text()),
+            _ => id,
+        },
+    )
+}
+
+fn json_reason(error: &JsonError) -> Reason {
+    match error {
+        JsonError::TooDeep => Reason::BodyTooDeep,
+        JsonError::TooManyValues => Reason::BodyTooManyValues,
+        _ => Reason::BodyNotJson,
+    }
+}

@@ -1,0 +1,246 @@
+//! The worker: claims due events, applies them, and records the result of each attempt.
+//!
+//! A claim leases a fair share of each source ([`crate::queue::claims`]), and one transaction applies several events.
+//! If it fails, it rolls back and its events run again in isolation ([`schedule`]). So only the faulty event fails, and
+//! it costs the others one more round. Events taken over from a dead worker run alone from the start.
+//!
+//! Leases are renewed during the work, so a live worker keeps its events.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt as _;
+use sekali_model::clock::Clock;
+use sekali_model::event::ClaimedEvent;
+use sekali_model::limits::Limits;
+use sekali_model::observer::Settled;
+use sekali_model::reason::Status;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+
+use crate::queue::claims::{ERROR_BACKOFF, Job, QueueConsumer, SourceQueue};
+use crate::queue::wake::Wake;
+use crate::sources::forward::Forwarder;
+use crate::sources::source::{Sources, Work};
+use crate::store::{LeasedRows, Leases, ReadLeasedEvents};
+
+mod batch;
+mod chain;
+mod columns;
+mod decide;
+mod fail;
+mod filtering;
+mod forward;
+mod gate;
+pub mod inherit;
+mod messages;
+pub mod prepare;
+pub mod replay;
+mod rounds;
+mod schedule;
+mod synchronous;
+pub mod tie;
+mod transaction;
+mod transitions;
+mod watchdog;
+mod writes;
+
+use filtering::{Filtering, PreparedEvents, WorkerTurn};
+use prepare::Prepared;
+pub use synchronous::{Applier, Held};
+pub(crate) use watchdog::Watchdog;
+
+/// The state that all workers of a process share.
+#[derive(Clone)]
+pub(crate) struct Worker {
+    pub(crate) claims: QueueConsumer,
+    pub(crate) sources: Sources,
+    pub(crate) clock: Clock,
+    /// Sends events to applications.
+    pub(crate) forwarder: Option<Arc<dyn Forwarder>>,
+    /// The destinations that receive each entity's messages in order.
+    pub(crate) in_order: Arc<HashSet<Arc<str>>>,
+    /// Notified when there are new messages to deliver.
+    pub(crate) delivery_wakes: Arc<[Wake]>,
+}
+
+/// Returns a queue for each source, including retired ones.
+pub(crate) fn source_queues(sources: &Sources, retired: &[String]) -> Vec<SourceQueue> {
+    let queue = |id: Arc<str>, work: Work, cost: Option<Duration>| SourceQueue {
+        id,
+        concurrency: work.concurrency,
+        weight: work.weight,
+        least: 1,
+        cost,
+    };
+    // Until a forward has been measured, assume that it takes its whole timeout.
+    let configured = sources.iter().map(|source| {
+        let timeout = source.forward.as_ref().map(|forward| forward.timeout);
+        queue(source.id.clone(), source.work, timeout)
+    });
+    let retired = retired
+        .iter()
+        .filter(|id| sources.get(id).is_none())
+        .map(|id| queue(id.as_str().into(), Work::default(), None));
+    configured.chain(retired).collect()
+}
+
+/// Returns the longest lease that an event can have.
+pub(crate) fn longest_lease(sources: &Sources, limits: &Limits) -> Duration {
+    sources
+        .iter()
+        .filter_map(|source| source.sync_lease)
+        .fold(limits.lease, Duration::max)
+}
+
+impl Worker {
+    /// Replaces the stop signal.
+    pub(crate) fn until(mut self, stop_signal: watch::Receiver<bool>) -> Self {
+        self.claims.stop = stop_signal;
+        self
+    }
+
+    /// Runs until the stop signal. Events that are leased by then are finished or released.
+    pub(crate) async fn run(self) {
+        let (worker, mut detached) = (Arc::new(self), JoinSet::new());
+        worker.claims.scheduler.mark_all_pending();
+        while let Some(job) = worker.claims.next().await {
+            while detached.try_join_next().is_some() {}
+            let is_slow = Arc::new(Notify::new());
+            let mut work = Box::pin(worker.clone().work(job, is_slow.clone()));
+            tokio::select! {
+                () = &mut work => {}
+                () = is_slow.notified() => {
+                    let wake = worker.claims.wake.clone();
+                    detached.spawn(work.map(move |()| wake.notify_one()));
+                }
+            }
+        }
+        while detached.join_next().await.is_some() {}
+    }
+
+    async fn work(self: Arc<Self>, job: Job, is_slow: Arc<Notify>) {
+        let leases = Mutex::new(job.taken);
+        let turn = Some(WorkerTurn {
+            holding: job.holding,
+            is_slow,
+        });
+        let apply = async {
+            if let Some(events) = job.events {
+                self.apply_events(events.into(), &leases, turn).await;
+            } else {
+                self.apply_leased(&leases, turn).await;
+                // If another node queued these events, it may have queued more. Its notifications can be late or
+                // absent.
+                self.claims.scheduler.mark_all_pending();
+            }
+        };
+        tokio::select! {
+            () = apply => {}
+            () = self.claims.renew(&leases) => {}
+        }
+        let left = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
+        self.claims.release(left).await;
+    }
+
+    /// Reads the leased events and applies those that are visible.
+    async fn apply_leased(&self, leases: &Mutex<Leases>, turn: Option<WorkerTurn>) {
+        match self
+            .claims
+            .read(leases, |taken| ReadLeasedEvents { taken })
+            .await
+        {
+            Ok(events) => self.apply_events(events, leases, turn).await,
+            Err(error) => {
+                self.claims.store_failed("read what was claimed", &error);
+                tokio::time::sleep(ERROR_BACKOFF).await;
+            }
+        }
+    }
+
+    async fn apply_events(
+        &self,
+        events: LeasedRows<ClaimedEvent>,
+        leases: &Mutex<Leases>,
+        mut turn: Option<WorkerTurn>,
+    ) {
+        for event in &events.held {
+            self.claims
+                .observer
+                .claimed(&event.source, event.waited_ms as f64 / 1000.0);
+        }
+        if let Some(turn) = &mut turn {
+            let sources: BTreeSet<&str> = events.held.iter().map(|event| &*event.source).collect();
+            if turn.holding.keep(|source| sources.contains(source)) {
+                self.claims.wake.notify_one();
+            }
+        }
+        let (unfiltered, mut filtering) = Filtering::start(self, events.held);
+        self.apply_prepared(
+            PreparedEvents::of(&self.sources, unfiltered, Duration::MAX),
+            leases,
+        )
+        .await;
+        while let Some(planned) = filtering.next(turn.as_mut()).await {
+            self.apply_prepared(planned, leases).await;
+        }
+        if !events.unseen.is_empty() {
+            tracing::warn!(
+                target: "sekali::worker",
+                event = "queue.events_unseen",
+                events = events.unseen.len(),
+                "queued events are not visible in the inbox; retrying"
+            );
+            tokio::time::sleep(ERROR_BACKOFF).await;
+        }
+    }
+
+    async fn apply_prepared(&self, planned: PreparedEvents, leases: &Mutex<Leases>) {
+        for (event, failure) in &planned.unusable {
+            self.fail(event, leases, failure, planned.took).await;
+        }
+        let is_forwarded = |prepared: &Prepared| {
+            prepared.source.forward.is_some() || prepared.event.stored_answer.is_some()
+        };
+        let (forwarded, others) = planned.usable.into_iter().partition(is_forwarded);
+        // Events without a forward go first, so that they do not wait for another source's application.
+        self.apply_usable(others, leases).await;
+        let answered = self.forward_all(forwarded, leases).await;
+        self.apply_usable(answered, leases).await;
+    }
+
+    /// Applies events, those of the fastest sources first.
+    async fn apply_usable(&self, mut usable: Vec<Prepared>, leases: &Mutex<Leases>) {
+        let began = Instant::now();
+        self.claims.scheduler.sort(&mut usable, source_of);
+        let usable: Arc<[Prepared]> = usable.into();
+        self.apply(&usable, leases).await;
+        let sources = usable.iter().map(source_of);
+        self.claims.scheduler.charge_time(sources, began.elapsed());
+    }
+}
+
+fn source_of(prepared: &Prepared) -> &str {
+    &prepared.event.source
+}
+
+fn settled(event: &ClaimedEvent) -> Settled<'_> {
+    Settled {
+        source: &event.source,
+        event_id: &event.position.event_id,
+        event_type: &event.event_type,
+        entity_id: &event.entity_id,
+        attempt: event.attempt,
+        status: Status::Processing,
+        reason: None,
+        message: None,
+        since_occurred_seconds: None,
+        has_version_conflict: false,
+        is_version_regressed: false,
+        tie: None,
+        waited_seconds: event.waited_ms as f64 / 1000.0,
+        seconds: 0.0,
+        traceparent: event.traceparent.as_deref(),
+    }
+}

@@ -1,0 +1,58 @@
+//! Keeps an event that waited for a row from overwriting later events that were applied in the meantime.
+
+use sekali_db::Conn;
+use sekali_db::error::Result;
+use sekali_model::error::Failure;
+use sekali_model::event::EntityKey;
+use sekali_model::order::EffectOrder;
+use sekali_model::reason::{Reason, Status};
+
+use super::Batch;
+use crate::apply::prepare::Prepared;
+use crate::sources::effect::EffectAction;
+use crate::store::history;
+
+impl Batch<'_> {
+    /// Returns a failure if the event waited, writes a row that no order protects, and a later event of its entity was applied.
+    pub(super) async fn overtaken(
+        &self,
+        conn: &mut Conn<'_>,
+        prepared: &Prepared,
+        entity: &EntityKey,
+    ) -> Result<Option<Failure>> {
+        if prepared.event.waited_for != Some(Reason::WaitingForRow) {
+            return Ok(None);
+        }
+        let effects = prepared
+            .plans
+            .iter()
+            .map(|(index, _)| &prepared.source.effects[*index]);
+        // A state machine waits with the same reason, and has an order of its own.
+        if effects.clone().any(|effect| effect.machine().is_some())
+            || !effects.clone().any(|effect| {
+                matches!(effect.action(), EffectAction::Row(_))
+                    && effect.order() == EffectOrder::None
+            })
+        {
+            return Ok(None);
+        }
+        let in_this_batch = self
+            .done
+            .iter()
+            .filter(|done| self.events[done.index].event.entity().as_ref() == Some(entity))
+            .map(|done| (done.settlement.seq, Some(done.settlement.status)));
+        let is_overtaken = history(conn, entity)
+            .await?
+            .iter()
+            .map(|known| (known.seq, known.status))
+            .chain(in_this_batch)
+            .any(|(seq, status)| seq > prepared.event.seq && status == Some(Status::Processed));
+        Ok(is_overtaken.then(|| Failure {
+            reason: Reason::Constraint,
+            message: "a later event of the same entity was applied while this one waited for a row; a redrive would overwrite its values"
+                .to_owned(),
+            is_permanent: true,
+            retry_after: None,
+        }))
+    }
+}

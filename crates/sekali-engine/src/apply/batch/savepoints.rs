@@ -1,0 +1,48 @@
+//! Applies each event in a savepoint after a batch has failed, so that only the faulty event is rolled back.
+
+use std::time::{Duration, Instant};
+
+use sekali_db::Conn;
+use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_model::error::Failure;
+
+use super::{Batch, EventDecision, LockedEntity};
+
+/// An event that failed and was rolled back to its savepoint.
+pub(in crate::apply) struct RolledBack {
+    /// Its index in the batch.
+    pub(in crate::apply) index: usize,
+    pub(in crate::apply) failure: Failure,
+    pub(in crate::apply) took: Duration,
+}
+
+impl<'e> Batch<'e> {
+    /// Applies an event in a savepoint. Returns `None` if it failed and was rolled back.
+    pub(super) async fn apply_in_savepoint(
+        &mut self,
+        conn: &mut Conn<'_>,
+        index: usize,
+        entity: Option<LockedEntity<'e, '_>>,
+    ) -> Result<Option<EventDecision<'e>>> {
+        let began = Instant::now();
+        let is_first = self.done.is_empty() && self.rolled_back.is_empty();
+        conn.savepoint(is_first).await.step("apply events")?;
+        let (messages_len, answers_len) = (self.messages.len(), self.handler_answers.len());
+        let failure = match self.apply(conn, index, entity).await {
+            Err(Error::Effect { failure, .. }) if !failure.reason.is_interruption() => failure,
+            result => return result.map(Some),
+        };
+        if conn.roll_back_to_savepoint().await.is_err() {
+            // The failure aborted the whole transaction.
+            return Err(Error::Effect { index, failure });
+        }
+        self.messages.truncate(messages_len);
+        self.handler_answers.truncate(answers_len);
+        self.rolled_back.push(RolledBack {
+            index,
+            failure,
+            took: began.elapsed(),
+        });
+        Ok(None)
+    }
+}

@@ -1,0 +1,68 @@
+//! Orders events with the same timestamp by the previous values that each of them reports.
+
+use bytes::Bytes;
+use sekali_db::Conn;
+use sekali_db::error::Result;
+use sekali_model::event::EntityKey;
+use sekali_model::headers;
+use sekali_model::order::tick::{ChangedFields, MAX_CHAIN, link};
+use sekali_model::order::{Position, Tie};
+use sekali_verify::{Json, Sequence};
+
+use crate::sources::source::Source;
+use crate::store::{EventSummary, find_event, recent_until};
+
+/// Returns an entity's events with the version, time and rank of `at`, oldest first. The list is empty if their
+/// payloads do not show an order.
+pub(super) async fn chain(
+    conn: &mut Conn<'_>,
+    source: &Source,
+    key: &EntityKey,
+    at: &Position,
+) -> Result<Vec<EventSummary>> {
+    let Some(Sequence::Follows(change)) = &source.mapping.sequence else {
+        return Ok(Vec::new());
+    };
+    let moment = |position: &Position| (position.version, position.occurred_at, position.rank);
+    let (mut tied, others): (Vec<_>, Vec<_>) = recent_until(conn, key, at)
+        .await?
+        .into_iter()
+        .partition(|event| moment(&event.position) == moment(at));
+    tied.truncate(MAX_CHAIN);
+    match source.tie {
+        Tie::Arrival => tied.sort_by_key(|event| event.seq),
+        Tie::Id => tied.sort_by(|one, other| one.position.event_id.cmp(&other.position.event_id)),
+    }
+    let base = others
+        .iter()
+        .filter(|event| moment(&event.position) < moment(at))
+        .max_by_key(|event| (moment(&event.position), event.seq));
+    let mut documents = Vec::new();
+    for event in tied.iter().chain(base) {
+        documents.push(find_event(conn, event.seq).await?.and_then(|event| {
+            Some(source.mapping.look(
+                &headers::read(&event.headers),
+                &Bytes::from(event.body?),
+                |lookup| lookup.view.document().to_vec(),
+            ))
+        }));
+    }
+    let parsed: Vec<_> = documents
+        .iter()
+        .map(|document| Json::parse(document.as_deref()?).ok())
+        .collect();
+    let changes: Vec<_> = parsed
+        .iter()
+        .map(|json| {
+            let [previous, current] = [&change.previous, &change.current]
+                .map(|pointer| json.as_ref()?.get(pointer).ok()?);
+            ChangedFields { previous, current }
+        })
+        .collect();
+    let order = link(&changes[..tied.len()], changes.get(tied.len()).copied());
+    Ok(order
+        .into_iter()
+        .flatten()
+        .map(|index| tied[index].clone())
+        .collect())
+}

@@ -1,0 +1,120 @@
+//! Forwards events to their source's application, before the apply transaction begins.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt as _, stream};
+use sekali_db::Transaction as _;
+use sekali_model::error::Failure;
+use sekali_model::event::ClaimedEvent;
+
+use super::Worker;
+use super::prepare::Prepared;
+use crate::sources::forward::judge;
+use crate::store::{Leases, StoreAnswers};
+
+/// The maximum number of concurrent forwards per claim.
+pub(super) const MAX_CONCURRENT_FORWARDS: u32 = 8;
+
+impl Worker {
+    /// Forwards events and returns those that got a final answer.
+    ///
+    /// If the calls take much longer than recent ones, no more are started. The remaining events wait for a later
+    /// claim.
+    pub(super) async fn forward_all(
+        &self,
+        events: Vec<Prepared>,
+        leases: &Mutex<Leases>,
+    ) -> Vec<Prepared> {
+        let (began, scheduler) = (Instant::now(), &self.claims.scheduler);
+        let sources: Vec<Arc<str>> = events
+            .iter()
+            .map(|prepared| prepared.source.id.clone())
+            .collect();
+        let has_time = |_: &Prepared| ready(began.elapsed() < scheduler.claim_time_limit());
+        let calls = stream::iter(events)
+            .take_while(has_time)
+            .map(|prepared| self.forward(prepared));
+        let results: Vec<_> = calls
+            .buffered(MAX_CONCURRENT_FORWARDS as usize)
+            .collect()
+            .await;
+        let sources = sources[..results.len()].iter().map(|id| &**id);
+        scheduler.record_cost(sources.clone(), began.elapsed());
+        scheduler.charge_time(sources, began.elapsed());
+        let mut answered = Vec::with_capacity(results.len());
+        for result in results {
+            match result {
+                Ok(prepared) => answered.push(prepared),
+                Err((event, failure)) => {
+                    self.fail(&event, leases, &failure, began.elapsed()).await;
+                }
+            }
+        }
+        self.store_successes(&answered).await;
+        answered
+    }
+
+    /// Stores each new 2xx of an event that has effects, so that the application is not called again if they fail.
+    async fn store_successes(&self, events: &[Prepared]) {
+        let answers: BTreeMap<_, _> = events
+            .iter()
+            .filter(|prepared| !prepared.plans.is_empty() && prepared.event.stored_answer.is_none())
+            .filter_map(|prepared| {
+                let answer = prepared
+                    .answer
+                    .as_ref()
+                    .filter(|answer| answer.is_success())?;
+                Some((prepared.event.seq, answer.to_bytes()))
+            })
+            .collect();
+        if !answers.is_empty()
+            && let Err(error) = self.claims.store.write(StoreAnswers { answers }).await
+        {
+            self.claims.store_failed(StoreAnswers::STEP, &error);
+        }
+    }
+
+    async fn forward(&self, mut prepared: Prepared) -> Result<Prepared, (ClaimedEvent, Failure)> {
+        let source = prepared.source.clone();
+        match &prepared.event.stored_answer {
+            Some(answer) if answer.is_success() => {
+                prepared.answer = Some(answer.clone());
+                return Ok(prepared);
+            }
+            // A refused event was redriven. Its effects committed with the refusal, so only the application is left.
+            Some(_) => prepared.plans.clear(),
+            None => {}
+        }
+        let (Some(forward), Some((headers, body))) = (&source.forward, &prepared.payload) else {
+            return Ok(prepared);
+        };
+        let (now_ms, began) = (self.clock.now_ms(), Instant::now());
+        let answer = match (
+            forward.call(&prepared.event, (headers, body.clone()), now_ms),
+            &self.forwarder,
+        ) {
+            (Ok(call), Some(forwarder)) => forwarder.call(call).await,
+            (Ok(_), None) => Err("forwarding is not enabled in this process".to_owned()),
+            (Err(problem), _) => Err(problem),
+        };
+        match judge(answer, &forward.final_answers, self.clock.now_ms()) {
+            Ok(answer) => {
+                prepared.answer = Some(answer);
+                prepared.took = began.elapsed();
+                Ok(prepared)
+            }
+            Err(failure) => {
+                // Jitter keeps the retries from arriving together.
+                let add_jitter = |wait: Duration| wait.mul_f64(1.0 + fastrand::f64() / 10.0);
+                let failure = Failure {
+                    retry_after: failure.retry_after.map(add_jitter),
+                    ..failure
+                };
+                Err((prepared.event, failure))
+            }
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! The gate decides whether an event may be applied now. It runs while the entity's row is locked.
+
+use sekali_db::Conn;
+use sekali_db::error::Result;
+use sekali_model::event::EntityKey;
+use sekali_model::order::{Standing, TieRule, is_regressed};
+use sekali_model::reason::Reason;
+
+use super::batch::LockedEntity;
+use super::prepare::Prepared;
+use super::tie::PositionedEvent;
+use crate::sources::source::gap_wait_ms;
+use crate::store::{
+    EntityState, find_event, find_event_seq, is_any_waiting, missing_versions, waiting_since,
+};
+
+/// The gate's decision about an event.
+pub(super) enum Gate {
+    /// The event may be applied.
+    Open(Verdict),
+    /// The event waits for earlier versions until this time.
+    WaitsUntil(i64),
+}
+
+/// The result of comparing an event with its entity, and any anomalies found.
+#[derive(Clone, Copy)]
+pub(super) struct Verdict {
+    pub(super) standing: Standing,
+    pub(super) has_version_conflict: bool,
+    pub(super) is_version_regressed: bool,
+    pub(super) gap_timed_out: bool,
+    /// The tie-breaker that was used, if the entity's last event has the same version, time and rank.
+    pub(super) tie: Option<TieRule>,
+}
+
+/// Compares an event with its entity. The caller looks up `has_version_conflict`.
+pub(super) async fn gate(
+    conn: &mut Conn<'_>,
+    prepared: &Prepared,
+    entity: Option<&LockedEntity<'_, '_>>,
+    has_version_conflict: bool,
+    now_ms: i64,
+) -> Result<Gate> {
+    let mut verdict = Verdict::NEWER;
+    let Some(LockedEntity { key, state }) = entity else {
+        return Ok(Gate::Open(verdict));
+    };
+    let event = &prepared.event;
+    (verdict.standing, verdict.tie) = PositionedEvent::of(prepared, key)
+        .compare(conn, state.position.as_ref())
+        .await?;
+    if let Some(standing) = compare_with_untimed(conn, prepared, key, state).await? {
+        verdict.standing = standing;
+    }
+    verdict.is_version_regressed = state
+        .position
+        .as_ref()
+        .is_some_and(|position| is_regressed(&event.position, position));
+    if verdict.standing == Standing::Newer {
+        match gap(conn, prepared, key, state, now_ms).await? {
+            Gap::Closed => {}
+            Gap::WaitsUntil(until) => return Ok(Gate::WaitsUntil(until)),
+            Gap::TimedOut => verdict.gap_timed_out = true,
+        }
+    }
+    verdict.has_version_conflict = has_version_conflict;
+    Ok(Gate::Open(verdict))
+}
+
+/// Overrides the comparison if the entity's last event has no time, because its position is then only a guess.
+///
+/// If an update is dated before the arrival of an untimed deletion, it is stale and must not bring the row back. A
+/// restore event does bring it back.
+async fn compare_with_untimed(
+    conn: &mut Conn<'_>,
+    prepared: &Prepared,
+    key: &EntityKey,
+    state: &EntityState,
+) -> Result<Option<Standing>> {
+    let Prepared {
+        event,
+        remapped,
+        source,
+        ..
+    } = prepared;
+    if (state.is_deleted || remapped.restores)
+        && source.mapping.rules.have_untimed()
+        && !remapped.is_untimed
+        && let (Some(position), Some(at)) = (&state.position, event.position.occurred_at)
+        && let Some(seq) = find_event_seq(conn, key, &position.event_id).await?
+        && let Some(last) = find_event(conn, seq).await?
+        && !last.position.is_placed()
+        && at / 1_000_000 <= last.received_at
+    {
+        let is_restored = remapped.restores && event.seq > seq;
+        return Ok(Some(if is_restored {
+            Standing::Newer
+        } else {
+            Standing::Stale(Reason::OlderTime)
+        }));
+    }
+    Ok(None)
+}
+
+/// Whether earlier versions are missing, for a source with contiguous versions.
+enum Gap {
+    /// No earlier version is missing.
+    Closed,
+    /// The event waits for earlier versions until this time.
+    WaitsUntil(i64),
+    /// The earlier versions did not arrive in time.
+    TimedOut,
+}
+
+/// How often an event whose gap timed out checks whether lower waiting versions are done.
+const RECHECK_MS: i64 = 1000;
+
+async fn gap(
+    conn: &mut Conn<'_>,
+    prepared: &Prepared,
+    key: &EntityKey,
+    state: &EntityState,
+    now_ms: i64,
+) -> Result<Gap> {
+    let (event, ordering) = (&prepared.event, &prepared.source.ordering);
+    let (Some(wait_ms), Some(version)) = (gap_wait_ms(ordering), event.position.version) else {
+        return Ok(Gap::Closed);
+    };
+    let current_version = state
+        .position
+        .as_ref()
+        .and_then(|position| position.version);
+    let expected = match (current_version, ordering.first_version) {
+        (Some(version), _) => Some(version.saturating_add(1)),
+        (None, first) => first,
+    };
+    // If the first version is unknown, the entity starts with the lowest one that arrives before the timeout.
+    if let Some(expected) = expected
+        && (version <= expected || missing_versions(conn, key, expected, version).await? == 0)
+    {
+        return Ok(Gap::Closed);
+    }
+    // The timeout starts when the first version after the gap arrives, so that it ends for all of them together.
+    let until = waiting_since(conn, key, version)
+        .await?
+        .unwrap_or(event.received_at)
+        .saturating_add(wait_ms);
+    if now_ms < until {
+        return Ok(Gap::WaitsUntil(until));
+    }
+    // Events after a gap are still applied in order. The lower version wakes this one.
+    if is_any_waiting(conn, key, expected.unwrap_or(0), version).await? {
+        return Ok(Gap::WaitsUntil(now_ms.saturating_add(RECHECK_MS)));
+    }
+    Ok(Gap::TimedOut)
+}
+
+impl Verdict {
+    pub(super) const NEWER: Self = Self {
+        standing: Standing::Newer,
+        has_version_conflict: false,
+        is_version_regressed: false,
+        gap_timed_out: false,
+        tie: None,
+    };
+
+    /// Returns the reason to store with the event's status: an anomaly, or else why the event is stale.
+    pub(super) fn reason(&self) -> Option<Reason> {
+        if self.has_version_conflict {
+            Some(Reason::VersionConflict)
+        } else if self.is_version_regressed {
+            Some(Reason::VersionRegressed)
+        } else if self.gap_timed_out {
+            Some(Reason::GapTimedOut)
+        } else if let Standing::Stale(reason) = self.standing {
+            Some(reason)
+        } else {
+            None
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Checks an event's payload and plans its effects, before the apply transaction begins.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::HeaderMap;
+use sekali_db::Conn;
+use sekali_model::error::Failure;
+use sekali_model::event::{ClaimedEvent, StoredAnswer};
+use sekali_model::headers;
+use sekali_model::order::EffectOrder;
+use sekali_model::private::Private;
+use sekali_model::reason::Reason;
+use sekali_verify::Revision;
+use sha2::{Digest as _, Sha256};
+
+use crate::sources::effect::{Effect, EffectKind, Plan};
+use crate::sources::mapping::RemappedEvent;
+use crate::sources::source::{Entrance, Source, Sources};
+use crate::store::find_event;
+
+/// The index of each effect in the source, and its plan or why there is none.
+type Plans = Vec<(usize, Result<Plan, Failure>)>;
+
+/// Selects the effects to plan, so that no filter runs needlessly.
+type WantedEffects = fn(&Effect) -> bool;
+
+/// How often a filter may time out. A busy machine deserves a retry, but each one can take the full timeout.
+const FILTER_ATTEMPTS: i64 = 3;
+
+/// An event with its source and the plans of the effects that match it.
+pub struct Prepared {
+    /// The event as it is stored.
+    pub event: ClaimedEvent,
+    /// Its source.
+    pub source: Arc<Source>,
+    /// The plans of the effects that apply to it.
+    pub plans: Plans,
+    /// What the source's current mapping reads from it.
+    pub remapped: RemappedEvent,
+    /// The headers and body, if a forward or a handler needs them.
+    pub(super) payload: Option<(HeaderMap, Bytes)>,
+    /// The body's length in bytes.
+    pub(super) len: usize,
+    /// The answer of the application or route.
+    pub(super) answer: Option<StoredAnswer>,
+    /// How long the forward took.
+    pub(super) took: Duration,
+}
+
+/// Prepares a claimed event. The error returns the event along with its failure.
+pub fn prepare(
+    sources: &Sources,
+    event: ClaimedEvent,
+    is_answered: bool,
+) -> Result<Prepared, Box<(ClaimedEvent, Failure)>> {
+    prepare_for(sources.get(&event.source), event, is_answered, |_| true)
+}
+
+/// Reads a stored event and prepares it, with the type and entity that it would get today. `None` if it or its body is gone.
+pub async fn prepare_stored(
+    conn: &mut Conn<'_>,
+    source: &Arc<Source>,
+    seq: i64,
+    is_wanted: WantedEffects,
+) -> sekali_db::error::Result<Option<Prepared>> {
+    Ok(find_event(conn, seq).await?.and_then(|mut event| {
+        let body = Bytes::from(event.body.clone()?);
+        let mapping = &source.mapping;
+        let (event_type, new_entity) =
+            mapping.look(&headers::read(&event.headers), &body, |lookup| {
+                (
+                    mapping.stored_type(&event, &lookup),
+                    mapping.read_stored(&event, &lookup).new_entity,
+                )
+            });
+        event.event_type = event_type;
+        if let Some(entity) = new_entity
+            .clone()
+            .filter(|_| mapping.rules.revision == Revision::NEWEST)
+        {
+            (event.entity_type, event.entity_id) = (entity.entity_type, entity.entity_id);
+        }
+        let mut prepared = prepare_for(Some(source), event, true, is_wanted).ok()?;
+        prepared.remapped.new_entity = new_entity;
+        Some(prepared)
+    }))
+}
+
+fn prepare_for(
+    source: Option<&Arc<Source>>,
+    mut event: ClaimedEvent,
+    is_answered: bool,
+    is_wanted: WantedEffects,
+) -> Result<Prepared, Box<(ClaimedEvent, Failure)>> {
+    let fail = |event, reason: Reason| {
+        let message = reason.sentence().to_owned();
+        Err(Box::new((
+            event,
+            Failure {
+                reason,
+                message,
+                // An unseen payload may become visible later. If it never does, the event runs out of attempts.
+                is_permanent: reason != Reason::PayloadUnseen,
+                retry_after: None,
+            },
+        )))
+    };
+    let Some(source) = source else {
+        return fail(event, Reason::SourceRetired);
+    };
+    if source.entrance == Entrance::Route && !is_answered {
+        // Only the route can process it, when the client retries.
+        return fail(event, Reason::RouteFailed);
+    }
+    let Some(body) = event.body.take() else {
+        return fail(event, Reason::PayloadUnseen);
+    };
+    if Sha256::digest(&body)[..] != event.payload_hash[..] {
+        return fail(event, Reason::PayloadDamaged);
+    }
+    if event.was_taken_over && event.attempt > i64::from(source.retry.max_attempts) {
+        return fail(event, Reason::AttemptsExhausted);
+    }
+    let (headers, body) = (headers::read(&event.headers), Bytes::from(body));
+    let len = body.len();
+    event.private = Private::of(&body, &source.private);
+    let (mut plans, remapped) = plans(source, &mut event, &headers, &body, is_wanted);
+    if let Some((_, Err(mut failure))) = plans.pop_if(|(_, plan)| is_temporary_failure(plan)) {
+        failure.is_permanent = event.attempt >= FILTER_ATTEMPTS;
+        return Err(Box::new((event, failure)));
+    }
+    for (_, plan) in &mut plans {
+        redact(plan, &event.private);
+    }
+    Ok(Prepared {
+        payload: (source.needs_raw_payload() && !event.is_rows_only()).then_some((headers, body)),
+        len,
+        answer: None,
+        took: Duration::ZERO,
+        source: source.clone(),
+        plans,
+        remapped,
+        event,
+    })
+}
+
+fn is_repeatable(effect: &Effect) -> bool {
+    matches!(effect.kind(), EffectKind::Upsert | EffectKind::Delete)
+        && effect.order() == EffectOrder::LatestWins
+}
+
+fn is_temporary_failure(plan: &Result<Plan, Failure>) -> bool {
+    plan.as_ref().is_err_and(|failure| !failure.is_permanent)
+}
+
+/// Redacts a plan's error message, which may quote the payload.
+fn redact(plan: &mut Result<Plan, Failure>, private: &Private) {
+    let problem = match plan {
+        Err(failure) => Some(&mut failure.message),
+        Ok(Plan::Message(planned)) => planned.problem.as_mut(),
+        Ok(_) => None,
+    };
+    if let Some(problem) = problem {
+        *problem = private.left_out_of(problem);
+    }
+}
+
+/// Plans the effects that match an event. Stops after the first temporary failure.
+pub fn plans(
+    source: &Source,
+    event: &mut ClaimedEvent,
+    headers: &HeaderMap,
+    body: &Bytes,
+    is_wanted: WantedEffects,
+) -> (Plans, RemappedEvent) {
+    source.mapping.look(headers, body, |lookup| {
+        let mut remapped = source.mapping.read_stored(event, &lookup);
+        remapped.is_untimed &= source
+            .effects_for(&event.event_type)
+            .any(|effect| effect.order() == EffectOrder::LatestWins);
+        if remapped.is_untimed {
+            // For `event:occurred_at`, and for an entity that has no event yet.
+            event.position.occurred_at = Some(event.received_at.saturating_mul(1_000_000));
+        }
+        let matching = source
+            .effects
+            .iter()
+            .enumerate()
+            .filter(|(_, effect)| is_wanted(effect) && effect.matches(&event.event_type))
+            .filter(|(_, effect)| !event.is_rows_only() || is_repeatable(effect));
+        let plan = |(index, effect): (usize, &Effect)| match effect
+            .matches_condition(lookup.view.document())
+        {
+            Ok(true) => Some((index, effect.plan(event, &lookup))),
+            Ok(false) => None,
+            Err(failure) => Some((index, Err(failure))),
+        };
+        let mut plans = Plans::new();
+        for (index, plan) in matching.filter_map(plan) {
+            let is_last = is_temporary_failure(&plan);
+            plans.push((index, plan));
+            if is_last {
+                break;
+            }
+        }
+        (plans, remapped)
+    })
+}

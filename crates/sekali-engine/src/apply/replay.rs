@@ -1,0 +1,358 @@
+//! Runs replays: applies or delivers stored events again, at the rate that an operator chose.
+//!
+//! Every process that applies events looks for replays. A conditional update of the replay's row lets only one of them
+//! commit each batch. Events to apply are queued in the inbox, so ordering and guards still hold. Messages to deliver
+//! are planned here as if the event had just arrived, and do not touch the user's tables.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use sekali_db::error::{DbErrorKind, Error, Result, StepContext as _};
+use sekali_db::{Conn, Transaction};
+use sekali_model::error::chain;
+use sekali_model::reason::{ReplayStatus, Status};
+
+use super::Worker;
+use super::messages::PendingMessage;
+use super::prepare::{Prepared, prepare};
+use crate::queue::wake::Wake;
+use crate::sources::effect::{EffectAction, Filter, Plan};
+use crate::sources::source::Sources;
+use crate::store::{
+    ChangeReplay, ListReplays, NextEvents, PastEvent, ReadPast, Redrive, ReplayProgress, ReplayRow,
+    advance_replay, count_replayed, deliver_again,
+};
+
+/// The pause after another process committed the batch first.
+const CONFLICT_BACKOFF: Duration = Duration::from_millis(100);
+/// The maximum number of events in a batch.
+const MAX_BATCH_LEN: i64 = 200;
+/// After this time a batch takes no more events.
+const BATCH_BUDGET: Duration = Duration::from_secs(1);
+/// The maximum number of replays that run at once. The others wait.
+const MAX_CONCURRENT_REPLAYS: i64 = 16;
+
+impl Worker {
+    /// Runs replays until the stop signal.
+    pub(crate) async fn replay(self, due: Wake) {
+        let mut stop = self.claims.stop.clone();
+        while !*stop.borrow() {
+            let Some(pause) = self.advance_replays().await else {
+                return;
+            };
+            tokio::select! {
+                            () = tokio::time::sleep(pause) => {}
+            () = due.wait() => {}
+                            _ = stop.changed() => {}
+                        }
+        }
+    }
+
+    /// Runs one batch of each replay. Returns the time until the next is due, or `None` if the database role lacks
+    /// access.
+    async fn advance_replays(&self) -> Option<Duration> {
+        let running = ListReplays {
+            status: Some(ReplayStatus::Running),
+            limit: MAX_CONCURRENT_REPLAYS,
+        };
+        let replays = match self.claims.store.read(running).await {
+            Ok(replays) => replays,
+            Err(Error::Store { source, .. }) if source.kind() == DbErrorKind::Forbidden => {
+                let error = source.to_string();
+                tracing::warn!(
+                    target: "sekali::worker::replay",
+                    event = "replay.forbidden",
+                    error,
+                    "the database role may not replay events; grant it access to webhook_replays and restart"
+                );
+                return None;
+            }
+            Err(error) => {
+                self.claims.store_failed("look for replays", &error);
+                return Some(self.claims.limits.poll);
+            }
+        };
+        let mut pause = Duration::MAX;
+        for replay in replays {
+            match self.advance_replay(&replay).await {
+                Ok(wait) => pause = pause.min(wait),
+                Err(error) => {
+                    let (id, error) = (&replay.id, chain(&error));
+                    tracing::warn!(
+                        target: "sekali::worker::replay",
+                        event = "replay.failed",
+                        replay = id,
+                        error,
+                        "could not continue a replay"
+                    );
+                }
+            }
+        }
+        Some(pause)
+    }
+
+    /// Runs the next batch of a replay. Returns how long to pause.
+    async fn advance_replay(&self, replay: &ReplayRow) -> Result<Duration> {
+        if replay.has_unreadable_filter() {
+            let pause = ChangeReplay {
+                id: replay.id.clone(),
+                to: ReplayStatus::Paused,
+            };
+            self.claims.store.write(pause).await?;
+            let problem = "paused, because this version cannot read its filter; upgrade and resume it, or cancel it";
+            return Err(Error::Conflict {
+                problem: problem.into(),
+            });
+        }
+        let wait = replay.due_at.saturating_sub(self.clock.now_ms());
+        if let Some(wait) = u64::try_from(wait).ok().filter(|wait| *wait > 0) {
+            return Ok(Duration::from_millis(wait));
+        }
+        if let Some(to) = &replay.destination
+            && !self.delivers_to(to)
+        {
+            // A node with an older configuration would find nothing to deliver and skip every event.
+            return Ok(self.claims.limits.poll);
+        }
+        let next = NextEvents {
+            filter: replay.filter.clone(),
+            from: replay.next_seq,
+            below: replay.end_seq,
+            limit: usize::try_from(replay.per_second.clamp(1, MAX_BATCH_LEN)).unwrap_or(1),
+        };
+        let (seqs, mut to) = self.claims.store.read(next).await?;
+        let mut skipped = 0;
+        let action = if replay.destination.is_none() && replay.payload_filter.is_none() {
+            ReplayAction::Apply(seqs)
+        } else {
+            let read = ReadPast { seqs: seqs.clone() };
+            let (events, read_count) = self.claims.store.read(read).await?;
+            // The remaining events did not fit into this read.
+            to = seqs.get(read_count).copied().unwrap_or(to);
+            // Filters may be slow, and other replays wait.
+            let (mut events, began) = (events.into_iter(), Instant::now());
+            let in_time =
+                std::iter::from_fn(|| (began.elapsed() < BATCH_BUDGET).then(|| events.next())?);
+            let action = self.select_events(replay, in_time, &mut skipped)?;
+            to = events.next().map_or(to, |next| next.event.seq);
+            action
+        };
+        let chosen = i64::try_from(action.len()).unwrap_or(i64::MAX);
+        let pause_ms = chosen.saturating_mul(1000) / replay.per_second.max(1);
+        let moved = ReplayProgress {
+            id: replay.id.clone(),
+            from: replay.next_seq,
+            to,
+            is_end: to >= replay.end_seq,
+            pause_ms,
+        };
+        let batch = ReplayBatch {
+            moved: moved.clone(),
+            action,
+            skipped,
+            force: replay.force,
+            note: replay.note(),
+            in_order: self.in_order.clone(),
+        };
+        if !self.claims.store.write(batch).await? {
+            return Ok(CONFLICT_BACKOFF);
+        }
+        self.claims.wake.announce();
+        self.delivery_wakes.iter().for_each(Wake::announce);
+        if moved.is_end {
+            tracing::info!(
+                target: "sekali::worker::replay",
+                event = "replay.finished",
+                replay = moved.id,
+                "replay finished"
+            );
+        }
+        Ok(Duration::from_millis(pause_ms.try_into().unwrap_or(0)))
+    }
+
+    /// Returns whether any source delivers to this destination.
+    fn delivers_to(&self, to: &str) -> bool {
+        self.sources
+            .iter()
+            .flat_map(|source| &source.effects)
+            .any(|effect| effect.destination() == Some(to))
+    }
+
+    /// Selects the events that match the payload filter, and plans their messages if the replay has a destination.
+    fn select_events(
+        &self,
+        replay: &ReplayRow,
+        events: impl Iterator<Item = PastEvent>,
+        skipped: &mut usize,
+    ) -> Result<ReplayAction> {
+        let filter = replay
+            .payload_filter
+            .as_deref()
+            .map(Filter::parse)
+            .transpose()
+            .map_err(|problem| Error::Conflict { problem })?;
+        let (mut seqs, mut planned) = (Vec::new(), Vec::new());
+        for past in events {
+            let event = &past.event;
+            let is_match = filter
+                .as_ref()
+                .map_or(Ok(true), |filter| filter.try_choose(event.body.as_deref()));
+            match (is_match, &replay.destination) {
+                (Ok(false), _) => {}
+                (Ok(true), None) => seqs.push(event.seq),
+                (Ok(true), Some(to)) => match plan_delivery(&self.sources, past, to) {
+                    Some(messages) => planned.push(messages),
+                    None => *skipped += 1,
+                },
+                (Err(error), _) => {
+                    tracing::warn!(
+                        target: "sekali::worker::replay",
+                        event = "replay.event_skipped",
+                        replay = replay.id,
+                        event_id = event.position.event_id,
+                        error,
+                        "replay skipped an event because its payload filter failed"
+                    );
+                    *skipped += 1;
+                }
+            }
+        }
+        Ok(match &replay.destination {
+            None => ReplayAction::Apply(seqs),
+            Some(to) => ReplayAction::Deliver {
+                to: to.as_str().into(),
+                events: planned,
+            },
+        })
+    }
+}
+
+/// The work of one batch.
+enum ReplayAction {
+    /// Queues the events to be applied again.
+    Apply(Vec<i64>),
+    /// Delivers the events to one destination.
+    Deliver {
+        to: Arc<str>,
+        events: Vec<ReplayedMessages>,
+    },
+}
+
+/// An event whose messages are delivered again.
+pub struct ReplayedMessages {
+    prepared: Prepared,
+    status: Status,
+    is_superseded: bool,
+}
+
+impl ReplayAction {
+    fn len(&self) -> usize {
+        match self {
+            Self::Apply(seqs) => seqs.len(),
+            Self::Deliver { events, .. } => events.len(),
+        }
+    }
+}
+
+/// Lists an event's messages for a destination.
+fn messages_for<'e>(
+    event: &'e ReplayedMessages,
+    to: &'e Arc<str>,
+) -> impl Iterator<Item = PendingMessage<'e>> {
+    let prepared = &event.prepared;
+    prepared.plans.iter().filter_map(move |(index, plan)| {
+        let effect = &prepared.source.effects[*index];
+        match (effect.action(), plan) {
+            (EffectAction::Message(message), Ok(Plan::Message(planned))) if message.to == *to => {
+                Some(PendingMessage {
+                    prepared,
+                    effect: effect.name(),
+                    to,
+                    planned,
+                    is_stale: event.is_superseded,
+                })
+            }
+            _ => None,
+        }
+    })
+}
+
+/// Plans an event's messages for a destination. Returns `None` if a replay skips the event.
+pub fn plan_delivery(sources: &Sources, past: PastEvent, to: &str) -> Option<ReplayedMessages> {
+    // A pending event is delivered when it is applied. A dead letter is never delivered.
+    if past.status.is_pending() || past.status == Status::DeadLetter {
+        return None;
+    }
+    let prepared = prepare(sources, past.event, true).ok()?;
+    has_messages(&prepared, to).then_some(ReplayedMessages {
+        prepared,
+        status: past.status,
+        is_superseded: past.is_superseded,
+    })
+}
+
+fn has_messages(prepared: &Prepared, to: &str) -> bool {
+    prepared
+        .plans
+        .iter()
+        .any(|(index, _)| prepared.source.effects[*index].destination() == Some(to))
+}
+
+/// Advances a replay's cursor and replays the events that it passes.
+struct ReplayBatch {
+    moved: ReplayProgress,
+    action: ReplayAction,
+    /// How many events were skipped during selection.
+    skipped: usize,
+    force: bool,
+    note: String,
+    in_order: Arc<HashSet<Arc<str>>>,
+}
+
+impl Transaction for ReplayBatch {
+    /// `false` if the replay changed in the meantime, and nothing was done.
+    type Output = bool;
+    const STEP: &'static str = "continue a replay";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        if !advance_replay(conn, &self.moved, now).await? {
+            return Ok(false);
+        }
+        let (replayed, refused) = match &self.action {
+            ReplayAction::Apply(seqs) => self.apply(conn, seqs).await?,
+            ReplayAction::Deliver { to, events } => {
+                let messages: Vec<_> = events
+                    .iter()
+                    .flat_map(|event| messages_for(event, to))
+                    .map(|one| one.message(&self.in_order))
+                    .collect();
+                let statuses: Vec<_> = events
+                    .iter()
+                    .map(|event| (event.prepared.event.seq, event.status))
+                    .collect();
+                deliver_again(conn, &messages, &statuses, &self.note, now).await?;
+                (events.len(), 0)
+            }
+        };
+        count_replayed(conn, &self.moved.id, replayed, refused + self.skipped).await?;
+        Ok(true)
+    }
+}
+
+impl ReplayBatch {
+    /// Queues events to be applied again. Returns how many were queued and how many were refused.
+    async fn apply(&self, conn: &mut Conn<'_>, seqs: &[i64]) -> Result<(usize, usize)> {
+        let redrive = Redrive {
+            seqs: seqs.to_vec(),
+            force: self.force,
+            note: Some(self.note.clone()),
+        };
+        let queued = match redrive.run(conn).await {
+            Err(Error::Conflict { .. }) => 0,
+            queued => queued?,
+        };
+        Ok((queued, seqs.len() - queued))
+    }
+}

@@ -1,0 +1,264 @@
+//! Runs apply transactions until each leased event is applied, has failed or was taken over by another worker.
+//!
+//! [`Schedule`] chooses the events of each round. This module runs the round and handles its outcome.
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use sekali_db::error::Error;
+use sekali_model::error::Failure;
+use sekali_model::event::{Answered, ClaimedEvent};
+use sekali_model::observer::Settled;
+use sekali_model::reason::Reason;
+
+use super::forward::MAX_CONCURRENT_FORWARDS;
+use super::prepare::Prepared;
+use super::schedule::{Round, Schedule};
+use super::transaction::{Applied, Apply, EventOutcome};
+use super::writes::blame_deferred_constraint;
+use super::{Worker, settled, source_of};
+use crate::queue::claims::{ERROR_BACKOFF, held};
+use crate::queue::wake::Wake;
+use crate::sources::effect::Effect;
+use crate::store::{Leases, ReadLeasedEvents};
+
+/// How a transaction ended.
+enum RoundOutcome {
+    Applied(Applied),
+    /// Several events were rolled back, and not all of them need be faulty.
+    FailedTogether(Error),
+    FailedAlone(Failure),
+    LeaseLost,
+    StoreDown(Error),
+}
+
+impl RoundOutcome {
+    fn of(result: Result<Applied, Error>, events: usize) -> Self {
+        match result.map_err(blame_deferred_constraint) {
+            Ok(applied) => Self::Applied(applied),
+            Err(
+                error @ (Error::Effect { .. } | Error::Together { .. } | Error::LostLease { .. }),
+            ) if events > 1 => Self::FailedTogether(error),
+            Err(Error::Effect { failure, .. } | Error::Together { failure, .. }) => {
+                Self::FailedAlone(failure)
+            }
+            Err(Error::LostLease { .. }) => Self::LeaseLost,
+            Err(error) => Self::StoreDown(error),
+        }
+    }
+}
+
+impl Worker {
+    /// Applies events in short transactions. If effects take much longer than they did recently, the remaining events
+    /// wait for a later claim.
+    pub(super) async fn apply(&self, events: &Arc<[Prepared]>, leases: &Mutex<Leases>) {
+        let mut schedule = Schedule::new(events);
+        while let Some(round) = schedule.next(&self.claims, leases) {
+            let batch = &events[round.range.clone()];
+            let began = Instant::now();
+            let transaction = self.transaction(events, &round, held(leases).clone());
+            let result = self.claims.store.write(transaction).await;
+            let took = began.elapsed();
+            match RoundOutcome::of(result, batch.len()) {
+                RoundOutcome::Applied(applied) => {
+                    let finished = applied.done.len() + applied.rolled_back.len();
+                    let attempted = &batch[..finished];
+                    self.record_cost(attempted, applied.took + forward_time(attempted));
+                    self.finish(batch, &applied, leases).await;
+                    schedule.advance(finished, applied.took);
+                }
+                RoundOutcome::FailedTogether(error) => {
+                    self.claims.observer.rolled_back(batch.len());
+                    self.record_cost(batch, took);
+                    schedule.isolate(round, &error);
+                }
+                RoundOutcome::FailedAlone(failure) => {
+                    self.record_cost(batch, took);
+                    self.effects_failed(&batch[0], leases, &failure, took).await;
+                    schedule.advance(1, took);
+                }
+                RoundOutcome::LeaseLost => {
+                    self.drop_lost_lease(&batch[0].event, leases).await;
+                    schedule.advance(1, Duration::ZERO);
+                }
+                RoundOutcome::StoreDown(error) => {
+                    return self.back_off(batch, leases, &error).await;
+                }
+            }
+        }
+    }
+
+    /// Reports to the scheduler how long these events took.
+    fn record_cost(&self, events: &[Prepared], took: Duration) {
+        self.claims
+            .scheduler
+            .record_cost(events.iter().map(source_of), took);
+    }
+
+    /// Records an event whose effects failed. For a while, its source shares no transaction with other sources.
+    async fn effects_failed(
+        &self,
+        prepared: &Prepared,
+        leases: &Mutex<Leases>,
+        failure: &Failure,
+        took: Duration,
+    ) {
+        self.claims.scheduler.record_failure(source_of(prepared));
+        self.fail(&prepared.event, leases, failure, took).await;
+    }
+
+    /// Drops an event that another worker took over. A chunk is taken over as a whole, so this checks all other leases
+    /// too.
+    pub(super) async fn drop_lost_lease(&self, event: &ClaimedEvent, leases: &Mutex<Leases>) {
+        tracing::warn!(
+            target: "sekali::worker::rounds",
+            event = "event.lease_lost",
+            source = event.source,
+            event_id = event.position.event_id,
+            entity_id = event.entity_id,
+            event_type = event.event_type,
+            "the event was taken over by another worker; this attempt was rolled back"
+        );
+        if let Err(error) = self
+            .claims
+            .read(leases, |taken| ReadLeasedEvents { taken })
+            .await
+        {
+            self.claims
+                .store_failed("read what is still claimed", &error);
+        }
+        // If the event still appears to be leased to this worker, that lease is left to expire.
+        held(leases).forget(event.seq);
+    }
+
+    fn transaction(&self, events: &Arc<[Prepared]>, round: &Round, leases: Leases) -> Apply {
+        let range = round.range.clone();
+        let longest = events[range.clone()]
+            .iter()
+            .flat_map(|prepared| &prepared.source.effects)
+            .filter_map(Effect::timeout)
+            .max();
+        let only = (range.len() == 1).then(|| &events[range.start]);
+        let is_last_try = only
+            .is_some_and(|only| only.event.attempt >= i64::from(only.source.retry.max_attempts));
+        let budget = if self.claims.store.is_alone() {
+            self.claims.limits.apply_budget
+        } else {
+            self.claims.limits.lease / 3
+        };
+        Apply {
+            events: events.clone(),
+            range,
+            leases,
+            uses_savepoints: round.has_savepoints,
+            budget,
+            effects_budget: self.claims.scheduler.claim_time_limit(),
+            lease_ms: self.claims.lease_ms(),
+            effect_timeout: self.claims.limits.effect_timeout,
+            longest_effect: longest
+                .unwrap_or_default()
+                .max(self.claims.limits.effect_timeout),
+            in_order: self.in_order.clone(),
+            preempt_after: if is_last_try {
+                // On the last attempt, deliveries wait longer. Otherwise a slow event could never be applied under
+                // steady load.
+                self.claims.limits.effect_timeout / 4
+            } else {
+                self.claims.limits.apply_budget
+            },
+        }
+    }
+
+    /// Follows up on a commit: drops the leases, wakes consumers, reports the events and records those that failed.
+    async fn finish(&self, events: &[Prepared], applied: &Applied, leases: &Mutex<Leases>) {
+        self.claims.observer.applied_batch(applied.done.len());
+        let done: HashSet<i64> = applied
+            .done
+            .iter()
+            .map(|done| events[done.index].event.seq)
+            .collect();
+        held(leases).finish(|seq| done.contains(&seq));
+        for done in &applied.done {
+            let settlement = &done.settlement;
+            let answer = applied
+                .answers
+                .iter()
+                .find(|(seq, _)| *seq == settlement.seq);
+            held(leases).note(settlement.seq, || Answered {
+                status: settlement.status,
+                reason: settlement.reason,
+                answer: answer.map(|(_, answer)| answer.clone()),
+            });
+        }
+        for problem in &applied.message_errors {
+            tracing::error!(
+                target: "sekali::worker::rounds",
+                event = "message.build_failed",
+                problem,
+                "could not build a message; it is now a dead letter"
+            );
+        }
+        if applied.has_woken {
+            self.claims.wake.announce();
+        } else if applied
+            .done
+            .iter()
+            .any(|done| done.settlement.status.is_pending())
+        {
+            self.claims.wake.announce_scheduled();
+        }
+        if applied.has_messages {
+            self.delivery_wakes.iter().for_each(Wake::announce);
+        }
+        self.report(events, &applied.done);
+        for rolled_back in &applied.rolled_back {
+            let prepared = &events[rolled_back.index];
+            self.effects_failed(prepared, leases, &rolled_back.failure, rolled_back.took)
+                .await;
+        }
+    }
+
+    async fn back_off(&self, batch: &[Prepared], leases: &Mutex<Leases>, error: &Error) {
+        self.claims.store_failed("apply events", error);
+        if let ([prepared], Error::Closed) = (batch, error) {
+            // The store is running but the transaction returned nothing, so this event caused a panic.
+            let failure = Failure {
+                reason: Reason::EffectFailed,
+                message: "the apply transaction panicked".into(),
+                is_permanent: false,
+                retry_after: None,
+            };
+            return self
+                .fail(&prepared.event, leases, &failure, Duration::ZERO)
+                .await;
+        }
+        tokio::time::sleep(ERROR_BACKOFF).await;
+    }
+
+    fn report(&self, events: &[Prepared], done: &[EventOutcome]) {
+        for done in done {
+            let event = &events[done.index].event;
+            let since_occurred_ms = event
+                .position
+                .occurred_at
+                .map(|at| self.clock.now_ms().saturating_sub(at / 1_000_000));
+            self.claims.observer.settled(Settled {
+                status: done.settlement.status,
+                reason: done.settlement.reason,
+                message: done.settlement.message.as_deref(),
+                since_occurred_seconds: since_occurred_ms.map(|ms| ms as f64 / 1000.0),
+                has_version_conflict: done.has_version_conflict,
+                is_version_regressed: done.is_version_regressed,
+                tie: done.tie,
+                seconds: done.took.as_secs_f64(),
+                ..settled(event)
+            });
+        }
+    }
+}
+
+/// Estimates the elapsed time of the events' forwards, which ran concurrently.
+fn forward_time(events: &[Prepared]) -> Duration {
+    let total: Duration = events.iter().map(|prepared| prepared.took).sum();
+    total / MAX_CONCURRENT_FORWARDS
+}

@@ -1,0 +1,292 @@
+//! Applies the events of synchronous sources while their senders wait for the answer.
+//!
+//! A worker does this under the lease that the request got at admission, with the usual gate, transaction and retries.
+//! A failed event is retried by the next delivery or by a worker, whichever comes first.
+//!
+//! As in admission, requests share a transaction. That lowers the cost per event under load and adds no delay when
+//! idle.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use sekali_db::error::{Error, Result};
+use sekali_model::event::{Answered, ClaimedEvent, NewEvent, RequestLease};
+use sekali_model::in_flight::InFlight;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::task::JoinHandle;
+
+use super::Worker;
+use crate::queue::claims::held;
+use crate::sources::source::Source;
+use crate::store::{LeasedRows, Leases, ReadAnswers, WaitingDelivery};
+
+#[cfg(feature = "axum")]
+mod routes;
+
+/// An event that is leased to a request.
+#[derive(Clone, Debug)]
+pub struct Held {
+    /// The event's number in the inbox.
+    pub seq: i64,
+    /// The lease.
+    pub lease: RequestLease,
+    /// The event as it was stored.
+    pub event: NewEvent,
+    /// When the delivery arrived. Identifies the delivery row that gets the result.
+    pub received_at: i64,
+}
+
+/// The maximum number of concurrent transactions per source, if the store has more than one writer.
+const MAX_CONCURRENT_TRANSACTIONS: usize = 4;
+/// The longest that a request waits for its batch to fill.
+const MAX_BATCH_WAIT: Duration = Duration::from_millis(20);
+/// The maximum number of concurrent forwards per source.
+const MAX_CONCURRENT_FORWARDS: usize = 256;
+/// The maximum body bytes queued per source, including those of requests that no longer wait.
+const WAITING_BYTES: usize = 64 << 20;
+
+/// Applies events for synchronous requests. Clones share the same queues.
+#[derive(Clone)]
+pub struct Applier {
+    queues: Arc<HashMap<Arc<str>, RequestQueue>>,
+}
+
+/// The requests of one source.
+struct RequestQueue {
+    worker: Arc<Worker>,
+    queue: mpsc::Sender<WaitingRequest>,
+    byte_budget: Arc<Semaphore>,
+}
+
+/// A request that waits for its event.
+struct WaitingRequest {
+    source: Arc<str>,
+    held: Held,
+    since: Instant,
+    is_caller_waiting: Arc<AtomicBool>,
+    answer: oneshot::Sender<Result<Answered>>,
+    /// Its share of [`WAITING_BYTES`].
+    byte_budget: Option<OwnedSemaphorePermit>,
+}
+
+/// Clears the shared flag when the caller stops waiting.
+#[derive(Default)]
+struct CallerGuard(Arc<AtomicBool>);
+
+impl Drop for CallerGuard {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Relaxed);
+    }
+}
+
+impl Applier {
+    /// Starts a worker for each synchronous source, with that source's lease duration. The tasks end when all clones
+    /// are dropped and nothing is in flight.
+    pub(crate) fn start(worker: &Worker) -> (Self, Vec<JoinHandle<()>>) {
+        let (mut queues, mut tasks) = (HashMap::new(), Vec::new());
+        for source in worker.sources.iter() {
+            let Some(lease) = source.sync_lease else {
+                continue;
+            };
+            let mut worker = worker.clone();
+            worker.claims.limits.lease = lease;
+            // A running batch ignores the stop signal, because its senders are waiting.
+            let stop = std::mem::replace(&mut worker.claims.stop, watch::channel(false).1);
+            let (queue, waiting) = mpsc::channel(worker.claims.limits.admission_queue_len);
+            let worker = Arc::new(worker);
+            let state = (
+                worker.clone(),
+                source.clone(),
+                Arc::new(tokio::sync::Mutex::new(waiting)),
+                stop,
+            );
+            tasks.push(worker.claims.store.supervisor().vital().spawn(
+                "synchronous source",
+                state,
+                |(worker, source, waiting, stop)| async move {
+                    worker.serve(source, &mut *waiting.lock().await, stop).await;
+                },
+            ));
+            let requests = RequestQueue {
+                worker,
+                queue,
+                byte_budget: Arc::new(Semaphore::new(WAITING_BYTES)),
+            };
+            queues.insert(source.id.clone(), requests);
+        }
+        let queues = Arc::new(queues);
+        (Self { queues }, tasks)
+    }
+
+    /// Applies an event that is leased to a request. The work continues even if the caller stops waiting.
+    pub async fn apply(&self, source: &str, held: Held) -> Result<Answered> {
+        let requests = self.queues.get(source).ok_or(Error::Closed)?;
+        let (answer, answered) = oneshot::channel();
+        let caller = CallerGuard(Arc::new(AtomicBool::new(true)));
+        let len = held.event.body.len().min(WAITING_BYTES) as u32;
+        let waiting = WaitingRequest {
+            source: source.into(),
+            held,
+            since: Instant::now(),
+            is_caller_waiting: caller.0.clone(),
+            answer,
+            byte_budget: requests
+                .byte_budget
+                .clone()
+                .try_acquire_many_owned(len)
+                .ok(),
+        };
+        let refused = match &waiting.byte_budget {
+            Some(_) => requests
+                .queue
+                .try_send(waiting)
+                .err()
+                .map(TrySendError::into_inner),
+            None => Some(waiting),
+        };
+        if let Some(waiting) = refused {
+            // Release the lease so that a worker or the next delivery can take the event at once.
+            requests.worker.claims.release(leases_of([&waiting])).await;
+            return Err(Error::Busy { queue: "apply" });
+        }
+        answered.await.map_err(|_| Error::Closed)?
+    }
+}
+
+impl Worker {
+    /// Applies the events of a source's requests until the channel closes.
+    async fn serve(
+        self: Arc<Self>,
+        source: Arc<Source>,
+        waiting: &mut mpsc::Receiver<WaitingRequest>,
+        stop: watch::Receiver<bool>,
+    ) {
+        let has_forward = source.forward.is_some();
+        let concurrency: u32 = if has_forward {
+            MAX_CONCURRENT_FORWARDS as u32
+        } else if self.claims.store.is_alone() {
+            1
+        } else {
+            MAX_CONCURRENT_TRANSACTIONS as u32
+        };
+        let slots = Arc::new(Semaphore::new(concurrency as usize));
+        let in_flight = InFlight::default();
+        while let Some(first) = waiting.recv().await {
+            // The semaphore is never closed.
+            let slot = slots.clone().acquire_owned().await;
+            let max_len = if has_forward {
+                // One slow forward must not delay the answer to another request.
+                1
+            } else {
+                self.claims
+                    .scheduler
+                    .transaction_len(std::iter::repeat(&*source.id))
+            };
+            let batch = gather(first, waiting, max_len, &in_flight).await;
+            let guard = in_flight.enter(batch.len());
+            let (worker, is_stopped) = (self.clone(), *stop.borrow());
+            tokio::spawn(async move {
+                worker.apply_requests(batch, is_stopped).await;
+                drop((guard, slot));
+            });
+        }
+        let _all = slots.acquire_many(concurrency).await;
+    }
+
+    /// Applies a batch and answers its requests. During shutdown, it releases the leases instead.
+    async fn apply_requests(&self, batch: Vec<WaitingRequest>, is_stopped: bool) {
+        let leases = Mutex::new(leases_of(&batch));
+        let applied = async {
+            if is_stopped {
+                return;
+            }
+            match from_memory(&batch, self.claims.limits.lease) {
+                Some(events) => self.apply_events(events, &leases, None).await,
+                None => self.apply_leased(&leases, None).await,
+            }
+        };
+        tokio::select! {
+            () = applied => {}
+            () = self.claims.renew(&leases) => {}
+        }
+        let mut answers = held(&leases).take_answered();
+        let left = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
+        self.claims.release(left).await;
+        if answers.len() < batch.len() {
+            // Another worker has finished the remaining events, or will.
+            let seqs = batch.iter().map(|waiting| waiting.held.seq).collect();
+            let read = self.claims.store.read(ReadAnswers { seqs }).await;
+            answers.extend(read.unwrap_or_default());
+        }
+        for waiting in batch {
+            let answered = answers.remove(&waiting.held.seq).ok_or(Error::Closed);
+            // A sender that disconnected gets the answer when it retries.
+            let _ = waiting.answer.send(answered);
+        }
+    }
+}
+
+/// Collects requests until the batch has `max_len` of them, or as many as are in flight.
+async fn gather(
+    first: WaitingRequest,
+    waiting: &mut mpsc::Receiver<WaitingRequest>,
+    max_len: usize,
+    in_flight: &InFlight,
+) -> Vec<WaitingRequest> {
+    let (mut batch, mut others) = (vec![first], in_flight.subscribe());
+    let end = tokio::time::Instant::now() + MAX_BATCH_WAIT;
+    while batch.len() < max_len {
+        let next = match waiting.try_recv() {
+            Ok(next) => Some(next),
+            Err(_) if batch.len() >= *others.borrow_and_update() => None,
+            Err(_) => tokio::select! {
+                next = waiting.recv() => next,
+                // This cannot fail, because `in_flight` keeps the channel open.
+                _ = others.changed() => continue,
+                // Do not wait for a slow batch that is in flight.
+                () = tokio::time::sleep_until(end) => None,
+            },
+        };
+        let Some(next) = next else { break };
+        batch.push(next);
+    }
+    batch
+}
+
+/// Builds the events from memory if all are new and their leases are fresh. This saves reading what was just written.
+fn from_memory(batch: &[WaitingRequest], lease: Duration) -> Option<LeasedRows<ClaimedEvent>> {
+    let is_fresh =
+        |waiting: &WaitingRequest| waiting.held.lease.is_new && waiting.since.elapsed() < lease / 2;
+    let events = || batch.iter().map(claimed).collect::<Vec<_>>().into();
+    batch.iter().all(is_fresh).then(events)
+}
+
+fn claimed(waiting: &WaitingRequest) -> ClaimedEvent {
+    let held = &waiting.held;
+    ClaimedEvent::new(
+        &held.event,
+        &waiting.source,
+        held.seq,
+        Some(&held.lease.token),
+        held.received_at,
+    )
+}
+
+fn leases_of<'w>(batch: impl IntoIterator<Item = &'w WaitingRequest>) -> Leases {
+    let mut leases = Leases::default();
+    for waiting in batch {
+        let held = &waiting.held;
+        leases.token.clone_from(&held.lease.token);
+        leases.scheduled.push(held.seq);
+        let delivery = WaitingDelivery {
+            received_at: held.received_at,
+            is_caller_waiting: waiting.is_caller_waiting.clone(),
+            was_taken_over: held.lease.was_taken_over,
+        };
+        leases.answers.insert(held.seq, delivery);
+    }
+    leases
+}

@@ -1,0 +1,198 @@
+//! The apply transaction: effects, entity positions, attempt rows and inbox marks of a batch commit together.
+//!
+//! Entity rows are locked first, in key order. Each event is then compared with its entity's state after the previous
+//! one. On a networked database, the writes of independent events share a round trip.
+//!
+//! A failing effect rolls the whole transaction back. The worker then runs it again with a savepoint per event.
+
+use std::collections::HashSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use sekali_db::error::{DbErrorKind, Error, Result, StepContext as _};
+use sekali_db::{Conn, StatementBatch, Transaction};
+use sekali_model::error::{Failure, storable};
+use sekali_model::event::{EntityKey, StoredAnswer};
+use sekali_model::order::TieRule;
+use sekali_model::reason::Reason;
+
+use super::batch::{Batch, LockedEntity, RolledBack, encode_answers};
+use super::messages::PendingMessage;
+use super::prepare::Prepared;
+use crate::sources::effect::Effect;
+use crate::store::{AttemptResults, Leases, Settlement, lock_entities, write_messages};
+
+/// The time allowed for Sekali's own statements in one transaction, including lock waits.
+const OWN_STATEMENTS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Applies a range of prepared events.
+pub(super) struct Apply {
+    pub(super) events: Arc<[Prepared]>,
+    pub(super) range: Range<usize>,
+    /// All leases of the worker, including those on these events.
+    pub(super) leases: Leases,
+    /// Whether each event runs in a savepoint.
+    pub(super) uses_savepoints: bool,
+    /// After this time the transaction starts no more events.
+    pub(super) budget: Duration,
+    /// Like `budget`, but counts only the time spent on effects.
+    pub(super) effects_budget: Duration,
+    /// The duration for which unfinished chunks stay leased.
+    pub(super) lease_ms: i64,
+    /// The default timeout for the statements of one event.
+    pub(super) effect_timeout: Duration,
+    /// The longest timeout of any effect, since effects can override the default.
+    pub(super) longest_effect: Duration,
+    /// The destinations that receive each entity's messages in order.
+    pub(super) in_order: Arc<HashSet<Arc<str>>>,
+    /// After this time an effect is interrupted if deliveries are waiting.
+    pub(super) preempt_after: Duration,
+}
+
+/// The result for one event.
+pub(super) struct EventOutcome {
+    /// Its index in the batch.
+    pub(super) index: usize,
+    pub(super) settlement: Settlement,
+    pub(super) has_version_conflict: bool,
+    pub(super) is_version_regressed: bool,
+    pub(super) tie: Option<TieRule>,
+    /// How long the event took, including its share of grouped writes.
+    pub(super) took: Duration,
+}
+
+/// The result of a committed transaction.
+pub(super) struct Applied {
+    /// The finished events, in order. Events beyond the budget are neither here nor in `rolled_back`.
+    pub(super) done: Vec<EventOutcome>,
+    /// The events that failed. They are still leased.
+    pub(super) rolled_back: Vec<RolledBack>,
+    /// The answers for synchronous senders, by `seq`.
+    pub(super) answers: Vec<(i64, StoredAnswer)>,
+    /// Whether there are messages for the relay.
+    pub(super) has_messages: bool,
+    /// Whether waiting events became due.
+    pub(super) has_woken: bool,
+    /// A description of each message that could not be built, for the log.
+    pub(super) message_errors: Vec<String>,
+    /// How long the effects took.
+    pub(super) took: Duration,
+}
+
+impl Transaction for Apply {
+    type Output = Applied;
+    const STEP: &'static str = "apply events";
+
+    fn within(&self) -> Duration {
+        // The last event can start just before the budget ends.
+        self.budget + self.longest_effect + OWN_STATEMENTS_TIMEOUT
+    }
+
+    fn statement_timeout(&self) -> Duration {
+        // The margin lets Sekali's own statements wait for a lock, however short the effects' limit is.
+        self.longest_effect + OWN_STATEMENTS_TIMEOUT / 2
+    }
+
+    fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> + Send {
+        self.events[self.range.clone()]
+            .iter()
+            .flat_map(|prepared| {
+                prepared
+                    .plans
+                    .iter()
+                    .map(|(effect, _)| &prepared.source.effects[*effect])
+            })
+            .flat_map(Effect::statement_batches)
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Applied> {
+        let started = Instant::now();
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let events = &self.events[self.range.clone()];
+        let keys: Vec<Option<EntityKey>> = events
+            .iter()
+            .map(|prepared| prepared.event.entity())
+            .collect();
+        let mut states = lock_entities(conn, keys.iter().flatten().cloned(), now).await?;
+        let mut batch = Batch::begin(self, conn, events, &keys, now).await?;
+        for (index, key) in keys.iter().enumerate() {
+            let is_full =
+                started.elapsed() >= self.budget || batch.writes.took() >= self.effects_budget;
+            if index > 0 && is_full {
+                break;
+            }
+            let entity = key.as_ref().and_then(|key| {
+                Some(LockedEntity {
+                    key,
+                    state: states.get_mut(key)?,
+                })
+            });
+            batch.process(conn, index, entity).await?;
+        }
+        batch.flush(conn).await?;
+        let done: HashSet<i64> = batch
+            .done
+            .iter()
+            .map(|done| events[done.index].event.seq)
+            .collect();
+        let answers = batch.answers();
+        let encoded = encode_answers(&answers);
+        let delivery_answers = batch.delivery_answers(&self.leases, &answers);
+        let messages: Vec<_> = batch
+            .messages
+            .iter()
+            .map(|pending| pending.message(&self.in_order))
+            .collect();
+        let messages = write_messages(conn, &messages, now)
+            .await
+            .map_err(blame_refused_message)?;
+        let results = AttemptResults {
+            kept: &encoded,
+            answers: &delivery_answers,
+            messages: &messages,
+            settlements: batch.unsettled().collect(),
+            attempts: &batch.attempts,
+            entities: Some(&states),
+            positions: batch.unsaved_positions(),
+            left: &self.leases.remainders_after(|seq| done.contains(&seq)),
+            until: now.saturating_add(self.lease_ms),
+        };
+        results.write(conn, now).await?;
+        Ok(Applied {
+            answers,
+            has_messages: !messages.is_empty(),
+            has_woken: batch.woken > 0,
+            message_errors: batch
+                .messages
+                .iter()
+                .filter_map(PendingMessage::problem)
+                .collect(),
+            took: batch.writes.took(),
+            rolled_back: batch.rolled_back,
+            done: batch.done,
+        })
+    }
+}
+
+/// Turns a refused outbox row into a failure of the batch, so that its event is isolated and does not block the others
+/// forever.
+fn blame_refused_message(error: Error) -> Error {
+    match error {
+        Error::Store { source, .. }
+            if source.kind().refuses_row() || source.kind() == DbErrorKind::Other =>
+        {
+            let message = storable(&format!("write messages: {source}"));
+            Error::Together {
+                places: Vec::new(),
+                failure: Failure {
+                    reason: Reason::EffectFailed,
+                    message,
+                    is_permanent: false,
+                    retry_after: None,
+                },
+            }
+        }
+        other => other,
+    }
+}

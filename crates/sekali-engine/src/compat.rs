@@ -1,0 +1,47 @@
+//! The names that methods had in 0.1.0. Only the crate that defines a type can give it methods, so the facade cannot.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sekali_db::error::Result;
+use sekali_model::event::Receipt;
+use sekali_verify::{Verifier, Verify};
+
+use crate::engine::{AlertEmitter, Engine};
+use crate::sources::source::Source;
+
+impl Engine {
+    /// The former name of [`Self::emitter`].
+    #[deprecated(note = "use `emitter`")]
+    pub fn teller(&self, source: &str) -> Option<AlertEmitter> {
+        self.emitter(source)
+    }
+
+    /// The former name of [`Self::pause`].
+    #[deprecated(note = "use `pause`")]
+    pub fn rest(&self) {
+        self.pause()
+    }
+}
+
+impl AlertEmitter {
+    /// The former name of [`Self::emit`].
+    #[deprecated(note = "use `emit`")]
+    pub async fn tell(&self, body: &Bytes) -> Result<Receipt> {
+        self.emit(body).await
+    }
+}
+
+impl Source {
+    /// The former name of [`Self::verified_by`].
+    #[deprecated(note = "use `verified_by`")]
+    pub fn proven_by(self, verify: Arc<dyn Verify>) -> Self {
+        self.verified_by(verify)
+    }
+
+    /// The former name of [`Self::verifier`].
+    #[deprecated(note = "use `verifier`")]
+    pub fn prover(&self) -> Option<&Verifier> {
+        self.verifier()
+    }
+}

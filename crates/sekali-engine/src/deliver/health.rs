@@ -1,0 +1,107 @@
+//! A circuit breaker for one destination. Consecutive failures pause it, for longer each time. It is then probed with
+//! one message at a time, until it is reachable again.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use sekali_model::reason::Reason;
+
+use crate::sources::outbox::Answer;
+
+/// The number of consecutive failures that starts a pause.
+const FAILURE_THRESHOLD: u32 = 5;
+/// The length of the first pause. Each further one doubles.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(super) struct Health(Mutex<HealthState>);
+
+#[derive(Default)]
+struct HealthState {
+    failures: u32,
+    pauses: u32,
+    until: Option<Instant>,
+}
+
+impl Health {
+    pub(super) fn is_paused(&self) -> bool {
+        let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.until.is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Ends a pause early and calls `on_end`, unless the destination has recovered meanwhile.
+    pub(super) fn end_pause(&self, on_end: impl FnOnce()) {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.until.take().is_some() {
+            on_end();
+        }
+    }
+
+    /// Records an answer. Calls `on_change` with the length of a pause that begins, or with `None` on recovery.
+    ///
+    /// A permanent failure is ignored, because the message may never have left this process.
+    pub(super) fn record(&self, answer: &Answer, on_change: impl FnOnce(Option<Duration>)) {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let failure = match &answer.failure {
+            Some(failure) if failure.reason == Reason::DestinationUnavailable => failure,
+            Some(failure) if failure.is_permanent => return,
+            _ => {
+                if state.pauses > 0 {
+                    on_change(None);
+                }
+                *state = HealthState::default();
+                return;
+            }
+        };
+        state.failures += 1;
+        let is_paused = state.until.is_some_and(|until| Instant::now() < until);
+        // Messages that were in flight when the pause began do not extend it.
+        if is_paused || (state.pauses == 0 && state.failures < FAILURE_THRESHOLD) {
+            return;
+        }
+        let pause = FIRST_PAUSE * 2_u32.saturating_pow(state.pauses.min(10));
+        // Jitter keeps the nodes from probing at the same moment.
+        let pause = pause.min(MAX_PAUSE).mul_f64(0.5 + fastrand::f64() / 2.0);
+        // The message itself waits for the full `Retry-After`, but the destination may be probed earlier.
+        let retry_after = failure.retry_after.unwrap_or_default().min(MAX_PAUSE);
+        let pause = pause.max(retry_after);
+        state.pauses += 1;
+        state.until = Some(Instant::now() + pause);
+        on_change(Some(pause));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the change that an answer causes, if any.
+    fn record(health: &Health, answer: &Answer) -> Option<Option<Duration>> {
+        let mut change = None;
+        health.record(answer, |pause| change = Some(pause));
+        change
+    }
+
+    #[test]
+    fn consecutive_failures_pause_a_destination_until_a_success() {
+        let health = Health::default();
+        let (failure, success) = (Answer::unavailable("no"), Answer::taken(None));
+        for _ in 1..FAILURE_THRESHOLD {
+            assert_eq!(record(&health, &failure), None);
+        }
+        assert_eq!(record(&health, &success), None, "it was never paused");
+        for _ in 1..FAILURE_THRESHOLD {
+            assert_eq!(record(&health, &failure), None);
+        }
+        assert!(!health.is_paused());
+        let pause = record(&health, &failure).flatten().unwrap();
+        assert!(pause >= FIRST_PAUSE / 2 && pause <= FIRST_PAUSE);
+        assert!(health.is_paused());
+        assert_eq!(record(&health, &failure), None, "it was already in flight");
+        assert_eq!(record(&health, &Answer::refused("never")), None);
+        assert!(health.is_paused(), "a refusal is ignored");
+        assert_eq!(record(&health, &success), Some(None));
+        assert!(!health.is_paused());
+    }
+}

@@ -1,0 +1,473 @@
+//! The engine: store, admission and workers, started in order and stopped in reverse.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use sekali_db::error::{Error, Result};
+use sekali_db::{Conn, Store, Transaction};
+use sekali_model::clock::Clock;
+use sekali_model::limits::Limits;
+use sekali_model::observer::{Observer, Silent};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use crate::admit::admission::{Admission, AdmissionTasks};
+use crate::apply::{Applier, Watchdog, Worker, longest_lease, source_queues};
+use crate::deliver::{self, Pull, Relay};
+use crate::queue::claims::{FairScheduler, IdleWorkers, QueueConsumer, SourceQueue};
+use crate::queue::poller::Poller;
+use crate::queue::wake::Wake;
+use crate::sources::forward::Forwarder;
+use crate::sources::outbox::Destination;
+use crate::sources::source::{Entrance, Sources};
+use crate::store::{
+    EVENTS, MESSAGES, PendingDestinations, PendingSources, WorkKind, expire_all_leases,
+};
+
+mod emitter;
+
+pub use emitter::AlertEmitter;
+
+/// The configuration of an engine.
+pub struct EngineOptions {
+    /// The sources.
+    pub sources: Sources,
+    /// Sources and destinations that are no longer configured, but may still have pending events or messages.
+    pub retired: Vec<String>,
+    /// The limits.
+    pub limits: Limits,
+    /// The clock.
+    pub clock: Clock,
+    /// Receives reports from the engine, for metrics and logs.
+    pub observer: Arc<dyn Observer>,
+    /// How many workers apply events. With 0, the engine only receives.
+    pub workers: usize,
+    /// Sends events to applications, for sources that forward.
+    pub forwarder: Option<Arc<dyn Forwarder>>,
+    /// The destinations of messages.
+    pub destinations: Vec<Destination>,
+    /// Whether this process delivers messages. Otherwise it only writes them to the outbox.
+    pub relays: bool,
+}
+
+impl EngineOptions {
+    /// Creates options with two workers, the default limits, no observer and no forwarder.
+    pub fn new(sources: Sources) -> Self {
+        Self {
+            sources,
+            retired: Vec::new(),
+            limits: Limits::default(),
+            clock: Clock::System,
+            observer: Arc::new(Silent),
+            workers: 2,
+            forwarder: None,
+            destinations: Vec::new(),
+            relays: true,
+        }
+    }
+}
+
+/// A running engine.
+pub struct Engine {
+    store: Store,
+    sources: Sources,
+    clock: Clock,
+    observer: Arc<dyn Observer>,
+    admission: Admission,
+    admission_tasks: AdmissionTasks,
+    applier: Applier,
+    applier_tasks: Vec<JoinHandle<()>>,
+    workers: Vec<JoinHandle<()>>,
+    pull: Option<Pull>,
+    /// Stops the tasks that claim work.
+    pause: StopSignal,
+    /// Stops the tasks that serve synchronous requests.
+    stop: StopSignal,
+    wake: Wake,
+    /// The tasks that exchange notifications with other nodes.
+    notification_tasks: Vec<JoinHandle<()>>,
+}
+
+impl Engine {
+    /// Checks the configuration against the store, and starts the engine's tasks.
+    ///
+    /// Another engine may still be running on the same store, for example during a configuration reload.
+    pub async fn start(store: Store, options: EngineOptions) -> Result<Self> {
+        for warning in store.warnings() {
+            tracing::warn!(
+                target: "sekali::engine",
+                event = "store.warning",
+                "{warning}"
+            );
+        }
+        check(&store, &options).await?;
+        if store.mark_used() && store.is_alone() {
+            store.write(TakeOver).await?;
+        }
+        let wake = Wake::new();
+        let (stop, stopped) = StopSignal::new();
+        let (pause, paused) = StopSignal::new();
+        let delivery = DeliverySetup::new(&options, &wake);
+        let event_wake = (options.workers > 0).then(|| wake.clone());
+        let message_wakes = delivery.wakes().into_iter().filter(|_| options.relays);
+        let wakes = event_wake.into_iter().chain(message_wakes);
+        let notification_tasks = wake.start_notifications(&store, wakes.collect());
+        let worker = worker(&store, &options, &wake, &delivery, stopped);
+        let (applier, applier_tasks) = Applier::start(&worker);
+        let worker = worker.until(paused);
+        let (admission, admission_tasks) = Admission::start(worker.claims.clone());
+        let (workers, pull) = start_tasks(&worker, delivery, &options);
+        let EngineOptions {
+            sources,
+            clock,
+            observer,
+            ..
+        } = options;
+        Ok(Self {
+            store,
+            sources,
+            clock,
+            observer,
+            admission,
+            admission_tasks,
+            applier,
+            applier_tasks,
+            workers,
+            pull,
+            pause,
+            stop,
+            wake,
+            notification_tasks,
+        })
+    }
+
+    /// Returns the store.
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Returns the sources.
+    pub fn sources(&self) -> &Sources {
+        &self.sources
+    }
+
+    /// Returns the clock.
+    pub fn clock(&self) -> &Clock {
+        &self.clock
+    }
+
+    /// Returns the observer.
+    pub fn observer(&self) -> &Arc<dyn Observer> {
+        &self.observer
+    }
+
+    /// Returns the handle that stores deliveries in the inbox.
+    pub fn admission(&self) -> &Admission {
+        &self.admission
+    }
+
+    /// Returns the handle that applies events for synchronous requests.
+    pub fn applier(&self) -> &Applier {
+        &self.applier
+    }
+
+    /// Returns the emitter of an internal source. See [`inside`](crate::sources::source::Source::inside).
+    pub fn emitter(&self, source: &str) -> Option<AlertEmitter> {
+        self.sources
+            .get(source)
+            .filter(|source| source.entrance == Entrance::Inside)
+            .map(|source| AlertEmitter {
+                source: source.clone(),
+                admission: self.admission.clone(),
+                clock: self.clock.clone(),
+            })
+    }
+
+    /// Returns the handle for pull destinations, if this process delivers messages.
+    pub fn pull(&self) -> Option<&Pull> {
+        self.pull.as_ref()
+    }
+
+    /// Wakes the workers now instead of at the next poll.
+    pub fn wake(&self) {
+        self.wake.notify_all();
+    }
+
+    /// Stops claiming work. Work in flight is finished, and pull workers get no more messages. Deliveries are still
+    /// admitted, for another engine to apply.
+    pub fn pause(&self) {
+        self.pause.send();
+    }
+
+    /// Stops the engine. It admits queued deliveries, finishes the events in flight, and releases its other leases.
+    ///
+    /// This takes at most `drain`. Drop every clone of [`Admission`] and [`Applier`] first, or it takes all of `drain`.
+    pub async fn stop(self, drain: Duration) {
+        drop(self.admission);
+        self.pause.send();
+        self.stop.send();
+        let end = Instant::now() + drain;
+        self.admission_tasks.finish(end).await;
+        drop(self.applier);
+        for worker in self.workers.into_iter().chain(self.applier_tasks) {
+            let _ = tokio::time::timeout_at(end, worker).await;
+        }
+        self.notification_tasks.iter().for_each(JoinHandle::abort);
+        // Idle nodes take over the events that were just admitted or released.
+        let _ = tokio::time::timeout_at(end, self.wake.notify_nodes(&self.store)).await;
+    }
+}
+
+/// Signals tasks to stop. Dropping it does so too, so that no task keeps working for a dropped engine.
+struct StopSignal(watch::Sender<bool>);
+
+impl StopSignal {
+    fn new() -> (Self, watch::Receiver<bool>) {
+        let (end, ended) = watch::channel(false);
+        (Self(end), ended)
+    }
+
+    fn send(&self) {
+        self.0.send_replace(true);
+    }
+}
+
+impl Drop for StopSignal {
+    fn drop(&mut self) {
+        self.send();
+    }
+}
+
+/// The queues and wake-ups for destinations. Workers need them before the relay exists.
+struct DeliverySetup {
+    /// The queues that the relay serves.
+    queues: Vec<SourceQueue>,
+    relay: Wake,
+    /// The pull destinations.
+    pulled: Vec<(Arc<str>, Wake)>,
+}
+
+impl DeliverySetup {
+    fn new(options: &EngineOptions, wake: &Wake) -> Self {
+        let pulled = options
+            .destinations
+            .iter()
+            .filter(|destination| destination.outlet.is_none());
+        Self {
+            queues: deliver::destination_queues(&options.destinations, &options.retired),
+            relay: wake.sibling(),
+            pulled: pulled
+                .map(|destination| (destination.id.clone(), wake.sibling()))
+                .collect(),
+        }
+    }
+
+    /// Returns the wake-ups for a new message, whichever process wrote it.
+    fn wakes(&self) -> Vec<Wake> {
+        let pulled = self.pulled.iter().map(|(_, wake)| wake.clone());
+        (!self.queues.is_empty())
+            .then(|| self.relay.clone())
+            .into_iter()
+            .chain(pulled)
+            .collect()
+    }
+
+    fn relay(&self, worker: &Worker, options: &EngineOptions) -> Relay {
+        let claims = QueueConsumer {
+            queue: &MESSAGES,
+            scheduler: FairScheduler::new(
+                self.queues.clone(),
+                options.limits,
+                options.limits.lease,
+            ),
+            wake: self.relay.clone(),
+            store_error: Arc::default(),
+            idle: IdleWorkers::default(),
+            ..worker.claims.clone()
+        };
+        Relay::new(
+            claims,
+            options.clock.clone(),
+            options.sources.clone(),
+            options.destinations.clone(),
+        )
+    }
+}
+
+/// Starts the tasks that look for work, and the poller that wakes them.
+fn start_tasks(
+    worker: &Worker,
+    delivery: DeliverySetup,
+    options: &EngineOptions,
+) -> (Vec<JoinHandle<()>>, Option<Pull>) {
+    let QueueConsumer {
+        store,
+        wake,
+        limits,
+        stop,
+        ..
+    } = &worker.claims;
+    let supervisor = store.supervisor();
+    let mut poller = Poller {
+        store: store.clone(),
+        clock: options.clock.clone(),
+        wake: wake.clone(),
+        interval: limits.poll,
+        shortest_lease: options
+            .sources
+            .iter()
+            .filter_map(|source| source.sync_lease)
+            .fold(limits.lease, Duration::min),
+        subscribers: Vec::new(),
+        stop: stop.clone(),
+    };
+    let pending = poller.subscribe(
+        WorkKind::Events,
+        wake.sibling(),
+        longest_lease(&options.sources, limits),
+    );
+    let watchdog = Watchdog::new(worker.claims.clone(), options.clock.clone(), pending);
+    let mut tasks = vec![supervisor.spawn("watchdog", watchdog, Watchdog::run)];
+    if options.workers > 0 {
+        poller.subscribe(WorkKind::Events, wake.clone(), Duration::ZERO);
+        tasks.extend(
+            (0..options.workers).map(|_| supervisor.spawn("worker", worker.clone(), Worker::run)),
+        );
+        let due = poller.subscribe(WorkKind::Replays, wake.sibling(), Duration::MAX);
+        tasks.push(
+            supervisor.spawn("replays", (worker.clone(), due), |(worker, due)| {
+                worker.replay(due)
+            }),
+        );
+    }
+    let pull = options.relays.then(|| {
+        let relay = delivery.relay(worker, options);
+        let pull = Pull::new(&relay, delivery.pulled);
+        if !delivery.queues.is_empty() {
+            poller.subscribe(WorkKind::Messages, delivery.relay, Duration::ZERO);
+            let paused = poller.subscribe(WorkKind::Pauses, wake.sibling(), Duration::MAX);
+            tasks.push(
+                supervisor.spawn("relay", (relay, paused), |(relay, paused)| {
+                    relay.run(paused)
+                }),
+            );
+        }
+        pull
+    });
+    tasks.push(supervisor.spawn("poller", poller, Poller::run));
+    (tasks, pull)
+}
+
+/// Creates the worker that every worker task clones.
+fn worker(
+    store: &Store,
+    options: &EngineOptions,
+    wake: &Wake,
+    delivery: &DeliverySetup,
+    stop: watch::Receiver<bool>,
+) -> Worker {
+    let (sources, limits) = (&options.sources, options.limits);
+    let in_order = options
+        .destinations
+        .iter()
+        .filter(|destination| destination.in_order);
+    Worker {
+        claims: QueueConsumer {
+            queue: &EVENTS,
+            scheduler: FairScheduler::new(
+                source_queues(sources, &options.retired),
+                limits,
+                longest_lease(sources, &limits),
+            )
+            .with_time_sharing(),
+            store: store.clone(),
+            limits,
+            observer: options.observer.clone(),
+            wake: wake.clone(),
+            stop,
+            node: fastrand::u64(..),
+            count: Arc::new(AtomicU64::new(0)),
+            store_error: Arc::default(),
+            idle: IdleWorkers::default(),
+        },
+        sources: sources.clone(),
+        clock: options.clock.clone(),
+        forwarder: options.forwarder.clone(),
+        in_order: Arc::new(in_order.map(|destination| destination.id.clone()).collect()),
+        delivery_wakes: delivery.wakes().into(),
+    }
+}
+
+/// Checks the configuration against the store.
+async fn check(store: &Store, options: &EngineOptions) -> Result<()> {
+    // A process that only receives may lack access to the effects' tables. It runs effects only for synchronous
+    // sources.
+    let has_synchronous = options.sources.iter().any(|source| source.is_synchronous());
+    if options.workers > 0 || has_synchronous {
+        check_effects(store, &options.sources).await?;
+    }
+    options.sources.check_destinations(&options.destinations)?;
+    check_retired(
+        store,
+        &options.sources,
+        &options.destinations,
+        &options.retired,
+    )
+    .await
+}
+
+async fn check_effects(store: &Store, sources: &Sources) -> Result<()> {
+    for check in sources.iter().flat_map(|source| source.checks()) {
+        for warning in store.write(check).await? {
+            tracing::warn!(
+                target: "sekali::engine",
+                event = "effect.warning",
+                "{warning}"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a source or destination has pending work, but is neither configured nor listed as retired.
+pub async fn check_retired(
+    store: &Store,
+    sources: &Sources,
+    destinations: &[Destination],
+    retired: &[String],
+) -> Result<()> {
+    for id in store.read(PendingSources).await? {
+        if sources.get(&id).is_none() && !retired.contains(&id) {
+            let problem = format!(
+                "{id} has pending events but is not configured; add it again, or list it as retired to give up on them"
+            );
+            return Err(Error::config("source", problem));
+        }
+    }
+    for id in store.read(PendingDestinations).await? {
+        let is_configured = destinations
+            .iter()
+            .any(|destination| *destination.id == *id);
+        if !is_configured && !retired.contains(&id) {
+            let problem = format!(
+                "{id} has pending messages but is not configured; add it again, or list it as retired to give up on them"
+            );
+            return Err(Error::config("destination", problem));
+        }
+    }
+    Ok(())
+}
+
+/// Expires the leases of a dead process at once.
+struct TakeOver;
+
+impl Transaction for TakeOver {
+    type Output = u64;
+    const STEP: &'static str = "take leases over";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
+        expire_all_leases(conn).await
+    }
+}

@@ -1,0 +1,19 @@
+//! The way of a webhook: [`admit`] stores it once, [`queue`] hands it to a worker, [`apply`] runs its effects, and
+//! [`deliver`] sends it onward. `receive` puts HTTP in front, and [`engine`] starts and stops all of it.
+//!
+//! [`sources`] holds what users configure, and [`store`] the statements about Sekali's tables. What only operators need
+//! is in `sekali_ops`.
+//!
+//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
+//! Programs depend on `sekali`.
+
+pub mod admit;
+pub mod apply;
+mod compat;
+pub mod deliver;
+pub mod engine;
+pub mod queue;
+#[cfg(feature = "axum")]
+pub mod receive;
+pub mod sources;
+pub mod store;

@@ -1,0 +1,238 @@
+//! The scheduler's rules, as plain state without a lock, a clock or I/O.
+//!
+//! This file decides which sources a claim includes. [`sizing`] decides how much a claim and a transaction take, and
+//! [`refresh`] where a claim starts to scan. To add a rule, measure its gain, write a test that fails without it, and
+//! list both in `docs/scheduler.md`.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use sekali_model::limits::Limits;
+
+use super::source_queue::{SourceQueue, SourceState};
+use crate::store::FairShare;
+
+mod refresh;
+mod sizing;
+#[cfg(test)]
+mod tests;
+
+use refresh::RefreshTimer;
+use sizing::time_slice;
+
+/// The scheduler's state for one queue. A new process starts with small claims and learns it again.
+pub(super) struct SchedulingPolicy {
+    limits: Limits,
+    sources: HashMap<Arc<str>, SourceState>,
+    /// The sources in round-robin order.
+    order: Vec<Arc<str>>,
+    /// The index in `order` at which the next claim starts.
+    turn: usize,
+    /// Whether sources that have a backlog share worker time by weight.
+    pub(super) shares_time: bool,
+    /// Whether the last claim was [`Dedication::Only`].
+    was_dedicated: bool,
+    refresh: RefreshTimer,
+}
+
+/// Whether a claim includes a source, or why not.
+#[derive(Debug, PartialEq, Eq)]
+enum Eligibility {
+    Ready {
+        max_len: usize,
+    },
+    /// It is backing off, or an operator paused it.
+    Paused,
+    /// It has as many workers as it may.
+    AtLimit,
+    /// It has used more than its fair share, and yields to a source that has a backlog.
+    OverShare,
+    /// The claim's [`Dedication`] leaves it out.
+    NotItsTurn,
+}
+
+/// How a claim treats a source that has both a concurrency limit and a backlog.
+///
+/// In mixed claims, that source's few workers would spend much of their time on other sources. So claims alternate
+/// between that source and all the others.
+enum Dedication {
+    /// There is no such source.
+    Mixed,
+    Only(Arc<str>),
+    AllExcept(Arc<str>),
+}
+
+/// The conditions that one claim applies to every source.
+struct ClaimRules {
+    max_usage: f64,
+    dedication: Dedication,
+}
+
+impl SchedulingPolicy {
+    pub(super) fn new(
+        queues: Vec<SourceQueue>,
+        limits: Limits,
+        longest_lease: Duration,
+        now: Instant,
+    ) -> Self {
+        // An unmeasured source starts with one event per transaction.
+        let default_cost = time_slice(&limits);
+        Self {
+            limits,
+            sources: queues
+                .iter()
+                .map(|queue| (queue.id.clone(), SourceState::new(queue, default_cost, now)))
+                .collect(),
+            order: queues.into_iter().map(|queue| queue.id).collect(),
+            turn: 0,
+            shares_time: false,
+            was_dedicated: false,
+            refresh: RefreshTimer::new(longest_lease, now),
+        }
+    }
+
+    /// Returns a fair share for each eligible source, and takes a slot of each.
+    pub(super) fn next_claim(&mut self, now: Instant) -> Vec<FairShare> {
+        let rules = self.claim_rules(now);
+        let mut shares = Vec::with_capacity(self.order.len());
+        let (last, first) = self.order.split_at(self.turn);
+        for id in first.iter().chain(last) {
+            if let Eligibility::Ready { max_len } = self.eligibility(id, &rules, now)
+                && let Some(source) = self.sources.get_mut(id)
+            {
+                source.workers += 1;
+                source.is_pending = false;
+                shares.push(FairShare {
+                    source: id.clone(),
+                    max_len,
+                    from: source.head(),
+                });
+            }
+        }
+        self.turn = (self.turn + 1) % self.order.len().max(1);
+        self.was_dedicated = matches!(rules.dedication, Dedication::Only(_));
+        shares
+    }
+
+    fn eligibility(&self, id: &str, rules: &ClaimRules, now: Instant) -> Eligibility {
+        let source = &self.sources[id];
+        let is_its_turn = match &rules.dedication {
+            Dedication::Mixed => true,
+            Dedication::Only(limited) => **limited == *id,
+            Dedication::AllExcept(limited) => **limited != *id,
+        };
+        if source.max_workers(now) == 0 {
+            Eligibility::Paused
+        } else if !source.has_free_slot(now) {
+            Eligibility::AtLimit
+        } else if source.usage(now) > rules.max_usage {
+            Eligibility::OverShare
+        } else if !is_its_turn {
+            Eligibility::NotItsTurn
+        } else {
+            Eligibility::Ready {
+                max_len: source.claim_len(&self.limits),
+            }
+        }
+    }
+
+    fn claim_rules(&self, now: Instant) -> ClaimRules {
+        let competing = self.sources.iter().filter(|(_, source)| {
+            self.shares_time && source.has_backlog && source.has_free_slot(now)
+        });
+        // A source may be one time slice ahead of the least served backlog. Without a backlog there is no limit.
+        let min_usage = competing
+            .clone()
+            .map(|(_, source)| source.usage(now))
+            .fold(f64::INFINITY, f64::min);
+        let max_usage = min_usage + time_slice(&self.limits);
+        let limited = competing
+            .filter(|(_, source)| source.concurrency < usize::MAX && source.usage(now) <= max_usage)
+            .min_by(|(_, a), (_, b)| a.usage(now).total_cmp(&b.usage(now)));
+        let dedication = match limited {
+            None => Dedication::Mixed,
+            Some((id, _)) if self.was_dedicated => Dedication::AllExcept(id.clone()),
+            Some((id, _)) => Dedication::Only(id.clone()),
+        };
+        ClaimRules {
+            max_usage,
+            dedication,
+        }
+    }
+
+    /// Returns whether `len` new events may go straight to a worker, and takes a slot if so.
+    pub(super) fn reserve_handover(&mut self, id: &str, len: usize, now: Instant) -> bool {
+        let Some(source) = self.sources.get_mut(id) else {
+            return false;
+        };
+        let would_overtake = source.is_pending || source.has_backlog;
+        if would_overtake || !source.has_free_slot(now) || len > source.claim_len(&self.limits) {
+            return false;
+        }
+        source.workers += 1;
+        true
+    }
+
+    pub(super) fn is_any_claimable(&self, now: Instant) -> bool {
+        self.sources
+            .values()
+            .any(|source| source.is_pending && source.has_free_slot(now))
+    }
+
+    pub(super) fn mark_all_pending(&mut self) {
+        for source in self.sources.values_mut() {
+            source.is_pending = true;
+        }
+    }
+
+    pub(super) fn record_backlog(&mut self, id: &str, has_backlog: bool) {
+        if let Some(source) = self.sources.get_mut(id) {
+            source.has_backlog = has_backlog;
+            source.is_pending |= has_backlog;
+        }
+    }
+
+    /// Divides a worker's time among events by their cost. `events` yields the source of each.
+    pub(super) fn charge<'s>(
+        &mut self,
+        events: impl Iterator<Item = &'s str> + Clone,
+        time: Duration,
+        now: Instant,
+    ) {
+        let scale = self.actual_to_expected(events.clone(), time);
+        for id in events {
+            if let Some(source) = self.sources.get_mut(id) {
+                source.charge(source.cost * scale, now);
+            }
+        }
+    }
+
+    pub(super) fn release(&mut self, id: &str) {
+        if let Some(source) = self.sources.get_mut(id) {
+            source.workers = source.workers.saturating_sub(1);
+        }
+    }
+
+    pub(super) fn back_off(&mut self, id: &str, duration: Duration, now: Instant) {
+        if let Some(source) = self.sources.get_mut(id) {
+            source.backoff_until = Some(now + duration);
+        }
+    }
+
+    pub(super) fn recover(&mut self, id: &str) {
+        if let Some(source) = self.sources.get_mut(id) {
+            source.backoff_until = None;
+        }
+    }
+
+    pub(super) fn is_paused(&self, id: &str) -> bool {
+        self.sources.get(id).is_some_and(|source| source.is_paused)
+    }
+
+    pub(super) fn set_paused(&mut self, is_paused: impl Fn(&str) -> bool) {
+        for (id, source) in &mut self.sources {
+            source.is_paused = is_paused(id);
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Sizes claims and transactions by the measured cost of each source's events.
+//!
+//! A source with slow effects gets few events at a time. Its leases then do not expire, its transactions stay short,
+//! and the worker soon returns to other sources. Every `events` iterator here yields the source id of each event.
+
+use std::time::{Duration, Instant};
+
+use sekali_model::limits::Limits;
+
+use super::{SchedulingPolicy, SourceState};
+
+/// The largest factor by which one measurement can increase a batch. Shrinking has no limit.
+const MAX_GROWTH: f64 = 4.0;
+/// How many time slices a claim should last.
+const SLICES_PER_CLAIM: f64 = 2.0;
+
+/// Returns how many seconds the effects of one transaction should take: well below the effect timeout and the lease.
+pub(super) fn time_slice(limits: &Limits) -> f64 {
+    (limits.effect_timeout / 4)
+        .min(limits.lease / 12)
+        .as_secs_f64()
+        .max(1e-3)
+}
+
+impl SourceState {
+    /// Returns how many of this source's events one claim may take.
+    pub(super) fn claim_len(&self, limits: &Limits) -> usize {
+        if self.backoff_until.is_some() {
+            return 1;
+        }
+        let weighted_cost = self.cost / self.weight;
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "it is clamped"
+        )]
+        let len = (SLICES_PER_CLAIM * time_slice(limits) / weighted_cost).clamp(1.0, 1e6) as usize;
+        len.min(limits.claim_len).max(self.least)
+    }
+}
+
+impl SchedulingPolicy {
+    /// Returns twice the time that a claim should last.
+    pub(crate) fn claim_time_limit(limits: &Limits) -> Duration {
+        2 * Duration::from_secs_f64(SLICES_PER_CLAIM * time_slice(limits))
+    }
+
+    /// Returns how many of the leading events fit into one time slice, and at least 1.
+    ///
+    /// A failure rolls back every event in its transaction, so a source that failed recently shares none.
+    pub(crate) fn transaction_len<'s>(
+        &self,
+        events: impl Iterator<Item = &'s str>,
+        now: Instant,
+    ) -> usize {
+        let is_isolated = |id: &str| {
+            self.sources
+                .get(id)
+                .is_some_and(|source| source.is_isolated(now))
+        };
+        let mut time_left = time_slice(&self.limits);
+        let mut first = None;
+        events
+            .take(self.limits.apply_len)
+            .take_while(|&id| {
+                let first = *first.get_or_insert(id);
+                time_left -= self.cost(id);
+                time_left >= 0.0 && (first == id || !is_isolated(first) && !is_isolated(id))
+            })
+            .count()
+            .max(1)
+    }
+
+    pub(crate) fn record_failure(&mut self, id: &str, now: Instant) {
+        if let Some(source) = self.sources.get_mut(id) {
+            source.failed_at = Some(now);
+        }
+    }
+
+    /// Scales the cost of each source involved, so that the estimate matches the measured time.
+    pub(crate) fn record_cost<'s>(
+        &mut self,
+        events: impl Iterator<Item = &'s str> + Clone,
+        took: Duration,
+    ) {
+        let scale = self
+            .actual_to_expected(events.clone(), took)
+            .max(1.0 / MAX_GROWTH);
+        let mut seen = Vec::new();
+        for id in events {
+            if seen.contains(&id) {
+                continue;
+            }
+            seen.push(id);
+            if let Some(source) = self.sources.get_mut(id) {
+                source.cost = (source.cost * scale).max(1e-6);
+            }
+        }
+    }
+
+    pub(crate) fn sort_by_cost<T>(&self, events: &mut [T], source_of: impl Fn(&T) -> &str) {
+        events.sort_by(|a, b| {
+            let (a, b) = (source_of(a), source_of(b));
+            self.cost(a).total_cmp(&self.cost(b)).then_with(|| a.cmp(b))
+        });
+    }
+
+    /// Returns the ratio of a measured time to the estimated cost of the events.
+    pub(super) fn actual_to_expected<'s>(
+        &self,
+        events: impl Iterator<Item = &'s str>,
+        actual: Duration,
+    ) -> f64 {
+        let expected: f64 = events.map(|id| self.cost(id)).sum();
+        actual.as_secs_f64() / expected.max(1e-9)
+    }
+
+    fn cost(&self, id: &str) -> f64 {
+        self.sources.get(id).map_or(0.0, |source| source.cost)
+    }
+}

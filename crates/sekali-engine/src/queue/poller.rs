@@ -1,0 +1,218 @@
+//! Finds unannounced work: retries that come due, expired leases, and work that other processes queued.
+//!
+//! One task queries all of it with one statement, every [`Limits::poll`](sekali_model::limits::Limits), and wakes the tasks concerned.
+//! While it is idle and notifications can reach it, it backs off. It never sleeps past a due time that it knows, or
+//! longer than a lease, so it sees every other node's lease before that ends.
+
+use std::time::{Duration, Instant};
+
+use sekali_db::Store;
+use sekali_model::clock::Clock;
+use sekali_model::error::chain;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::queue::wake::Wake;
+use crate::store::{ReadNextDue, WorkKind};
+
+/// The longest sleep, in poll intervals.
+const MAX_BACKOFF: u32 = 30;
+/// The shortest sleep before a due time. Retries that are due close together are then claimed together.
+const MIN_SLEEP: Duration = Duration::from_millis(50);
+/// A poll counts as slow after this time. While an old snapshot is open, a poll reads dead rows that a claim skips.
+const SLOW_POLL: Duration = Duration::from_millis(250);
+/// After a slow or failed poll, polling stops for this many intervals, and all tasks are woken at each.
+const BLIND_ROUNDS: u32 = 10;
+
+/// A task that the poller wakes.
+#[derive(Clone)]
+pub(crate) struct Subscriber {
+    pub(crate) kind: WorkKind,
+    pub(crate) wake: Wake,
+    /// How long before the due time it is woken.
+    pub(crate) lead: Duration,
+}
+
+/// Polls the database on behalf of an engine's tasks.
+#[derive(Clone)]
+pub(crate) struct Poller {
+    pub(crate) store: Store,
+    pub(crate) clock: Clock,
+    pub(crate) wake: Wake,
+    pub(crate) interval: Duration,
+    pub(crate) shortest_lease: Duration,
+    pub(crate) subscribers: Vec<Subscriber>,
+    pub(crate) stop: watch::Receiver<bool>,
+}
+
+impl Poller {
+    /// Registers `wake` to be notified whenever work of a kind is due within `lead`, and returns it.
+    pub(crate) fn subscribe(&mut self, kind: WorkKind, wake: Wake, lead: Duration) -> Wake {
+        self.subscribers.push(Subscriber {
+            kind,
+            wake: wake.clone(),
+            lead,
+        });
+        wake
+    }
+
+    /// Runs until the engine stops.
+    pub(crate) async fn run(self) {
+        let mut stop = self.stop.clone();
+        tokio::select! {
+            () = self.keep_polling() => {}
+            _ = stop.wait_for(|stop| *stop) => {}
+        }
+    }
+
+    async fn keep_polling(&self) {
+        let mut kinds: Vec<_> = self
+            .subscribers
+            .iter()
+            .map(|subscriber| subscriber.kind)
+            .collect();
+        kinds.dedup();
+        // A test's clock jumps, so its due times say nothing about how long to sleep.
+        let is_real_time = matches!(self.clock, Clock::System);
+        let mut timer = PollTimer::new(self.interval, self.shortest_lease);
+        loop {
+            let is_announced = self.sleep(timer.next_sleep()).await;
+            let due = self.poll(&kinds).await;
+            let is_busy = self.wake_subscribers(&due) || is_announced;
+            if is_real_time {
+                let may_back_off = !is_busy && self.wake.is_listening();
+                timer.record(&due, may_back_off);
+            }
+        }
+    }
+
+    /// Sleeps, and returns whether work was announced. That cuts the sleep short, but not below one interval.
+    async fn sleep(&self, span: Duration) -> bool {
+        sleep(span.min(self.interval)).await;
+        timeout(
+            span.saturating_sub(self.interval),
+            self.wake.any_announced(),
+        )
+        .await
+        .is_ok()
+    }
+
+    /// Polls until the database answers quickly. Meanwhile the tasks query it themselves, and report their own errors.
+    async fn poll(&self, kinds: &[WorkKind]) -> Vec<(WorkKind, Duration)> {
+        let ask = async {
+            loop {
+                let began = Instant::now();
+                match self.store.read(ReadNextDue(kinds.to_vec())).await {
+                    Ok(due) if began.elapsed() < SLOW_POLL => return due,
+                    Ok(_) => {}
+                    Err(error) => {
+                        tracing::debug!(
+                            target: "sekali::poller",
+                            event = "poll.failed",
+                            error = chain(&error),
+                            "could not poll for due work"
+                        );
+                    }
+                }
+                sleep(self.interval.saturating_mul(BLIND_ROUNDS)).await;
+            }
+        };
+        let wake_all = async {
+            sleep(SLOW_POLL).await;
+            loop {
+                self.subscribers
+                    .iter()
+                    .for_each(|subscriber| subscriber.wake.notify_one());
+                sleep(self.interval).await;
+            }
+        };
+        tokio::select! {
+            due = ask => due,
+            never = wake_all => never,
+        }
+    }
+
+    /// Returns whether any was woken.
+    fn wake_subscribers(&self, due: &[(WorkKind, Duration)]) -> bool {
+        let mut is_any_woken = false;
+        for subscriber in &self.subscribers {
+            if due
+                .iter()
+                .any(|(kind, after)| *kind == subscriber.kind && *after <= subscriber.lead)
+            {
+                subscriber.wake.notify_one();
+                is_any_woken = true;
+            }
+        }
+        is_any_woken
+    }
+}
+
+/// Decides how long the poller sleeps.
+struct PollTimer {
+    interval: Duration,
+    max_backoff: Duration,
+    backoff: Duration,
+    next_due: Duration,
+}
+
+impl PollTimer {
+    fn new(interval: Duration, shortest_lease: Duration) -> Self {
+        Self {
+            interval,
+            max_backoff: interval
+                .saturating_mul(MAX_BACKOFF)
+                .min(shortest_lease)
+                .max(interval),
+            backoff: interval,
+            next_due: Duration::MAX,
+        }
+    }
+
+    fn record(&mut self, due: &[(WorkKind, Duration)], may_back_off: bool) {
+        self.next_due = due
+            .iter()
+            .map(|(_, after)| *after)
+            .filter(|after| !after.is_zero())
+            .min()
+            .unwrap_or(Duration::MAX);
+        self.backoff = if may_back_off {
+            self.backoff.saturating_mul(2).min(self.max_backoff)
+        } else {
+            self.interval
+        };
+    }
+
+    fn next_sleep(&self) -> Duration {
+        self.backoff.min(self.next_due.max(MIN_SLEEP))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn an_idle_poller_backs_off_up_to_a_lease() {
+        for (lease, sleeps) in [(60, [2, 4, 8, 16, 30]), (10, [2, 4, 8, 10, 10])] {
+            let mut timer = PollTimer::new(SECOND, SECOND * lease);
+            for expected in sleeps {
+                timer.record(&[], true);
+                assert_eq!(timer.next_sleep(), SECOND * expected);
+            }
+            timer.record(&[], false);
+            assert_eq!(timer.next_sleep(), SECOND);
+        }
+    }
+
+    #[test]
+    fn the_poller_wakes_at_the_next_due_time() {
+        let mut timer = PollTimer::new(SECOND, SECOND * 30);
+        for (due_ms, sleep_ms) in [(300, 300), (1, 50), (0, 1000)] {
+            timer.record(&[(WorkKind::Events, Duration::from_millis(due_ms))], false);
+            assert_eq!(timer.next_sleep().as_millis(), sleep_ms);
+        }
+    }
+}

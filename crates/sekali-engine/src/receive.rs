@@ -1,0 +1,280 @@
+//! Webhooks over HTTP: a router to mount in an axum application.
+//!
+//! This module takes a delivery from its first byte to its answer. It enforces size, time and rate limits, finds the
+//! sender's address behind proxies, answers handshakes and fetches verification keys. The facade's module of the same name has an example.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use axum::response::Response;
+use axum::routing::any;
+use http::request::Parts;
+use sekali_db::Store;
+use sekali_db::error::{Error, Result};
+use sekali_model::clock::Clock;
+use sekali_model::observer::Observer;
+use tokio::sync::watch;
+
+use crate::admit::admission::Admission;
+use crate::apply::Applier;
+use crate::engine::Engine;
+#[cfg(feature = "redis-lock")]
+use crate::queue::lock::Lock;
+#[cfg(doc)]
+use crate::sources::source::Source;
+use crate::sources::source::{Addresses, Entrance, RateLimit, Sources};
+use crate::store::Ping;
+
+mod answer;
+mod applications;
+mod body;
+pub mod fetch;
+mod handshake;
+mod hooks;
+mod idempotency;
+mod keys;
+mod origin;
+mod public_url;
+mod store_health;
+mod throttle;
+
+pub use applications::Applications;
+pub use body::{MemoryBudget, MemoryShare};
+pub use fetch::tls_connector;
+pub use idempotency::{Idempotent, Once};
+pub use public_url::PublicUrl;
+
+use keys::Keys;
+use store_health::StoreHealth;
+use throttle::Throttle;
+
+/// The timeout of the readiness check's database ping.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The limits and network settings of a [`Receiver`].
+#[derive(Clone, Debug)]
+pub struct ReceiverOptions {
+    /// The base URL that senders call. If `None`, it is derived from each request.
+    pub public_url: Option<PublicUrl>,
+    /// The proxies whose `Forwarded` and `X-Forwarded-*` headers are trusted.
+    pub trusted_proxies: Addresses,
+    /// The largest body, in bytes.
+    pub max_body: usize,
+    /// How long a body may take to arrive.
+    pub body_timeout: Duration,
+    /// The memory budget for all bodies in flight, in bytes.
+    pub max_in_flight: usize,
+    /// How long a sender waits for the store, or for its event to be applied.
+    pub answer_within: Duration,
+    /// The per-address limit on deliveries with a wrong signature. Above it, they are answered with 429.
+    pub unverified_rate: RateLimit,
+    /// How verification keys are fetched.
+    pub keys: KeyOptions,
+    /// The Redis lock for events of synchronous sources.
+    #[cfg(feature = "redis-lock")]
+    pub lock: Option<Lock>,
+}
+
+impl Default for ReceiverOptions {
+    fn default() -> Self {
+        Self {
+            public_url: None,
+            trusted_proxies: Addresses::default(),
+            max_body: 5 << 20,
+            body_timeout: Duration::from_secs(10),
+            max_in_flight: 64 << 20,
+            answer_within: Duration::from_secs(10),
+            unverified_rate: RateLimit {
+                per_second: 50,
+                burst: Some(200),
+            },
+            keys: KeyOptions::default(),
+            #[cfg(feature = "redis-lock")]
+            lock: None,
+        }
+    }
+}
+
+/// Settings for fetching the verification keys that providers publish.
+#[derive(Clone, Debug)]
+pub struct KeyOptions {
+    /// How long a key document is cached.
+    pub keep: Duration,
+    /// The minimum time between fetches of a document that lacks a key.
+    pub refresh: Duration,
+    /// The timeout of one fetch.
+    pub timeout: Duration,
+    /// Additional root certificates, in PEM.
+    pub further_roots: Option<Vec<u8>>,
+    /// Whether documents may come from private addresses, as in a test.
+    pub allow_private: bool,
+}
+
+impl Default for KeyOptions {
+    fn default() -> Self {
+        Self {
+            keep: Duration::from_secs(3600),
+            refresh: Duration::from_secs(60),
+            timeout: Duration::from_secs(5),
+            further_roots: None,
+            allow_private: false,
+        }
+    }
+}
+
+/// Receives webhooks for an engine. Clones share their state.
+#[derive(Clone)]
+pub struct Receiver {
+    state: Arc<ReceiverState>,
+}
+
+/// The state that all requests share.
+struct ReceiverState {
+    admission: Admission,
+    applier: Applier,
+    sources: Sources,
+    store: Store,
+    clock: Clock,
+    observer: Arc<dyn Observer>,
+    config: ReceiverOptions,
+    keys: Keys,
+    budget: MemoryBudget,
+    throttle: Throttle,
+    store_health: StoreHealth,
+    stopping: AtomicBool,
+    /// Closes when this state is dropped, which completes [`Receiver::gone`].
+    shared: watch::Sender<()>,
+}
+
+impl ReceiverState {
+    fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::Relaxed)
+    }
+}
+
+impl Receiver {
+    /// Creates a receiver for an engine.
+    pub fn new(engine: &Engine, options: ReceiverOptions) -> Result<Self> {
+        let state = ReceiverState {
+            admission: engine.admission().clone(),
+            applier: engine.applier().clone(),
+            sources: engine.sources().clone(),
+            store: engine.store().clone(),
+            clock: engine.clock().clone(),
+            observer: engine.observer().clone(),
+            keys: Keys::new(&options.keys, engine.sources())?,
+            budget: MemoryBudget::new(
+                options.max_in_flight,
+                engine
+                    .sources()
+                    .iter()
+                    .filter_map(|source| source.max_body())
+                    .fold(options.max_body, usize::max),
+            ),
+            throttle: Throttle::new(options.unverified_rate, engine.sources()),
+            config: options,
+            store_health: StoreHealth::default(),
+            stopping: AtomicBool::new(false),
+            shared: watch::channel(()).0,
+        };
+        Ok(Self {
+            state: Arc::new(state),
+        })
+    }
+
+    /// Returns the router for `/hooks/{source}` and every path below it.
+    pub fn router(&self) -> Router {
+        Router::new()
+            .route("/hooks/{source}", any(hooks::receive))
+            .route("/hooks/{source}/", any(hooks::receive))
+            .route("/hooks/{source}/{*tail}", any(hooks::receive))
+            .layer(DefaultBodyLimit::disable())
+            .with_state(self.state.clone())
+    }
+
+    /// Returns a layer that makes a route idempotent. `source` is the id of a source created by [`Source::route`].
+    ///
+    /// Idempotency keys are scoped to the id that `client` returns. Use an id that is stable across retries, such as an
+    /// account id, and not a token or cookie. Any request with the same client id and key gets the stored answer, so
+    /// authenticate the client before this layer.
+    ///
+    /// ```no_run
+    /// # fn build(webhooks: sekali_engine::receive::Receiver) -> sekali_db::error::Result<()> {
+    /// # async fn pay() {}
+    /// # #[derive(Clone)] struct Account { id: String }
+    /// // An outer layer has authenticated the account.
+    /// let once = webhooks.idempotent("payments", |request| {
+    ///     let account = request.extensions.get::<Account>();
+    ///     account.map_or(String::new(), |account| account.id.clone())
+    /// })?;
+    /// let app: axum::Router = axum::Router::new()
+    ///     .route("/payments", axum::routing::post(pay))
+    ///     .layer(once);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn idempotent(
+        &self,
+        source: &str,
+        client: impl Fn(&Parts) -> String + Send + Sync + 'static,
+    ) -> Result<Idempotent> {
+        let source = self
+            .state
+            .sources
+            .get(source)
+            .filter(|source| source.entrance == Entrance::Route)
+            .cloned()
+            .ok_or_else(|| Error::NotFound {
+                what: "route source",
+                name: source.to_owned(),
+            })?;
+        Ok(Idempotent::new(self.clone(), source, Arc::new(client)))
+    }
+
+    /// Returns the `max_in_flight` budget, so that a server can count request headers against it.
+    pub fn memory(&self) -> &MemoryBudget {
+        &self.state.budget
+    }
+
+    /// Returns the 404 for an unknown path, and counts the request.
+    pub fn unknown(&self) -> Response {
+        hooks::unknown_source(&self.state)
+    }
+
+    /// Checks that deliveries can be accepted now. The error says why not.
+    ///
+    /// The receiver is ready if the database responds and accepts writes. Only a write reveals a full disk. So after a
+    /// delivery fails to be stored, the receiver is not ready until another one is stored or senders have had time to
+    /// retry.
+    pub async fn ready(&self) -> std::result::Result<(), &'static str> {
+        if self.state.is_stopping() {
+            return Err("stopping");
+        }
+        if self.state.store.supervisor().is_restarting() {
+            return Err("a task that stores deliveries is restarting");
+        }
+        if self.state.store_health.failed_recently() {
+            return Err("a recent delivery could not be stored");
+        }
+        match tokio::time::timeout(PING_TIMEOUT, self.state.store.read(Ping)).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) => Err("the database is not writable"),
+            Err(_) => Err("the database is not responding"),
+        }
+    }
+
+    /// Returns a future that completes when all clones are dropped and all requests have ended.
+    pub fn gone(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut shared = self.state.shared.subscribe();
+        // Nothing is ever sent.
+        async move { while shared.changed().await.is_ok() {} }
+    }
+
+    /// Answers all further deliveries with 503, so that senders and load balancers notice the shutdown.
+    pub fn stop(&self) {
+        self.state.stopping.store(true, Ordering::Relaxed);
+    }
+}

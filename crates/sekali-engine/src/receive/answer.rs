@@ -1,0 +1,129 @@
+//! Converts outcomes to HTTP responses.
+
+use axum::response::{IntoResponse, Response};
+use http::{HeaderName, HeaderValue, StatusCode, header};
+use sekali_model::event::{AnswerText, StoredAnswer};
+use sekali_model::reason::{Outcome, Reason};
+
+use crate::sources::source::Answers;
+
+/// The header that carries the request's id.
+pub(crate) const REQUEST_ID: &str = "x-request-id";
+
+/// The answer to a delivery.
+#[derive(Debug)]
+pub(crate) struct HttpAnswer {
+    pub(crate) status: u16,
+    pub(crate) outcome: Outcome,
+    pub(crate) reason: Option<Reason>,
+    /// Set only for verified deliveries, so that other callers learn nothing about stored events.
+    pub(crate) event_id: Option<String>,
+    pub(crate) request_id: String,
+    /// In seconds.
+    pub(crate) retry_after: Option<u64>,
+    /// Whether the connection ends with this answer.
+    pub(crate) closes_connection: bool,
+    /// Replaces the default JSON body.
+    pub(crate) body: Option<CustomBody>,
+}
+
+/// A response body that the provider requires, or that of a stored answer.
+#[derive(Debug)]
+pub(crate) struct CustomBody {
+    bytes: Vec<u8>,
+    headers: Vec<(HeaderName, HeaderValue)>,
+}
+
+impl CustomBody {
+    /// Returns the source's body for success, if it has one.
+    pub(crate) fn for_success(answers: &Answers) -> Option<Self> {
+        let content_type = answers.content_type.as_deref().unwrap_or("text/plain");
+        Some(Self::new(answers.body.as_deref()?, content_type))
+    }
+
+    /// Returns the source's body for a wrong signature, if it has one.
+    pub(crate) fn for_refusal(answers: &Answers) -> Option<Self> {
+        Some(Self::new(answers.refused_body.as_deref()?, "text/plain"))
+    }
+
+    /// Returns the body and headers of a stored answer.
+    pub(crate) fn stored(answer: StoredAnswer) -> Self {
+        let header = |(name, value): (String, String)| {
+            Some((name.parse().ok()?, HeaderValue::from_str(&value).ok()?))
+        };
+        Self {
+            headers: answer.headers.into_iter().filter_map(header).collect(),
+            bytes: answer.body,
+        }
+    }
+
+    fn new(text: &str, content_type: &str) -> Self {
+        let value = HeaderValue::from_str(content_type)
+            .ok()
+            .filter(|_| !text.is_empty());
+        Self {
+            bytes: text.to_owned().into_bytes(),
+            headers: value
+                .map(|value| (header::CONTENT_TYPE, value))
+                .into_iter()
+                .collect(),
+        }
+    }
+}
+
+impl IntoResponse for HttpAnswer {
+    fn into_response(self) -> Response {
+        let text = AnswerText {
+            outcome: self.outcome,
+            reason: self.reason,
+            event_id: self.event_id.as_deref(),
+            message: self
+                .reason
+                .map_or(self.outcome.sentence(), Reason::sentence),
+        };
+        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let json = HeaderValue::from_static("application/json");
+        let (body, custom) = match self.body {
+            _ if status == StatusCode::NO_CONTENT => (Vec::new(), Vec::new()),
+            Some(custom) => (custom.bytes, custom.headers),
+            // Serializing strings cannot fail.
+            None => {
+                let text = serde_json::to_vec(&text).unwrap_or_default();
+                (text, vec![(header::CONTENT_TYPE, json)])
+            }
+        };
+        let mut response = (status, body).into_response();
+        let headers = response.headers_mut();
+        headers.remove(header::CONTENT_TYPE);
+        headers.extend(custom);
+        if let Ok(id) = HeaderValue::from_str(&self.request_id) {
+            headers.insert(REQUEST_ID, id);
+        }
+        if let Some(seconds) = self.retry_after {
+            headers.insert(header::RETRY_AFTER, HeaderValue::from(seconds));
+        }
+        if self.closes_connection {
+            headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    }
+}
+
+/// Generates a random request id.
+pub(crate) fn request_id() -> String {
+    format!("req_{:016x}", fastrand::u64(..))
+}
+
+/// Answers a request with an unknown source or method.
+pub(crate) fn plain(status: StatusCode, message: &'static str) -> Response {
+    let body = format!("{{\"message\":\"{message}\"}}");
+    let mut response = (status, body).into_response();
+    response.headers_mut().insert(
+        header::CONTENT_TYPE,
+        HeaderValue::from_static("application/json"),
+    );
+    if let Ok(id) = HeaderValue::from_str(&request_id()) {
+        response.headers_mut().insert(REQUEST_ID, id);
+    }
+    response
+}

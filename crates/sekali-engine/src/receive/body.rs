@@ -1,0 +1,213 @@
+//! Reads raw request bodies within a size limit, a timeout and a shared memory budget.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody as _};
+use bytes::{Bytes, BytesMut};
+use http::HeaderMap;
+use http_body_util::BodyExt as _;
+use sekali_model::reason::{Outcome, Reason};
+
+/// How much of an oversized body is drained, so that the sender gets to read the answer.
+const MAX_DISCARDED: usize = 64 << 20;
+/// The timeout for draining a body.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The largest body that may use the reserve. Almost all bodies are smaller.
+const MAX_SMALL_BYTES: usize = 64 << 10;
+
+/// Limits the total size of the bodies in flight.
+///
+/// Up to a quarter is reserved for small bodies, so large uploads that never end block only other large ones.
+#[derive(Clone)]
+pub struct MemoryBudget {
+    general: BudgetPool,
+    small: BudgetPool,
+}
+
+/// A shared counter of free bytes.
+type BudgetPool = Arc<AtomicUsize>;
+
+/// Bytes taken from a [`MemoryBudget`]. Dropping the share releases them.
+pub struct MemoryShare {
+    budget: MemoryBudget,
+    general_bytes: usize,
+    reserve_bytes: usize,
+}
+
+impl MemoryBudget {
+    pub(crate) fn new(bytes: usize, largest: usize) -> Self {
+        // The largest body must fit outside of the reserve.
+        let small = (bytes / 4).min(bytes.saturating_sub(largest));
+        Self {
+            general: Arc::new(AtomicUsize::new(bytes - small)),
+            small: Arc::new(AtomicUsize::new(small)),
+        }
+    }
+
+    /// Returns an empty share.
+    pub fn hold(&self) -> MemoryShare {
+        MemoryShare {
+            budget: self.clone(),
+            general_bytes: 0,
+            reserve_bytes: 0,
+        }
+    }
+}
+
+impl MemoryShare {
+    /// Grows to this many bytes, without using the reserve for small bodies. Returns whether there was room.
+    pub fn grow_to(&mut self, bytes: usize) -> bool {
+        let more = bytes.saturating_sub(self.general_bytes);
+        let is_taken = withdraw(&self.budget.general, more);
+        self.general_bytes += if is_taken { more } else { 0 };
+        is_taken
+    }
+
+    /// Takes more bytes for a body. Returns whether there was room.
+    fn take(&mut self, bytes: usize) -> bool {
+        if self.grow_to(self.general_bytes + bytes) {
+            return true;
+        }
+        let is_small = self.general_bytes + self.reserve_bytes + bytes <= MAX_SMALL_BYTES;
+        let is_taken = is_small && withdraw(&self.budget.small, bytes);
+        self.reserve_bytes += if is_taken { bytes } else { 0 };
+        is_taken
+    }
+}
+
+fn withdraw(pool: &BudgetPool, bytes: usize) -> bool {
+    pool.fetch_update(Ordering::AcqRel, Ordering::Acquire, |free| {
+        free.checked_sub(bytes)
+    })
+    .is_ok()
+}
+
+impl Drop for MemoryShare {
+    fn drop(&mut self) {
+        self.budget
+            .general
+            .fetch_add(self.general_bytes, Ordering::AcqRel);
+        self.budget
+            .small
+            .fetch_add(self.reserve_bytes, Ordering::AcqRel);
+    }
+}
+
+/// A complete body and its share of the budget.
+pub(crate) struct ReceivedBody {
+    pub(crate) bytes: Bytes,
+    _share: MemoryShare,
+}
+
+/// Why a body was refused.
+pub(crate) type BodyError = (Outcome, Reason);
+
+pub(crate) struct BodyLimits<'a> {
+    pub(crate) max_bytes: usize,
+    pub(crate) within: Duration,
+    pub(crate) budget: &'a MemoryBudget,
+}
+
+/// Reads a body to its end, exactly as it was sent.
+pub(crate) async fn receive(
+    headers: &HeaderMap,
+    mut body: Body,
+    limits: BodyLimits<'_>,
+) -> Result<ReceivedBody, BodyError> {
+    let announced = body.size_hint().exact();
+    if announced.is_some_and(|bytes| bytes > limits.max_bytes as u64) {
+        // A sender that waits for "100 Continue" gets the refusal instead. Any other sender is already uploading.
+        if !headers.contains_key(http::header::EXPECT) {
+            discard(body).await;
+        }
+        return Err((Outcome::TooLarge, Reason::BodyTooLarge));
+    }
+    let read = tokio::time::timeout(limits.within, collect(&mut body, &limits)).await;
+    match read {
+        Ok(Err((Outcome::TooLarge, reason))) => {
+            discard(body).await;
+            Err((Outcome::TooLarge, reason))
+        }
+        Ok(received) => received,
+        Err(_) => Err((Outcome::Timeout, Reason::BodyTooSlow)),
+    }
+}
+
+async fn collect(body: &mut Body, limits: &BodyLimits<'_>) -> Result<ReceivedBody, BodyError> {
+    let mut share = limits.budget.hold();
+    let mut first = Bytes::new();
+    let mut more = BytesMut::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|_| (Outcome::Malformed, Reason::BodyIncomplete))?;
+        let Ok(data) = frame.into_data() else {
+            continue;
+        };
+        if first.len() + more.len() + data.len() > limits.max_bytes {
+            return Err((Outcome::TooLarge, Reason::BodyTooLarge));
+        }
+        if !share.take(data.len()) {
+            return Err((Outcome::Unavailable, Reason::MemoryFull));
+        }
+        // Most bodies arrive in one frame, which needs no copy.
+        match (first.is_empty(), more.is_empty()) {
+            (true, true) => first = data,
+            (false, true) => {
+                more.extend_from_slice(&std::mem::take(&mut first));
+                more.extend_from_slice(&data);
+            }
+            _ => more.extend_from_slice(&data),
+        }
+    }
+    let bytes = if more.is_empty() {
+        first
+    } else {
+        more.freeze()
+    };
+    Ok(ReceivedBody {
+        bytes,
+        _share: share,
+    })
+}
+
+/// Drains a body. If the connection closed during the upload, the sender would lose the answer.
+async fn discard(mut body: Body) {
+    let read = async {
+        let mut bytes = 0;
+        while let Some(Ok(frame)) = body.frame().await {
+            bytes += frame.data_ref().map_or(0, Bytes::len);
+            if bytes > MAX_DISCARDED {
+                return;
+            }
+        }
+    };
+    let _ = tokio::time::timeout(DISCARD_TIMEOUT, read).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_bodies_leave_room_for_small_ones() {
+        let budget = MemoryBudget::new(8 << 20, 1 << 20);
+        let mut large: Vec<MemoryShare> = Vec::new();
+        loop {
+            let mut share = budget.hold();
+            if !share.take(1 << 20) {
+                break;
+            }
+            large.push(share);
+        }
+        assert_eq!(large.len(), 6);
+        let mut small = budget.hold();
+        assert!(small.take(MAX_SMALL_BYTES / 2) && small.take(MAX_SMALL_BYTES / 2));
+        assert!(!small.take(1), "it is not small any more");
+        drop((large, small));
+        assert!(budget.hold().take(6 << 20), "all of it came back");
+        let narrow = MemoryBudget::new(8 << 20, 8 << 20);
+        assert!(narrow.hold().take(8 << 20), "the largest body fits");
+    }
+}

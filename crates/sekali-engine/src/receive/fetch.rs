@@ -1,0 +1,134 @@
+//! Outgoing HTTP requests, protected against server-side request forgery.
+//!
+//! The receiver fetches key documents and confirms subscriptions. The URL may come from an unverified delivery, so
+//! every request has a [`FetchPolicy`] that lists the allowed hosts. The resolved address is checked too. Redirects are
+//! not followed, and time, size and concurrency are limited. The caller interprets the response.
+
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+mod address;
+mod cache;
+mod client;
+mod policy;
+mod pool;
+mod tls;
+
+pub(crate) use cache::{CacheLifetimes, KeyCache};
+pub use client::{FetchClient, FetchLimits};
+pub use policy::FetchPolicy;
+pub use tls::tls_connector;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Method {
+    Get,
+    /// Any body is sent as JSON.
+    Post,
+}
+
+/// A request with its policy. It is also the cache key of the document.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct FetchRequest {
+    pub(crate) method: Method,
+    pub(crate) url: String,
+    /// JSON. It may contain credentials, so it is never logged.
+    pub(crate) body: Option<Bytes>,
+    pub(crate) policy: Arc<FetchPolicy>,
+}
+
+impl FetchRequest {
+    pub(crate) fn get(url: impl Into<String>, policy: Arc<FetchPolicy>) -> Self {
+        Self {
+            method: Method::Get,
+            url: url.into(),
+            body: None,
+            policy,
+        }
+    }
+
+    /// Creates a POST request with a JSON body.
+    pub(crate) fn post(url: impl Into<String>, body: Bytes, policy: Arc<FetchPolicy>) -> Self {
+        Self {
+            method: Method::Post,
+            url: url.into(),
+            body: Some(body),
+            policy,
+        }
+    }
+}
+
+impl fmt::Debug for FetchRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let body = self.body.as_ref().map(|_| "***");
+        f.debug_struct("FetchRequest")
+            .field("method", &self.method)
+            .field("url", &self.url)
+            .field("body", &body)
+            .field("policy", &self.policy)
+            .finish()
+    }
+}
+
+/// A fetch in flight.
+pub(crate) type Fetching<'a> = Pin<Box<dyn Future<Output = Result<Bytes, FetchError>> + Send + 'a>>;
+
+/// Fetches documents. Tests use a fake.
+pub(crate) trait Fetch: Send + Sync {
+    /// Returns the body of a 2xx response.
+    fn fetch(&self, request: FetchRequest) -> Fetching<'_>;
+}
+
+/// A connection or TLS error, shared by all requests that waited for the same fetch.
+pub(crate) type Cause = Arc<dyn std::error::Error + Send + Sync>;
+
+/// Why a fetch failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum FetchError {
+    /// The policy does not allow the URL. Nothing was sent.
+    #[error("the URL's scheme, host or port is not allowed")]
+    HostNotAllowed,
+    /// The host resolves to an address that is not public. Nothing was sent.
+    #[error("the host resolves to a private address; set allow_private if that is intended")]
+    AddressNotAllowed,
+    /// A rate or concurrency limit was reached. Nothing was sent.
+    #[error("too many key fetches")]
+    Throttled,
+    /// The timeout passed while waiting for a permit or for the complete response.
+    #[error("the request timed out")]
+    Timeout,
+    /// The body is larger than the limit.
+    #[error("the response is too large")]
+    TooLarge,
+    /// The status is not 2xx. That includes redirects.
+    #[error("the server answered {0}")]
+    Status(u16),
+    /// The TLS handshake failed, for example on an invalid certificate.
+    #[error("TLS handshake failed")]
+    Tls(#[source] Cause),
+    /// The host could not be resolved or reached, or closed the connection.
+    #[error("connection failed")]
+    Connection(#[source] Cause),
+}
+
+impl FetchError {
+    /// Returns the stable code.
+    pub(crate) fn code(&self) -> &'static str {
+        match self {
+            Self::HostNotAllowed => "host_not_allowed",
+            Self::AddressNotAllowed => "address_not_allowed",
+            Self::Throttled => "throttled",
+            Self::Timeout => "timeout",
+            Self::TooLarge => "too_large",
+            Self::Status(_) => "status",
+            Self::Tls(_) => "tls",
+            Self::Connection(_) => "connection",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

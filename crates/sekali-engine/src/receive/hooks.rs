@@ -1,0 +1,298 @@
+//! The handler of `/hooks/{source}`. It reads the body, answers handshakes, verifies the signature, then identifies and
+//! admits the events.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::body::Body;
+use axum::extract::{ConnectInfo, State};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use http::request::Parts;
+use http::{Extensions, HeaderValue, Method, Request, StatusCode, header};
+use sekali_model::reason::{Outcome, Reason};
+use sekali_verify::{Rejection, Verified, payload};
+
+use super::ReceiverState;
+use super::answer::{HttpAnswer, plain, request_id};
+use super::body::{BodyLimits, receive as receive_body};
+use super::origin::{client_address, public_url};
+use crate::admit::identify::{Arrival, identify};
+use crate::receive::fetch::FetchError;
+use crate::sources::mapping::traceparent;
+use crate::sources::source::Source;
+
+mod admit;
+mod apply;
+mod capture;
+mod lock;
+mod refuse;
+
+use refuse::RefusedDelivery;
+
+/// The limit on key fetches per request: one for the document, and one refresh if it lacks the key.
+const MAX_KEY_FETCHES: usize = 2;
+
+/// The context of one webhook request.
+pub(super) struct HookRequest<'a> {
+    pub(super) state: &'a Arc<ReceiverState>,
+    pub(super) source: &'a Arc<Source>,
+    pub(super) remote: Option<IpAddr>,
+    pub(super) received_at: i64,
+    started: Instant,
+    pub(super) request_id: String,
+    /// The trace context that the request came with.
+    caller: Option<String>,
+    /// The trace context to store with the events, if the observer started a new one.
+    trace: Option<String>,
+}
+
+/// Handles a webhook request.
+pub(crate) async fn receive(
+    State(state): State<Arc<ReceiverState>>,
+    request: Request<Body>,
+) -> Response {
+    let path = request
+        .uri()
+        .path()
+        .strip_prefix("/hooks/")
+        .unwrap_or_default();
+    let name = path.split('/').next().unwrap_or_default();
+    let Some(source) = state.sources.at(name) else {
+        return unknown_source(&state);
+    };
+    if !source.methods().any(|method| method == request.method()) {
+        return wrong_method(&state, source);
+    }
+    let peer = peer(request.extensions());
+    let caller = traceparent(request.headers());
+    let trusted = &state.config.trusted_proxies;
+    let delivery = HookRequest {
+        state: &state,
+        source,
+        remote: peer.map(|peer| client_address(peer.ip(), request.headers(), trusted)),
+        received_at: state.clock.now_ms(),
+        started: Instant::now(),
+        request_id: request_id(),
+        trace: state.observer.trace(caller.as_deref()),
+        caller,
+    };
+    let (parts, body) = request.into_parts();
+    delivery.answer(&parts, body).await
+}
+
+/// Returns the peer address that Sekali's server or axum attached to the request.
+pub(super) fn peer(extensions: &Extensions) -> Option<SocketAddr> {
+    extensions.get::<SocketAddr>().copied().or_else(|| {
+        extensions
+            .get::<ConnectInfo<SocketAddr>>()
+            .map(|info| info.0)
+    })
+}
+
+pub(super) fn unknown_source(state: &ReceiverState) -> Response {
+    state.observer.unknown("source");
+    plain(StatusCode::NOT_FOUND, "There is no such source.")
+}
+
+fn wrong_method(state: &ReceiverState, source: &Source) -> Response {
+    state.observer.unknown("method");
+    let mut response = plain(
+        StatusCode::METHOD_NOT_ALLOWED,
+        "Method not allowed for this source.",
+    );
+    let mut methods: Vec<&str> = source.methods().map(Method::as_str).collect();
+    methods.dedup();
+    if let Ok(value) = HeaderValue::from_str(&methods.join(", ")) {
+        response.headers_mut().insert(header::ALLOW, value);
+    }
+    response
+}
+
+impl HookRequest<'_> {
+    async fn answer(&self, parts: &Parts, body: Body) -> Response {
+        if let Err(refused) = self.check_head(parts) {
+            return refused.into_response();
+        }
+        let config = &self.state.config;
+        let limits = BodyLimits {
+            max_bytes: self.source.max_body().unwrap_or(config.max_body),
+            within: config.body_timeout,
+            budget: &self.state.budget,
+        };
+        match receive_body(&parts.headers, body, limits).await {
+            Ok(received) => self.answer_with_body(parts, received.bytes.clone()).await,
+            Err((outcome, reason)) => {
+                let details = RefusedDelivery {
+                    closes_connection: true,
+                    ..RefusedDelivery::default()
+                };
+                self.refuse(outcome, reason, details).into_response()
+            }
+        }
+    }
+
+    /// Runs the checks that do not need the body.
+    fn check_head(&self, parts: &Parts) -> Result<(), Box<HttpAnswer>> {
+        let closed = |status| RefusedDelivery {
+            status,
+            closes_connection: true,
+            ..RefusedDelivery::default()
+        };
+        let refused = if self.state.is_stopping() {
+            self.refuse(Outcome::Unavailable, Reason::ShuttingDown, closed(None))
+        } else if !self.is_address_allowed() {
+            let details = RefusedDelivery {
+                signature_valid: Some(false),
+                ..closed(None)
+            };
+            self.refuse(Outcome::Signature, Reason::AddressNotAllowed, details)
+        } else if is_compressed(parts) {
+            self.refuse(
+                Outcome::Malformed,
+                Reason::ContentEncoding,
+                closed(Some(415)),
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Box::new(refused))
+    }
+
+    fn is_address_allowed(&self) -> bool {
+        let Some(list) = &self.source.allow_from else {
+            return true;
+        };
+        self.remote.is_some_and(|remote| list.contains(remote))
+    }
+
+    async fn answer_with_body(&self, parts: &Parts, body: Bytes) -> Response {
+        let url = self.url(parts);
+        let body = payload(&parts.method, parts.uri.query(), &body);
+        let request = sekali_verify::Request {
+            method: &parts.method,
+            url: &url,
+            tail: tail(parts.uri.path()),
+            headers: &parts.headers,
+            body: &body,
+        };
+        let answer = match self.handshake(&request).await {
+            Some(Ok(response)) => return response,
+            Some(Err(rejection)) => self.rejected(rejection, &request).await,
+            None if !self.source.takes(&parts.method) => {
+                return wrong_method(self.state, self.source);
+            }
+            None => self.verify_and_admit(&request).await,
+        };
+        answer.into_response()
+    }
+
+    /// Returns the URL that the sender called. If the source has a `public_url`, only the path suffix and the query
+    /// come from the request.
+    fn url(&self, parts: &Parts) -> String {
+        let Some(base) = &self.source.public_url else {
+            return public_url(parts, &self.state.config);
+        };
+        let tail = match tail(parts.uri.path()) {
+            "" => String::new(),
+            tail => format!("/{tail}"),
+        };
+        match parts.uri.query() {
+            Some(query) => format!("{base}{tail}?{query}"),
+            None => format!("{base}{tail}"),
+        }
+    }
+
+    async fn verify_and_admit(&self, request: &sekali_verify::Request<'_>) -> HttpAnswer {
+        match self.verify(request).await {
+            Ok(verified) => self.admit_verified(&verified, request).await,
+            Err(rejection) => self.rejected(rejection, request).await,
+        }
+    }
+
+    /// Verifies a request, fetching missing keys if necessary.
+    pub(super) async fn verify(
+        &self,
+        request: &sekali_verify::Request<'_>,
+    ) -> Result<Verified, Rejection> {
+        let mut documents = self.state.keys.at(&self.source.id, self.received_at);
+        let mut outcome = self.source.verify(request, self.received_at, &documents);
+        for _ in 0..MAX_KEY_FETCHES {
+            let Err(Rejection::KeyNeeded(document)) = &outcome else {
+                break;
+            };
+            // The sender chooses what is fetched and is not verified yet, so fetches are rate limited.
+            let may_fetch = || {
+                let throttle = &self.state.throttle;
+                throttle.fetch(&self.source.id, self.remote, self.received_at)
+            };
+            let fetched = documents.fetch(document, may_fetch).await;
+            if let Err(FetchError::Throttled) = fetched {
+                tracing::debug!(
+                    target: "sekali::receiver::hooks",
+                    event = "key.fetch_throttled",
+                    source = &*self.source.id,
+                    "verification key not fetched: too many key fetches"
+                );
+                break;
+            }
+            if let Err(error) = fetched {
+                tracing::warn!(
+                    target: "sekali::receiver::hooks",
+                    event = "key.fetch_failed",
+                    source = &*self.source.id,
+                    url = document.url,
+                    code = error.code(),
+                    error = sekali_model::error::chain(&error),
+                    "could not fetch the verification key"
+                );
+                break;
+            }
+            outcome = self.source.verify(request, self.received_at, &documents);
+        }
+        outcome
+    }
+
+    async fn admit_verified(
+        &self,
+        verified: &Verified,
+        request: &sekali_verify::Request<'_>,
+    ) -> HttpAnswer {
+        let drift_ms = verified.drift_ms();
+        if let Err(seconds) = self
+            .state
+            .throttle
+            .verified(&self.source.id, self.received_at)
+        {
+            let details = RefusedDelivery {
+                retry_after: Some(seconds),
+                ..self.refusal_details(request.body, drift_ms)
+            };
+            return self.refuse(Outcome::Throttled, Reason::RateLimited, details);
+        }
+        match identify(self.source, verified, self.arrival(request)) {
+            Ok(events) => self.admit(events, None, drift_ms).await,
+            Err(refusal) => self.unusable(refusal, self.refusal_details(request.body, drift_ms)),
+        }
+    }
+
+    fn arrival<'r>(&self, request: &sekali_verify::Request<'r>) -> Arrival<'r> {
+        Arrival {
+            headers: request.headers,
+            url: Some(*request),
+            now_ms: self.received_at,
+        }
+    }
+}
+
+/// Returns the part of the path after `/hooks/{source}/`.
+fn tail(path: &str) -> &str {
+    let path = path.strip_prefix("/hooks/").unwrap_or_default();
+    path.split_once('/').map_or("", |(_, tail)| tail)
+}
+
+fn is_compressed(parts: &Parts) -> bool {
+    let coding = parts.headers.get(header::CONTENT_ENCODING);
+    coding.is_some_and(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"identity"))
+}

@@ -1,0 +1,270 @@
+//! Idempotency for ordinary routes. A request with an `Idempotency-Key` is handled once, and duplicates get the stored
+//! answer.
+//!
+//! The first request and its response pass through unchanged, with all headers. The response is stored by the rules of
+//! [`crate::sources::forward`]. Workers never retry a route. After a failure or a crash, the client's retry is the next
+//! attempt.
+
+use std::convert::Infallible;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+use axum::body::Body;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use http::request::Parts;
+use http::{HeaderName, Request};
+use http_body_util::BodyExt as _;
+use sekali_model::event::{Delivery, NewEvent, Receipt, StoredAnswer};
+use sekali_model::reason::{Outcome, Reason};
+use sekali_verify::NoDocuments;
+use sha2::{Digest as _, Sha256};
+use tower::{Layer, Service};
+
+use super::Receiver;
+use super::answer::{CustomBody, HttpAnswer, request_id};
+use super::body::{BodyLimits, receive};
+use crate::admit::identify::{Arrival, identify};
+use crate::apply::Held;
+use crate::sources::forward::{FinalAnswers, judge};
+use crate::sources::source::Source;
+
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// The `Retry-After` value, in seconds.
+const RETRY_AFTER: u64 = 5;
+
+/// A layer that makes a route idempotent. Created by [`Receiver::idempotent`].
+#[derive(Clone)]
+pub struct Idempotent {
+    receiver: Receiver,
+    source: Arc<Source>,
+    client: ClientId,
+}
+
+/// Returns the id of the client that sent a request.
+type ClientId = Arc<dyn Fn(&Parts) -> String + Send + Sync>;
+
+/// A service wrapped by [`Idempotent`].
+#[derive(Clone)]
+pub struct Once<S> {
+    idempotent: Idempotent,
+    inner: S,
+}
+
+impl Idempotent {
+    pub(super) fn new(receiver: Receiver, source: Arc<Source>, client: ClientId) -> Self {
+        Self {
+            receiver,
+            source,
+            client,
+        }
+    }
+}
+
+impl<S> Layer<S> for Idempotent {
+    type Service = Once<S>;
+
+    fn layer(&self, inner: S) -> Once<S> {
+        let idempotent = self.clone();
+        Once { idempotent, inner }
+    }
+}
+
+impl<S> Service<Request<Body>> for Once<S>
+where
+    S: Service<Request<Body>, Response = Response, Error = Infallible> + Clone + Send + 'static,
+    S::Future: Send,
+{
+    type Response = Response;
+    type Error = Infallible;
+    type Future = Pin<Box<dyn Future<Output = Result<Response, Infallible>> + Send>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.inner.poll_ready(context)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        // Call the instance that `poll_ready` was called on. Its clone may not be ready.
+        let next = self.inner.clone();
+        let mut inner = std::mem::replace(&mut self.inner, next);
+        if request.method().is_safe() || !request.headers().contains_key(IDEMPOTENCY_KEY) {
+            return Box::pin(inner.call(request));
+        }
+        let idempotent = self.idempotent.clone();
+        let run = move |request| inner.call(request);
+        Box::pin(async move { Ok(idempotent.run_once(request, run).await) })
+    }
+}
+
+impl Idempotent {
+    async fn run_once<F>(
+        self,
+        request: Request<Body>,
+        run: impl FnOnce(Request<Body>) -> F + Send + 'static,
+    ) -> Response
+    where
+        F: Future<Output = Result<Response, Infallible>> + Send,
+    {
+        let (state, started) = (self.receiver.state.clone(), Instant::now());
+        let (parts, body) = request.into_parts();
+        let limits = BodyLimits {
+            max_bytes: state.config.max_body,
+            within: state.config.body_timeout,
+            budget: &state.budget,
+        };
+        // The body counts against the memory budget until the request is answered.
+        let received = match receive(&parts.headers, body, limits).await {
+            Ok(received) => received,
+            Err((outcome, reason)) => return self.respond(outcome, Some(reason), None),
+        };
+        let body = received.bytes.clone();
+        let received_at = state.clock.now_ms();
+        let admitted = self.admit(&parts, &body, received_at, started).await;
+        let (receipt, event) = match admitted {
+            Ok(admitted) => admitted,
+            Err((outcome, reason)) => return self.respond(outcome, Some(reason), None),
+        };
+        let (Some(lease), Some(seq)) = (receipt.lease, receipt.seq) else {
+            return self.respond(receipt.outcome, None, receipt.stored);
+        };
+        let held = Held {
+            seq,
+            lease,
+            event,
+            received_at,
+        };
+        // The route runs in its own task, so that a client disconnect does not cancel it.
+        let request = Request::from_parts(parts, Body::from(body));
+        let source = self.source.id.clone();
+        let running = tokio::spawn(async move {
+            let mut response = None;
+            let work = async {
+                let Ok(given) = run(request).await;
+                let (given, answer) = buffer_response(given).await;
+                response = Some(given);
+                judge(
+                    answer,
+                    &FinalAnswers::ClientErrorsAndRedirects,
+                    state.clock.now_ms(),
+                )
+            };
+            state
+                .applier
+                .answer(&source, held, work)
+                .await
+                .map(|()| response)
+        });
+        match running.await {
+            Ok(Ok(Some(response))) => response,
+            // The route may have done its work, but an unknown result must not be reported as success.
+            _ => self.respond(Outcome::Failed, Some(Reason::StoreUnavailable), None),
+        }
+    }
+
+    /// Stores a request, or recognizes it as a duplicate.
+    async fn admit(
+        &self,
+        parts: &Parts,
+        body: &Bytes,
+        received_at: i64,
+        started: Instant,
+    ) -> Result<(Receipt, NewEvent), (Outcome, Reason)> {
+        let state = &self.receiver.state;
+        // Only the header identifies the request, so a placeholder is parsed instead of the real body.
+        let (placeholder, missing_id) = (Bytes::from_static(b"{}"), Reason::EventIdMissing);
+        let arrival = Arrival {
+            headers: &parts.headers,
+            url: None,
+            now_ms: received_at,
+        };
+        let unsigned = sekali_verify::Request::post(&parts.headers, &placeholder);
+        let verified = self
+            .source
+            .verify(&unsigned, received_at, &NoDocuments)
+            .map_err(|_| (Outcome::Malformed, missing_id))?;
+        let mut events = identify(&self.source, &verified, arrival)
+            .map_err(|refusal| (Outcome::Malformed, refusal.reason))?;
+        let mut event = events.pop().ok_or((Outcome::Malformed, missing_id))?;
+        event.payload_hash = Sha256::digest(body).into();
+        event.fingerprint = self
+            .source
+            .sender
+            .fingerprinter
+            .of(None, event.payload_hash);
+        event.body = body.clone();
+        event.scope = scope(parts, &(self.client)(parts));
+        let admitted = state.admission.admit(Delivery {
+            source: self.source.sender.clone(),
+            event: event.clone(),
+            received_at,
+            started,
+            remote_address: None,
+            only_if_known: None,
+        });
+        let admitted = tokio::time::timeout(state.config.answer_within, admitted).await;
+        let failed = (Outcome::Unavailable, Reason::StoreUnavailable);
+        let receipt = admitted.map_err(|_| failed)?.map_err(|_| failed)?;
+        Ok((receipt, event))
+    }
+
+    fn respond(
+        &self,
+        outcome: Outcome,
+        reason: Option<Reason>,
+        stored: Option<StoredAnswer>,
+    ) -> Response {
+        let status = stored
+            .as_ref()
+            .map(|stored| stored.status)
+            .unwrap_or_else(|| self.source.http_status(outcome));
+        let answer = HttpAnswer {
+            status,
+            outcome,
+            reason,
+            event_id: None,
+            request_id: request_id(),
+            retry_after: matches!(status, 429 | 503).then_some(RETRY_AFTER),
+            closes_connection: false,
+            body: stored.map(CustomBody::stored),
+        };
+        answer.into_response()
+    }
+}
+
+/// Returns the scope of an idempotency key. Under another client, method or URL, the same key is another request.
+fn scope(parts: &Parts, client: &str) -> String {
+    let mut hash = Sha256::new();
+    let address = parts
+        .uri
+        .path_and_query()
+        .map_or("", |address| address.as_str());
+    for part in [parts.method.as_str(), address, client] {
+        hash.update((part.len() as u64).to_be_bytes());
+        hash.update(part);
+    }
+    hex::encode(hash.finalize())
+}
+
+/// Buffers a response. Returns it together with a copy to store.
+async fn buffer_response(response: Response) -> (Response, Result<StoredAnswer, String>) {
+    let (parts, body) = response.into_parts();
+    let body = match body.collect().await {
+        Ok(body) => body.to_bytes(),
+        Err(error) => {
+            let response = Response::from_parts(parts, Body::empty());
+            return (response, Err(error.to_string()));
+        }
+    };
+    let header = |(name, value): (&HeaderName, &http::HeaderValue)| {
+        Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))
+    };
+    let answer = StoredAnswer {
+        status: parts.status.as_u16(),
+        headers: parts.headers.iter().filter_map(header).collect(),
+        body: body.to_vec(),
+    };
+    (Response::from_parts(parts, Body::from(body)), Ok(answer))
+}

@@ -1,0 +1,208 @@
+//! Token buckets that limit verified deliveries per source and unverified deliveries per address.
+//!
+//! Behind a proxy, genuine senders may share an address with a forger. So the address limit never applies to a correct
+//! signature. A wrong one gets 429 instead of 401 once the bucket is empty. Key fetches are limited too, since
+//! unverified requests cause them.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::sources::source::{RateLimit, Sources};
+
+/// The limit on tracked addresses. Full buckets are evicted first, since they are the same as new ones.
+const MAX_ADDRESSES: usize = 10_000;
+
+/// The limit on key fetches per address. A sender has only a handful of keys.
+const FETCHES_PER_ADDRESS: RateLimit = RateLimit {
+    per_second: 1,
+    burst: Some(10),
+};
+/// The limit on key fetches per source.
+const FETCHES_PER_SOURCE: RateLimit = RateLimit {
+    per_second: 5,
+    burst: Some(20),
+};
+
+/// All buckets of a process.
+pub(crate) struct Throttle {
+    unverified: AddressBuckets,
+    address_fetches: AddressBuckets,
+    source_fetches: HashMap<Arc<str>, Mutex<Bucket>>,
+    sources: HashMap<Arc<str>, (RateLimit, Mutex<Bucket>)>,
+}
+
+/// A bucket for each address.
+struct AddressBuckets {
+    limit: RateLimit,
+    buckets: Mutex<HashMap<IpAddr, Bucket>>,
+}
+
+/// A token bucket.
+#[derive(Clone, Copy, Debug)]
+struct Bucket {
+    tokens: f64,
+    at_ms: i64,
+}
+
+impl Bucket {
+    fn full(limit: RateLimit, now_ms: i64) -> Self {
+        Self {
+            tokens: capacity(limit),
+            at_ms: now_ms,
+        }
+    }
+
+    /// Takes a token. The error is the number of seconds until there is one.
+    fn take(&mut self, limit: RateLimit, now_ms: i64) -> Result<(), u64> {
+        let elapsed = now_ms.saturating_sub(self.at_ms).max(0) as f64 / 1000.0;
+        self.tokens = (self.tokens + elapsed * f64::from(limit.per_second)).min(capacity(limit));
+        self.at_ms = now_ms;
+        if self.tokens < 1.0 {
+            return Err(((1.0 - self.tokens) / f64::from(limit.per_second))
+                .ceil()
+                .max(1.0) as u64);
+        }
+        self.tokens -= 1.0;
+        Ok(())
+    }
+}
+
+fn capacity(limit: RateLimit) -> f64 {
+    f64::from(limit.burst.unwrap_or(limit.per_second).max(1))
+}
+
+impl Throttle {
+    pub(crate) fn new(unverified: RateLimit, sources: &Sources) -> Self {
+        let limited = sources
+            .iter()
+            .filter_map(|source| Some((source.id.clone(), source.rate_limit?)));
+        Self {
+            unverified: AddressBuckets::new(unverified),
+            address_fetches: AddressBuckets::new(FETCHES_PER_ADDRESS),
+            source_fetches: sources
+                .iter()
+                .map(|source| {
+                    (
+                        source.id.clone(),
+                        Mutex::new(Bucket::full(FETCHES_PER_SOURCE, 0)),
+                    )
+                })
+                .collect(),
+            sources: limited
+                .map(|(id, limit)| (id, (limit, Mutex::new(Bucket::full(limit, 0)))))
+                .collect(),
+        }
+    }
+
+    /// Counts a verified delivery to a source. The error is the `Retry-After` in seconds.
+    pub(crate) fn verified(&self, source: &str, now_ms: i64) -> Result<(), u64> {
+        let Some((limit, bucket)) = self.sources.get(source) else {
+            return Ok(());
+        };
+        bucket
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take(*limit, now_ms)
+    }
+
+    /// Counts an unverified delivery from an address. The error is the `Retry-After` in seconds.
+    pub(crate) fn unverified(&self, address: IpAddr, now_ms: i64) -> Result<(), u64> {
+        self.unverified.take(address, now_ms)
+    }
+
+    /// Counts a key fetch and returns whether it is within the limits.
+    pub(crate) fn fetch(&self, source: &str, address: Option<IpAddr>, now_ms: i64) -> bool {
+        if address.is_some_and(|address| self.address_fetches.take(address, now_ms).is_err()) {
+            return false;
+        }
+        self.source_fetches.get(source).is_some_and(|bucket| {
+            let mut bucket = bucket.lock().unwrap_or_else(PoisonError::into_inner);
+            bucket.take(FETCHES_PER_SOURCE, now_ms).is_ok()
+        })
+    }
+}
+
+impl AddressBuckets {
+    fn new(limit: RateLimit) -> Self {
+        Self {
+            limit,
+            buckets: Mutex::default(),
+        }
+    }
+
+    fn take(&self, address: IpAddr, now_ms: i64) -> Result<(), u64> {
+        let limit = self.limit;
+        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        if buckets.len() >= MAX_ADDRESSES && !buckets.contains_key(&address) {
+            buckets.retain(|_, bucket| {
+                let elapsed = now_ms.saturating_sub(bucket.at_ms) as f64 / 1000.0;
+                bucket.tokens + elapsed * f64::from(limit.per_second) < capacity(limit)
+            });
+            if buckets.len() >= MAX_ADDRESSES {
+                buckets.clear();
+            }
+        }
+        let bucket = buckets
+            .entry(address)
+            .or_insert_with(|| Bucket::full(limit, now_ms));
+        bucket.take(limit, now_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMIT: RateLimit = RateLimit {
+        per_second: 50,
+        burst: Some(200),
+    };
+
+    #[test]
+    fn a_bucket_empties_and_fills_with_time() {
+        let limit = RateLimit {
+            per_second: 2,
+            burst: Some(3),
+        };
+        let mut bucket = Bucket::full(limit, 0);
+        assert!((0..3).all(|_| bucket.take(limit, 0).is_ok()));
+        assert_eq!(bucket.take(limit, 0), Err(1));
+        assert!(bucket.take(limit, 500).is_ok());
+        assert!(bucket.take(limit, 500).is_err());
+        // Setting the clock back neither adds nor removes tokens.
+        assert!(bucket.take(limit, 0).is_err());
+        assert!((0..3).all(|_| bucket.take(limit, 60_000).is_ok()));
+        assert!(bucket.take(limit, 60_000).is_err());
+    }
+
+    #[test]
+    fn keys_are_fetched_a_few_times_for_each_address_and_source() {
+        let sources = Sources::default();
+        let mut throttle = Throttle::new(LIMIT, &sources);
+        let bucket = Mutex::new(Bucket::full(FETCHES_PER_SOURCE, 0));
+        throttle.source_fetches.insert("a".into(), bucket);
+        let address = |last: u8| Some(IpAddr::from([127, 0, 0, last]));
+        let fetched = |last, times| {
+            (0..times)
+                .filter(|_| throttle.fetch("a", address(last), 0))
+                .count()
+        };
+        assert_eq!((fetched(1, 15), fetched(2, 8), fetched(3, 8)), (10, 8, 2));
+        assert!(throttle.fetch("a", address(4), 1000));
+        assert!(!throttle.fetch("other", address(5), 0));
+    }
+
+    #[test]
+    fn addresses_are_bounded() {
+        let throttle = Throttle::new(LIMIT, &Sources::default());
+        for number in 0..30_000u32 {
+            assert!(
+                throttle
+                    .unverified(IpAddr::from(number.to_be_bytes()), 0)
+                    .is_ok()
+            );
+        }
+        assert!(throttle.unverified.buckets.lock().unwrap().len() <= MAX_ADDRESSES);
+    }
+}

@@ -1,0 +1,9 @@
+//! What users configure: sources, their mappings and effects, and destinations. Nothing here starts a task.
+
+pub mod effect;
+pub mod forward;
+pub mod handler;
+pub(crate) mod mapping;
+pub mod outbox;
+mod predecessor;
+pub mod source;

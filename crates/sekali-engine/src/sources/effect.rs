@@ -1,0 +1,452 @@
+//! Effects: what applying an event does to the user's tables, declared in the configuration.
+//!
+//! An effect is validated once, when its source is built. For each event it is then planned, which reads its values
+//! from the payload and needs no database. The worker runs the plan in the apply transaction.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_db::{Cell, Checked, StatementBatch, Value};
+use sekali_model::error::Failure;
+use sekali_model::event::ClaimedEvent;
+use sekali_model::order::EffectOrder;
+use sekali_model::pattern::patterns_overlap;
+use sekali_model::reason::Reason;
+use sekali_verify::Payloads;
+
+use crate::sources::handler::Run;
+use crate::sources::mapping::{Lookup, Rules};
+
+mod compat;
+mod config;
+mod field;
+mod filter;
+mod message;
+mod privacy;
+mod row;
+mod samples;
+mod statements;
+mod tables;
+mod transition;
+mod value;
+
+pub use compat::EffectConfig;
+pub use config::{ColumnConfig, ColumnSettings, EffectKind, EffectSettings, ParameterConfig};
+pub use field::{EventField, FieldRef, FieldRefs};
+use filter::FilterError;
+pub use filter::{Filter, FilterSandbox};
+pub(crate) use message::{MessageEffect, PlannedMessage};
+pub use row::RowEffect;
+pub use sekali_db::ParameterKind;
+pub use sekali_model::pattern::matches_pattern;
+pub use sekali_verify::Missing;
+pub(crate) use statements::Statements;
+pub use tables::KeptTable;
+pub use transition::{PlannedStep, Transition};
+
+/// A validated effect with its SQL statements.
+#[derive(Clone, Debug)]
+pub struct Effect {
+    name: String,
+    kind: EffectKind,
+    when: Vec<String>,
+    condition: Option<Filter>,
+    order: EffectOrder,
+    timeout: Option<Duration>,
+    act: EffectAction,
+}
+
+/// The part of an effect that depends on its kind.
+#[derive(Clone, Debug)]
+pub enum EffectAction {
+    /// Upserts or deletes a row.
+    Row(Box<RowEffect>),
+    /// Runs the user's SQL.
+    Statements(Statements),
+    /// Advances a state machine.
+    Step(Box<Transition>),
+    /// Queues a message for a destination.
+    Message(Box<MessageEffect>),
+    /// Runs a Rust handler.
+    Handler(Arc<dyn Run>),
+}
+
+/// An effect with its values, ready to run.
+#[derive(Clone, Debug)]
+pub enum Plan {
+    /// The values of a row.
+    Row(Vec<Cell>),
+    /// The values of the parameters.
+    Statements(Vec<Cell>),
+    /// The target state and its values.
+    Step(PlannedStep),
+    /// The topic and body of the message.
+    Message(PlannedMessage),
+    /// The handler reads the payload itself.
+    Handler,
+}
+
+/// Borrows cells as bind values.
+pub(crate) fn values(cells: &[Cell]) -> Vec<Value<'_>> {
+    cells.iter().map(Cell::as_value).collect()
+}
+
+impl Effect {
+    /// Validates the settings and creates the effect. The caller prefixes the error with the effect's configuration
+    /// path.
+    pub fn new(config: &EffectSettings) -> Result<Self, String> {
+        if let Some(name) = config.inapplicable_setting() {
+            let kind = config.kind.name();
+            return Err(format!("{name} does not apply to kind = \"{kind}\""));
+        }
+        if config.timeout.is_some_and(|timeout| timeout.0.is_zero()) {
+            return Err("timeout must be greater than 0".into());
+        }
+        let act = match config.kind {
+            EffectKind::Upsert | EffectKind::Delete => {
+                EffectAction::Row(Box::new(RowEffect::build(config)?))
+            }
+            EffectKind::Sql if config.statements.is_empty() => {
+                return Err("statements are missing".into());
+            }
+            EffectKind::Sql => {
+                let statements = Statements::build("statements", &config.statements, config)?;
+                if let Some(name) = Statements::unused(&[&statements]) {
+                    return Err(format!("parameters: no statement uses :{name}"));
+                }
+                EffectAction::Statements(statements)
+            }
+            EffectKind::Transition => EffectAction::Step(Box::new(Transition::build(config)?)),
+            EffectKind::Message => EffectAction::Message(Box::new(MessageEffect::build(config)?)),
+            EffectKind::Handler => {
+                return Err(
+                    "a handler cannot be configured; add it with Source::handled_by".into(),
+                );
+            }
+        };
+        let order = config.order.unwrap_or(match act {
+            EffectAction::Row(_) => EffectOrder::LatestWins,
+            EffectAction::Statements(_)
+            | EffectAction::Step(_)
+            | EffectAction::Message(_)
+            | EffectAction::Handler(_) => EffectOrder::None,
+        });
+        if order == EffectOrder::None && config.version_column.is_some() {
+            return Err(
+                "version_column cannot be used with order = \"none\"; remove one of them".into(),
+            );
+        }
+        Ok(Self {
+            name: config.name.clone().unwrap_or_else(|| default_name(config)),
+            kind: config.kind,
+            when: config.when.clone(),
+            condition: config.condition.as_deref().map(Filter::parse).transpose()?,
+            order,
+            timeout: config.timeout.map(Duration::from),
+            act,
+        })
+    }
+
+    /// Wraps a handler in an effect, which also runs for stale events.
+    pub(crate) fn from_handler(when: Vec<String>, handler: Arc<dyn Run>) -> Self {
+        Self {
+            name: "handler".to_owned(),
+            kind: EffectKind::Handler,
+            when,
+            condition: None,
+            order: EffectOrder::None,
+            timeout: None,
+            act: EffectAction::Handler(handler),
+        }
+    }
+
+    /// Expands each bare `name` in `when` to also match `name.*`, if the preset's event types have actions.
+    pub(crate) fn with_preset_rules(mut self, rules: &Rules) -> Self {
+        if rules.types_have_actions {
+            let names = self.when.iter().filter(|pattern| !pattern.contains('.'));
+            self.when
+                .extend(names.map(|name| format!("{name}.*")).collect::<Vec<_>>());
+        }
+        self
+    }
+
+    /// Returns whether the effect applies to any event type that matches the pattern.
+    pub(crate) fn may_match(&self, types: &str) -> bool {
+        self.when.is_empty()
+            || self
+                .when
+                .iter()
+                .any(|pattern| patterns_overlap(pattern, types))
+    }
+
+    /// Returns the effect's name in decisions and logs.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the kind of effect.
+    pub fn kind(&self) -> EffectKind {
+        self.kind
+    }
+
+    /// Returns the ordering rule, which decides whether the effect runs for stale events.
+    pub fn order(&self) -> EffectOrder {
+        self.order
+    }
+
+    /// Returns the effect's own statement timeout, if it has one.
+    pub fn timeout(&self) -> Option<Duration> {
+        self.timeout
+    }
+
+    /// Returns the state machine of a transition effect.
+    pub fn machine(&self) -> Option<&sekali_model::machine::Machine> {
+        match &self.act {
+            EffectAction::Step(transition) => Some(&transition.machine),
+            EffectAction::Row(_)
+            | EffectAction::Statements(_)
+            | EffectAction::Message(_)
+            | EffectAction::Handler(_) => None,
+        }
+    }
+
+    /// Returns the destination of a message effect.
+    pub fn destination(&self) -> Option<&str> {
+        match &self.act {
+            EffectAction::Message(message) => Some(&message.to),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the effect copies payload values into a message's topic or transformed body.
+    pub(crate) fn copies_payload(&self) -> bool {
+        matches!(&self.act, EffectAction::Message(message) if message.copies_payload())
+    }
+
+    /// Returns whether this is a transition that stores its state with the entity's position instead of in a user's
+    /// column.
+    pub(crate) fn keeps_state(&self) -> bool {
+        matches!(&self.act, EffectAction::Step(transition) if transition.column.is_none())
+    }
+
+    /// Returns the row that it upserts or deletes.
+    #[doc(hidden)]
+    pub fn row(&self) -> Option<&RowEffect> {
+        match &self.act {
+            EffectAction::Row(row) => Some(row),
+            _ => None,
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn action(&self) -> &EffectAction {
+        &self.act
+    }
+
+    /// Returns the user-written SQL that the effect runs.
+    pub(crate) fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> {
+        let (own, steps) = match &self.act {
+            EffectAction::Statements(statements) => (Some(&statements.statement_batch), None),
+            EffectAction::Step(transition) => (None, Some(transition.statement_batches())),
+            EffectAction::Row(_) | EffectAction::Message(_) | EffectAction::Handler(_) => {
+                (None, None)
+            }
+        };
+        own.into_iter().chain(steps.into_iter().flatten())
+    }
+
+    /// Returns the checks to run against the schema, each with the path of its setting.
+    pub(crate) fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, Checked)> {
+        match &self.act {
+            EffectAction::Row(row) => {
+                let samples = row
+                    .columns()
+                    .map(|column| samples::samples(column, payloads))
+                    .collect();
+                vec![(
+                    String::new(),
+                    Checked::Write(Box::new(row.write.clone()), samples),
+                )]
+            }
+            EffectAction::Statements(statements) => statements.checks(),
+            EffectAction::Step(transition) => transition.checks(),
+            EffectAction::Message(_) | EffectAction::Handler(_) => Vec::new(),
+        }
+    }
+
+    /// Returns whether the effect applies to an event type.
+    pub fn matches(&self, event_type: &str) -> bool {
+        self.when.is_empty()
+            || self
+                .when
+                .iter()
+                .any(|pattern| matches_pattern(pattern, event_type))
+    }
+
+    /// Evaluates the effect's condition. Returns true if it has none.
+    pub(crate) fn matches_condition(&self, body: &[u8]) -> Result<bool, Failure> {
+        let Some(condition) = &self.condition else {
+            return Ok(true);
+        };
+        condition
+            .test(body)
+            .map_err(|error| self.filter_failed(&error))
+    }
+
+    fn filter_failed(&self, error: &FilterError) -> Failure {
+        let is_permanent = matches!(error, FilterError::Failed(_));
+        Failure {
+            reason: if is_permanent {
+                Reason::ConditionFailed
+            } else {
+                Reason::EffectTimeout
+            },
+            message: format!("{}: {error}", self.name),
+            is_permanent,
+            retry_after: None,
+        }
+    }
+
+    /// Returns whether planning the effect runs a jq filter.
+    pub(crate) fn has_filter(&self) -> bool {
+        self.condition.is_some()
+            || matches!(&self.act, EffectAction::Message(message) if message.transform.is_some())
+    }
+
+    /// Returns whether a column would get text that cannot be stored, because it has an unpaired surrogate or a NUL.
+    pub(crate) fn has_unwritable_text(&self, lookup: &Lookup<'_>) -> bool {
+        let is_unwritable = |column: &ColumnConfig| value::is_unwritable(lookup, column);
+        match &self.act {
+            EffectAction::Row(row) => row.columns().any(is_unwritable),
+            EffectAction::Statements(statements) => statements.columns().any(is_unwritable),
+            EffectAction::Step(transition) => transition.columns().any(is_unwritable),
+            EffectAction::Message(_) | EffectAction::Handler(_) => false,
+        }
+    }
+
+    /// Returns the keys, columns, parameters and states that are read from the body, each with its configured paths.
+    #[doc(hidden)]
+    pub fn body_fields(&self) -> Vec<(String, &ColumnConfig)> {
+        let columns: Vec<_> = match &self.act {
+            EffectAction::Row(row) => row.columns().collect(),
+            EffectAction::Statements(statements) => statements.columns().collect(),
+            EffectAction::Step(step) => step.columns().chain([&step.state]).collect(),
+            EffectAction::Message(_) | EffectAction::Handler(_) => Vec::new(),
+        };
+        columns
+            .into_iter()
+            .filter(|column| column.reads_body())
+            .map(|column| (value::places(column), column))
+            .collect()
+    }
+
+    /// Reads the effect's values from an event.
+    pub(crate) fn plan(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> Result<Plan, Failure> {
+        if let (EffectOrder::LatestWins, Some(reason)) = (self.order, unordered(event)) {
+            let message = format!("{}: {}", self.name, reason.sentence());
+            return Err(Failure {
+                reason,
+                message,
+                is_permanent: true,
+                retry_after: None,
+            });
+        }
+        match &self.act {
+            EffectAction::Row(row) => row.plan(event, lookup).map(Plan::Row),
+            EffectAction::Statements(statements) => {
+                statements.plan(event, lookup).map(Plan::Statements)
+            }
+            EffectAction::Step(transition) => transition.plan(event, lookup).map(Plan::Step),
+            EffectAction::Message(message) => message
+                .plan(event, lookup)
+                .map(Plan::Message)
+                .map_err(|error| self.filter_failed(&error)),
+            EffectAction::Handler(_) => Ok(Plan::Handler),
+        }
+    }
+}
+
+/// Derives an effect's name from its action and target, such as `upsert orders`.
+fn default_name(config: &EffectSettings) -> String {
+    let kind = config.kind.name();
+    if let Some(what) = config.table.as_ref().or(config.to.as_ref()) {
+        return format!("{kind} {what}");
+    }
+    let keywords = ["into", "from", "or", "ignore", "only"];
+    let words: Vec<&str> = config
+        .statements
+        .iter()
+        .flat_map(|text| text.split_whitespace())
+        .filter(|word| !keywords.contains(&word.to_ascii_lowercase().as_str()))
+        .take(2)
+        .collect();
+    match words[..] {
+        [verb, table] if config.kind == EffectKind::Sql => {
+            format!("{} {table}", verb.to_ascii_lowercase())
+        }
+        _ => kind.to_owned(),
+    }
+}
+
+/// Validates the name of a user's table or column.
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_word = |part: &str| {
+        part.bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+            && part
+                .bytes()
+                .next()
+                .is_some_and(|first| !first.is_ascii_digit())
+    };
+    let is_reserved = name.to_ascii_lowercase().starts_with("webhook_");
+    if name.contains(['"', '`']) {
+        return Err(format!(
+            "write {name} without SQL quotes; Sekali quotes names and keeps their case"
+        ));
+    }
+    if name.split('.').count() > 2 || !name.split('.').all(is_word) {
+        return Err(format!(
+            "{name} is not a valid table or column name; use letters, digits and _"
+        ));
+    }
+    if is_reserved {
+        return Err(format!(
+            "{name} starts with webhook_, which is reserved for Sekali"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns why an event cannot be ordered. This happens if it was admitted under a different configuration.
+fn unordered(event: &ClaimedEvent) -> Option<Reason> {
+    let position = &event.position;
+    if event.entity_id.is_empty() {
+        Some(Reason::EntityMissing)
+    } else if position.version.is_none() && position.occurred_at.is_none() {
+        Some(Reason::PositionMissing)
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_cannot_smuggle_sql() {
+        for name in [
+            "a;drop",
+            "a\"b",
+            "",
+            "1a",
+            "a.b.c",
+            "a b",
+            "webhook_inbox",
+            "main.é",
+        ] {
+            assert!(check_name(name).is_err(), "{name}");
+        }
+        assert!(check_name("main.research_documents").is_ok());
+    }
+}

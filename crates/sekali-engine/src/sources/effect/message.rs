@@ -1,0 +1,170 @@
+//! The message effect, which turns an event into a message for a destination. The apply transaction stores the message.
+
+use std::sync::Arc;
+
+use sekali_model::error::storable;
+use sekali_model::event::ClaimedEvent;
+use sekali_model::limits::MAX_KEY_BYTES;
+
+use super::field::FieldRef;
+use super::filter::{Filter, FilterError, MAX_OUTPUT_BYTES};
+use super::{ColumnConfig, EffectSettings, FieldRefs, value};
+use crate::sources::mapping::Lookup;
+
+/// The destination, transform and topic of a message effect.
+#[derive(Clone, Debug)]
+pub struct MessageEffect {
+    pub(crate) to: Arc<str>,
+    pub(super) transform: Option<Filter>,
+    topic: Option<Topic>,
+}
+
+/// The parts of a message that are computed from its event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlannedMessage {
+    pub(crate) topic: Option<String>,
+    /// The transformed body, which replaces the payload.
+    pub(crate) body: Option<Vec<u8>>,
+    /// Why the message can never be sent. Its event is still applied.
+    pub(crate) problem: Option<String>,
+}
+
+/// A topic template with placeholders.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Topic(Vec<TopicPart>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum TopicPart {
+    Text(String),
+    Value(String, FieldRef),
+}
+
+impl MessageEffect {
+    pub(super) fn build(config: &EffectSettings) -> Result<Self, String> {
+        let to = config
+            .to
+            .as_deref()
+            .ok_or("to is missing; set it to the id of a destination")?;
+        let transform = config
+            .transform
+            .as_deref()
+            .map(Filter::parse)
+            .transpose()
+            .map_err(|problem| format!("transform: {problem}"))?;
+        let topic = config
+            .topic
+            .as_deref()
+            .map(Topic::parse)
+            .transpose()
+            .map_err(|problem| format!("topic: {problem}"))?;
+        Ok(Self {
+            to: to.into(),
+            transform,
+            topic,
+        })
+    }
+
+    /// Returns whether payload values are copied into the topic or a transformed body.
+    pub(super) fn copies_payload(&self) -> bool {
+        let copies = |part: &TopicPart| matches!(part, TopicPart::Value(_, FieldRef::Place(_)));
+        let topic = self.topic.as_ref();
+        self.transform.is_some() || topic.is_some_and(|topic| topic.0.iter().any(copies))
+    }
+
+    /// Plans the message. Fails only if the transform did not finish. Other errors go into [`PlannedMessage::problem`].
+    pub(super) fn plan(
+        &self,
+        event: &ClaimedEvent,
+        lookup: &Lookup<'_>,
+    ) -> Result<PlannedMessage, FilterError> {
+        let topic = self.topic.as_ref().map(|topic| topic.fill(event, lookup));
+        let body = self
+            .transform
+            .as_ref()
+            .map(|filter| filter.transform(lookup.view.document()));
+        Ok(match (topic.transpose(), body.transpose()) {
+            (_, Ok(Some(body))) if body.len() > MAX_OUTPUT_BYTES => {
+                Self::problem("transform: the output is longer than 4 MiB".to_owned())
+            }
+            (Ok(topic), Ok(body)) => PlannedMessage {
+                topic,
+                body,
+                problem: None,
+            },
+            (Err(problem), _) | (_, Err(FilterError::Failed(problem))) => Self::problem(problem),
+            (_, Err(unfinished)) => return Err(unfinished),
+        })
+    }
+
+    fn problem(problem: String) -> PlannedMessage {
+        PlannedMessage {
+            topic: None,
+            body: None,
+            // The error may quote text from the payload that cannot be stored.
+            problem: Some(storable(&problem)),
+        }
+    }
+}
+
+impl Topic {
+    fn parse(text: &str) -> Result<Self, String> {
+        let (mut parts, mut rest) = (Vec::new(), text);
+        while let Some((before, source)) = rest.split_once('{') {
+            let (source, after) = source
+                .split_once('}')
+                .ok_or_else(|| format!("{text} has a {{ without its }}"))?;
+            parts.push(TopicPart::Text(before.to_owned()));
+            parts.push(TopicPart::Value(source.to_owned(), source.parse()?));
+            rest = after;
+        }
+        parts.push(TopicPart::Text(rest.to_owned()));
+        Ok(Self(parts))
+    }
+
+    fn fill(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> Result<String, String> {
+        let mut out = String::new();
+        for part in &self.0 {
+            match part {
+                TopicPart::Text(text) => out.push_str(text),
+                TopicPart::Value(name, source) => {
+                    let column = ColumnConfig {
+                        from: FieldRefs(vec![source.clone()]),
+                        optional: false,
+                    };
+                    let cell = value::read(event, lookup, name, &column)
+                        .map_err(|failure| format!("topic: {}", failure.message))?;
+                    out.push_str(&cell.into_text().unwrap_or_default());
+                }
+            }
+        }
+        if out.contains(char::is_control) {
+            return Err("topic: it has control characters".to_owned());
+        }
+        if out.len() > MAX_KEY_BYTES {
+            return Err(format!("topic: it is longer than {MAX_KEY_BYTES} bytes"));
+        }
+        Ok(out)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topics_have_placeholders() {
+        let topic = Topic::parse("orders.{event:type}.{/data/region}").unwrap();
+        let values = topic
+            .0
+            .iter()
+            .filter(|part| matches!(part, TopicPart::Value(..)));
+        assert_eq!((topic.0.len(), values.count()), (5, 2));
+        assert_eq!(
+            Topic::parse("plain").unwrap().0,
+            [TopicPart::Text("plain".into())]
+        );
+        for text in ["a.{event:type", "{event:nothing}", "{}"] {
+            assert!(Topic::parse(text).is_err(), "{text}");
+        }
+    }
+}

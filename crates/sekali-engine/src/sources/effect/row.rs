@@ -1,0 +1,147 @@
+//! A row that an effect writes or deletes, and where its values come from.
+
+use sekali_db::{Cell, Write, WriteKind};
+use sekali_model::error::Failure;
+use sekali_model::event::ClaimedEvent;
+
+use super::{ColumnConfig, ColumnSettings, EffectKind, EffectSettings, Missing, check_name, value};
+use crate::sources::mapping::Lookup;
+
+/// A row of a user's table, and where its values come from.
+#[derive(Clone, Debug)]
+pub struct RowEffect {
+    /// In the order in which the statement binds them: the key, then the others sorted by name.
+    columns: Vec<(String, ColumnSettings)>,
+    binds_version: bool,
+    /// The statement that writes it.
+    pub write: Write,
+}
+
+impl RowEffect {
+    pub(super) fn build(config: &EffectSettings) -> Result<Self, String> {
+        let table = config.table.clone().ok_or("table is missing")?;
+        let names = std::iter::once(&table).chain(config.key.keys());
+        for name in names
+            .chain(config.columns.keys())
+            .chain(&config.version_column)
+        {
+            check_name(name)?;
+        }
+        if config.key.is_empty() {
+            return Err("an effect needs at least one key column".into());
+        }
+        let mut columns = config.columns.keys();
+        if let Some(name) = columns.find(|name| config.key.contains_key(*name)) {
+            return Err(format!("{name} is both a key and a column"));
+        }
+        let version = config.version_column.clone();
+        let is_named =
+            |name: &String| config.columns.contains_key(name) || config.key.contains_key(name);
+        if version.as_ref().is_some_and(is_named) {
+            return Err(
+                "version_column is written automatically; remove that column from key and columns"
+                    .into(),
+            );
+        }
+        let kind = match config.kind {
+            EffectKind::Upsert => WriteKind::Upsert,
+            _ => WriteKind::Delete,
+        };
+        let columns: Vec<(String, ColumnSettings)> = config
+            .key
+            .iter()
+            .map(|(name, key)| (name.clone(), key.clone().into()))
+            .chain(config.columns.clone())
+            .collect();
+        let places = columns
+            .iter()
+            .map(|(_, column)| value::places(&column.value))
+            .chain(version.iter().map(|_| "event:version".to_owned()))
+            .collect();
+        Ok(Self {
+            columns,
+            binds_version: version.is_some(),
+            write: Write::new(
+                kind,
+                sekali_db::Columns {
+                    table,
+                    keys: config.key.keys().cloned().collect(),
+                    others: config.columns.keys().chain(&version).cloned().collect(),
+                    version,
+                    places,
+                    optional: config
+                        .columns
+                        .iter()
+                        .filter(|(_, column)| column.value.optional)
+                        .map(|(name, _)| name.clone())
+                        .collect(),
+                },
+            ),
+        })
+    }
+
+    pub(super) fn plan(
+        &self,
+        event: &ClaimedEvent,
+        lookup: &Lookup<'_>,
+    ) -> Result<Vec<Cell>, Failure> {
+        let mut cells = value::read_all(self.columns.iter().map(|(name, column)| {
+            Ok(match value::read(event, lookup, name, &column.value)? {
+                Cell::Null
+                    if column.missing == Some(Missing::Keep)
+                        && !value::is_cleared(lookup, &column.value) =>
+                {
+                    Cell::Keep
+                }
+                cell => cell,
+            })
+        }))?;
+        if self.binds_version {
+            cells.push(event.position.version.map_or(Cell::Null, Cell::Int));
+        }
+        Ok(cells)
+    }
+
+    /// Returns the value sources of each column.
+    pub fn columns(&self) -> impl Iterator<Item = &ColumnConfig> {
+        self.columns.iter().map(|(_, column)| &column.value)
+    }
+
+    /// Returns the column names in bind order, key columns first.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.columns.iter().map(|(name, _)| name.as_str())
+    }
+
+    /// Describes the value sources of each column, for messages.
+    pub fn places(&self) -> impl Iterator<Item = String> {
+        self.columns().map(value::places)
+    }
+
+    /// Returns whether writing `cells` overwrites a column. A delete overwrites every column. If the values could not
+    /// be read (`None`), they count as present.
+    pub fn replaces(&self, cells: Option<&[Cell]>, column: &str) -> bool {
+        let keys = self.write.key_len();
+        self.write.kind() == WriteKind::Delete
+            || self.columns[keys..]
+                .binary_search_by(|(name, _)| name.as_str().cmp(column))
+                .is_ok_and(|index| cells.is_none_or(|cells| cells[keys + index] != Cell::Keep))
+    }
+
+    /// Returns the value that `cells` assign to a column. A delete resets every column to its default.
+    pub fn cell(&self, cells: &[Cell], column: &str) -> Cell {
+        match self.write.kind() {
+            WriteKind::Delete => Cell::Default,
+            WriteKind::Upsert => self
+                .write
+                .columns()
+                .names()
+                .position(|name| name == column)
+                .map_or(Cell::Keep, |index| cells[index].clone()),
+        }
+    }
+
+    /// Returns the cells of the key columns.
+    pub fn key<'c>(&self, cells: &'c [Cell]) -> &'c [Cell] {
+        &cells[..self.write.key_len()]
+    }
+}

@@ -1,0 +1,65 @@
+//! Sample values for a column, known before any event arrives. `check` compares them with the column's type.
+
+use sekali_db::{Cell, ExpectedValue};
+use sekali_verify::{FieldKind, Payloads, ValueSource};
+
+use super::{ColumnConfig, EventField, FieldRef};
+
+const TIME: &str = "2026-01-02T03:04:05Z";
+
+/// Returns a sample of each kind of value that the column may get, or none if any of its sources has an unknown type.
+pub(super) fn samples(column: &ColumnConfig, payloads: Option<&Payloads>) -> Vec<ExpectedValue> {
+    let by_source: Vec<_> = column
+        .from
+        .0
+        .iter()
+        .map(|source| source_samples(source, payloads))
+        .collect();
+    if by_source.iter().any(Vec::is_empty) {
+        Vec::new()
+    } else {
+        by_source.concat()
+    }
+}
+
+fn source_samples(source: &FieldRef, payloads: Option<&Payloads>) -> Vec<ExpectedValue> {
+    let name = source.to_string();
+    let cells = match source {
+        FieldRef::Place(ValueSource::Literal(text)) => {
+            return vec![ExpectedValue::Constant(Cell::Raw(text.clone()))];
+        }
+        FieldRef::Event(EventField::OccurredAt | EventField::ReceivedAt) => {
+            vec![Cell::Text(TIME.into())]
+        }
+        FieldRef::Event(EventField::Version) => vec![Cell::Int(0)],
+        FieldRef::Event(EventField::Type | EventField::EntityType | EventField::Source) => {
+            vec![Cell::Text("word".into())]
+        }
+        FieldRef::Event(_) => Vec::new(),
+        FieldRef::Place(_) if name.is_empty() => field_samples(&name, FieldKind::Json),
+        FieldRef::Place(_) => payloads
+            .iter()
+            .flat_map(|payloads| payloads.objects.values())
+            .filter_map(|object| {
+                object
+                    .fields()
+                    .find(|(field, _)| name.strip_prefix(&object.at) == Some(field))
+            })
+            .flat_map(|(field, kind)| field_samples(field, kind))
+            .collect(),
+    };
+    cells.into_iter().map(ExpectedValue::Like).collect()
+}
+
+fn field_samples(name: &str, kind: FieldKind) -> Vec<Cell> {
+    const WORDS: [&str; 6] = ["email", "name", "title", "description", "url", "currency"];
+    match kind {
+        FieldKind::Integer | FieldKind::Decimal => vec![Cell::Int(0)],
+        FieldKind::Boolean => vec![Cell::Bool(true)],
+        FieldKind::Time => vec![Cell::Text(TIME.into()), Cell::Int(1_767_323_045)],
+        FieldKind::Json => vec![Cell::Raw("[]".into())],
+        _ if WORDS.iter().any(|word| name.ends_with(word)) => vec![Cell::Text("word".into())],
+        // Other text may be a number or a UUID.
+        _ => vec![Cell::Text("0".into()), Cell::Text("0".repeat(32))],
+    }
+}

@@ -1,0 +1,221 @@
+//! The transition effect, which advances an entity's state machine.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use sekali_db::error::DbError;
+use sekali_db::{Checked, Conn, StateColumn, StatementBatch};
+use sekali_model::error::Failure;
+use sekali_model::event::ClaimedEvent;
+use sekali_model::machine::Machine;
+
+use super::value::{places, read};
+use super::{Cell, ColumnConfig, EffectSettings, Statements, check_name, values};
+use crate::sources::mapping::Lookup;
+
+/// How long an event that arrived early waits for its transition to become possible.
+const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 3600);
+
+/// A validated transition effect.
+#[derive(Clone, Debug)]
+pub struct Transition {
+    pub(crate) machine: Machine,
+    /// Where the target state comes from.
+    pub state: ColumnConfig,
+    values: BTreeMap<String, String>,
+    /// The user's column that stores the authoritative state, if there is one.
+    pub column: Option<StateColumn>,
+    key: Vec<(String, ColumnConfig)>,
+    /// The statements to run on entering each state.
+    on: BTreeMap<String, Statements>,
+    pub(crate) wait_ms: i64,
+}
+
+/// The transition that an event requests.
+#[derive(Clone, Debug)]
+pub struct PlannedStep {
+    /// The target state, or `None` if the payload names no known state.
+    pub(crate) to: Option<String>,
+    /// The key of the row that holds the state.
+    pub(crate) key: Vec<Cell>,
+    /// The parameter values for the target state's `on` statements.
+    pub(crate) on: Vec<Cell>,
+}
+
+impl Transition {
+    pub(super) fn build(config: &EffectSettings) -> Result<Self, String> {
+        let from = config
+            .state
+            .clone()
+            .ok_or("state is missing; set it to the field that contains the new state")?;
+        let initial = config
+            .initial
+            .as_deref()
+            .ok_or("initial is missing; set it to the state of a new entity")?;
+        let machine = Machine::new(initial, &config.transitions)
+            .map_err(|problem| format!("transitions: {problem}"))?;
+        if let Some(state) = config.values.values().find(|state| !machine.knows(state)) {
+            return Err(format!(
+                "values: {state} is not a state listed in transitions"
+            ));
+        }
+        let state = ColumnConfig {
+            from,
+            optional: true,
+        };
+        let column = state_column(config, &state)?;
+        if column.is_none() && !machine.states().all(|state| state.is_ascii()) {
+            return Err(
+                "transitions: state names must be ASCII unless table, key and column are set"
+                    .into(),
+            );
+        }
+        let wait = config.wait.map_or(DEFAULT_WAIT, Duration::from);
+        let on = on_states(config, &machine)?;
+        Ok(Self {
+            machine,
+            state,
+            values: config.values.clone(),
+            column,
+            key: config
+                .key
+                .iter()
+                .map(|(name, column)| (name.clone(), column.clone()))
+                .collect(),
+            on,
+            wait_ms: i64::try_from(wait.as_millis()).unwrap_or(i64::MAX),
+        })
+    }
+
+    pub(super) fn columns(&self) -> impl Iterator<Item = &ColumnConfig> {
+        self.key
+            .iter()
+            .map(|(_, column)| column)
+            .chain(self.on.values().flat_map(Statements::columns))
+    }
+
+    pub(super) fn checks(&self) -> Vec<(String, Checked)> {
+        let mut checks: Vec<_> = self.on.values().flat_map(Statements::checks).collect();
+        let column = self.column.clone();
+        checks.extend(column.map(|column| (".column".to_owned(), Checked::State(column))));
+        checks
+    }
+
+    /// Returns the `on` statements of all states.
+    pub(super) fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> {
+        self.on
+            .values()
+            .map(|statements| &statements.statement_batch)
+    }
+
+    /// Runs a transition that the caller validated while holding the lock on the state. The update checks the previous
+    /// state again as a safeguard.
+    pub(crate) async fn run(
+        &self,
+        conn: &mut Conn<'_>,
+        step: &PlannedStep,
+        time_offset: Option<&str>,
+    ) -> Result<(), DbError> {
+        if let (Some(column), Some(to)) = (&self.column, &step.to) {
+            // The caller converted the same values. If they are refused now, the next attempt says why.
+            let row = column.row(conn, &step.key, to, time_offset).await?;
+            let row = row.map_err(|_| DbError::Gone)?;
+            if !row.change(conn, &self.machine).await? {
+                return Err(DbError::Gone);
+            }
+        }
+        let on = step.to.as_ref().and_then(|to| self.on.get(to));
+        match on {
+            Some(statements) => {
+                let row = values(&step.on);
+                statements.statement_batch.run(conn, &[row]).await.map(drop)
+            }
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn plan(
+        &self,
+        event: &ClaimedEvent,
+        lookup: &Lookup<'_>,
+    ) -> Result<PlannedStep, Failure> {
+        let value = read(event, lookup, "state", &self.state)?.into_text();
+        let to = if self.values.is_empty() {
+            value.filter(|state| self.machine.knows(state))
+        } else {
+            value.and_then(|value| self.values.get(&value).cloned())
+        };
+        // Without a target state, the key and parameters may be missing from the event.
+        let Some(state) = &to else {
+            return Ok(PlannedStep {
+                to,
+                key: Vec::new(),
+                on: Vec::new(),
+            });
+        };
+        let on = self
+            .on
+            .get(state)
+            .map(|statements| statements.plan(event, lookup))
+            .transpose()?;
+        let key = self
+            .key
+            .iter()
+            .map(|(name, column)| read(event, lookup, name, column));
+        Ok(PlannedStep {
+            key: key.collect::<Result<_, _>>()?,
+            on: on.unwrap_or_default(),
+            to,
+        })
+    }
+}
+
+/// Returns the user's state column, if one is configured.
+fn state_column(
+    config: &EffectSettings,
+    state: &ColumnConfig,
+) -> Result<Option<StateColumn>, String> {
+    let (table, column) = match (&config.table, &config.column, config.key.is_empty()) {
+        (None, None, true) => return Ok(None),
+        (Some(table), Some(column), false) => (table, column),
+        _ => {
+            return Err(
+                "table, key and column must be set together; they name the column that stores the state"
+                    .into(),
+            );
+        }
+    };
+    let mut names = [table, column].into_iter().chain(config.key.keys());
+    names.try_for_each(|name| check_name(name))?;
+    Ok(Some(StateColumn::new(
+        table.clone(),
+        config.key.keys().cloned().collect(),
+        column.clone(),
+        config.key.values().chain([state]).map(places).collect(),
+    )))
+}
+
+/// Parses the `on` statements of each state.
+fn on_states(
+    config: &EffectSettings,
+    machine: &Machine,
+) -> Result<BTreeMap<String, Statements>, String> {
+    let mut on = BTreeMap::new();
+    for (state, statements) in &config.on {
+        if !machine.knows(state) {
+            return Err(format!("on: {state} is not a state listed in transitions"));
+        }
+        let path = format!("on.{state}");
+        on.insert(state.clone(), Statements::build(&path, statements, config)?);
+    }
+    let all: Vec<&Statements> = on.values().collect();
+    let unused = if all.is_empty() {
+        config.parameters.keys().next().map(String::as_str)
+    } else {
+        Statements::unused(&all)
+    };
+    if let Some(name) = unused {
+        return Err(format!("parameters: no statement uses :{name}"));
+    }
+    Ok(on)
+}

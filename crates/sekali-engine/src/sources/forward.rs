@@ -1,0 +1,379 @@
+//! Forwards an event to an application over HTTP. The application's response becomes the answer to the delivery.
+//!
+//! The application commits to its own database, so it gets the event again if a response is lost. Every attempt carries
+//! the same `Idempotency-Key`. A success or a permanent refusal is final, and anything else is retried. This module
+//! opens no connections: a [`Forwarder`] sends the requests.
+
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use jiff::fmt::rfc2822;
+use sekali_model::error::Failure;
+use sekali_model::event::{ClaimedEvent, StoredAnswer};
+use sekali_model::reason::Reason;
+use sekali_verify::{Outgoing, Preset, Secret, Settings, Span, Verifier, Window};
+use serde::Deserialize;
+
+mod key;
+
+pub use key::{HeaderEncoding, IdempotencyKey};
+
+/// The largest response body that is stored.
+const MAX_STORED_BYTES: usize = 64 * 1024;
+/// The response headers that are stored.
+const STORED_HEADERS: [&str; 3] = ["content-type", "content-language", "location"];
+/// Client errors that are not about the event itself, so a retry may succeed.
+const NOT_FINAL: [u16; 9] = [401, 403, 404, 407, 408, 409, 423, 425, 429];
+
+/// The settings of an HTTP destination. A forward has these and more: [`ForwardSettings`].
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ForwardConfig {
+    /// The application's URL.
+    pub url: String,
+    /// The Standard Webhooks signing secret: `env:NAME` or `file:PATH`.
+    pub secret: String,
+    /// How long the application may take (10s).
+    pub timeout: Option<Span>,
+    /// Whether the URL's host name may resolve to a private address.
+    #[serde(default)]
+    pub allow_private: bool,
+}
+
+/// The settings of a forward.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ForwardSettings {
+    /// The application's URL.
+    pub url: String,
+    /// The Standard Webhooks signing secret: `env:NAME` or `file:PATH`.
+    pub secret: String,
+    /// How long the application may take (10s).
+    pub timeout: Option<Span>,
+    /// Whether the URL's host name may resolve to a private address.
+    #[serde(default)]
+    pub allow_private: bool,
+    /// The 4xx statuses that are permanent refusals. Any other status except 2xx is then a failed attempt. Without a
+    /// list, most 4xx statuses are final.
+    #[serde(rename = "final")]
+    pub final_statuses: Option<Vec<u16>>,
+    /// How the `Idempotency-Key` of new events is derived.
+    #[serde(default)]
+    pub idempotency_key: IdempotencyKey,
+    /// How header values are encoded (UTF-8 by default).
+    pub header_encoding: Option<HeaderEncoding>,
+}
+
+impl From<ForwardConfig> for ForwardSettings {
+    fn from(config: ForwardConfig) -> Self {
+        Self {
+            url: config.url,
+            secret: config.secret,
+            timeout: config.timeout,
+            allow_private: config.allow_private,
+            final_statuses: None,
+            idempotency_key: IdempotencyKey::default(),
+            header_encoding: None,
+        }
+    }
+}
+
+/// Which answers are final, besides a 2xx.
+#[derive(Clone, Debug)]
+pub(crate) enum FinalAnswers {
+    /// Client errors that are about the request itself.
+    ClientErrors,
+    /// The same client errors plus redirects, for idempotent routes.
+    #[cfg(feature = "axum")]
+    ClientErrorsAndRedirects,
+    /// The statuses of `forward.final`.
+    Listed(Vec<u16>),
+}
+
+impl FinalAnswers {
+    fn contains(&self, status: u16) -> bool {
+        match self {
+            Self::ClientErrors => (400..500).contains(&status) && !NOT_FINAL.contains(&status),
+            #[cfg(feature = "axum")]
+            Self::ClientErrorsAndRedirects => {
+                (300..400).contains(&status) || Self::ClientErrors.contains(status)
+            }
+            Self::Listed(statuses) => statuses.contains(&status),
+        }
+    }
+}
+
+/// The validated target of a forward.
+#[derive(Debug)]
+pub struct Forward {
+    /// The application's URL.
+    pub url: String,
+    /// How long the application may take.
+    pub timeout: Duration,
+    /// Whether the URL's host name may resolve to a private address.
+    pub allow_private: bool,
+    pub(crate) final_answers: FinalAnswers,
+    pub(crate) header_encoding: HeaderEncoding,
+    signer: Verifier,
+}
+
+/// A signed request to an application.
+#[derive(Clone, Debug)]
+pub struct Call {
+    /// The application's URL.
+    pub url: String,
+    /// The headers.
+    pub headers: HeaderMap,
+    /// The body as it was received.
+    pub body: Bytes,
+    /// How long the application may take.
+    pub timeout: Duration,
+    /// Whether the URL's host name may resolve to a private address.
+    pub allow_private: bool,
+}
+
+/// The future of [`Forwarder::call`]: a response, or why there is none.
+pub type Calling<'a> = Pin<Box<dyn Future<Output = Result<StoredAnswer, String>> + Send + 'a>>;
+
+/// Sends requests to applications.
+pub trait Forwarder: Send + Sync {
+    /// Sends a request and returns the response, whatever its status.
+    fn call(&self, call: Call) -> Calling<'_>;
+}
+
+impl fmt::Debug for dyn Forwarder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Forwarder")
+    }
+}
+
+impl Forward {
+    /// Validates the settings. The caller prefixes the error with their configuration path.
+    pub(crate) fn build(config: &ForwardSettings, secret: Vec<u8>) -> Result<Self, String> {
+        let is_http = config.url.starts_with("http://") || config.url.starts_with("https://");
+        let uri = config.url.parse::<http::Uri>().ok().filter(|_| is_http);
+        let authority = uri.as_ref().and_then(http::Uri::authority);
+        // Credentials in the URL would be logged with every failure. The signature authenticates the request instead.
+        if authority.is_none_or(|authority| authority.as_str().contains('@')) {
+            return Err(
+                "url: write it like http://127.0.0.1:8080/webhook, without credentials".into(),
+            );
+        }
+        let timeout = config
+            .timeout
+            .map_or(Duration::from_secs(10), Duration::from);
+        if timeout.is_zero() {
+            return Err("timeout: must be greater than 0".into());
+        }
+        if let Some(status) = config
+            .final_statuses
+            .iter()
+            .flatten()
+            .find(|status| !(400..500).contains(*status))
+        {
+            return Err(format!(
+                "final: {status} is not a refusal; list statuses from 400 to 499"
+            ));
+        }
+        let preset =
+            Preset::find("standard-webhooks").ok_or("the standard-webhooks preset is missing")?;
+        let secret = Secret::new(secret).map_err(|problem| format!("secret: {problem}"))?;
+        let window = Window {
+            past_ms: 0,
+            future_ms: 0,
+        };
+        let signer = Verifier::new(&preset.schemes, &[secret], Settings::default(), window)
+            .map_err(|problem| {
+                format!("secret: {problem}; write whsec_ and the base64 of 24 to 64 random bytes")
+            })?;
+        Ok(Self {
+            url: config.url.clone(),
+            timeout,
+            allow_private: config.allow_private,
+            final_answers: config
+                .final_statuses
+                .clone()
+                .map_or(FinalAnswers::ClientErrors, FinalAnswers::Listed),
+            header_encoding: config.header_encoding.unwrap_or_default(),
+            signer,
+        })
+    }
+
+    /// Builds the request for an event from its raw body, stored headers and metadata.
+    pub(crate) fn call(
+        &self,
+        event: &ClaimedEvent,
+        payload: (&HeaderMap, Bytes),
+        now_ms: i64,
+    ) -> Result<Call, String> {
+        let attempt = event.attempt.to_string();
+        let metadata = [
+            ("x-sekali-source", event.source.as_str()),
+            ("x-sekali-scope", &event.scope),
+            ("x-sekali-event-id", &event.position.event_id),
+            ("x-sekali-event-type", &event.event_type),
+            ("x-sekali-attempt", &attempt),
+        ];
+        let (headers, body) = payload;
+        self.request(&key::of(event), metadata.into_iter(), headers, body, now_ms)
+    }
+
+    /// Builds a signed request. `id` is its `webhook-id` and `Idempotency-Key`.
+    pub(crate) fn request<'v>(
+        &self,
+        id: &str,
+        metadata: impl Iterator<Item = (&'static str, &'v str)>,
+        stored_headers: &HeaderMap,
+        body: Bytes,
+        now_ms: i64,
+    ) -> Result<Call, String> {
+        let mut headers = stored_headers.clone();
+        for (name, value) in [("webhook-id", id.into()), ("idempotency-key", id.into())]
+            .into_iter()
+            .chain(metadata.map(|(name, value)| (name, self.header_encoding.encode(value))))
+        {
+            let value = HeaderValue::from_str(&value).map_err(|_| {
+                format!("{name} contains characters that are not allowed in an HTTP header")
+            })?;
+            headers.insert(HeaderName::from_static(name), value);
+        }
+        let request = Outgoing::post(&self.url, headers, body);
+        let signed = self
+            .signer
+            .sign_request(request, now_ms)
+            .map_err(|problem| problem.to_string())?;
+        Ok(Call {
+            url: signed.url,
+            headers: signed.headers,
+            body: signed.body,
+            timeout: self.timeout,
+            allow_private: self.allow_private,
+        })
+    }
+}
+
+/// The upper limit on an application's `Retry-After`.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
+
+/// Parses `Retry-After` as seconds or a date. A date is relative to the response's `Date` header, or else to `now_ms`.
+pub(crate) fn retry_after(answer: &StoredAnswer, now_ms: i64) -> Option<Duration> {
+    let header = |name: &str| {
+        answer
+            .headers
+            .iter()
+            .find_map(|(key, value)| (key == name).then_some(value.trim()))
+    };
+    let wait = header("retry-after")?;
+    let date = |text: &str| Some(rfc2822::parse(text).ok()?.timestamp().as_second());
+    let seconds = if !wait.is_empty() && wait.bytes().all(|byte| byte.is_ascii_digit()) {
+        wait.parse().unwrap_or(u64::MAX)
+    } else {
+        let now = header("date").and_then(date).unwrap_or(now_ms / 1000);
+        u64::try_from(date(wait)?.saturating_sub(now)).ok()?
+    };
+    let wait = Duration::from_secs(seconds).min(MAX_RETRY_AFTER);
+    (!wait.is_zero()).then_some(wait)
+}
+
+/// Returns the part of a final response that is stored, or a retryable failure for any other result.
+pub(crate) fn judge(
+    answer: Result<StoredAnswer, String>,
+    final_answers: &FinalAnswers,
+    now_ms: i64,
+) -> Result<StoredAnswer, Failure> {
+    let retryable = |message: String| Failure {
+        reason: Reason::ForwardFailed,
+        message,
+        is_permanent: false,
+        retry_after: None,
+    };
+    let mut answer = answer.map_err(retryable)?;
+    if !answer.is_success() && !final_answers.contains(answer.status) {
+        let status = answer.status;
+        return Err(Failure {
+            retry_after: retry_after(&answer, now_ms),
+            ..retryable(format!("the application answered {status}"))
+        });
+    }
+    answer
+        .headers
+        .retain(|(name, _)| STORED_HEADERS.contains(&name.as_str()));
+    if answer.body.len() > MAX_STORED_BYTES {
+        answer.body.clear();
+        answer.headers.clear();
+    }
+    Ok(answer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answer(status: u16, len: usize) -> StoredAnswer {
+        let headers = [("content-type", "text/plain"), ("set-cookie", "a=b")];
+        StoredAnswer {
+            status,
+            headers: headers
+                .map(|(name, value)| (name.into(), value.into()))
+                .into(),
+            body: vec![b'x'; len],
+        }
+    }
+
+    #[test]
+    fn retry_after_is_parsed_and_capped() {
+        let now = (
+            "date".to_owned(),
+            "Wed, 21 Oct 2015 07:28:00 GMT".to_owned(),
+        );
+        for (text, expected) in [
+            ("120", Some(120)),
+            ("Wed, 21 Oct 2015 07:30:00 GMT", Some(120)),
+            ("99999999999999999999", Some(3600)),
+            ("Wed, 21 Oct 2015 07:20:00 GMT", None),
+            ("0", None),
+            ("-5", None),
+            ("abc", None),
+            ("", None),
+        ] {
+            let headers = vec![now.clone(), ("retry-after".to_owned(), text.to_owned())];
+            let busy = StoredAnswer {
+                headers,
+                ..answer(503, 0)
+            };
+            let failure = judge(Ok(busy), &FinalAnswers::ClientErrors, 0).unwrap_err();
+            assert_eq!(
+                failure.retry_after.map(|wait| wait.as_secs()),
+                expected,
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_final_answers_are_kept() {
+        for status in [200, 204, 299, 400, 410, 422] {
+            let kept = judge(Ok(answer(status, 3)), &FinalAnswers::ClientErrors, 0).unwrap();
+            assert_eq!(
+                (kept.status, kept.body.len(), kept.headers.len()),
+                (status, 3, 1)
+            );
+        }
+        for status in [301, 401, 404, 409, 429, 500, 503] {
+            let failure = judge(Ok(answer(status, 3)), &FinalAnswers::ClientErrors, 0).unwrap_err();
+            assert!(!failure.is_permanent && failure.message.ends_with(&status.to_string()));
+        }
+        let large = judge(
+            Ok(answer(200, MAX_STORED_BYTES + 1)),
+            &FinalAnswers::ClientErrors,
+            0,
+        )
+        .unwrap();
+        assert_eq!((large.status, large.body.len()), (200, 0));
+    }
+}

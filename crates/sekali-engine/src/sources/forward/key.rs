@@ -1,0 +1,85 @@
+//! The `Idempotency-Key` of a forwarded event, and how ids are written into headers.
+//!
+//! An application that committed under one key would do its work again under another. So the form of the key is chosen at
+//! admission and stored with the event, and later settings do not change it.
+
+use std::borrow::Cow;
+
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use sekali_model::event::ClaimedEvent;
+use serde::Deserialize;
+use sha2::{Digest as _, Sha256};
+
+use super::ForwardSettings;
+
+/// How the `Idempotency-Key` of a forwarded event is derived.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum IdempotencyKey {
+    /// The event id, which another source or tenant may use too.
+    #[default]
+    EventId,
+    /// The SHA-256 of source, tenant and event id. It always has 64 characters.
+    Scoped,
+}
+
+/// How values are written into the headers that Sekali adds to a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum HeaderEncoding {
+    /// As UTF-8, which many servers read as Latin-1.
+    #[default]
+    Utf8,
+    /// With `%`, spaces and everything outside of printable ASCII percent-encoded.
+    Percent,
+}
+
+impl HeaderEncoding {
+    pub(super) fn encode(self, text: &str) -> Cow<'_, str> {
+        const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
+        match self {
+            Self::Utf8 => text.into(),
+            Self::Percent => utf8_percent_encode(text, ESCAPED).into(),
+        }
+    }
+}
+
+/// The entry of an event's stored headers that holds the form of its key. An event without it has its plain id as key.
+///
+/// No header name starts with a colon, so no sender can set the entry, and `headers::read` leaves it out.
+#[derive(Deserialize)]
+#[serde(tag = ":key", rename_all = "snake_case")]
+enum StoredForm {
+    Scoped,
+    Percent,
+}
+
+impl ForwardSettings {
+    /// Returns the [`StoredForm`] of new events, as a member of a JSON object.
+    pub(crate) fn key_entry(&self) -> Option<&'static str> {
+        match (
+            self.idempotency_key,
+            self.header_encoding.unwrap_or_default(),
+        ) {
+            (IdempotencyKey::Scoped, _) => Some(r#"":key":"scoped""#),
+            (IdempotencyKey::EventId, HeaderEncoding::Percent) => Some(r#"":key":"percent""#),
+            (IdempotencyKey::EventId, HeaderEncoding::Utf8) => None,
+        }
+    }
+}
+
+/// Returns an event's key in the form that it was admitted with.
+pub(super) fn of(event: &ClaimedEvent) -> Cow<'_, str> {
+    let id = &event.position.event_id;
+    match serde_json::from_str(&event.headers).ok() {
+        Some(StoredForm::Scoped) => {
+            // Tenants and ids have no control characters, so a newline separates them unambiguously.
+            let parts = format!("{}\n{}\n{id}", event.source, event.scope);
+            hex::encode(Sha256::digest(parts)).into()
+        }
+        Some(StoredForm::Percent) => HeaderEncoding::Percent.encode(id),
+        None => id.into(),
+    }
+}

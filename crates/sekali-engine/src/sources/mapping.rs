@@ -1,0 +1,256 @@
+//! Maps a source's payloads to event fields such as id, type, entity and version.
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName};
+use sekali_model::event::Provenance;
+use sekali_model::limits::{MAX_KEY_BYTES, MAX_TEXT_BYTES, MAX_URL_BYTES};
+use sekali_model::pattern::matches_pattern;
+use sekali_model::reason::Reason;
+use sekali_verify::{
+    Condition, Decode, EventIds, Json, Pattern, Request, Sequence, ValueSource, ValueSources,
+    VersionIs, View,
+};
+
+mod rules;
+mod stored;
+mod values;
+
+pub(crate) use rules::{Matched, Rules};
+pub(crate) use stored::RemappedEvent;
+pub(crate) use values::{IdGenerator, Lookup, TimeFormats, traceparent};
+
+/// How a source's payload is read.
+#[derive(Clone, Debug)]
+pub struct Mapping {
+    pub(crate) event_id: EventIds,
+    pub(crate) event_id_same_as: Vec<ValueSource>,
+    pub scope: Vec<ValueSource>,
+    pub(crate) event_type: Vec<ValueSource>,
+    pub entity_type: Vec<ValueSource>,
+    pub entity_id: Vec<ValueSource>,
+    pub(crate) version: Vec<ValueSource>,
+    pub(crate) occurred_at: Vec<ValueSource>,
+    pub sequence: Option<Sequence>,
+    pub(crate) delivered_at: Vec<ValueSource>,
+    pub(crate) producer: Vec<ValueSource>,
+    pub(crate) source_url: Vec<ValueSource>,
+    pub(crate) content_hash: Vec<ValueSource>,
+    pub(crate) times: TimeFormats,
+    pub decode: Decode,
+    pub(crate) batch: Vec<Pattern>,
+    pub(crate) batch_when: Vec<Condition>,
+    pub(crate) rank: Vec<String>,
+    pub(crate) max_future_ms: i64,
+    pub rules: Rules,
+}
+
+/// The fields read from an event, before admission decides whether it is usable.
+pub(crate) struct MappedFields<'a> {
+    pub(crate) entity_type: Option<String>,
+    pub(crate) entity_id: Option<String>,
+    pub(crate) event_type: Option<String>,
+    pub(crate) scope: Option<String>,
+    pub(crate) version: Option<i64>,
+    pub(crate) occurred_at: Option<i64>,
+    /// Whether the event may lack both version and time.
+    pub(crate) is_untimed: bool,
+    pub(crate) provenance: Provenance,
+    pub(crate) lookup: Lookup<'a>,
+    /// Whether the body contains `\u…`, the only way for a string to have an unpaired surrogate or a NUL.
+    pub(crate) has_escapes: bool,
+    /// The first error, in the order in which fields are read.
+    pub(crate) problem: Option<Reason>,
+}
+
+impl Mapping {
+    /// Returns the value sources of the event id.
+    pub fn id_places(&self) -> &[ValueSource] {
+        self.event_id.places()
+    }
+
+    /// Returns all value sources of the event id, including those that only repeat it.
+    pub fn all_id_places(&self) -> impl Iterator<Item = &ValueSource> {
+        self.id_places().iter().chain(&self.event_id_same_as)
+    }
+
+    /// Returns the value sources of the sequence, if it is a value that rises with each event.
+    pub(crate) fn rising(&self) -> &[ValueSource] {
+        match &self.sequence {
+            Some(Sequence::Rises(places)) => &places.0,
+            _ => &[],
+        }
+    }
+
+    /// Returns whether versions are counters, which are unique per change. Times are not.
+    pub fn counts_changes(&self) -> bool {
+        self.times.version_is == VersionIs::Integer
+    }
+
+    /// Returns whether a delivery may carry several events.
+    pub(crate) fn has_batches(&self) -> bool {
+        !self.batch.is_empty()
+    }
+
+    /// Iterates over the headers that are read.
+    pub(crate) fn headers(&self) -> impl Iterator<Item = HeaderName> {
+        let lists = [
+            self.event_id.places(),
+            &self.event_id_same_as,
+            &self.scope,
+            &self.event_type,
+            &self.entity_type,
+            &self.entity_id,
+            &self.version,
+            &self.occurred_at,
+            &self.delivered_at,
+            &self.producer,
+            self.rising(),
+            &self.rules.places(),
+        ];
+        ValueSources(lists.concat())
+            .all()
+            .filter_map(|source| match source {
+                ValueSource::Header(name) | ValueSource::DecodedHeader(name) => Some(name.clone()),
+                ValueSource::Nonce => Some(HeaderName::from_static("signature-input")),
+                _ => None,
+            })
+            .collect::<Vec<_>>()
+            .into_iter()
+    }
+
+    /// Decodes a stored event as admission did, and passes it to `read`.
+    pub fn look<T>(
+        &self,
+        headers: &HeaderMap,
+        body: &Bytes,
+        read: impl FnOnce(Lookup<'_>) -> T,
+    ) -> T {
+        let opening = self.decode.open(&Request::post(headers, body));
+        let json = opening.json().ok();
+        let lineage: Vec<&Json<'_>> = json.iter().collect();
+        let view = View::whole(headers, None, &opening, body);
+        self.with_inner(view, &lineage, read)
+    }
+
+    pub(crate) fn with_inner<'v, T>(
+        &self,
+        view: View<'v>,
+        lineage: &'v [&'v Json<'v>],
+        read: impl FnOnce(Lookup<'_>) -> T,
+    ) -> T {
+        let bytes = self.decode.inner_bytes(lineage.last().copied());
+        let inner = bytes.as_deref().and_then(|bytes| Json::parse(bytes).ok());
+        read(Lookup {
+            view: view.with_json(lineage, inner.as_ref()),
+            times: &self.times,
+        })
+    }
+
+    pub(crate) fn has_entity(&self) -> bool {
+        !self.entity_id.is_empty()
+    }
+
+    pub(crate) fn rank_of(&self, event_type: &str) -> i64 {
+        // The most specific pattern wins: `a.deleted` over `*.deleted` over `*`.
+        let name = event_type
+            .split('.')
+            .next()
+            .filter(|_| self.rules.types_have_actions);
+        let fits = |(_, ranked): &(usize, &String)| {
+            matches_pattern(ranked, event_type) || name == Some(ranked)
+        };
+        let specificity = |ranked: &str| (!ranked.contains('*'), ranked.len());
+        self.rank
+            .iter()
+            .enumerate()
+            .filter(fits)
+            .max_by_key(|(_, ranked)| specificity(ranked))
+            .map_or(0, |(index, _)| {
+                i64::try_from(index).unwrap_or(i64::MAX).saturating_add(1)
+            })
+    }
+}
+
+impl Mapping {
+    pub(crate) fn reads_the_body(&self) -> bool {
+        self.identifying()
+            .any(|source| matches!(source, ValueSource::Body(_)))
+    }
+
+    /// Returns whether events may come as a form or as XML.
+    pub(crate) fn reads_forms(&self) -> bool {
+        self.identifying()
+            .chain(self.id_places())
+            .any(|source| matches!(source, ValueSource::Form(_) | ValueSource::Xml(_)))
+    }
+
+    fn identifying(&self) -> impl Iterator<Item = &ValueSource> {
+        [
+            &self.event_type,
+            &self.entity_id,
+            &self.version,
+            &self.occurred_at,
+        ]
+        .into_iter()
+        .flatten()
+    }
+
+    pub(crate) fn find<'a>(&self, lookup: Lookup<'a>, rules: &Matched<'_>) -> MappedFields<'a> {
+        let lookup = rules.reading(lookup);
+        let mut problem = None;
+        let mut text = |refs: &[ValueSource], max: usize| {
+            lookup.text(refs, max).unwrap_or_else(|reason| {
+                problem.get_or_insert(reason);
+                None
+            })
+        };
+        let (scope, event_type) = (
+            text(&self.scope, MAX_KEY_BYTES),
+            text(
+                rules.places(|rule| &rule.event_type, &self.event_type),
+                MAX_KEY_BYTES,
+            ),
+        );
+        let (entity_type, entity_id) = (
+            text(
+                rules.places(|rule| &rule.entity_type, &self.entity_type),
+                MAX_KEY_BYTES,
+            ),
+            text(
+                rules.places(|rule| &rule.entity_id, &self.entity_id),
+                MAX_KEY_BYTES,
+            ),
+        );
+        let provenance = Provenance {
+            source_url: text(&self.source_url, MAX_URL_BYTES),
+            content_hash: text(&self.content_hash, MAX_TEXT_BYTES),
+            producer: text(&self.producer, MAX_TEXT_BYTES),
+            delivered_at: text(&self.delivered_at, MAX_TEXT_BYTES),
+        };
+        let version = lookup
+            .version(rules.places(|rule| &rule.version, &self.version))
+            .unwrap_or_else(|reason| {
+                problem.get_or_insert(reason);
+                None
+            });
+        let occurred_at = lookup
+            .time(rules.places(|rule| &rule.occurred_at, &self.occurred_at))
+            .unwrap_or_else(|reason| {
+                problem.get_or_insert(reason);
+                None
+            });
+        MappedFields {
+            entity_type,
+            entity_id,
+            event_type,
+            scope,
+            version,
+            occurred_at,
+            provenance,
+            lookup,
+            has_escapes: false,
+            is_untimed: rules.iter().any(|rule| rule.untimed),
+            problem,
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Matches events against the mapping rules of a source's preset.
+
+use sekali_model::limits::MAX_KEY_BYTES;
+use sekali_model::pattern::matches_pattern;
+use sekali_verify::{Map, MapRule, Preset, Repeats, Revision, ValueSource, ValueSources};
+
+use super::Lookup;
+
+/// A preset's rules, without the parts that the source overrides.
+#[derive(Clone, Debug, Default)]
+pub struct Rules {
+    pub revision: Revision,
+    pub(crate) types_have_actions: bool,
+    pub(crate) all: Vec<MapRule>,
+    /// The value sources of the event type that rules are matched against.
+    pub(super) type_places: Vec<ValueSource>,
+}
+
+/// The rules that match an event.
+pub struct Matched<'r>(Vec<&'r MapRule>);
+
+impl Rules {
+    pub(crate) fn new(preset: &Preset, own: &Map, revision: Revision) -> Self {
+        let mut all = preset.rules().rules.clone();
+        for rule in &mut all {
+            if own.event_id.is_some() {
+                rule.event_id_suffix = None;
+                rule.repeats
+                    .take_if(|repeats| *repeats == Repeats::WithoutId);
+            }
+            if own.event_type.is_some() {
+                rule.event_type = None;
+            }
+            // The tenant is part of an event's identity, so a rule must not change how the source's own is read.
+            rule.quoted_headers &= own.scope.is_none();
+            // A rule's version and time describe the rule's entity, so they are dropped with it.
+            let loses_entity = own.entity_id.is_some() && rule.entity_id.take().is_some();
+            if loses_entity || own.version.is_some() || own.occurred_at.is_some() {
+                (rule.version, rule.occurred_at) = (None, None);
+            }
+            if own.entity_id.is_some() || own.entity_type.is_some() {
+                rule.entity_type = None;
+            }
+        }
+        Self {
+            revision,
+            types_have_actions: preset.rules().types_have_actions && own.event_type.is_none(),
+            all,
+            type_places: preset.map.event_type.clone().unwrap_or_default().0,
+        }
+    }
+
+    pub fn matched(&self, lookup: &Lookup<'_>, revision: Revision) -> Matched<'_> {
+        if self.all.is_empty() {
+            return Matched(Vec::new());
+        }
+        let event_type = lookup.text(&self.type_places, MAX_KEY_BYTES).ok().flatten();
+        self.matched_as(&event_type.unwrap_or_default(), lookup, revision)
+    }
+
+    pub(super) fn matched_as(
+        &self,
+        event_type: &str,
+        lookup: &Lookup<'_>,
+        revision: Revision,
+    ) -> Matched<'_> {
+        let has_value = |places: &ValueSources| {
+            places.0.iter().any(|source| matches!(lookup.scalar_at(source), Ok(Some(value)) if !value.as_text().is_empty()))
+        };
+        let is_match = |rule: &&MapRule| {
+            rule.revision <= revision
+                && (rule.types.is_empty()
+                    || rule
+                        .types
+                        .iter()
+                        .any(|pattern| matches_pattern(pattern, event_type)))
+                && rule.has.as_ref().is_none_or(has_value)
+        };
+        Matched(self.all.iter().filter(is_match).collect())
+    }
+
+    /// Returns every value source that the rules read.
+    pub(super) fn places(&self) -> Vec<ValueSource> {
+        self.all
+            .iter()
+            .flat_map(|rule| {
+                [
+                    &rule.has,
+                    &rule.event_type,
+                    &rule.entity_type,
+                    &rule.entity_id,
+                    &rule.version,
+                    &rule.occurred_at,
+                ]
+            })
+            .flatten()
+            .flat_map(|places| &places.0)
+            .chain(&self.type_places)
+            .cloned()
+            .collect()
+    }
+
+    /// Returns whether any rule maps a version or a time.
+    pub(crate) fn provide_order(&self) -> bool {
+        self.all
+            .iter()
+            .any(|rule| rule.version.is_some() || rule.occurred_at.is_some())
+    }
+
+    pub fn have_untimed(&self) -> bool {
+        self.all.iter().any(|rule| rule.untimed)
+    }
+}
+
+impl<'r> Matched<'r> {
+    /// Returns a lookup that reads headers as these rules say.
+    pub(crate) fn reading<'a>(&self, lookup: Lookup<'a>) -> Lookup<'a> {
+        Lookup {
+            view: lookup
+                .view
+                .unquoting(self.iter().any(|rule| rule.quoted_headers)),
+            ..lookup
+        }
+    }
+
+    /// Returns the value sources of the last rule that sets `key`, or else `map`.
+    pub(crate) fn places(
+        &self,
+        key: fn(&MapRule) -> &Option<ValueSources>,
+        map: &'r [ValueSource],
+    ) -> &'r [ValueSource] {
+        self.0
+            .iter()
+            .rev()
+            .find_map(|rule| key(rule).as_ref())
+            .map_or(map, |places| &places.0)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &'r MapRule> {
+        self.0.iter().copied()
+    }
+}

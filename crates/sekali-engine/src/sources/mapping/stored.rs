@@ -1,0 +1,107 @@
+//! Reads a stored event with today's rules. It may have been stored under another revision, or by an earlier release.
+
+use sekali_model::event::{ClaimedEvent, EntityKey};
+use sekali_model::headers::is_credential;
+use sekali_model::limits::MAX_KEY_BYTES;
+use sekali_verify::{Piece, Revision, ValueSource};
+
+use super::rules::Matched;
+use super::{Lookup, Mapping};
+
+/// The result of applying the preset's rules to a stored event.
+#[derive(Debug, Default)]
+pub struct RemappedEvent {
+    /// Other keys under which earlier events of the same entity may be stored.
+    pub(crate) former_entities: Vec<EntityKey>,
+    /// The entity key under the newest revision, if it differs from the stored one.
+    pub new_entity: Option<EntityKey>,
+    /// Whether the event has no position of its own and is ordered after its entity's last event.
+    pub(crate) is_untimed: bool,
+    pub(crate) restores: bool,
+    /// Whether earlier events of its entity have versions that no longer count.
+    pub(crate) drops_version: bool,
+}
+
+impl Mapping {
+    pub(crate) fn read_stored(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> RemappedEvent {
+        if self.rules.all.is_empty() {
+            return RemappedEvent::default();
+        }
+        let Some(stored) = event.entity() else {
+            return RemappedEvent::default();
+        };
+        let event_type = read_again(lookup, &self.rules.type_places, &event.event_type);
+        let [first, own, newest] = [Revision::First, self.rules.revision, Revision::NEWEST]
+            .map(|revision| self.rules.matched_as(&event_type, lookup, revision));
+        let entity = |rules: &Matched<'_>| EntityKey {
+            entity_type: read_again(
+                &rules.reading(*lookup),
+                rules.places(|rule| &rule.entity_type, &self.entity_type),
+                &stored.entity_type,
+            ),
+            entity_id: read_again(
+                &rules.reading(*lookup),
+                rules.places(|rule| &rule.entity_id, &self.entity_id),
+                &stored.entity_id,
+            ),
+            ..stored.clone()
+        };
+        let new_entity = Some(entity(&newest)).filter(|entity| *entity != stored);
+        let fitting = if new_entity.is_none() {
+            &newest
+        } else {
+            &first
+        };
+        let renamed = own
+            .iter()
+            .flat_map(|rule| &rule.former_entity_types)
+            .map(|former| EntityKey {
+                entity_type: former.clone(),
+                ..stored.clone()
+            });
+        RemappedEvent {
+            former_entities: renamed
+                .chain([entity(&first)])
+                .filter(|entity| *entity != stored)
+                .collect(),
+            is_untimed: !event.position.is_placed() && fitting.iter().any(|rule| rule.untimed),
+            restores: own.iter().any(|rule| rule.restores),
+            drops_version: !self.version.is_empty()
+                && own.places(|rule| &rule.version, &self.version).is_empty(),
+            new_entity,
+        }
+    }
+
+    /// Returns the type that the event would get today.
+    pub(crate) fn stored_type(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> String {
+        let event_type = read_again(lookup, &self.rules.type_places, &event.event_type);
+        let rules = self
+            .rules
+            .matched_as(&event_type, lookup, self.rules.revision);
+        read_again(
+            &rules.reading(*lookup),
+            rules.places(|rule| &rule.event_type, &self.event_type),
+            &event.event_type,
+        )
+    }
+}
+
+/// Reads a value again. Returns `stored` if the value may have come from a part of the request that is not stored: the
+/// URL, the enclosing batch, or a header named like a credential, such as `X-Event-Key`.
+fn read_again(lookup: &Lookup<'_>, places: &[ValueSource], stored: &str) -> String {
+    fn is_lost(source: &ValueSource) -> bool {
+        match source {
+            ValueSource::Query(_) | ValueSource::Tail(_) | ValueSource::Above(..) | ValueSource::Count(..) => true,
+            ValueSource::Header(name) | ValueSource::DecodedHeader(name) => is_credential(name.as_str()),
+            ValueSource::Hash(source) => is_lost(source),
+            ValueSource::Join(pieces) => pieces.iter().any(|piece| matches!(piece, Piece::Needed(source) | Piece::Optional(source) if is_lost(source))),
+            _ => false,
+        }
+    }
+    let readable = places.iter().take_while(|source| !is_lost(source)).count();
+    lookup
+        .text(&places[..readable], MAX_KEY_BYTES)
+        .ok()
+        .flatten()
+        .unwrap_or_else(|| stored.to_owned())
+}

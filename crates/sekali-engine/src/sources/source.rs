@@ -1,0 +1,457 @@
+//! A source is one configured sender.
+//!
+//! [`SourceSettings`] mirrors the config file, and [`Source`] is the validated form that the engine uses. A source
+//! defines how requests are verified ([`Source::verify`]), how payloads are read ([`crate::admit::identify`]) and which
+//! effects run ([`crate::sources::effect`]). It does no I/O, so the caller resolves its secrets.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use http::Method;
+use sekali_db::Check;
+use sekali_db::error::{Error, Result};
+use sekali_model::event::Sender;
+use sekali_model::headers::KeptHeaders;
+use sekali_model::order::{EqualVersion, RULES, Rule, Tie};
+use sekali_model::reason::Outcome;
+use sekali_model::retry::Retry;
+use sekali_verify::{
+    Handshake, KeyDocuments, Pointer, Preset, Rejection, Request, Scheme, Sequence, Verified,
+    Verifier, Verify, Window, signs_places,
+};
+
+use crate::sources::effect::{Effect, EffectKind, EffectSettings, KeptTable};
+use crate::sources::forward::Forward;
+use crate::sources::handler::Handler;
+use crate::sources::mapping::{Mapping, Rules};
+
+mod addresses;
+mod api;
+mod compat;
+mod config;
+mod mapping;
+mod setting;
+mod sources;
+mod verification;
+
+pub use addresses::{Addresses, Network};
+pub use api::{ApiSettings, ReconcileSettings};
+pub use compat::SourceConfig;
+pub use config::SourceSettings;
+pub use sekali_model::answers::{Answers, default_status};
+pub use sekali_model::fingerprint::FingerprintRule;
+pub use sekali_verify::{Span, Unusable};
+pub use setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
+pub use sources::Sources;
+use verification::verifier;
+
+/// Resolves a secret reference (`env:NAME`, `file:PATH`) to its bytes, or returns an error message.
+pub type Resolve<'a> = &'a dyn Fn(&str) -> std::result::Result<Vec<u8>, String>;
+
+/// Where a source's events come in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Entrance {
+    /// At `/hooks/{path}`.
+    Hook,
+    /// At an idempotent route of the application. Only that route can handle them.
+    Route,
+    /// From this process itself, such as alerts.
+    Inside,
+}
+
+/// A configured and validated sender.
+#[derive(Debug)]
+pub struct Source {
+    /// The stable id, under which all of the source's data is stored.
+    pub id: Arc<str>,
+    /// The settings that admission needs.
+    pub sender: Arc<Sender>,
+    /// Where it is received: `/hooks/{path}`.
+    pub path: String,
+    /// How its payload is read.
+    pub mapping: Mapping,
+    /// What applying an event does.
+    pub effects: Vec<Effect>,
+    /// How a verified but unusable delivery is handled.
+    pub unusable: Unusable,
+    /// Whether an expired timestamp is refused even for a duplicate of a stored event.
+    pub strict_expiry: bool,
+    /// How an event with the same version as its entity is handled.
+    pub equal_version: EqualVersion,
+    /// The tie-breaker for events that the sender's data does not order.
+    pub tie: Tie,
+    /// The ordering rules. Tests remove one to show that it is needed.
+    pub rules: &'static [Rule],
+    /// Whether an event without a version becomes a dead letter.
+    pub require_version: bool,
+    /// How gaps between versions are handled.
+    pub ordering: Ordering,
+    /// The source's fair share of the workers.
+    pub work: Work,
+    /// The retry policy.
+    pub retry: Retry,
+    /// The rate limit on verified deliveries.
+    pub rate_limit: Option<RateLimit>,
+    /// Which headers of the first delivery are kept.
+    pub kept_headers: KeptHeaders,
+    /// The handshakes that the provider may send.
+    pub handshakes: Vec<Handshake>,
+    /// Whether Sekali calls the confirmation URL of a handshake.
+    pub confirm_handshakes: bool,
+    /// The URL that the sender calls, if it cannot be derived from the server's settings and the request.
+    pub public_url: Option<String>,
+    /// The addresses that deliveries may come from. `None` allows all.
+    pub allow_from: Option<Addresses>,
+    /// How many requests with a wrong signature are stored for inspection.
+    pub keep_rejected: u32,
+    /// The body fields whose values are redacted.
+    pub private: Vec<Pointer>,
+    /// The preset that it was made from.
+    pub preset: Option<&'static Preset>,
+    /// The application that gets the event and answers it.
+    #[doc(hidden)]
+    pub forward: Option<Forward>,
+    /// Where its events come in.
+    pub(crate) entrance: Entrance,
+    /// The duration of a synchronous request's lease. `None` for an asynchronous source.
+    pub(crate) sync_lease: Option<Duration>,
+    /// How long an event waits for a row that it needs.
+    pub(crate) wait_for_row: Duration,
+    kept_tables: OnceLock<Vec<KeptTable>>,
+    max_body: Option<usize>,
+    methods: Vec<Method>,
+    is_signed: bool,
+    has_api: bool,
+    verifier: Verifier,
+    custom: Option<Arc<dyn Verify>>,
+    window: Window,
+    replay_guard: bool,
+}
+
+impl Source {
+    /// Validates the settings and creates the source.
+    pub fn new(config: SourceSettings, resolve: Resolve<'_>) -> Result<Self> {
+        config.check_names()?;
+        let preset = config.preset()?;
+        let rules = config.rules(preset)?;
+        let config = match preset {
+            Some(preset) => config.with_preset(preset),
+            None => config,
+        };
+        let (schemes, window) = (config.schemes()?, config.window()?);
+        let verifier = verifier(&config, preset, &schemes, window, resolve)?;
+        config.check_handshakes(!schemes.is_empty())?;
+        let effects = effects(&config, &rules)?;
+        config.check_order(&effects, &rules)?;
+        let mapping = config.mapping(rules);
+        let id: Arc<str> = config.id.as_str().into();
+        let sync_lease = config.sync_lease(mapping.has_batches())?;
+        let sender = Arc::new(Sender {
+            id: id.clone(),
+            answers: config.answers(preset)?,
+            fingerprinter: config.fingerprinter(),
+            id_rules: mapping
+                .rules
+                .all
+                .iter()
+                .filter(|rule| rule.event_id_suffix.is_some() || rule.repeats.is_some())
+                .cloned()
+                .collect(),
+        });
+        let covers_body = !schemes.is_empty() && schemes.iter().all(Scheme::covers_whole_body);
+        let can_guard =
+            covers_body && !mapping.has_batches() && !signs_places(&schemes, mapping.id_places());
+        Ok(Self {
+            id,
+            sender,
+            path: config.path.clone().unwrap_or_else(|| config.id.clone()),
+            effects,
+            unusable: config.unusable.unwrap_or_default(),
+            strict_expiry: config.strict_expiry,
+            equal_version: config.equal_version(),
+            tie: config.tie(preset),
+            rules: RULES,
+            private: Vec::new(),
+            require_version: config.require_version,
+            ordering: config.order.clone(),
+            work: config.work()?,
+            retry: config.retry(),
+            rate_limit: config.rate_limit,
+            kept_headers: config.kept_headers(&mapping)?,
+            mapping,
+            handshakes: config.handshake.clone().unwrap_or_default(),
+            confirm_handshakes: config.confirm_handshakes,
+            public_url: config.public_url.clone(),
+            allow_from: config.allow_from.clone(),
+            keep_rejected: config.keep_rejected()?,
+            preset,
+            forward: config.forward(resolve)?,
+            entrance: Entrance::Hook,
+            sync_lease,
+            wait_for_row: config
+                .wait_for_row
+                .map_or(Duration::from_hours(24), Into::into),
+            kept_tables: OnceLock::new(),
+            max_body: None,
+            methods: config.methods(preset)?,
+            is_signed: !schemes.is_empty(),
+            has_api: config.api.is_some(),
+            verifier,
+            custom: None,
+            window,
+            replay_guard: config.replay_guard(can_guard)?,
+        })
+    }
+
+    /// Creates a source for an idempotent route. Requests are identified by their `Idempotency-Key`.
+    pub fn route(id: &str) -> Result<Self> {
+        let config = serde_json::json!({
+            "id": id,
+            "mode": "sync",
+            "unsigned": true,
+            "fingerprint": "raw",
+            "answer": { "inconsistent": 409, "in_progress": 409 },
+            "map": { "event_id": "header:Idempotency-Key" },
+        });
+        let config = serde_json::from_value(config)
+            .map_err(|error| Error::config("source", error.to_string()))?;
+        let none = |name: &str| Err(format!("{name} is not needed"));
+        Ok(Self {
+            entrance: Entrance::Route,
+            ..Self::new(config, &none)?
+        })
+    }
+
+    /// Sets the body fields whose values error messages must not quote.
+    #[must_use]
+    pub fn hiding(self, private: Vec<Pointer>) -> Self {
+        Self { private, ..self }
+    }
+
+    /// Uses the provider's documented size limit instead of the receiver's `max_body`, if the preset has one.
+    #[must_use]
+    pub fn with_provider_max_body(self) -> Self {
+        let max_body = self
+            .preset
+            .and_then(|preset| preset.payloads().max_body_bytes);
+        Self { max_body, ..self }
+    }
+
+    /// Returns the largest body in bytes, if the source has a limit of its own.
+    pub fn max_body(&self) -> Option<usize> {
+        self.max_body
+    }
+
+    /// Marks the source as internal. It has no URL and gets its events from
+    /// [`Engine::emitter`](crate::engine::Engine::emitter).
+    #[must_use]
+    pub fn inside(self) -> Self {
+        let entrance = Entrance::Inside;
+        Self { entrance, ..self }
+    }
+
+    /// Returns the source's path below `/hooks/`, if it has one.
+    pub fn hook(&self) -> Option<&str> {
+        (self.entrance == Entrance::Hook).then_some(&*self.path)
+    }
+
+    /// Sets a custom verifier in place of the configured schemes. This turns the replay guard off.
+    #[must_use]
+    pub fn verified_by(self, verifier: Arc<dyn Verify>) -> Self {
+        Self {
+            custom: Some(verifier),
+            replay_guard: false,
+            ..self
+        }
+    }
+
+    /// Adds a handler to the configured effects. `when` lists its event types, in which `*` matches any text. An empty
+    /// list matches all types.
+    #[must_use]
+    pub fn handled_by(mut self, when: &[&str], handler: impl Handler) -> Self {
+        let when = when.iter().map(|pattern| (*pattern).to_owned()).collect();
+        self.effects.push(
+            Effect::from_handler(when, Arc::new(handler)).with_preset_rules(&self.mapping.rules),
+        );
+        self
+    }
+
+    /// Returns whether a forward or a handler needs the raw payload.
+    pub(crate) fn needs_raw_payload(&self) -> bool {
+        let is_handler = |effect: &Effect| effect.kind() == EffectKind::Handler;
+        self.forward.is_some() || self.effects.iter().any(is_handler)
+    }
+
+    /// Verifies a delivery. An unsigned source accepts every delivery and marks it as unsigned.
+    pub fn verify(
+        &self,
+        request: &Request<'_>,
+        now_ms: i64,
+        documents: &dyn KeyDocuments,
+    ) -> std::result::Result<Verified, Rejection> {
+        match self.active_verifier() {
+            None => Ok(Verified::unsigned(request.body.clone())),
+            Some(verifier) => verifier.verify(request, now_ms, documents),
+        }
+    }
+
+    fn active_verifier(&self) -> Option<&dyn Verify> {
+        self.custom
+            .as_deref()
+            .or_else(|| self.verifier().map(|verifier| verifier as &dyn Verify))
+    }
+
+    /// Returns the verifier of the configured schemes, if there are any.
+    pub fn verifier(&self) -> Option<&Verifier> {
+        self.is_signed.then_some(&self.verifier)
+    }
+
+    /// Returns the verifier that answers handshakes. Unsigned sources have one too.
+    pub fn answerer(&self) -> &Verifier {
+        &self.verifier
+    }
+
+    /// Returns the HTTP methods allowed for events or handshakes.
+    pub fn methods(&self) -> impl Iterator<Item = &Method> {
+        let asked = self.handshakes.iter().flat_map(Handshake::methods);
+        self.methods.iter().chain(asked)
+    }
+
+    /// Returns whether events may be sent with this HTTP method.
+    pub fn takes(&self, method: &Method) -> bool {
+        self.methods.contains(method)
+    }
+
+    /// Returns whether the replay guard is on. It applies if the signature covers the whole body but not the event id.
+    pub fn has_replay_guard(&self) -> bool {
+        self.replay_guard
+    }
+
+    /// Returns the event types that are open to replay attacks because the preset allows identical bodies. With
+    /// `effect`, returns only types that it may match.
+    pub fn repeating_types(&self, effect: Option<&Effect>) -> Vec<&str> {
+        self.sender
+            .id_rules
+            .iter()
+            .filter(|rule| rule.repeats.is_some())
+            .flat_map(|rule| &rule.types)
+            .map(String::as_str)
+            .chain((self.preset.is_some() && self.mapping.id_places().is_empty()).then_some("*"))
+            .filter(|types| effect.is_none_or(|effect| effect.may_match(types)))
+            .collect()
+    }
+
+    /// Returns the application that its events are forwarded to.
+    pub fn forward(&self) -> Option<&Forward> {
+        self.forward.as_ref()
+    }
+
+    /// Returns whether deliveries are answered only after their events are applied.
+    pub fn is_synchronous(&self) -> bool {
+        self.sync_lease.is_some()
+    }
+
+    /// Returns whether it has access to its provider's API, and so can be reconciled.
+    pub fn has_api(&self) -> bool {
+        self.has_api
+    }
+
+    /// Returns whether deliveries are signed.
+    pub fn is_signed(&self) -> bool {
+        self.active_verifier().is_some()
+    }
+
+    /// Returns whether the signature covers the URL that the sender called.
+    pub fn signs_url(&self) -> bool {
+        self.verifier().is_some_and(Verifier::signs_url)
+    }
+
+    /// Returns how long a signed timestamp is valid, in milliseconds. Deliveries must be remembered at least this long
+    /// to detect replays.
+    pub fn window_ms(&self) -> Option<i64> {
+        self.active_verifier()
+            .filter(|verifier| verifier.signs_time())?;
+        Some(self.window.past_ms.saturating_add(self.window.future_ms))
+    }
+
+    /// Returns the status code that an outcome is answered with.
+    pub fn http_status(&self, outcome: Outcome) -> u16 {
+        self.sender.answers.status(outcome)
+    }
+
+    /// Returns the checks of all effects' statements against the database.
+    pub fn checks(&self) -> impl Iterator<Item = Check> {
+        let payloads = self.preset.map(Preset::payloads);
+        self.effects
+            .iter()
+            .enumerate()
+            .flat_map(move |(index, effect)| {
+                let field = format!("source.{}.effect[{index}]", self.id);
+                effect
+                    .checks(payloads.as_ref())
+                    .into_iter()
+                    .map(move |(setting, checked)| Check::new(format!("{field}{setting}"), checked))
+            })
+    }
+
+    /// Returns the tables that its effects write in the order of events.
+    #[doc(hidden)]
+    pub fn kept_tables(&self) -> &[KeptTable] {
+        // Computed on first use, since a program may add effects after `new`.
+        self.kept_tables
+            .get_or_init(|| KeptTable::all(&self.effects))
+    }
+
+    #[doc(hidden)]
+    pub fn kept_table(&self, name: &str) -> Option<&KeptTable> {
+        self.kept_tables().iter().find(|table| table.name == name)
+    }
+
+    #[doc(hidden)]
+    pub fn kept_table_names(&self) -> impl Iterator<Item = &str> {
+        self.kept_tables().iter().map(|table| &*table.name)
+    }
+
+    /// Returns the UTC offset to assume for times that have none.
+    #[doc(hidden)]
+    pub fn time_offset(&self) -> Option<&str> {
+        self.mapping.times.offset.as_deref()
+    }
+
+    /// Returns whether an event may wait for other events of its entity, or be compared with more than the latest one.
+    pub(crate) fn needs_entity_history(&self) -> bool {
+        let follows = matches!(self.mapping.sequence, Some(Sequence::Follows(_)));
+        let mut effects = self.effects.iter();
+        self.ordering.contiguous || follows || effects.any(|effect| effect.machine().is_some())
+    }
+
+    /// Returns the rank that orders this event type among events with equal times, or 0 if it has none.
+    pub fn rank(&self, event_type: &str) -> i64 {
+        self.mapping.rank_of(event_type)
+    }
+
+    /// Finds the effects that an event type matches.
+    pub fn effects_for<'a>(&'a self, event_type: &'a str) -> impl Iterator<Item = &'a Effect> {
+        self.effects
+            .iter()
+            .filter(move |effect| effect.matches(event_type))
+    }
+}
+
+fn effects(config: &SourceSettings, rules: &Rules) -> Result<Vec<Effect>> {
+    let build = |(index, effect): (usize, &EffectSettings)| {
+        Effect::new(effect)
+            .map(|effect| effect.with_preset_rules(rules))
+            .map_err(|problem| {
+                Error::config(format!("source.{}.effect[{index}]", config.id), problem)
+            })
+    };
+    config.effect.iter().enumerate().map(build).collect()
+}
+
+/// Returns how long an event waits for missing earlier versions, if versions must be contiguous.
+pub(crate) fn gap_wait_ms(ordering: &Ordering) -> Option<i64> {
+    ordering
+        .contiguous
+        .then(|| i64::try_from(Duration::from(ordering.gap_wait).as_millis()).unwrap_or(i64::MAX))
+}

@@ -1,0 +1,65 @@
+//! Types of earlier releases.
+
+use std::collections::BTreeMap;
+
+use sekali_db::error::Result;
+use sekali_model::order::{EqualVersion, Tie};
+use sekali_verify::{AnswerRules, Condition, Handshake, Map, Pattern, Pointer, Verb};
+
+use super::{
+    Addresses, FingerprintRule, Mode, Ordering, RateLimit, Resolve, RetryConfig, SchemeRef,
+    SecretRef, Source, SourceSettings, Span, Unusable, Work,
+};
+use crate::sources::effect::EffectConfig;
+use crate::sources::forward::ForwardConfig;
+use crate::sources::predecessor::predecessor;
+
+predecessor! {
+    SourceConfig of SourceSettings, without [wait_for_row, revision, api, reconcile] {
+        id: String,
+        path: Option<String>,
+        preset: Option<String>,
+        scheme: Option<SchemeRef>,
+        #[serde(default)] settings: BTreeMap<String, String>,
+        handshake: Option<Vec<Handshake>>,
+        #[serde(default)] confirm_handshakes: bool,
+        public_url: Option<String>,
+        allow_from: Option<Addresses>,
+        #[serde(default)] keep_rejected: u32,
+        #[serde(default)] unsigned: bool,
+        #[serde(default)] secrets: Vec<SecretRef>,
+        tolerance: Option<Span>,
+        tolerance_future: Option<Span>,
+        #[serde(default)] strict_expiry: bool,
+        unusable: Option<Unusable>,
+        #[serde(default)] fingerprint: FingerprintRule,
+        volatile: Option<Vec<Pointer>>,
+        #[serde(default)] map: Map,
+        methods: Option<Vec<Verb>>,
+        batch: Option<Vec<Pattern>>,
+        batch_when: Option<Vec<Condition>>,
+        replay_guard: Option<bool>,
+        equal_version: Option<EqualVersion>,
+        rank: Option<Vec<String>>,
+        tie: Option<Tie>,
+        #[serde(default)] require_version: bool,
+        max_future: Option<Span>,
+        #[serde(default)] order: Ordering,
+        #[serde(default)] worker: Work,
+        #[serde(default)] retry: RetryConfig,
+        #[serde(default)] answer: AnswerRules,
+        rate_limit: Option<RateLimit>,
+        #[serde(default)] store_headers: Vec<String>,
+        #[serde(default)] mode: Mode,
+        lease: Option<Span>,
+        #[serde(default)] effect: Vec<EffectConfig> => effect.into_iter().map(Into::into).collect(),
+        forward: Option<ForwardConfig> => forward.map(Into::into),
+    }
+}
+
+impl Source {
+    /// Like [`Source::new`], but takes the older [`SourceConfig`].
+    pub fn build(config: SourceConfig, resolve: Resolve<'_>) -> Result<Self> {
+        Self::new(config.into(), resolve)
+    }
+}

@@ -1,0 +1,62 @@
+//! Builds a source's mapping from its settings.
+
+use sekali_db::error::Result;
+use sekali_model::fingerprint::Fingerprinter;
+use sekali_verify::{Preset, ValueSources};
+
+use super::SourceSettings;
+use crate::sources::mapping::{Mapping, Rules, TimeFormats};
+
+impl SourceSettings {
+    /// Returns the preset's rules. Call this before the preset's map is merged into the source's.
+    pub(super) fn rules(&self, preset: Option<&Preset>) -> Result<Rules> {
+        match (preset, self.revision) {
+            (Some(preset), revision) => {
+                Ok(Rules::new(preset, &self.map, revision.unwrap_or_default()))
+            }
+            (None, None) => Ok(Rules::default()),
+            (None, Some(_)) => {
+                Err(self.error("revision", "applies only to a source with a preset"))
+            }
+        }
+    }
+
+    pub(super) fn mapping(&self, rules: Rules) -> Mapping {
+        let map = self.map.clone();
+        let places = |places: Option<ValueSources>| places.unwrap_or_default().0;
+        let max_future = self
+            .max_future
+            .map_or(std::time::Duration::from_secs(300), Into::into);
+        Mapping {
+            rules,
+            decode: map.decode(),
+            event_id: map.event_id.unwrap_or_default(),
+            event_id_same_as: places(map.event_id_same_as),
+            scope: places(map.scope),
+            event_type: places(map.event_type),
+            entity_type: places(map.entity_type),
+            entity_id: places(map.entity_id),
+            version: places(map.version),
+            occurred_at: places(map.occurred_at),
+            sequence: map.sequence,
+            delivered_at: places(map.delivered_at),
+            producer: places(map.producer),
+            source_url: places(map.source_url),
+            content_hash: places(map.content_hash),
+            times: TimeFormats {
+                unit: map.time_unit.unwrap_or_default(),
+                offset: map.time_offset.map(|offset| offset.as_str().to_owned()),
+                version_is: map.version_is.unwrap_or_default(),
+            },
+            batch: self.batch.clone().unwrap_or_default(),
+            batch_when: self.batch_when.clone().unwrap_or_default(),
+            rank: self.rank.clone().unwrap_or_default(),
+            max_future_ms: i64::try_from(max_future.as_millis()).unwrap_or(i64::MAX),
+        }
+    }
+
+    pub(super) fn fingerprinter(&self) -> Fingerprinter {
+        let volatile = self.volatile.clone().unwrap_or_default();
+        Fingerprinter::new(self.fingerprint, volatile)
+    }
+}

@@ -1,0 +1,104 @@
+//! All sources of a configuration.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sekali_db::error::{Error, Result};
+
+use super::Source;
+use crate::sources::outbox::Destination;
+
+/// The sources of a configuration, indexed by path and by id.
+#[derive(Clone, Debug, Default)]
+pub struct Sources {
+    by_path: BTreeMap<String, Arc<Source>>,
+    by_id: BTreeMap<Arc<str>, Arc<Source>>,
+}
+
+impl Sources {
+    /// Collects sources. Their ids and paths must be unique.
+    pub fn new(sources: Vec<Source>) -> Result<Self> {
+        let mut all = Self::default();
+        for source in sources.into_iter().map(Arc::new) {
+            let field = format!("source.{}", source.id);
+            if all
+                .by_id
+                .insert(source.id.clone(), source.clone())
+                .is_some()
+            {
+                return Err(Error::config(field, "the id is used twice"));
+            }
+            let Some(path) = source.hook().map(str::to_owned) else {
+                continue;
+            };
+            if all.by_path.insert(path, source.clone()).is_some() {
+                let problem = format!("the path {} is used twice", source.path);
+                return Err(Error::config(field, problem));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Finds the source that is received at a path.
+    pub fn at(&self, path: &str) -> Option<&Arc<Source>> {
+        self.by_path.get(path)
+    }
+
+    /// Returns the sources that have a path below `/hooks/`, sorted by path.
+    pub fn received(&self) -> impl Iterator<Item = &Arc<Source>> {
+        self.by_path.values()
+    }
+
+    /// Finds a source by its stable id.
+    pub fn get(&self, id: &str) -> Option<&Arc<Source>> {
+        self.by_id.get(id)
+    }
+
+    /// Checks that the destination of each message effect exists and is compatible with the effect.
+    pub fn check_destinations(&self, destinations: &[Destination]) -> Result<()> {
+        for source in self.iter() {
+            for (index, effect) in source.effects.iter().enumerate() {
+                let find = |id: &str| {
+                    destinations
+                        .iter()
+                        .find(|destination| *destination.id == *id)
+                };
+                let problem = match effect.destination().map(|id| (id, find(id))) {
+                    Some((id, None)) => format!("there is no destination with the id {id}"),
+                    Some((id, Some(destination)))
+                        if destination.in_order && !source.mapping.has_entity() =>
+                    {
+                        format!(
+                            "{id} delivers each entity's messages in order, so the source needs map.entity_id"
+                        )
+                    }
+                    Some((id, Some(destination)))
+                        if destination.edit.is_some() && effect.copies_payload() =>
+                    {
+                        format!(
+                            "{id} must not receive private values, but a transform or a topic with payload fields could contain them; \
+                         remove the transform or those fields"
+                        )
+                    }
+                    _ => continue,
+                };
+                let field = format!("source.{}.effect[{index}].to", source.id);
+                return Err(Error::config(field, problem));
+            }
+        }
+        Ok(())
+    }
+
+    /// Iterates over all sources, by id.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Source>> {
+        self.by_id.values()
+    }
+
+    /// Returns the ids of the sources that have access to their provider's API.
+    pub fn with_api(&self) -> Vec<&str> {
+        self.iter()
+            .filter(|source| source.has_api())
+            .map(|source| &*source.id)
+            .collect()
+    }
+}

@@ -1,0 +1,200 @@
+//! Builds a source's verifier from its preset, schemes, secrets and settings.
+
+use std::time::Duration;
+
+use sekali_db::error::{Error, Result};
+use sekali_verify::{CannotVerify, Handshake, Preset, Scheme, Secret, Settings, Verifier, Window};
+
+use super::setting::{SchemeRef, SecretRef};
+use super::{Resolve, SourceSettings};
+
+/// Builds the verifier. An unsigned source gets one without keys, which only answers handshakes.
+pub(super) fn verifier(
+    config: &SourceSettings,
+    preset: Option<&Preset>,
+    schemes: &[Scheme],
+    window: Window,
+    resolve: Resolve<'_>,
+) -> Result<Verifier> {
+    let secrets = secrets(config, schemes, resolve)?;
+    let settings = config.settings(preset, resolve)?;
+    if schemes.is_empty() {
+        return Ok(Verifier::keyless(settings, window));
+    }
+    Verifier::new(schemes, &secrets, settings, window).map_err(|problem| match &problem {
+        CannotVerify::Secret(number) => {
+            let from = &config.secrets[number - 1].from;
+            config.error("secrets", format!("{from}: {problem}"))
+        }
+        CannotVerify::Setting(name) => config.error(&format!("settings.{name}"), "is needed"),
+        _ => config.error("scheme", problem.to_string()),
+    })
+}
+
+fn secrets(
+    config: &SourceSettings,
+    schemes: &[Scheme],
+    resolve: Resolve<'_>,
+) -> Result<Vec<Secret>> {
+    let field = format!("source.{}.secrets", config.id);
+    let brings_secret = config
+        .handshake
+        .iter()
+        .flatten()
+        .any(Handshake::brings_secret);
+    let may_lack = brings_secret || schemes.iter().all(Scheme::has_outside_keys);
+    if config.secrets.is_empty() && !may_lack {
+        return Err(Error::config(field, "at least one secret is needed"));
+    }
+    if schemes.is_empty() && !config.secrets.is_empty() {
+        return Err(Error::config(
+            field,
+            "an unsigned source cannot have secrets",
+        ));
+    }
+    let read = |reference: &SecretRef| {
+        let bytes = resolve(&reference.from).map_err(|problem| Error::config(&field, problem))?;
+        let secret = Secret::new(bytes)
+            .map_err(|problem| Error::config(&field, format!("{} {problem}", reference.from)))?;
+        Ok(secret.until(reference.until.map(jiff::Timestamp::as_millisecond)))
+    };
+    config.secrets.iter().map(read).collect()
+}
+
+impl SourceSettings {
+    /// Finds the preset, if one is named.
+    pub(super) fn preset(&self) -> Result<Option<&'static Preset>> {
+        let Some(name) = &self.preset else {
+            return Ok(None);
+        };
+        if let Some(preset) = Preset::find(name) {
+            return Ok(Some(preset));
+        }
+        let mut near: Vec<_> = Preset::names()
+            .map(|known| (strsim::damerau_levenshtein(known, name), known))
+            .filter(|(distance, known)| *distance <= 3 || known.contains(name.as_str()))
+            .collect();
+        near.sort_unstable();
+        let near: Vec<&str> = near.into_iter().take(3).map(|(_, known)| known).collect();
+        let hint = if near.is_empty() {
+            "`sekali providers` lists all".to_owned()
+        } else {
+            format!("did you mean {}?", near.join(" or "))
+        };
+        Err(self.error("preset", format!("{name} is unknown; {hint}")))
+    }
+
+    /// Fills in unset fields from the preset.
+    pub(super) fn with_preset(mut self, preset: &Preset) -> Self {
+        self.map = self.map.or(&preset.map);
+        self.tolerance_future = self.tolerance_future.or(match self.tolerance {
+            None => preset.tolerance_future,
+            Some(_) => None,
+        });
+        self.tolerance = self.tolerance.or(preset.tolerance);
+        self.unusable = self.unusable.or(Some(preset.unusable));
+        self.volatile = self.volatile.or_else(|| Some(preset.volatile.clone()));
+        self.rank = self.rank.or_else(|| Some(preset.rank.clone()));
+        self.batch_when = match self.batch {
+            None => self.batch_when.or_else(|| Some(preset.batch_when.clone())),
+            Some(_) => self.batch_when,
+        };
+        self.batch = self.batch.or_else(|| Some(preset.batch.clone()));
+        self.handshake = self.handshake.or_else(|| Some(preset.handshakes.clone()));
+        self.scheme = self
+            .scheme
+            .or_else(|| Some(SchemeRef::Own(preset.schemes.clone())));
+        self
+    }
+
+    pub(super) fn schemes(&self) -> Result<Vec<Scheme>> {
+        match (&self.scheme, self.unsigned) {
+            (None, true) => Ok(Vec::new()),
+            (Some(_), true) => {
+                Err(self.error("unsigned", "cannot be combined with a preset or a scheme"))
+            }
+            (None, false) => Err(self.error(
+                "scheme",
+                "a preset or a scheme is needed; a sender that does not sign needs unsigned = true",
+            )),
+            (Some(SchemeRef::Own(schemes)), false) => Ok(schemes.clone()),
+            (Some(SchemeRef::Named(name)), false) => {
+                let scheme = Scheme::generic(name).cloned().map(|scheme| vec![scheme]);
+                let hint = match Preset::find(name) {
+                    Some(_) => format!("write preset = \"{name}\""),
+                    None => format!("use one of {}", Scheme::generic_names().join(", ")),
+                };
+                scheme.ok_or_else(|| self.error("scheme", format!("{name} is unknown; {hint}")))
+            }
+        }
+    }
+
+    pub(super) fn window(&self) -> Result<Window> {
+        let past = self
+            .tolerance
+            .map_or(Duration::from_secs(300), Duration::from);
+        let future = self.tolerance_future.map_or(past, Duration::from);
+        if past.is_zero() || future.is_zero() {
+            return Err(self.error("tolerance", "a tolerance of 0 would refuse everything"));
+        }
+        let ms = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
+        Ok(Window {
+            past_ms: ms(past),
+            future_ms: ms(future),
+        })
+    }
+
+    /// Resolves the `settings` table, with defaults from the preset.
+    #[doc(hidden)]
+    pub fn settings(
+        &self,
+        preset: Option<&Preset>,
+        resolve: super::Resolve<'_>,
+    ) -> Result<Settings> {
+        let rules = preset.map(|preset| &preset.settings);
+        let mut settings = Settings::default();
+        for (name, rule) in rules.into_iter().flatten() {
+            match (&rule.default, self.settings.contains_key(name)) {
+                (Some(default), false) => settings.insert(name, default),
+                (None, false) if !rule.optional => {
+                    return Err(self.error(
+                        &format!("settings.{name}"),
+                        format!("is needed: {}", rule.about),
+                    ));
+                }
+                _ => {}
+            }
+        }
+        for (name, text) in &self.settings {
+            let rule = rules.and_then(|rules| rules.get(name));
+            if let (Some(rules), None) = (rules, rule) {
+                let known: Vec<&str> = rules.keys().map(String::as_str).collect();
+                let problem = format!(
+                    "is unknown to the preset; its settings are {}",
+                    known.join(", ")
+                );
+                return Err(self.error(&format!("settings.{name}"), problem));
+            }
+            let is_reference = text.starts_with("env:") || text.starts_with("file:");
+            if rule.is_some_and(|rule| rule.secret) && !is_reference {
+                return Err(self.error(
+                    &format!("settings.{name}"),
+                    "is a secret; write \"env:NAME\" or \"file:PATH\"",
+                ));
+            }
+            let value = if is_reference {
+                resolve(text).and_then(|bytes| {
+                    let text =
+                        String::from_utf8(bytes).map_err(|_| "is not valid UTF-8".to_owned());
+                    text.map(|text| text.trim().to_owned())
+                })
+            } else {
+                Ok(text.clone())
+            };
+            let value =
+                value.map_err(|problem| self.error(&format!("settings.{name}"), problem))?;
+            settings.insert(name, value);
+        }
+        Ok(settings)
+    }
+}

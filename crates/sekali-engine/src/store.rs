@@ -1,0 +1,79 @@
+//! Storage for the inbox and its queue, the outbox, entities, and the history of deliveries and attempts.
+//!
+//! Each module covers one table, or one operation on several tables. These rules apply to all of them:
+//!
+//! - A state change is a statement whose condition names the expected state and whose row count is checked.
+//! - Nothing here calls a higher layer.
+//! - No state in memory matters after a crash.
+
+mod answers;
+pub mod attempts;
+pub mod chunks;
+mod claim;
+mod deliveries;
+mod destinations;
+pub mod entities;
+mod handshakes;
+mod inbox;
+mod leases;
+mod next_due;
+pub mod outbox;
+pub mod past;
+mod positions;
+mod pull;
+mod queue;
+mod readiness;
+mod redrive;
+mod rejected;
+pub mod replays;
+pub mod scan;
+mod scheduled;
+mod settle;
+mod signatures;
+mod stalls;
+mod summaries;
+mod variants;
+
+pub(crate) use answers::{DeliveryAnswer, ReadAnswers, StoreAnswers};
+pub(crate) use attempts::{Attempt, ReadWaitingSince};
+pub(crate) use claim::{
+    Claim, FairShare, QueueBounds, QueueHead, ReadQueueBounds, ReleaseLeases, Renew,
+    expire_all_leases,
+};
+pub(crate) use deliveries::WriteRejected;
+pub use destinations::{PauseDestination, PausedDestinations, PausedRow, ResumeDestination};
+pub(crate) use destinations::{PendingDestinations, ReadRecentRedrive};
+pub use entities::{EntityState, lock_entities, read_entity, save_entities};
+pub use handshakes::{HandshakeOutcome, HandshakeRow, ListHandshakes, NoteHandshake};
+pub use inbox::{Admit, Admitted, FastAdmit, WorkerLease};
+pub(crate) use leases::{LeaseDeadline, LeasedRows, Leases, ReadLeasedEvents, WaitingDelivery};
+pub(crate) use next_due::{ReadNextDue, WorkKind};
+pub(crate) use outbox::{
+    LeasedMessage, NewMessage, NextAttempt, Predecessor, ReadMessages, SettleMessages,
+    SettledMessage, write_messages,
+};
+pub use past::{
+    AppliedEffects, MAX_BODY_BYTES, PastEvent, ReadAppliedEffects, ReadPast, find_event,
+    find_event_seq,
+};
+pub(crate) use positions::{
+    PositionRow, conflicting, is_any_waiting, missing_versions, record_positions, waiting_since,
+    wake_followers, wake_steps,
+};
+pub(crate) use pull::{ExtendLease, Lend, LendMessages, ReadAttemptStatus};
+pub(crate) use queue::{EVENTS, MESSAGES, Queue};
+pub use readiness::{PendingSources, Ping};
+pub use redrive::{FindRedrivable, Redrive, StoredState, operator_attempt, read_state};
+pub use rejected::{FindRejected, KeepRejected, ListRejected, RejectedRow};
+pub use replays::{
+    ChangeReplay, ListReplays, ListReplaysAfter, ReplayRow, ShowReplay, StartReplay,
+    StartReplayBelow,
+};
+pub(crate) use replays::{ReplayProgress, advance_replay, count_replayed, deliver_again};
+pub use scan::{EventFilter, FindSpan, NextEvents, WhereClause};
+pub(crate) use settle::{AttemptResults, EncodedAnswer, RecordFailure, Settlement, settle};
+pub use signatures::{ReadWrongSignatures, WrongSignatures};
+pub(crate) use stalls::{ReadDue, RecordStall, is_idle};
+pub use stalls::{Stall, read_stalls};
+pub use summaries::{EventSummary, history, read_event, recent_until};
+pub use variants::VariantRow;

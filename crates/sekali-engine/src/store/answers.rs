@@ -1,0 +1,111 @@
+//! Stored answers to synchronous deliveries, whose senders wait until the event is applied.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Rows, Select, Update};
+use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_model::event::{Answered, StoredAnswer};
+use sekali_model::reason::{Reason, Status};
+
+use super::claim::WORKER_TIMEOUT;
+
+static DELIVERY: Update = Update::new(
+    "webhook_deliveries",
+    "outcome = {2}, reason = {3}, http_status = {4}",
+    "inbox_seq = {0} and received_at = {1} and outcome = 'accepted'",
+    &[Kind::Int, Kind::Int, Kind::Key, Kind::Key, Kind::Int],
+)
+.by_index("webhook_deliveries_event");
+
+/// The outcome of a synchronous delivery.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DeliveryAnswer {
+    pub(crate) seq: i64,
+    pub(crate) received_at: i64,
+    pub(crate) status: Status,
+    pub(crate) reason: Option<Reason>,
+    pub(crate) http_status: u16,
+}
+
+/// Builds the update that records the outcomes of synchronous deliveries.
+pub(super) fn complete(answers: &[DeliveryAnswer]) -> BulkWrite<'static> {
+    let mut rows = Rows::with_capacity(5, answers.len());
+    for answer in answers {
+        rows.push([
+            answer.seq.into(),
+            answer.received_at.into(),
+            Value::Text(answer.status.code()),
+            answer.reason.map(Reason::code).into(),
+            i64::from(answer.http_status).into(),
+        ]);
+    }
+    BulkWrite::update(&DELIVERY, rows)
+}
+
+static ANSWERS: Select = Select::new(
+    "processing_status, status_reason, response",
+    "webhook_inbox",
+    "seq = {0}",
+    &[Kind::Int],
+);
+
+/// Reads the status and stored answer of each event.
+pub(crate) struct ReadAnswers {
+    pub(crate) seqs: Vec<i64>,
+}
+
+impl Transaction for ReadAnswers {
+    type Output = HashMap<i64, Answered>;
+    const STEP: &'static str = "read answers";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let rows: Rows<'_> = self.seqs.iter().copied().collect();
+        let answers = conn.select_all(&ANSWERS, &rows, |index, row| {
+            let answered = Answered {
+                status: Status::from_code(&row.text(0)?).unwrap_or(Status::Processing),
+                reason: row.opt_text(1)?.as_deref().and_then(Reason::from_code),
+                answer: row
+                    .opt_bytes(2)?
+                    .as_deref()
+                    .and_then(StoredAnswer::from_bytes),
+            };
+            Ok((self.seqs[index], answered))
+        });
+        Ok(answers.await.step(Self::STEP)?.into_iter().collect())
+    }
+}
+
+static KEEP: Update = Update::new(
+    "webhook_inbox",
+    "response = {1}",
+    "seq = {0} and processing_status in ('received', 'processing', 'failed')",
+    &[Kind::Int, Kind::Bytes],
+);
+
+/// Stores applications' answers before the events' other effects run. Skips events that have finished meanwhile.
+pub(crate) struct StoreAnswers {
+    /// Encoded answers, by event `seq`.
+    pub(crate) answers: BTreeMap<i64, Vec<u8>>,
+}
+
+impl Transaction for StoreAnswers {
+    type Output = ();
+    const STEP: &'static str = "store the answers of applications";
+
+    fn within(&self) -> Duration {
+        WORKER_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        let mut rows = Rows::with_capacity(2, self.answers.len());
+        for (seq, answer) in &self.answers {
+            rows.push([(*seq).into(), Value::Bytes(answer)]);
+        }
+        conn.change(BulkWrite::update(&KEEP, rows))
+            .await
+            .step(Self::STEP)
+            .map(drop)
+    }
+}

@@ -1,0 +1,89 @@
+//! Attempt rows: one for every try at applying an event, with the decision of each effect.
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_model::reason::{Reason, Status};
+
+/// One try at applying an event.
+#[derive(Clone, Debug)]
+pub struct Attempt {
+    /// The event's sequence number.
+    pub(crate) seq: i64,
+    /// The attempt number, starting at 1. Operator actions have 0.
+    pub(crate) attempt: i64,
+    /// When it started, in milliseconds UTC.
+    pub(crate) started_at: i64,
+    /// How long it took, in microseconds.
+    pub(crate) duration_us: i64,
+    /// The event's status afterwards.
+    pub(crate) status: Status,
+    /// The reason for that status.
+    pub(crate) reason: Option<Reason>,
+    /// A human-readable explanation.
+    pub(crate) message: Option<String>,
+    /// The decision of each effect, as a JSON array.
+    pub(crate) decisions: String,
+}
+
+static ATTEMPTS: Insert = Insert::new(
+    "webhook_attempts",
+    &[
+        ("inbox_seq", Kind::Int),
+        ("attempt", Kind::Int),
+        ("started_at", Kind::Int),
+        ("duration_us", Kind::Int),
+        ("status", Kind::Key),
+        ("reason", Kind::Key),
+        ("message", Kind::Text),
+        ("decisions", Kind::Text),
+    ],
+    OnConflict::Fail,
+);
+
+/// Records attempts in their events' histories.
+pub async fn insert_attempts(conn: &mut Conn<'_>, attempts: &[Attempt]) -> Result<()> {
+    conn.change_all(&[record(attempts)])
+        .await
+        .step("record attempts")
+        .map(drop)
+}
+
+/// Builds the insert for attempt rows.
+pub(super) fn record(attempts: &[Attempt]) -> BulkWrite<'_> {
+    let mut rows = Rows::with_capacity(8, attempts.len());
+    for attempt in attempts {
+        rows.push([
+            attempt.seq.into(),
+            attempt.attempt.into(),
+            attempt.started_at.into(),
+            attempt.duration_us.into(),
+            Value::Text(attempt.status.code()),
+            attempt.reason.map(Reason::code).into(),
+            attempt.message.as_deref().into(),
+            Value::Text(&attempt.decisions),
+        ]);
+    }
+    BulkWrite::insert(&ATTEMPTS, rows)
+}
+
+/// Reads when an event started its current wait for a row, in milliseconds UTC. Only the start of a wait has an attempt
+/// row.
+pub(crate) struct ReadWaitingSince {
+    pub(crate) seq: i64,
+}
+
+impl Transaction for ReadWaitingSince {
+    type Output = Option<i64>;
+    const STEP: &'static str = "read when an event started waiting";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
+        const SINCE: &str = "select started_at, duration_us from webhook_attempts \
+            where inbox_seq = ? and reason = 'waiting_for_row' order by started_at desc limit 1";
+        conn.fetch_one(SINCE, &[self.seq.into()], |row| {
+            Ok(row.int(0)? + row.int(1)? / 1000)
+        })
+        .await
+        .step(Self::STEP)
+    }
+}

@@ -1,0 +1,123 @@
+//! Delivery rows, one per request.
+//!
+//! Rows for rejected deliveries are limited so that forged traffic cannot fill the disk. Beyond the limit, rejections
+//! are only counted by source, outcome and minute.
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_model::event::{Delivery, Receipt, Rejected};
+use sekali_model::reason::Reason;
+
+static DELIVERIES: Insert = Insert::new(
+    "webhook_deliveries",
+    &[
+        ("received_at", Kind::Int),
+        ("source", Kind::Key),
+        ("inbox_seq", Kind::Int),
+        ("outcome", Kind::Key),
+        ("reason", Kind::Key),
+        ("http_status", Kind::Int),
+        ("payload_hash", Kind::Bytes),
+        ("signature_valid", Kind::Int),
+        ("remote_address", Kind::Text),
+        ("duration_us", Kind::Int),
+    ],
+    OnConflict::Fail,
+);
+
+/// Builds the insert for admitted deliveries.
+pub(super) fn record<'d>(
+    admitted: impl ExactSizeIterator<Item = (&'d Delivery, &'d Receipt)>,
+) -> BulkWrite<'d> {
+    let mut rows = Rows::with_capacity(10, admitted.len());
+    for (delivery, receipt) in admitted {
+        let duration_us = i64::try_from(delivery.started.elapsed().as_micros()).unwrap_or(i64::MAX);
+        let status = receipt
+            .stored
+            .as_ref()
+            .map(|stored| stored.status)
+            .unwrap_or_else(|| delivery.source.answers.status(receipt.outcome));
+        rows.push([
+            delivery.received_at.into(),
+            Value::Text(&delivery.source.id),
+            receipt.seq.into(),
+            Value::Text(receipt.outcome.code()),
+            receipt.reason.map(Reason::code).into(),
+            i64::from(status).into(),
+            Value::Bytes(&delivery.event.payload_hash),
+            // Here, false would mean a wrong signature. A reconciled event has none.
+            delivery
+                .event
+                .signature_valid
+                .filter(|valid| *valid)
+                .map(i64::from)
+                .into(),
+            delivery.remote_address.as_deref().into(),
+            duration_us.into(),
+        ]);
+    }
+    BulkWrite::insert(&DELIVERIES, rows)
+}
+
+/// Records rejected deliveries after they have been answered.
+pub(crate) struct WriteRejected {
+    /// Rejections within the limit, which get a row each.
+    pub(crate) rows: Vec<Rejected>,
+    /// Rejections beyond the limit, as `(minute, source, outcome, count)`.
+    pub(crate) counted: Vec<(i64, std::sync::Arc<str>, sekali_model::reason::Outcome, i64)>,
+}
+
+static COUNTS: Insert = Insert::new(
+    "webhook_rejections",
+    &[
+        ("minute", Kind::Int),
+        ("source", Kind::Key),
+        ("outcome", Kind::Key),
+        ("count", Kind::Int),
+    ],
+    OnConflict::Add {
+        key: "minute, source, outcome",
+        column: "count",
+    },
+);
+
+impl Transaction for WriteRejected {
+    type Output = ();
+    const STEP: &'static str = "record rejected deliveries";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        let mut rows = Rows::with_capacity(10, self.rows.len());
+        for row in &self.rows {
+            rows.push([
+                row.received_at.into(),
+                Value::Text(&row.source),
+                Value::Null(Kind::Int),
+                Value::Text(row.outcome.code()),
+                Value::Text(row.reason.code()),
+                i64::from(row.http_status).into(),
+                row.payload_hash.as_ref().map(|hash| &hash[..]).into(),
+                row.signature_valid.map(i64::from).into(),
+                row.remote_address.as_deref().into(),
+                row.duration_us.into(),
+            ]);
+        }
+        conn.change(BulkWrite::insert(&DELIVERIES, rows))
+            .await
+            .step(Self::STEP)?;
+        // One statement per count. Two counts may share a key, and an upsert can change a row only once.
+        for (minute, source, outcome, count) in &self.counted {
+            let mut row = Rows::with_capacity(4, 1);
+            row.push([
+                (*minute).into(),
+                Value::Text(source),
+                Value::Text(outcome.code()),
+                (*count).into(),
+            ]);
+            conn.change(BulkWrite::insert(&COUNTS, row))
+                .await
+                .step(Self::STEP)?;
+        }
+        Ok(())
+    }
+}

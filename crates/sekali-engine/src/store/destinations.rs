@@ -1,0 +1,149 @@
+//! Pausing and resuming destinations, and listing those with pending messages.
+
+use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_model::limits::NEVER_MS;
+use serde::Serialize;
+
+/// A destination that an operator paused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct PausedRow {
+    /// The destination's stable id.
+    pub id: String,
+    /// When it was paused, in milliseconds UTC.
+    pub paused_at: i64,
+    /// The operator's reason.
+    pub reason: Option<String>,
+}
+
+/// Lists the destinations that are paused.
+#[derive(Clone, Copy, Debug)]
+pub struct PausedDestinations;
+
+impl Transaction for PausedDestinations {
+    type Output = Vec<PausedRow>;
+    const STEP: &'static str = "list paused destinations";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<PausedRow>> {
+        const PAUSED: &str = "select id, paused_at, reason from webhook_destinations order by id";
+        let paused = conn.fetch(PAUSED, &[], |row| {
+            Ok(PausedRow {
+                id: row.text(0)?,
+                paused_at: row.int(1)?,
+                reason: row.opt_text(2)?,
+            })
+        });
+        paused.await.step(Self::STEP)
+    }
+}
+
+/// Pauses a destination on all nodes. Its messages stay queued.
+#[derive(Clone, Debug)]
+pub struct PauseDestination {
+    /// The destination's stable id.
+    pub id: String,
+    /// The operator's reason.
+    pub reason: Option<String>,
+}
+
+static PAUSE: Insert = Insert::new(
+    "webhook_destinations",
+    &[
+        ("id", Kind::Key),
+        ("paused_at", Kind::Int),
+        ("reason", Kind::Text),
+    ],
+    OnConflict::Update {
+        key: "id",
+        columns: &["reason"],
+    },
+);
+
+impl Transaction for PauseDestination {
+    type Output = ();
+    const STEP: &'static str = "pause a destination";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        conn.wake_nodes().await?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let mut rows = Rows::with_capacity(3, 1);
+        rows.push([
+            Value::Text(&self.id),
+            now.into(),
+            self.reason.as_deref().into(),
+        ]);
+        conn.change(BulkWrite::insert(&PAUSE, rows))
+            .await
+            .step(Self::STEP)
+            .map(drop)
+    }
+}
+
+/// Resumes delivery to a paused destination.
+#[derive(Clone, Debug)]
+pub struct ResumeDestination {
+    /// The destination's stable id.
+    pub id: String,
+}
+
+impl Transaction for ResumeDestination {
+    type Output = ();
+    const STEP: &'static str = "resume a destination";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        conn.wake_nodes().await?;
+        const RESUME: &str = "delete from webhook_destinations where id = ?";
+        let resumed = conn.execute(RESUME, &[Value::Text(&self.id)]).await;
+        match resumed.step(Self::STEP)? {
+            0 => Err(Error::Conflict {
+                problem: format!("{} is not paused", self.id),
+            }),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Lists the destinations that have pending messages.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PendingDestinations;
+
+const PENDING: &str = "select distinct destination from webhook_outbox_parcels union select distinct destination \
+    from webhook_outbox where next_attempt_at < ? and processing_status in ('received', 'failed', 'processing')";
+
+impl Transaction for PendingDestinations {
+    type Output = Vec<String>;
+    const STEP: &'static str = "list the destinations with pending messages";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<String>> {
+        conn.fetch(PENDING, &[NEVER_MS.into()], |row| row.text(0))
+            .await
+            .step(Self::STEP)
+    }
+}
+
+/// Reads when an operator last redrove a message that still waits, if that was in the last seconds.
+pub(crate) struct ReadRecentRedrive {
+    pub(crate) destination: String,
+}
+
+impl Transaction for ReadRecentRedrive {
+    type Output = Option<i64>;
+    const STEP: &'static str = "look for redriven messages";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
+        const RECENT_MS: i64 = 10_000;
+        const LATEST: &str = "select next_attempt_at from webhook_outbox where destination = ? \
+            and next_attempt_at between ? and ? and status_reason = 'redriven' order by next_attempt_at desc limit 1";
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let values = [
+            Value::Text(&self.destination),
+            (now - RECENT_MS).into(),
+            now.into(),
+        ];
+        conn.fetch_one(LATEST, &values, |row| row.int(0))
+            .await
+            .step(Self::STEP)
+    }
+}

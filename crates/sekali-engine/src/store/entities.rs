@@ -1,0 +1,206 @@
+//! Entity rows. Each holds the position that the gate compares events with. Workers lock a row before reading it.
+
+use std::collections::{BTreeMap, HashMap};
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
+use sekali_db::{Conn, Kind, Value};
+use sekali_model::event::EntityKey;
+use sekali_model::order::Position;
+
+/// An entity's stored state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EntityState {
+    /// `None` before the first event and after a reset.
+    pub position: Option<Position>,
+    /// Whether its last effect was a delete.
+    pub is_deleted: bool,
+    /// Whether an operator cleared its position and no event has been applied since.
+    pub(crate) was_reset: bool,
+    /// Its state machine's current state, if that is stored in this row.
+    pub machine_state: Option<String>,
+    /// Which events gave the columns their values, as [`Origins`](sekali_model::order::origins::Origins) stores it.
+    pub origins: Option<String>,
+    /// Whether this transaction changed it, so that it must be saved.
+    pub has_moved: bool,
+}
+
+const KEY: &[Kind] = &[Kind::Key, Kind::Key, Kind::Key, Kind::Key];
+
+static MISSING: Insert = Insert::new(
+    "webhook_entities",
+    &[
+        ("source", Kind::Key),
+        ("scope", Kind::Key),
+        ("entity_type", Kind::Key),
+        ("entity_id", Kind::Key),
+        ("updated_at", Kind::Int),
+    ],
+    OnConflict::Ignore,
+);
+
+static LOCK: Select = by_key().locking();
+
+const fn by_key() -> Select {
+    Select::new(
+        "version, occurred_at, type_rank, last_event_id, deleted, reset_at, state, origins",
+        "webhook_entities",
+        "source = {0} and scope = {1} and entity_type = {2} and entity_id = {3}",
+        KEY,
+    )
+}
+
+/// Locks and reads entities in key order, creating missing rows first.
+///
+/// A missing row cannot be locked, so two workers could otherwise apply a new entity's first events concurrently.
+pub async fn lock_entities(
+    conn: &mut Conn<'_>,
+    keys: impl Iterator<Item = EntityKey>,
+    now_ms: i64,
+) -> Result<BTreeMap<EntityKey, EntityState>> {
+    let mut keys: Vec<EntityKey> = keys.collect();
+    keys.sort_unstable();
+    keys.dedup();
+    let mut found = select(conn, &LOCK, &keys).await?;
+    let is_missing = |index: &usize| !found.contains_key(index);
+    let missing: Vec<usize> = (0..keys.len()).filter(is_missing).collect();
+    if !missing.is_empty() {
+        let mut rows = Rows::with_capacity(5, missing.len());
+        for index in &missing {
+            let [source, scope, entity_type, entity_id] = columns(&keys[*index]);
+            rows.push([source, scope, entity_type, entity_id, now_ms.into()]);
+        }
+        let inserted = conn
+            .change(BulkWrite::insert(&MISSING, rows))
+            .await
+            .step("create entities")?;
+        if !conn.reports_new_rows() || inserted != missing.len() as u64 {
+            // Another worker may have created some meanwhile.
+            found = select(conn, &LOCK, &keys).await?;
+        }
+    }
+    let mut state = |(index, key)| (key, found.remove(&index).unwrap_or_default());
+    Ok(keys.into_iter().enumerate().map(&mut state).collect())
+}
+
+/// Reads an entity without locking or creating it.
+pub async fn read_entity(conn: &mut Conn<'_>, key: &EntityKey) -> Result<EntityState> {
+    static READ: Select = by_key();
+    Ok(select(conn, &READ, std::slice::from_ref(key))
+        .await?
+        .remove(&0)
+        .unwrap_or_default())
+}
+
+async fn select(
+    conn: &mut Conn<'_>,
+    query: &'static Select,
+    keys: &[EntityKey],
+) -> Result<HashMap<usize, EntityState>> {
+    let mut rows = Rows::with_capacity(4, keys.len());
+    keys.iter().for_each(|key| rows.push(columns(key)));
+    let states = conn.select_all(query, &rows, |index, row| {
+        let position = match row.opt_text(3)? {
+            Some(event_id) => Some(Position {
+                version: row.opt_int(0)?,
+                occurred_at: row.opt_int(1)?,
+                rank: row.int(2)?,
+                event_id,
+            }),
+            None => None,
+        };
+        let state = EntityState {
+            position,
+            is_deleted: row.int(4)? != 0,
+            was_reset: row.opt_int(5)?.is_some(),
+            machine_state: row.opt_text(6)?,
+            origins: row.opt_text(7)?,
+            has_moved: false,
+        };
+        Ok((index, state))
+    });
+    Ok(states.await.step("lock entities")?.into_iter().collect())
+}
+
+static SAVE: Insert = Insert::new(
+    "webhook_entities",
+    &[
+        ("source", Kind::Key),
+        ("scope", Kind::Key),
+        ("entity_type", Kind::Key),
+        ("entity_id", Kind::Key),
+        ("version", Kind::Int),
+        ("occurred_at", Kind::Int),
+        ("type_rank", Kind::Int),
+        ("last_event_id", Kind::Key),
+        ("deleted", Kind::Int),
+        ("reset_at", Kind::Int),
+        ("state", Kind::Key),
+        ("origins", Kind::Text),
+        ("updated_at", Kind::Int),
+    ],
+    // The row exists and is locked. On MySQL an upsert costs half as much as an update joined to a table of keys.
+    OnConflict::Update {
+        key: "source, scope, entity_type, entity_id",
+        columns: &[
+            "version",
+            "occurred_at",
+            "type_rank",
+            "last_event_id",
+            "deleted",
+            "reset_at",
+            "state",
+            "origins",
+            "updated_at",
+        ],
+    },
+);
+
+/// Builds the write that saves the entities that have changed.
+pub(super) fn save(states: &BTreeMap<EntityKey, EntityState>, now_ms: i64) -> BulkWrite<'_> {
+    let mut rows = Rows::with_capacity(13, states.len());
+    for (key, state) in states {
+        let (Some(position), true) = (&state.position, state.has_moved) else {
+            continue;
+        };
+        let [source, scope, entity_type, entity_id] = columns(key);
+        rows.push([
+            source,
+            scope,
+            entity_type,
+            entity_id,
+            position.version.into(),
+            position.occurred_at.into(),
+            position.rank.into(),
+            Value::Text(&position.event_id),
+            i64::from(state.is_deleted).into(),
+            Value::Null(Kind::Int),
+            state.machine_state.as_deref().into(),
+            state.origins.as_deref().into(),
+            now_ms.into(),
+        ]);
+    }
+    BulkWrite::insert(&SAVE, rows)
+}
+
+/// Stores the entities that have changed.
+pub async fn save_entities(
+    conn: &mut Conn<'_>,
+    states: &BTreeMap<EntityKey, EntityState>,
+    now_ms: i64,
+) -> Result<()> {
+    conn.change_all(&[save(states, now_ms)])
+        .await
+        .step("save entities")
+        .map(drop)
+}
+
+/// Returns the values of an entity's key: source, tenant, type and id.
+pub fn columns(key: &EntityKey) -> [Value<'_>; 4] {
+    [
+        Value::Text(&key.source),
+        Value::Text(&key.scope),
+        Value::Text(&key.entity_type),
+        Value::Text(&key.entity_id),
+    ]
+}

@@ -1,0 +1,413 @@
+//! Admission into the inbox: every delivery of a batch becomes an event, a duplicate, a variant or a replay.
+//!
+//! The order of the checks matters. The insert checks the unique key `(source, scope, event_id)` first, so a known id
+//! is a duplicate or a variant, never a replay. Only new ids reach the replay guard.
+//!
+//! Rows are written in key order so that two nodes cannot deadlock. If a batch contains an event twice, the delivery
+//! that arrived first is stored.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use sekali_db::error::{DbError, Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_model::event::{Delivery, EntityKey, Entry, Receipt, RequestLease};
+use sekali_model::limits::NEVER_MS;
+use sekali_model::reason::{Outcome, Reason, Status};
+
+use super::chunks::{EncodedChunk, Lease, NewChunk};
+use super::{deliveries, positions, queue};
+
+mod exceptions;
+mod fast_path;
+mod known;
+
+pub use fast_path::FastAdmit;
+
+use known::{ExistingEvent, admit_existing, find_known};
+
+/// Timeout for an admission transaction.
+const ADMIT_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Admits a batch of deliveries in one transaction.
+pub struct Admit {
+    /// The deliveries, in arrival order.
+    pub deliveries: Arc<[Delivery]>,
+    /// Set if an idle worker takes the new events at once.
+    pub lease: Option<WorkerLease>,
+}
+
+/// The lease of a worker that waits for a batch. All deliveries of that batch are due and have one source.
+#[derive(Clone)]
+pub struct WorkerLease {
+    pub(crate) token: String,
+    pub(crate) ms: i64,
+}
+
+/// The result of an admission.
+pub struct Admitted<R> {
+    /// One for each delivery.
+    pub receipts: Vec<R>,
+    /// The id of the chunk that was written under the [`WorkerLease`].
+    pub(crate) leased: Option<i64>,
+}
+
+/// An event's unique key: `(source, scope, event_id)`.
+type EventKey<'d> = (&'d str, &'d str, &'d str);
+
+impl Transaction for Admit {
+    type Output = Admitted<Receipt>;
+    const STEP: &'static str = "admit deliveries";
+
+    fn within(&self) -> Duration {
+        ADMIT_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        // Use the database's clock. A node whose own clock is ahead would delay its events.
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let all = &exceptions::restore_former_ids(conn, &self.deliveries).await?[..];
+        let mut order: Vec<usize> = (0..all.len()).collect();
+        order.sort_by_key(|index| key(&all[*index]));
+        let mut firsts = order.clone();
+        firsts.retain(|index| all[*index].only_if_known.is_none());
+        firsts.dedup_by_key(|index| key(&all[*index]));
+        let events: Vec<&Delivery> = firsts.iter().map(|index| &all[*index]).collect();
+        let mut seqs = insert_events(conn, &events, now).await?;
+        for (seq, delivery) in seqs.iter_mut().zip(&events) {
+            if seq.is_none()
+                && let Some(repeated) = exceptions::exempt_from_replay_guard(conn, delivery).await?
+            {
+                *seq = insert_events(conn, &[&repeated], now)
+                    .await?
+                    .pop()
+                    .flatten();
+            }
+        }
+        let new: Vec<(i64, usize)> = seqs
+            .into_iter()
+            .zip(firsts)
+            .filter_map(|(seq, index)| Some((seq?, index)))
+            .collect();
+        let receipts = receipts(conn, all, order, &new, now).await?;
+        let lease = self.lease.as_ref().map(|lease| Lease {
+            until: now.saturating_add(lease.ms),
+            token: &lease.token,
+        });
+        let leased = write(conn, all, &new, &receipts, lease, now)
+            .await
+            .step(Self::STEP)?;
+        Ok(Admitted { receipts, leased })
+    }
+}
+
+/// Determines the outcome of each delivery. `new` holds the `seq` and delivery index of each inserted event.
+async fn receipts(
+    conn: &mut Conn<'_>,
+    all: &[Delivery],
+    order: Vec<usize>,
+    new: &[(i64, usize)],
+    now_ms: i64,
+) -> Result<Vec<Receipt>> {
+    let new: HashMap<EventKey<'_>, (i64, usize)> = new
+        .iter()
+        .map(|(seq, index)| (key(&all[*index]), (*seq, *index)))
+        .collect();
+    let is_old = |index: &&usize| !new.contains_key(&key(&all[**index]));
+    let old = order.iter().filter(is_old).map(|index| key(&all[*index]));
+    let known = find_known(conn, old).await?;
+    let mut receipts = vec![None; all.len()];
+    for index in order {
+        let delivery = &all[index];
+        let receipt = match new.get(&key(delivery)) {
+            Some((seq, first)) if *first == index => accepted(*seq, delivery),
+            // An earlier delivery in this batch inserted the event.
+            Some((seq, first)) => {
+                admit_existing(
+                    conn,
+                    delivery,
+                    Some(&ExistingEvent::of(*seq, &all[*first])),
+                    now_ms,
+                )
+                .await?
+            }
+            None => admit_existing(conn, delivery, known.get(&key(delivery)), now_ms).await?,
+        };
+        receipts[index] = Some(receipt);
+    }
+    Ok(receipts.into_iter().flatten().collect())
+}
+
+/// Stores the new events' payloads, queues those that are due, and records the deliveries. Returns the id of the leased
+/// chunk, if any.
+async fn write(
+    conn: &mut Conn<'_>,
+    all: &[Delivery],
+    new: &[(i64, usize)],
+    receipts: &[Receipt],
+    lease: Option<Lease<'_>>,
+    now_ms: i64,
+) -> Result<Option<i64>, DbError> {
+    let mut stored: Vec<(i64, &Delivery)> = new
+        .iter()
+        .map(|(seq, index)| (*seq, &all[*index]))
+        .collect();
+    let payloads = payloads(&stored);
+    let settled = settled(&stored);
+    let mut arrived = new.to_vec();
+    arrived.sort_unstable_by_key(|(_, index)| *index);
+    stored = arrived
+        .iter()
+        .map(|(seq, index)| (*seq, &all[*index]))
+        .collect();
+    let chunks = chunks_of(&stored);
+    let mut changes = vec![
+        payloads,
+        positions::record(
+            settled
+                .iter()
+                .map(|(key, version, seq)| (key, *version, *seq)),
+        ),
+        lease_to_requests(all, receipts, now_ms),
+        deliveries::record(all.iter().zip(receipts)),
+    ];
+    if let (Some(lease), [chunk]) = (lease, &chunks[..]) {
+        return queue::EVENTS
+            .chunks
+            .queue_leased(conn, &changes, chunk, &lease)
+            .await;
+    }
+    changes.push(queue::EVENTS.chunks.queue(&chunks));
+    conn.change_all(&changes).await.map(|_| None)
+}
+
+fn key(delivery: &Delivery) -> EventKey<'_> {
+    (
+        &delivery.source.id,
+        &delivery.event.scope,
+        &delivery.event.event_id,
+    )
+}
+
+fn accepted(seq: i64, delivery: &Delivery) -> Receipt {
+    let reason = match delivery.event.entry {
+        Entry::Settled(_, reason) => Some(reason),
+        Entry::HeldUntil(_) => Some(Reason::WaitingForTime),
+        Entry::Due | Entry::Held(_) => None,
+    };
+    let is_held = matches!(delivery.event.entry, Entry::Held(_));
+    Receipt {
+        lease: is_held.then(|| request_lease(true)),
+        ..Receipt::new(Outcome::Accepted, reason, Some(seq))
+    }
+}
+
+fn request_lease(is_new: bool) -> RequestLease {
+    RequestLease {
+        token: request_token().to_owned(),
+        is_new,
+        was_taken_over: false,
+    }
+}
+
+/// Returns the lease token for synchronous requests.
+///
+/// All requests of a process share one token so that their events can be batched. This is safe because an event in
+/// processing has one holder, and a late holder finds it settled.
+fn request_token() -> &'static str {
+    static TOKEN: OnceLock<String> = OnceLock::new();
+    TOKEN.get_or_init(|| format!("request-{:032x}", fastrand::u128(..)))
+}
+
+/// Lists the columns that both admission paths fill in the same way, followed by `$more`.
+macro_rules! event_columns {
+    ($($more:tt)*) => {
+        &[
+            ("source", Kind::Key),
+            ("scope", Kind::Key),
+            ("event_id", Kind::Key),
+            ("event_type", Kind::Key),
+            ("entity_type", Kind::Key),
+            ("entity_id", Kind::Key),
+            ("source_version", Kind::Int),
+            ("occurred_at", Kind::Int),
+            ("type_rank", Kind::Int),
+            ("source_url", Kind::Text),
+            ("content_hash", Kind::Key),
+            ("producer", Kind::Key),
+            ("delivered_at", Kind::Key),
+            ("payload_hash", Kind::Bytes),
+            ("fingerprint", Kind::Bytes),
+            ("replay_key", Kind::Bytes),
+            ("signature_valid", Kind::Int),
+            ("received_at", Kind::Int),
+            $($more)*
+        ]
+    };
+}
+pub(in crate::store::inbox) use event_columns;
+
+static EVENTS: Insert = Insert::new(
+    "webhook_inbox",
+    event_columns! {
+        ("processing_status", Kind::Key),
+        ("status_reason", Kind::Key),
+        ("http_status", Kind::Int),
+        ("next_attempt_at", Kind::Int),
+        ("processed_at", Kind::Int),
+        ("traceparent", Kind::Key),
+        ("lease_token", Kind::Key),
+    },
+    OnConflict::Ignore,
+)
+.returning("seq, source, scope, event_id")
+.marked_by("lease_token");
+
+/// Inserts events and returns the `seq` of each, or `None` if it conflicts with a stored event.
+async fn insert_events(
+    conn: &mut Conn<'_>,
+    deliveries: &[&Delivery],
+    now_ms: i64,
+) -> Result<Vec<Option<i64>>> {
+    const STEP: &str = "store events";
+    // If the database does not return inserted rows, a marker in `lease_token` identifies them. A claim overwrites it.
+    let mark = (!conn.reports_new_rows()).then(|| format!("new-{:032x}", fastrand::u128(..)));
+    let mark = mark.as_deref();
+    let fingerprints: Vec<_> = deliveries
+        .iter()
+        .map(|delivery| delivery.event.fingerprint.to_bytes())
+        .collect();
+    let mut rows = Rows::with_capacity(25, deliveries.len());
+    for (delivery, fingerprint) in deliveries.iter().zip(&fingerprints) {
+        rows.push_both(
+            identity(delivery, fingerprint),
+            initial_state(delivery, mark, now_ms),
+        );
+    }
+    conn.insert_new(&EVENTS, 3, &rows).await.step(STEP)
+}
+
+/// Returns the values for the common columns of `event_columns!`.
+fn identity<'r>(delivery: &'r Delivery, fingerprint: &'r [u8]) -> [Value<'r>; 18] {
+    let (event, provenance) = (&delivery.event, &delivery.event.provenance);
+    [
+        Value::Text(&delivery.source.id),
+        Value::Text(&event.scope),
+        Value::Text(&event.event_id),
+        Value::Text(&event.event_type),
+        Value::Text(&event.entity_type),
+        Value::Text(&event.entity_id),
+        event.position.version.into(),
+        event.position.occurred_at.into(),
+        event.position.rank.into(),
+        provenance.source_url.as_deref().into(),
+        provenance.content_hash.as_deref().into(),
+        provenance.producer.as_deref().into(),
+        provenance.delivered_at.as_deref().into(),
+        Value::Bytes(&event.payload_hash),
+        Value::Bytes(fingerprint),
+        event.replay_key.as_ref().map(|key| &key[..]).into(),
+        event.signature_valid.map(i64::from).into(),
+        delivery.received_at.into(),
+    ]
+}
+
+/// Returns the values for the remaining columns, which hold the event's initial state.
+fn initial_state<'r>(delivery: &'r Delivery, mark: Option<&'r str>, now_ms: i64) -> [Value<'r>; 7] {
+    let event = &delivery.event;
+    let (status, reason, due_at, done_at) = match event.entry {
+        Entry::Due | Entry::Held(_) => (Status::Received, None, None, None),
+        Entry::HeldUntil(at) => (
+            Status::Received,
+            Some(Reason::WaitingForTime),
+            Some(at),
+            None,
+        ),
+        Entry::Settled(status, reason) => {
+            let due_at = (status == Status::DeadLetter).then_some(NEVER_MS);
+            (status, Some(reason), due_at, Some(now_ms))
+        }
+    };
+    [
+        Value::Text(status.code()),
+        reason.map(Reason::code).into(),
+        i64::from(delivery.source.answers.status(Outcome::Accepted)).into(),
+        due_at.into(),
+        done_at.into(),
+        event.traceparent.as_deref().into(),
+        mark.into(),
+    ]
+}
+
+static PAYLOADS: Insert = Insert::new(
+    "webhook_payloads",
+    &[
+        ("seq", Kind::Int),
+        ("headers", Kind::Text),
+        ("body", Kind::Bytes),
+    ],
+    OnConflict::Fail,
+);
+
+fn payloads<'d>(stored: &[(i64, &'d Delivery)]) -> BulkWrite<'d> {
+    let mut rows = Rows::with_capacity(3, stored.len());
+    for (seq, delivery) in stored {
+        let event = &delivery.event;
+        let (headers, body) = (Value::Text(&event.headers), Value::Bytes(&event.body));
+        rows.push([(*seq).into(), headers, body]);
+    }
+    BulkWrite::insert(&PAYLOADS, rows)
+}
+
+/// Returns the positions of events settled at admission. No worker sees them, and later versions must not wait for
+/// them.
+fn settled(stored: &[(i64, &Delivery)]) -> Vec<(EntityKey, Option<i64>, i64)> {
+    stored
+        .iter()
+        .filter_map(|(seq, delivery)| {
+            let is_settled = matches!(delivery.event.entry, Entry::Settled(..));
+            let entity = delivery.entity().filter(|_| is_settled)?;
+            Some((entity, delivery.event.position.version, *seq))
+        })
+        .collect()
+}
+
+/// Leases new events to the synchronous requests that will apply them.
+fn lease_to_requests<'r>(all: &[Delivery], receipts: &'r [Receipt], now_ms: i64) -> BulkWrite<'r> {
+    let held = all.iter().zip(receipts).filter_map(|(delivery, receipt)| {
+        let (Entry::Held(lease_ms), Some(token)) = (
+            delivery.event.entry,
+            receipt.lease.as_ref().filter(|lease| lease.is_new),
+        ) else {
+            return None;
+        };
+        let lease = Lease {
+            until: now_ms.saturating_add(lease_ms),
+            token: &token.token,
+        };
+        Some((receipt.seq?, lease))
+    });
+    queue::EVENTS.scheduled.take(held)
+}
+
+/// Groups the due events into one chunk per source.
+fn chunks_of<'d>(arrived: &[(i64, &'d Delivery)]) -> Vec<EncodedChunk<'d>> {
+    let mut chunks: BTreeMap<&str, NewChunk<'_>> = BTreeMap::new();
+    for (seq, delivery) in arrived {
+        if delivery.event.entry != Entry::Due {
+            continue;
+        }
+        let source = &*delivery.source.id;
+        let chunk = chunks.entry(source).or_insert_with(|| NewChunk {
+            source,
+            seqs: Vec::new(),
+            bytes: 0,
+            received_at: delivery.received_at,
+        });
+        chunk.seqs.push(*seq);
+        chunk.bytes += i64::try_from(delivery.event.body.len()).unwrap_or(i64::MAX);
+    }
+    chunks.into_values().map(EncodedChunk::from).collect()
+}

@@ -1,0 +1,203 @@
+//! The fast path of admission. PostgreSQL stores and commits a batch, its chunks and its deliveries in one statement.
+//!
+//! It handles new events and byte-identical duplicates. Everything else is left untouched for the slow path,
+//! [`super::Admit`]: variants, replays, late retries, delayed or unusable events, and keys that another node inserted
+//! concurrently. Only single-event requests use the fast path, so the events of a request still commit together.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{Native, Rows};
+use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_model::event::{Delivery, Entry, Receipt};
+use sekali_model::reason::Outcome;
+
+use super::{
+    ADMIT_TIMEOUT, Admitted, WorkerLease, event_columns, identity, key, request_lease,
+    request_token,
+};
+
+/// Admits those single-event requests that the fast path can handle.
+pub struct FastAdmit {
+    /// The deliveries, in arrival order.
+    pub(crate) deliveries: Arc<[Delivery]>,
+    pub(crate) lease: Option<WorkerLease>,
+}
+
+/// `is_first` marks each event's first delivery in the batch. `place` is the delivery's index in arrival order.
+static ADMIT: Native = Native::new(
+    event_columns! {
+        ("traceparent", Kind::Key),
+        ("headers", Kind::Text),
+        ("body", Kind::Bytes),
+        ("remote_address", Kind::Text),
+        ("duration_us", Kind::Int),
+        ("if_new", Kind::Int),
+        ("if_known", Kind::Int),
+        ("is_first", Kind::Int),
+        ("place", Kind::Int),
+        ("lease_ms", Kind::Int),
+        ("now_ms", Kind::Int),
+        ("token", Kind::Key),
+        ("worker_ms", Kind::Int),
+        ("worker_token", Kind::Key),
+    },
+    "new as (
+        insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, source_version,
+            occurred_at, type_rank, source_url, content_hash, producer, delivered_at, payload_hash, fingerprint,
+            replay_key, signature_valid, received_at, traceparent, http_status, processing_status, attempts,
+            lease_until, next_attempt_at, lease_token)
+        select source, scope, event_id, event_type, entity_type, entity_id, source_version,
+            occurred_at, type_rank, source_url, content_hash, producer, delivered_at, payload_hash, fingerprint,
+            replay_key, signature_valid, received_at, traceparent, if_new,
+            case when lease_ms is null then 'received' else 'processing' end, (lease_ms is not null)::int,
+            lease_ms + coalesce(now_ms, (extract(epoch from clock_timestamp()) * 1000)::bigint),
+            lease_ms + coalesce(now_ms, (extract(epoch from clock_timestamp()) * 1000)::bigint), token
+        from v where is_first > 0 order by n
+        on conflict do nothing
+        returning seq, source, scope, event_id),
+    met as materialized (
+        select v.n, v.place, coalesce(new.seq, known.seq) as seq, new.seq is not null and v.is_first > 0 as is_new
+        from v left join new on new.event_id = v.event_id and new.scope = v.scope and new.source = v.source
+        left join lateral (
+            select i.seq from webhook_inbox i
+            where new.seq is null and v.lease_ms is null and i.source = v.source and i.scope = v.scope and i.event_id = v.event_id
+                and i.payload_hash = v.payload_hash and i.signature_valid is distinct from 0 offset 0) known on true),
+    payloads as (
+        insert into webhook_payloads (seq, headers, body)
+        select met.seq, v.headers, v.body from met join v on v.n = met.n where met.is_new),
+    parcels as (
+        insert into webhook_parcels (source, seqs, events, bytes, received_at, lease_until, lease_token)
+        select v.source, string_agg(met.seq::text, ',' order by met.place), count(*), sum(length(v.body)),
+            min(v.received_at),
+            min(v.worker_ms) + coalesce(min(v.now_ms), (extract(epoch from clock_timestamp()) * 1000)::bigint), min(v.worker_token)
+        from met join v on v.n = met.n where met.is_new and v.lease_ms is null group by v.source
+        returning id, lease_token),
+    deliveries as (
+        insert into webhook_deliveries (received_at, source, inbox_seq, outcome, http_status, payload_hash,
+            signature_valid, remote_address, duration_us)
+        select v.received_at, v.source, met.seq, case when met.is_new then 'accepted' else 'duplicate' end,
+            case when met.is_new then v.if_new else v.if_known end, v.payload_hash, v.signature_valid,
+            v.remote_address, v.duration_us
+        from met join v on v.n = met.n where met.seq is not null)
+    select place, seq, is_new::int::bigint, (select id from parcels where lease_token is not null)
+    from met where seq is not null",
+);
+
+impl Transaction for FastAdmit {
+    /// A receipt per delivery, or `None` if the delivery needs the slow path.
+    type Output = Admitted<Option<Receipt>>;
+    const STEP: &'static str = "admit deliveries";
+
+    fn within(&self) -> Duration {
+        ADMIT_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let all = &self.deliveries[..];
+        let (eligible, now) = (self.eligible(), conn.manual_time());
+        let fingerprints: Vec<_> = eligible
+            .iter()
+            .map(|(index, _)| all[*index].event.fingerprint.to_bytes())
+            .collect();
+        let mut rows = Rows::with_capacity(32, eligible.len());
+        for ((index, is_first), fingerprint) in eligible.iter().zip(&fingerprints) {
+            let delivery = &all[*index];
+            rows.push_both(
+                identity(delivery, fingerprint),
+                extra_values(delivery, *index, *is_first, self.lease.as_ref(), now),
+            );
+        }
+        let mut leased = None;
+        let done = conn.run_native(&ADMIT, &rows, |row| {
+            leased = row.opt_int(3)?;
+            let index = usize::try_from(row.int(0)?).unwrap_or(usize::MAX);
+            let outcome = match row.int(2)? {
+                1 => Outcome::Accepted,
+                _ => Outcome::Duplicate,
+            };
+            let is_held = matches!(all.get(index), Some(delivery) if is_held(delivery));
+            let receipt = Receipt {
+                lease: is_held.then(|| request_lease(true)),
+                ..Receipt::new(outcome, None, Some(row.int(1)?))
+            };
+            Ok((index, receipt))
+        });
+        let mut receipts = vec![None; all.len()];
+        for (index, receipt) in done.await.step(Self::STEP)? {
+            receipts[index] = Some(receipt);
+        }
+        Ok(Admitted { receipts, leased })
+    }
+}
+
+impl FastAdmit {
+    /// Returns whether a delivery is eligible for the fast path.
+    pub(crate) fn takes(delivery: &Delivery) -> bool {
+        (delivery.event.entry == Entry::Due || is_held(delivery))
+            && delivery.only_if_known.is_none()
+            && delivery.former_id().is_none()
+    }
+
+    /// Returns the indexes of the eligible deliveries in key order, each with whether it is the first for its event.
+    fn eligible(&self) -> Vec<(usize, bool)> {
+        let all = &self.deliveries[..];
+        let mut firsts: HashMap<_, &Delivery> = HashMap::with_capacity(all.len());
+        let mut eligible = Vec::with_capacity(all.len());
+        for (index, delivery) in all.iter().enumerate() {
+            if !Self::takes(delivery) {
+                continue;
+            }
+            match firsts.get(&key(delivery)) {
+                // Synchronous duplicates take the slow path, which finds the lease holder.
+                Some(_) if is_held(delivery) => {}
+                None => {
+                    firsts.insert(key(delivery), delivery);
+                    eligible.push((index, true));
+                }
+                // The same id with different content may be a variant. The slow path decides.
+                Some(first) if first.event.payload_hash != delivery.event.payload_hash => {}
+                Some(_) => eligible.push((index, false)),
+            }
+        }
+        eligible.sort_by_key(|(index, _)| key(&all[*index]));
+        eligible
+    }
+}
+
+fn is_held(delivery: &Delivery) -> bool {
+    matches!(delivery.event.entry, Entry::Held(_))
+}
+
+fn extra_values<'r>(
+    delivery: &'r Delivery,
+    index: usize,
+    is_first: bool,
+    worker: Option<&'r WorkerLease>,
+    now_ms: Option<i64>,
+) -> [Value<'r>; 14] {
+    let lease_ms = match delivery.event.entry {
+        Entry::Held(lease_ms) => Some(lease_ms),
+        _ => None,
+    };
+    let (event, answers) = (&delivery.event, &delivery.source.answers);
+    let duration_us = i64::try_from(delivery.started.elapsed().as_micros()).unwrap_or(i64::MAX);
+    [
+        event.traceparent.as_deref().into(),
+        Value::Text(&event.headers),
+        Value::Bytes(&event.body),
+        delivery.remote_address.as_deref().into(),
+        duration_us.into(),
+        i64::from(answers.status(Outcome::Accepted)).into(),
+        i64::from(answers.status(Outcome::Duplicate)).into(),
+        i64::from(is_first).into(),
+        i64::try_from(index).unwrap_or(i64::MAX).into(),
+        lease_ms.into(),
+        now_ms.into(),
+        lease_ms.map(|_| request_token()).into(),
+        worker.map(|lease| lease.ms).into(),
+        worker.map(|lease| &*lease.token).into(),
+    ]
+}

@@ -1,0 +1,353 @@
+//! Tracks a worker's leases, and reads the leased events and their payloads.
+//!
+//! InnoDB commits in two steps. On MySQL a locking read can therefore see a row that a plain read just after it cannot
+//! see yet. A missing row thus proves nothing, and the caller must read again in a new transaction.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use sekali_db::error::{DbError, Result, StepContext as _};
+use sekali_db::rows::{Rows, Select};
+use sekali_db::{Conn, Kind, Row, Transaction};
+use sekali_model::event::{Answered, ClaimedEvent, StoredAnswer};
+use sekali_model::order::Position;
+use sekali_model::private::Private;
+use sekali_model::reason::{Reason, Status};
+
+use super::chunks::ChunkRemainder;
+use super::claim::WORKER_TIMEOUT;
+
+/// The leases that a worker holds from one claim.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Leases {
+    pub(crate) token: String,
+    /// The id of each leased chunk, with its events' sequence numbers.
+    pub(crate) chunks: Vec<(i64, Vec<i64>)>,
+    /// Scheduled events, which are leased individually.
+    pub(crate) scheduled: Vec<i64>,
+    /// The due time of each scheduled event.
+    pub(crate) due_at: HashMap<i64, i64>,
+    pub(crate) claimed_at: i64,
+    pub(crate) deadline: LeaseDeadline,
+    /// Whether this is an event whose previous lease expired. Such an event is always claimed alone.
+    pub(crate) is_takeover: bool,
+    /// Whether another claim may find work immediately.
+    pub(crate) is_more: bool,
+    /// The sources or destinations that have more work than this claim took.
+    pub(crate) waiting: Vec<Arc<str>>,
+    /// The synchronous deliveries that wait for these events, by event `seq`.
+    pub(crate) answers: HashMap<i64, WaitingDelivery>,
+    /// The results for those deliveries, by event `seq`.
+    pub(crate) answered: Arc<Mutex<HashMap<i64, Answered>>>,
+}
+
+/// The local time until which a lease is certain to be valid. Clones share the value.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LeaseDeadline(Arc<Mutex<Option<Instant>>>);
+
+impl LeaseDeadline {
+    /// Records that a statement that started at `began` acquired or renewed the lease.
+    pub(crate) fn holds(&self, began: Instant, lease: Duration) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(began + lease);
+    }
+
+    /// Returns whether the lease may have expired.
+    pub(crate) fn is_over(&self) -> bool {
+        let until = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        until.is_some_and(|until| Instant::now() >= until)
+    }
+}
+
+/// A synchronous delivery that waits for its event to be applied.
+#[derive(Clone, Debug)]
+pub(crate) struct WaitingDelivery {
+    pub(crate) received_at: i64,
+    /// Whether the request is still waiting. If it was already answered, its delivery row is not updated.
+    pub(crate) is_caller_waiting: Arc<AtomicBool>,
+    /// Whether the previous lease on its event expired.
+    pub(crate) was_taken_over: bool,
+}
+
+impl Leases {
+    /// Takes the results collected for synchronous requests.
+    pub(crate) fn take_answered(&self) -> HashMap<i64, Answered> {
+        std::mem::take(&mut *self.answered.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the arrival time of the delivery that is waiting for event `seq`, if any.
+    pub(crate) fn waited_for(&self, seq: i64) -> Option<i64> {
+        let delivery = self.answers.get(&seq)?;
+        delivery
+            .is_caller_waiting
+            .load(Ordering::Relaxed)
+            .then_some(delivery.received_at)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.chunks.is_empty() && self.scheduled.is_empty()
+    }
+
+    /// Records an event's result if it belongs to a synchronous request.
+    pub(crate) fn note(&self, seq: i64, answered: impl FnOnce() -> Answered) {
+        if self.answers.contains_key(&seq) {
+            let mut all = self.answered.lock().unwrap_or_else(PoisonError::into_inner);
+            all.insert(seq, answered());
+        }
+    }
+
+    /// Drops the events that a transaction finished, and the chunks that it emptied and deleted.
+    pub(crate) fn finish(&mut self, is_done: impl Fn(i64) -> bool) {
+        self.scheduled.retain(|seq| !is_done(*seq));
+        self.chunks.retain_mut(|(_, seqs)| {
+            let len = seqs.len();
+            seqs.retain(|seq| !is_done(*seq));
+            len == seqs.len() || !seqs.is_empty()
+        });
+    }
+
+    /// Splits off the matching events. A chunk moves as a whole if any of its events matches.
+    pub(crate) fn part(&mut self, matches: impl Fn(i64) -> bool) -> Self {
+        let has_match = |(_, seqs): &(i64, Vec<i64>)| seqs.iter().any(|seq| matches(*seq));
+        let (chunks, others) = std::mem::take(&mut self.chunks)
+            .into_iter()
+            .partition(has_match);
+        self.chunks = others;
+        let (scheduled, others) = std::mem::take(&mut self.scheduled)
+            .into_iter()
+            .partition(|seq| matches(*seq));
+        self.scheduled = others;
+        Self {
+            chunks,
+            scheduled,
+            ..self.clone()
+        }
+    }
+
+    /// Drops events that are no longer leased. Empty chunks are kept, so that releasing the leases deletes them.
+    pub(crate) fn remove(&mut self, is_done: impl Fn(i64) -> bool) {
+        self.scheduled.retain(|seq| !is_done(*seq));
+        for (_, seqs) in &mut self.chunks {
+            seqs.retain(|seq| !is_done(*seq));
+        }
+    }
+
+    /// Forgets an event and its whole chunk. The chunk stays leased until the lease expires.
+    pub(crate) fn forget(&mut self, lost: i64) {
+        self.scheduled.retain(|seq| *seq != lost);
+        self.chunks.retain(|(_, seqs)| !seqs.contains(&lost));
+    }
+
+    /// Returns the length of the prefix of `seqs` that is leased.
+    pub(crate) fn holding(&self, seqs: impl Iterator<Item = i64>) -> usize {
+        let scheduled: HashSet<i64> = self.scheduled.iter().copied().collect();
+        let queued: HashSet<i64> = self
+            .chunks
+            .iter()
+            .flat_map(|(_, seqs)| seqs)
+            .copied()
+            .collect();
+        seqs.take_while(|seq| scheduled.contains(seq) || queued.contains(seq))
+            .count()
+    }
+
+    /// Returns the remainder of each chunk that contains a finished event.
+    pub(crate) fn remainders_after(&self, is_done: impl Fn(i64) -> bool) -> Vec<ChunkRemainder> {
+        self.chunks
+            .iter()
+            .filter(|(_, seqs)| seqs.iter().any(|seq| is_done(*seq)))
+            .map(|(id, seqs)| {
+                let seqs: Vec<i64> = seqs.iter().copied().filter(|seq| !is_done(*seq)).collect();
+                ChunkRemainder::new(*id, &self.token, &seqs)
+            })
+            .collect()
+    }
+
+    /// Returns the current contents of all leased chunks.
+    pub(super) fn left(&self) -> Vec<ChunkRemainder> {
+        self.chunks
+            .iter()
+            .map(|(id, seqs)| ChunkRemainder::new(*id, &self.token, seqs))
+            .collect()
+    }
+}
+
+/// The result of reading claimed rows.
+#[derive(Debug)]
+pub(crate) struct LeasedRows<T> {
+    /// Rows that are still leased, in claim order.
+    pub(crate) held: Vec<T>,
+    /// Rows that have since been finished, erased or taken over.
+    pub(crate) gone: Vec<i64>,
+    /// Rows that are not visible to this read, although they were stored before they were queued.
+    pub(crate) unseen: Vec<i64>,
+    /// The number of rows whose payload was not visible.
+    pub(crate) without_payload: usize,
+}
+
+impl<T> From<Vec<T>> for LeasedRows<T> {
+    fn from(held: Vec<T>) -> Self {
+        Self {
+            held,
+            gone: Vec::new(),
+            unseen: Vec::new(),
+            without_payload: 0,
+        }
+    }
+}
+
+impl<T> LeasedRows<T> {
+    /// Returns whether every row and payload was visible.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.unseen.is_empty() && self.without_payload == 0
+    }
+}
+
+/// Reads claimed rows. `read` gets the expected lease token if the row is scheduled, and returns `None` if the row is
+/// no longer leased.
+pub(super) async fn read_leased<T: Send>(
+    conn: &mut Conn<'_>,
+    taken: &Leases,
+    rows: &'static Select,
+    mut read: impl FnMut(&Row<'_>, Option<&str>) -> Result<Option<T>, DbError> + Send,
+) -> Result<LeasedRows<T>> {
+    let queued = taken.chunks.iter().flat_map(|(_, seqs)| seqs);
+    let wanted: Vec<(i64, bool)> = taken
+        .scheduled
+        .iter()
+        .map(|seq| (*seq, true))
+        .chain(queued.map(|seq| (*seq, false)))
+        .collect();
+    let seqs: Rows<'_> = wanted.iter().map(|(seq, _)| *seq).collect();
+    let mut found: HashMap<usize, Option<T>> = conn
+        .select_all(rows, &seqs, |index, row| {
+            let token = wanted[index].1.then_some(&*taken.token);
+            Ok((index, read(row, token)?))
+        })
+        .await
+        .step("read claimed rows")?
+        .into_iter()
+        .collect();
+    let mut seen = LeasedRows::from(Vec::with_capacity(wanted.len()));
+    for (index, (seq, _)) in wanted.into_iter().enumerate() {
+        match found.remove(&index) {
+            Some(Some(row)) => seen.held.push(row),
+            Some(None) => seen.gone.push(seq),
+            None => seen.unseen.push(seq),
+        }
+    }
+    Ok(seen)
+}
+
+/// Reads the events that a claim took.
+pub(crate) struct ReadLeasedEvents {
+    pub(crate) taken: Leases,
+}
+
+static EVENTS: Select = Select::new(
+    "i.seq, i.source, i.scope, i.event_id, i.event_type, i.entity_type, i.entity_id, i.source_version, i.occurred_at, \
+     i.type_rank, i.content_hash, i.fingerprint, i.payload_hash, i.received_at, i.attempts, i.processing_status, \
+     i.status_reason, i.bypass_equal, i.next_attempt_at, i.lease_token, p.headers, p.body, i.traceparent, i.response",
+    "webhook_inbox i left join webhook_payloads p on p.seq = i.seq",
+    "i.seq = {0}",
+    &[Kind::Int],
+);
+
+impl Transaction for ReadLeasedEvents {
+    type Output = LeasedRows<ClaimedEvent>;
+    const STEP: &'static str = "read claimed rows";
+
+    fn within(&self) -> Duration {
+        WORKER_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<LeasedRows<ClaimedEvent>> {
+        let taken = &self.taken;
+        let read = |row: &Row<'_>, token: Option<&str>| {
+            if is_held(row, 15, 18, 19, token)? {
+                claimed(row, token, taken).map(Some)
+            } else {
+                Ok(None)
+            }
+        };
+        let mut events = read_leased(conn, taken, &EVENTS, read).await?;
+        let without_body = events.held.iter().filter(|event| event.body.is_none());
+        events.without_payload = without_body.count();
+        Ok(events)
+    }
+}
+
+/// Returns whether a row is still leased under `token` or, without a token, is still unprocessed in its chunk.
+pub(super) fn is_held(
+    row: &Row<'_>,
+    status_column: usize,
+    due_at_column: usize,
+    token_column: usize,
+    token: Option<&str>,
+) -> Result<bool, DbError> {
+    let status = row.text(status_column)?;
+    Ok(match token {
+        Some(token) => {
+            status == Status::Processing.code()
+                && row.opt_text(token_column)?.as_deref() == Some(token)
+        }
+        None => status == Status::Received.code() && row.opt_int(due_at_column)?.is_none(),
+    })
+}
+
+/// Reads an event and its payload, regardless of status and lease.
+pub(super) async fn event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<(Status, ClaimedEvent)>> {
+    let seqs: Rows<'_> = std::iter::once(seq).collect();
+    let no_leases = Leases::default();
+    let found = conn.select_all(&EVENTS, &seqs, |_, row| {
+        let status = Status::from_code(&row.text(15)?).unwrap_or(Status::Received);
+        Ok((status, claimed(row, None, &no_leases)?))
+    });
+    Ok(found.await.step("read an event")?.pop())
+}
+
+fn claimed(row: &Row<'_>, token: Option<&str>, taken: &Leases) -> Result<ClaimedEvent, DbError> {
+    let position = Position {
+        version: row.opt_int(7)?,
+        occurred_at: row.opt_int(8)?,
+        rank: row.int(9)?,
+        event_id: row.text(3)?,
+    };
+    // If `headers` was overwritten with another type, treat the payload as unreadable, so that only this event fails.
+    let headers = row.opt_text(20).ok().flatten();
+    let (seq, received_at) = (row.int(0)?, row.int(13)?);
+    let due_at = taken.due_at.get(&seq).copied().unwrap_or(received_at);
+    Ok(ClaimedEvent {
+        seq,
+        source: row.text(1)?,
+        scope: row.text(2)?,
+        event_type: row.text(4)?,
+        entity_type: row.text(5)?,
+        entity_id: row.text(6)?,
+        position,
+        content_hash: row.opt_text(10)?,
+        fingerprint: row.opt_bytes(11)?.unwrap_or_default(),
+        payload_hash: row.opt_bytes(12)?.unwrap_or_default(),
+        received_at,
+        waited_ms: taken.claimed_at.saturating_sub(due_at).max(0),
+        // The claim already counted the attempt of a scheduled event.
+        attempt: row.int(14)? + i64::from(token.is_none()),
+        was_taken_over: taken.is_takeover
+            || taken
+                .answers
+                .get(&seq)
+                .is_some_and(|delivery| delivery.was_taken_over),
+        waited_for: row.opt_text(16)?.as_deref().and_then(Reason::from_code),
+        bypasses_equal_version: row.int(17)? != 0,
+        token: token.map(str::to_owned),
+        traceparent: row.opt_text(22)?,
+        body: row.opt_bytes(21)?.filter(|_| headers.is_some()),
+        headers: headers.unwrap_or_default(),
+        private: Private::default(),
+        stored_answer: row
+            .opt_bytes(23)?
+            .as_deref()
+            .and_then(StoredAnswer::from_bytes),
+    })
+}

@@ -1,0 +1,296 @@
+//! The outbox: messages for destinations, written in the transaction that applies their events.
+//!
+//! Each message has its own id. A destination can use it to detect a duplicate caused by a lost answer. A deliberate
+//! replay creates a new message with a new id. Messages with the same `order_key` are sent one at a time, in order.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use sekali_db::error::{DbError, Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
+use sekali_db::{Conn, Kind, Row, Transaction, Value};
+use sekali_model::limits::NEVER_MS;
+use sekali_model::reason::{Reason, Status};
+
+use super::chunks::{EncodedChunk, NewChunk};
+use super::claim::WORKER_TIMEOUT;
+use super::leases::{LeasedRows, Leases, is_held, read_leased};
+use super::queue::MESSAGES;
+
+mod settle;
+
+pub use settle::{ATTEMPTS, wake};
+pub(crate) use settle::{NextAttempt, SettleMessages, SettledMessage};
+
+/// Maximum total body size per insert, because MySQL receives a statement as one packet.
+const MAX_INSERT_BYTES: usize = 4 << 20;
+
+/// A message to insert.
+pub(crate) struct NewMessage<'m> {
+    pub(crate) destination: &'m str,
+    /// The event that it delivers.
+    pub(crate) inbox_seq: i64,
+    pub(crate) effect: &'m str,
+    pub(crate) order_key: Option<i64>,
+    pub(crate) topic: Option<&'m str>,
+    /// A transformed body to send instead of the event's own.
+    pub(crate) body: Option<&'m [u8]>,
+    pub(crate) bytes: i64,
+    /// Whether the entity was already past this event.
+    pub(crate) is_stale: bool,
+    /// The transform error, if any. Such a message becomes a dead letter and can never be sent.
+    pub(crate) problem: Option<&'m str>,
+}
+
+static NEW: Insert = Insert::new(
+    "webhook_outbox",
+    &[
+        ("nonce", Kind::Key),
+        ("destination", Kind::Key),
+        ("inbox_seq", Kind::Int),
+        ("effect", Kind::Text),
+        ("order_key", Kind::Int),
+        ("topic", Kind::Text),
+        ("body", Kind::Bytes),
+        ("bytes", Kind::Int),
+        ("stale", Kind::Int),
+        ("created_at", Kind::Int),
+        ("processing_status", Kind::Key),
+        ("status_reason", Kind::Key),
+        ("error_message", Kind::Text),
+        ("next_attempt_at", Kind::Int),
+        ("lease_token", Kind::Key),
+    ],
+    OnConflict::Fail,
+)
+.returning("seq, nonce")
+.marked_by("lease_token");
+
+/// Inserts messages and returns their chunks, which the caller must queue.
+pub(crate) async fn write_messages<'m>(
+    conn: &mut Conn<'_>,
+    messages: &[NewMessage<'m>],
+    now_ms: i64,
+) -> Result<Vec<EncodedChunk<'m>>> {
+    if messages.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut seqs = Vec::with_capacity(messages.len());
+    let mut rest = messages;
+    while !rest.is_empty() {
+        let mut bytes = 0;
+        let fits = |message: &&NewMessage<'_>| {
+            bytes += message.body.map_or(0, <[u8]>::len);
+            bytes <= MAX_INSERT_BYTES
+        };
+        let len = rest.iter().take_while(fits).count().max(1);
+        let (first, others) = rest.split_at(len);
+        seqs.extend(insert(conn, first, now_ms).await?);
+        rest = others;
+    }
+    let mut chunks: BTreeMap<&str, NewChunk<'_>> = BTreeMap::new();
+    for (message, seq) in messages.iter().zip(seqs) {
+        let Some(seq) = seq.filter(|_| message.problem.is_none()) else {
+            continue;
+        };
+        let chunk = chunks
+            .entry(message.destination)
+            .or_insert_with(|| NewChunk {
+                source: message.destination,
+                seqs: Vec::new(),
+                bytes: 0,
+                received_at: now_ms,
+            });
+        chunk.seqs.push(seq);
+        chunk.bytes += message.bytes;
+    }
+    Ok(chunks.into_values().map(EncodedChunk::from).collect())
+}
+
+/// Inserts messages and returns the `seq` of each.
+async fn insert(
+    conn: &mut Conn<'_>,
+    messages: &[NewMessage<'_>],
+    now_ms: i64,
+) -> Result<Vec<Option<i64>>> {
+    let mark = (!conn.reports_new_rows()).then(|| format!("new-{:032x}", fastrand::u128(..)));
+    let nonces: Vec<String> = messages
+        .iter()
+        .map(|_| format!("{:016x}", fastrand::u64(..)))
+        .collect();
+    let mut rows = Rows::with_capacity(15, messages.len());
+    for (message, nonce) in messages.iter().zip(&nonces) {
+        let status = match message.problem {
+            None => Status::Received,
+            Some(_) => Status::DeadLetter,
+        };
+        let reason = message.problem.map(|_| Reason::TransformFailed.code());
+        rows.push([
+            Value::Text(nonce),
+            Value::Text(message.destination),
+            message.inbox_seq.into(),
+            Value::Text(message.effect),
+            message.order_key.into(),
+            message.topic.into(),
+            message.body.into(),
+            message.bytes.into(),
+            i64::from(message.is_stale).into(),
+            now_ms.into(),
+            Value::Text(status.code()),
+            reason.into(),
+            message.problem.into(),
+            message.problem.map(|_| NEVER_MS).into(),
+            mark.as_deref().into(),
+        ]);
+    }
+    conn.insert_new(&NEW, 1, &rows).await.step("write messages")
+}
+
+/// Builds the insert that queues message chunks.
+pub(super) fn queue<'p>(chunks: &'p [EncodedChunk<'_>]) -> BulkWrite<'p> {
+    MESSAGES.chunks.queue(chunks)
+}
+
+/// A leased message.
+#[derive(Clone, Debug)]
+pub(crate) struct LeasedMessage {
+    pub(crate) seq: i64,
+    /// The message id that the destination sees.
+    pub(crate) id: String,
+    pub(crate) destination: String,
+    pub(crate) order_key: Option<i64>,
+    pub(crate) topic: Option<String>,
+    pub(crate) is_stale: bool,
+    /// The attempt number, starting at 1.
+    pub(crate) attempt: i64,
+    /// Its own lease token, or `None` if it is leased through its chunk.
+    pub(crate) token: Option<String>,
+    pub(crate) source: String,
+    pub(crate) scope: String,
+    pub(crate) event_id: String,
+    pub(crate) event_type: String,
+    pub(crate) entity_type: String,
+    pub(crate) entity_id: String,
+    pub(crate) received_at: i64,
+    pub(crate) traceparent: Option<String>,
+    /// The stored headers of the event's delivery.
+    pub(crate) headers: String,
+    /// `None` if the event's payload is no longer stored.
+    pub(crate) body: Option<Bytes>,
+    /// Whether `body` is the result of a transform.
+    pub(crate) is_transformed: bool,
+    /// The message that must finish first.
+    pub(crate) before: Option<Predecessor>,
+}
+
+/// An earlier message with the same order key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Predecessor {
+    pub(crate) seq: i64,
+    pub(crate) status: Status,
+    /// Its due time, if it is scheduled.
+    pub(crate) due_at: Option<i64>,
+}
+
+/// Reads the messages that a claim took.
+pub(crate) struct ReadMessages {
+    pub(crate) taken: Leases,
+    /// The destinations at which a dead letter blocks later messages.
+    pub(crate) blocking: Arc<HashSet<Arc<str>>>,
+}
+
+static HELD: Select = Select::new(
+    "o.seq, o.nonce, o.destination, o.order_key, o.topic, o.stale, o.attempts, i.source, i.scope, \
+     i.event_id, i.event_type, i.entity_type, i.entity_id, i.received_at, i.traceparent, p.headers, \
+     coalesce(o.body, p.body), o.processing_status, o.next_attempt_at, o.lease_token, \
+     case when o.body is null then 0 else 1 end",
+    "webhook_outbox o join webhook_inbox i on i.seq = o.inbox_seq left join webhook_payloads p on p.seq = o.inbox_seq",
+    "o.seq = {0}",
+    &[Kind::Int],
+);
+
+/// Finds the nearest earlier message that is either blocking or sent. The search can stop at a sent message, because
+/// nothing before it was blocking.
+///
+/// Parameters: order key, message `seq`, limit (1), whether dead letters block.
+static PREDECESSOR: Select = Select::new(
+    "seq, processing_status, next_attempt_at, processed_at",
+    "webhook_outbox",
+    "order_key = {0} and seq < {1} and (processing_status in ('processed', 'received', 'processing', 'failed') \
+     or (processing_status = 'dead_letter' and {3} = 1))",
+    &[Kind::Int, Kind::Int, Kind::Int, Kind::Int],
+)
+.reading("seq desc", 2, "webhook_outbox_order");
+
+impl Transaction for ReadMessages {
+    type Output = LeasedRows<LeasedMessage>;
+    const STEP: &'static str = "read messages";
+
+    fn within(&self) -> Duration {
+        WORKER_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<LeasedRows<LeasedMessage>> {
+        let read = |row: &Row<'_>, token: Option<&str>| {
+            if is_held(row, 17, 18, 19, token)? {
+                message(row, token).map(Some)
+            } else {
+                Ok(None)
+            }
+        };
+        let mut seen = read_leased(conn, &self.taken, &HELD, read).await?;
+        let ordered: Vec<(usize, i64)> = seen
+            .held
+            .iter()
+            .enumerate()
+            .filter_map(|(index, message)| Some((index, message.order_key?)))
+            .collect();
+        let mut rows = Rows::with_capacity(4, ordered.len());
+        for (index, key) in &ordered {
+            let message = &seen.held[*index];
+            let blocks = i64::from(self.blocking.contains(&*message.destination));
+            rows.push([(*key).into(), message.seq.into(), 1.into(), blocks.into()]);
+        }
+        let before = conn.select_all(&PREDECESSOR, &rows, |index, row| {
+            let before = Predecessor {
+                seq: row.int(0)?,
+                status: Status::from_code(&row.text(1)?).unwrap_or(Status::Received),
+                due_at: row.opt_int(2)?,
+            };
+            Ok((index, before))
+        });
+        for (index, before) in before.await.step(Self::STEP)? {
+            seen.held[ordered[index].0].before = Some(before);
+        }
+        Ok(seen)
+    }
+}
+
+fn message(row: &Row<'_>, token: Option<&str>) -> Result<LeasedMessage, DbError> {
+    let seq = row.int(0)?;
+    Ok(LeasedMessage {
+        seq,
+        id: format!("msg_{seq}_{}", row.text(1)?),
+        destination: row.text(2)?,
+        order_key: row.opt_int(3)?,
+        topic: row.opt_text(4)?,
+        is_stale: row.int(5)? != 0,
+        // The claim already counted the attempt of a scheduled message.
+        attempt: row.int(6)? + i64::from(token.is_none()),
+        token: token.map(str::to_owned),
+        source: row.text(7)?,
+        scope: row.text(8)?,
+        event_id: row.text(9)?,
+        event_type: row.text(10)?,
+        entity_type: row.text(11)?,
+        entity_id: row.text(12)?,
+        received_at: row.int(13)?,
+        traceparent: row.opt_text(14)?,
+        headers: row.opt_text(15)?.unwrap_or_default(),
+        body: row.opt_bytes(16)?.map(Bytes::from),
+        is_transformed: row.int(20)? != 0,
+        before: None,
+    })
+}

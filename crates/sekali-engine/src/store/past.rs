@@ -1,0 +1,138 @@
+//! Reads stored events and the effects that they had, without leasing them. Used for replays, for example.
+
+use std::collections::HashMap;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Transaction, Value};
+use sekali_model::event::{ClaimedEvent, EntityKey};
+use sekali_model::reason::Status;
+use serde::Deserialize;
+
+use super::entities::columns;
+use super::leases::event;
+
+/// A batch ends once its bodies reach this size. The last body may exceed the limit.
+pub const MAX_BODY_BYTES: usize = 16 << 20;
+
+/// Returns the `seq` of the event with this id.
+pub async fn find_event_seq(
+    conn: &mut Conn<'_>,
+    key: &EntityKey,
+    event_id: &str,
+) -> Result<Option<i64>> {
+    const BY_ID: &str =
+        "select seq from webhook_inbox where source = ? and scope = ? and event_id = ?";
+    let id = [&*key.source, &key.scope, event_id].map(Value::Text);
+    conn.fetch_one(BY_ID, &id, |row| row.int(0))
+        .await
+        .step("find an event by its id")
+}
+
+/// Reads an event and its body, regardless of status. Returns `None` if it was pruned.
+pub async fn find_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<ClaimedEvent>> {
+    Ok(event(conn, seq).await?.map(|(_, event)| event))
+}
+
+/// A stored event, read without a lease.
+pub struct PastEvent {
+    /// The event with its body.
+    pub event: ClaimedEvent,
+    pub(crate) status: Status,
+    /// Whether another event set its entity's current position.
+    pub(crate) is_superseded: bool,
+}
+
+/// Reads events in the given order until their bodies reach [`MAX_BODY_BYTES`].
+pub struct ReadPast {
+    /// The events' numbers in the inbox.
+    pub seqs: Vec<i64>,
+}
+
+const LAST_EVENT_ID: &str = "select last_event_id from webhook_entities \
+    where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+
+impl Transaction for ReadPast {
+    /// The events, and how many entries of `seqs` were consumed.
+    type Output = (Vec<PastEvent>, usize);
+    const STEP: &'static str = "read events to replay";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<(Vec<PastEvent>, usize)> {
+        let (mut events, mut bytes, mut consumed) = (Vec::new(), 0, 0);
+        for seq in &self.seqs {
+            if bytes >= MAX_BODY_BYTES {
+                break;
+            }
+            consumed += 1;
+            let Some((status, event)) = event(conn, *seq).await? else {
+                continue;
+            };
+            bytes += event.body.as_ref().map_or(0, Vec::len);
+            events.push(PastEvent {
+                is_superseded: is_superseded(conn, &event).await?,
+                event,
+                status,
+            });
+        }
+        Ok((events, consumed))
+    }
+}
+
+/// Reads the applied effects of each event, by `seq`. The entry is empty if the event's attempts were pruned.
+pub struct ReadAppliedEffects {
+    /// The events' numbers in the inbox.
+    pub seqs: Vec<i64>,
+}
+
+/// The effects that ran, by name. If the event was late, each has the columns that it wrote.
+pub type AppliedEffects = HashMap<String, Option<Vec<String>>>;
+
+/// The fields that this module needs from an entry of `webhook_attempts.decisions`.
+#[derive(Deserialize)]
+struct StoredDecision {
+    effect: String,
+    decision: String,
+    columns: Option<Vec<String>>,
+}
+
+impl Transaction for ReadAppliedEffects {
+    type Output = HashMap<i64, AppliedEffects>;
+    const STEP: &'static str = "read which effects events had";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        const DECISIONS: &str = "select decisions from webhook_attempts where inbox_seq = ? and status = 'processed' \
+            order by id desc limit 50";
+        let mut effects = HashMap::new();
+        for seq in &self.seqs {
+            let event = [(*seq).into()];
+            let attempts = conn
+                .fetch(DECISIONS, &event, |row| row.text(0))
+                .await
+                .step(Self::STEP)?
+                .into_iter()
+                .flat_map(|text| serde_json::from_str::<Vec<StoredDecision>>(&text));
+            let applied = attempts
+                .flatten()
+                .filter(|stored| stored.decision == "applied");
+            effects.insert(
+                *seq,
+                applied
+                    .map(|stored| (stored.effect, stored.columns))
+                    .collect(),
+            );
+        }
+        Ok(effects)
+    }
+}
+
+async fn is_superseded(conn: &mut Conn<'_>, event: &ClaimedEvent) -> Result<bool> {
+    let Some(entity) = event.entity() else {
+        return Ok(false);
+    };
+    let entity = columns(&entity);
+    let last = conn
+        .fetch_one(LAST_EVENT_ID, &entity, |row| row.opt_text(0))
+        .await
+        .step(ReadPast::STEP)?
+        .flatten();
+    Ok(last.is_some_and(|last| last != event.position.event_id))
+}

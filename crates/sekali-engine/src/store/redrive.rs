@@ -1,0 +1,198 @@
+//! Queues stored events again, for a redrive or a replay. Each gets an attempt row, which appears in its history.
+
+use sekali_db::error::{DbError, Error, Result, StepContext as _};
+use sekali_db::rows::{Rows, Select};
+use sekali_db::{Conn, Kind, Row, Transaction, Value};
+use sekali_model::error::storable;
+use sekali_model::reason::{Reason, Status};
+
+use super::attempts::{Attempt, insert_attempts};
+
+/// Retries events now: dead letters, events that wait for a retry, and events that an application refused.
+#[derive(Clone, Debug)]
+pub struct Redrive {
+    /// The events' sequence numbers.
+    pub seqs: Vec<i64>,
+    /// Whether to also replay finished events. Ordering and guards still apply.
+    pub force: bool,
+    /// Who requested this and why. Shown in each event's history.
+    pub note: Option<String>,
+}
+
+/// A replay clears the stored answer, so that the application is called again.
+const REQUEUE: &str = "update webhook_inbox set processing_status = 'received', status_reason = ?, attempts = 0, \
+    next_attempt_at = ?, lease_until = null, lease_token = null, error_message = null, processed_at = null, \
+    response = case when ? = 0 then response end \
+    where seq = ? and processing_status = ? and exists (select 1 from webhook_payloads p where p.seq = webhook_inbox.seq)";
+
+const STATE: &str =
+    "select processing_status, event_id, attempts, status_reason from webhook_inbox where seq = ?";
+
+/// An event's state before an operator action.
+pub struct StoredState {
+    /// Its status, or `None` if a later release wrote one that is unknown here.
+    pub status: Option<Status>,
+    /// The sender's id of the event.
+    pub event_id: String,
+    attempts: i64,
+    reason: Option<Reason>,
+}
+
+impl Transaction for Redrive {
+    /// The number of requeued events. Ineligible events are skipped. It is an error if all are ineligible.
+    type Output = usize;
+    const STEP: &'static str = "redrive events";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
+        conn.wake_nodes().await?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let (mut requeued, mut refused) = (0, None);
+        for seq in &self.seqs {
+            match self.requeue(conn, *seq, now).await {
+                Ok(()) => requeued += 1,
+                Err(error @ Error::Conflict { .. }) => refused = refused.or(Some(error)),
+                Err(error) => return Err(error),
+            }
+        }
+        match refused {
+            Some(error) if requeued == 0 => Err(error),
+            _ => Ok(requeued),
+        }
+    }
+}
+
+impl Redrive {
+    async fn requeue(&self, conn: &mut Conn<'_>, seq: i64, now: i64) -> Result<()> {
+        let found = read_state(conn, seq).await?;
+        let status = self.check_eligible(&found)?;
+        let reason = if self.force {
+            Reason::Replayed
+        } else {
+            Reason::Redriven
+        };
+        let values = [
+            Value::Text(reason.code()),
+            now.into(),
+            i64::from(self.force).into(),
+            seq.into(),
+            Value::Text(status.code()),
+        ];
+        if conn.execute(REQUEUE, &values).await.step(Self::STEP)? != 1 {
+            let problem = format!("the payload of {} is gone", found.event_id);
+            return Err(Error::Conflict { problem });
+        }
+        let attempt = Attempt {
+            message: self.note.as_deref().map(storable),
+            ..operator_attempt(seq, now, Status::Received, reason)
+        };
+        insert_attempts(conn, &[attempt]).await
+    }
+
+    /// Returns the event's current status if it can be redriven, or an error that says why not.
+    fn check_eligible(&self, found: &StoredState) -> Result<Status> {
+        let (id, why) = (&found.event_id, found.reason.map_or("", Reason::sentence));
+        let problem = match found.status {
+            // It became a dead letter at admission, so a retry cannot succeed.
+            Some(Status::DeadLetter) if found.attempts == 0 => {
+                format!("{id} can never be applied: {why}")
+            }
+            Some(status @ (Status::DeadLetter | Status::Failed)) => return Ok(status),
+            Some(Status::Processed) if found.reason == Some(Reason::MessageRefused) => {
+                return Ok(Status::Processed);
+            }
+            Some(Status::Received | Status::Processing) => {
+                format!("{id} is already queued or being processed")
+            }
+            Some(Status::Erased) => format!("the payload of {id} was erased"),
+            Some(status) if self.force => return Ok(status),
+            _ => format!("{id} is finished; applying it again needs a replay with --force"),
+        };
+        Err(Error::Conflict { problem })
+    }
+}
+
+/// Returns the events that a [`Redrive`] would take, oldest first.
+#[derive(Clone, Debug)]
+pub struct FindRedrivable(Redrive);
+
+impl FindRedrivable {
+    /// Creates the query. The arguments are those of [`Redrive`].
+    pub fn new(seqs: &[i64], force: bool) -> Self {
+        Self(Redrive {
+            seqs: seqs.to_vec(),
+            force,
+            note: None,
+        })
+    }
+}
+
+static WITH_PAYLOAD: Select = Select::new(
+    "i.processing_status, i.event_id, i.attempts, i.status_reason",
+    "webhook_inbox i join webhook_payloads p on p.seq = i.seq",
+    "i.seq = {0}",
+    &[Kind::Int],
+);
+
+impl Transaction for FindRedrivable {
+    type Output = Vec<i64>;
+    const STEP: &'static str = "find the events that can be redriven";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
+        let Self(redrive) = self;
+        if redrive.seqs.is_empty() {
+            return Ok(Vec::new());
+        }
+        let rows: Rows<'_> = redrive.seqs.iter().copied().collect();
+        let found = conn.select_all(&WITH_PAYLOAD, &rows, |index, row| {
+            Ok(redrive
+                .check_eligible(&stored_state(row)?)
+                .is_ok()
+                .then(|| redrive.seqs[index]))
+        });
+        let mut seqs: Vec<i64> = found
+            .await
+            .step(Self::STEP)?
+            .into_iter()
+            .flatten()
+            .collect();
+        seqs.sort_unstable();
+        Ok(seqs)
+    }
+}
+
+fn stored_state(row: &Row<'_>) -> Result<StoredState, DbError> {
+    Ok(StoredState {
+        status: Status::from_code(&row.text(0)?),
+        event_id: row.text(1)?,
+        attempts: row.int(2)?,
+        reason: row.opt_text(3)?.as_deref().and_then(Reason::from_code),
+    })
+}
+
+/// Reads the state of an event. Fails if there is no such event.
+pub async fn read_state(conn: &mut Conn<'_>, seq: i64) -> Result<StoredState> {
+    let values = [seq.into()];
+    conn.fetch_one(STATE, &values, stored_state)
+        .await
+        .step("read an event's status")?
+        .ok_or_else(|| Error::NotFound {
+            what: "event",
+            name: format!("number {seq}"),
+        })
+}
+
+/// Creates the attempt row that records an operator action.
+pub fn operator_attempt(seq: i64, now: i64, status: Status, reason: Reason) -> Attempt {
+    let message = Some(reason.sentence().to_owned());
+    let decisions = "[]".to_owned();
+    Attempt {
+        seq,
+        attempt: 0,
+        started_at: now,
+        duration_us: 0,
+        status,
+        reason: Some(reason),
+        message,
+        decisions,
+    }
+}

@@ -1,0 +1,402 @@
+//! Replays: jobs that apply or deliver stored events again.
+//!
+//! A replay's whole state is one row. The node that replays a batch advances the cursor in the same transaction,
+//! provided that no other node has. So any number of nodes can take part, a crash repeats nothing, and pausing is a
+//! single update.
+
+use sekali_db::error::{DbError, Error, Result, StepContext as _};
+use sekali_db::{Conn, Row, Transaction, Value};
+use sekali_model::error::storable;
+use sekali_model::reason::{Reason, ReplayStatus, Status};
+use serde::Serialize;
+
+use super::attempts::{Attempt, insert_attempts};
+use super::outbox::{self, NewMessage, write_messages};
+use super::redrive::operator_attempt;
+use super::scan::{EventFilter, FindSpan};
+
+/// Starts a replay.
+#[derive(Clone, Debug)]
+pub struct StartReplay {
+    /// Selects the events to replay.
+    pub filter: EventFilter,
+    /// A jq filter that their bodies must match.
+    pub payload_filter: Option<String>,
+    /// The destination to deliver them to. If absent, the events are applied again.
+    pub destination: Option<String>,
+    /// Whether events that are finished are applied again, too.
+    pub force: bool,
+    /// Maximum number of events per second.
+    pub per_second: i64,
+    /// Who started the replay.
+    pub started_by: String,
+    /// The operator's reason.
+    pub reason: String,
+}
+
+/// A replay and its progress.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ReplayRow {
+    /// The replay's id.
+    pub id: String,
+    /// Who started the replay.
+    pub started_by: String,
+    /// The operator's reason.
+    pub reason: String,
+    /// Selects the events to replay.
+    pub filter: EventFilter,
+    /// A jq filter that their bodies must match.
+    pub payload_filter: Option<String>,
+    /// The destination to deliver them to. If absent, the events are applied again.
+    pub destination: Option<String>,
+    /// Whether finished events are applied again, too.
+    pub force: bool,
+    /// Maximum number of events per second.
+    pub per_second: i64,
+    /// The replay's status.
+    pub status: ReplayStatus,
+    /// The sequence number at which the replay continues.
+    pub next_seq: i64,
+    /// The sequence number at which the replay ends (exclusive).
+    pub end_seq: i64,
+    /// The number of events applied or delivered.
+    pub replayed: i64,
+    /// The number of matching events that were skipped because their payload is gone or they are still pending.
+    pub passed_over: i64,
+    /// When it began, in milliseconds UTC.
+    pub started_at: i64,
+    /// When the next batch is due, in milliseconds UTC.
+    pub due_at: i64,
+    /// When it ended, in milliseconds UTC.
+    pub ended_at: Option<i64>,
+}
+
+impl ReplayRow {
+    pub(crate) fn has_unreadable_filter(&self) -> bool {
+        self.filter == unreadable_filter()
+    }
+
+    /// Returns the note for each replayed event's history: who started the replay and why. The outcome is found by its
+    /// first words.
+    pub(crate) fn note(&self) -> String {
+        let Self {
+            id,
+            started_by,
+            reason,
+            ..
+        } = self;
+        storable(&format!("replay {id} by {started_by}: {reason}"))
+    }
+}
+
+const START: &str = "insert into webhook_replays (id, started_by, reason, filter, payload_filter, destination, forced, \
+    per_second, status, next_seq, end_seq, started_at, due_at) values (?, ?, ?, ?, ?, ?, ?, ?, 'running', ?, ?, ?, ?)";
+
+impl Transaction for StartReplay {
+    /// The replay's id.
+    type Output = String;
+    const STEP: &'static str = "start a replay";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
+        self.start(conn, i64::MAX).await
+    }
+}
+
+/// Starts a replay that leaves out later events. See [`StartReplay::below`].
+#[derive(Clone, Debug)]
+pub struct StartReplayBelow(StartReplay, i64);
+
+impl Transaction for StartReplayBelow {
+    /// The replay's id.
+    type Output = String;
+    const STEP: &'static str = StartReplay::STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
+        self.0.start(conn, self.1).await
+    }
+}
+
+impl StartReplay {
+    /// Limits the replay to the events below a sequence number, such as those that a preview counted.
+    pub fn below(self, end_seq: i64) -> StartReplayBelow {
+        StartReplayBelow(self, end_seq)
+    }
+
+    async fn start(&self, conn: &mut Conn<'_>, end_seq: i64) -> Result<String> {
+        conn.wake_nodes().await?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let filter = self.filter.clone();
+        let (begin, end) = FindSpan { filter }.run(conn).await?;
+        let id = format!("{:08x}", fastrand::u32(..));
+        // Serializing strings and numbers cannot fail.
+        let filter = serde_json::to_string(&self.filter).unwrap_or_default();
+        let values = [
+            Value::Text(&id),
+            Value::Text(&self.started_by),
+            Value::Text(&self.reason),
+            Value::Text(&filter),
+            self.payload_filter.as_deref().into(),
+            self.destination.as_deref().into(),
+            i64::from(self.force).into(),
+            self.per_second.into(),
+            begin.into(),
+            end.min(end_seq).into(),
+            now.into(),
+            now.into(),
+        ];
+        conn.execute(START, &values).await.step(Self::STEP)?;
+        Ok(id)
+    }
+}
+
+/// Lists one page of replays, the newest first.
+#[derive(Clone, Debug)]
+pub struct ListReplaysAfter {
+    after: Option<(i64, String)>,
+    limit: i64,
+}
+
+impl ListReplaysAfter {
+    /// Creates the query. `after` is the start time and id of the last replay on the previous page.
+    pub fn new(after: Option<(i64, String)>, limit: i64) -> Self {
+        Self { after, limit }
+    }
+}
+
+impl Transaction for ListReplaysAfter {
+    type Output = Vec<ReplayRow>;
+    const STEP: &'static str = "list replays";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<ReplayRow>> {
+        let (at, id) = self.after.clone().unwrap_or((i64::MAX, String::new()));
+        let values = [at.into(), at.into(), Value::Text(&id), self.limit.into()];
+        let sql = format!(
+            "{REPLAYS} where started_at < ? or (started_at = ? and id > ?) order by started_at desc, id limit ?"
+        );
+        conn.fetch(&sql, &values, replay).await.step(Self::STEP)
+    }
+}
+
+/// Lists replays, the newest first.
+#[derive(Clone, Copy, Debug)]
+pub struct ListReplays {
+    /// Only replays with this status.
+    pub status: Option<ReplayStatus>,
+    /// Maximum number of results.
+    pub limit: i64,
+}
+
+const REPLAYS: &str = "select id, started_by, reason, filter, payload_filter, destination, forced, per_second, status, \
+    next_seq, end_seq, replayed, passed_over, started_at, due_at, ended_at from webhook_replays";
+
+impl Transaction for ListReplays {
+    type Output = Vec<ReplayRow>;
+    const STEP: &'static str = "list replays";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<ReplayRow>> {
+        let (which, mut values) = match self.status {
+            Some(status) => (" where status = ?", vec![Value::Text(status.code())]),
+            None => ("", Vec::new()),
+        };
+        values.push(self.limit.into());
+        let sql = format!("{REPLAYS}{which} order by started_at desc, id limit ?");
+        conn.fetch(&sql, &values, replay).await.step(Self::STEP)
+    }
+}
+
+/// Reads one replay.
+#[derive(Clone, Debug)]
+pub struct ShowReplay(String);
+
+impl ShowReplay {
+    /// Selects the replay with this id.
+    pub fn new(id: &str) -> Self {
+        Self(id.to_owned())
+    }
+}
+
+impl Transaction for ShowReplay {
+    type Output = ReplayRow;
+    const STEP: &'static str = "read a replay";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<ReplayRow> {
+        let sql = format!("{REPLAYS} where id = ?");
+        conn.fetch_one(&sql, &[Value::Text(&self.0)], replay)
+            .await
+            .step(Self::STEP)?
+            .ok_or_else(|| Error::NotFound {
+                what: "replay",
+                name: self.0.clone(),
+            })
+    }
+}
+
+/// Returns the substitute for a stored filter that cannot be parsed, such as one from a newer version. It matches no event.
+fn unreadable_filter() -> EventFilter {
+    EventFilter {
+        since_ms: Some(1),
+        until_ms: Some(0),
+        ..EventFilter::default()
+    }
+}
+
+fn replay(row: &Row<'_>) -> Result<ReplayRow, DbError> {
+    Ok(ReplayRow {
+        id: row.text(0)?,
+        started_by: row.text(1)?,
+        reason: row.text(2)?,
+        filter: serde_json::from_str(&row.text(3)?).unwrap_or_else(|_| unreadable_filter()),
+        payload_filter: row.opt_text(4)?,
+        destination: row.opt_text(5)?,
+        force: row.int(6)? != 0,
+        per_second: row.int(7)?,
+        status: ReplayStatus::from_code(&row.text(8)?).unwrap_or(ReplayStatus::Paused),
+        next_seq: row.int(9)?,
+        end_seq: row.int(10)?,
+        replayed: row.int(11)?,
+        passed_over: row.int(12)?,
+        started_at: row.int(13)?,
+        due_at: row.int(14)?,
+        ended_at: row.opt_int(15)?,
+    })
+}
+
+/// Pauses, resumes or cancels a replay.
+#[derive(Clone, Debug)]
+pub struct ChangeReplay {
+    /// The replay's id.
+    pub id: String,
+    /// The new status.
+    pub to: ReplayStatus,
+}
+
+const CHANGE: &str =
+    "update webhook_replays set status = ?, due_at = ?, ended_at = ? where id = ? and status = ?";
+const STATUS: &str = "select status from webhook_replays where id = ?";
+
+impl Transaction for ChangeReplay {
+    type Output = ();
+    const STEP: &'static str = "change a replay";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        conn.wake_nodes().await?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let (id, to) = (Value::Text(&self.id), self.to);
+        let current = conn
+            .fetch_one(STATUS, &[id], |row| row.text(0))
+            .await
+            .step(Self::STEP)?
+            .ok_or_else(|| Error::NotFound {
+                what: "replay",
+                name: self.id.clone(),
+            })?;
+        let is_possible = match to {
+            ReplayStatus::Running => current == ReplayStatus::Paused.code(),
+            ReplayStatus::Paused => current == ReplayStatus::Running.code(),
+            _ => [ReplayStatus::Running, ReplayStatus::Paused]
+                .map(ReplayStatus::code)
+                .contains(&&*current),
+        };
+        let ended_at = (to == ReplayStatus::Cancelled).then_some(now);
+        let values = [
+            Value::Text(to.code()),
+            now.into(),
+            ended_at.into(),
+            id,
+            Value::Text(&current),
+        ];
+        let changed = if is_possible {
+            conn.execute(CHANGE, &values).await.step(Self::STEP)?
+        } else {
+            0
+        };
+        match changed {
+            1 => Ok(()),
+            _ => Err(Error::Conflict {
+                problem: format!("the replay {} is {current}", self.id),
+            }),
+        }
+    }
+}
+
+/// The progress that one batch makes in a replay.
+#[derive(Clone, Debug)]
+pub(crate) struct ReplayProgress {
+    pub(crate) id: String,
+    pub(crate) from: i64,
+    pub(crate) to: i64,
+    pub(crate) is_end: bool,
+    /// The pause before the next batch.
+    pub(crate) pause_ms: i64,
+}
+
+const ADVANCE: &str = "update webhook_replays set next_seq = ?, due_at = ?, status = ?, ended_at = ? \
+    where id = ? and next_seq = ? and status = 'running' and due_at <= ?";
+
+/// Advances a replay's cursor. Returns `false` if another node did so first, or the replay is not running or not due.
+/// The caller must then skip the batch.
+pub(crate) async fn advance_replay(
+    conn: &mut Conn<'_>,
+    moved: &ReplayProgress,
+    now_ms: i64,
+) -> Result<bool> {
+    let status = if moved.is_end {
+        ReplayStatus::Done
+    } else {
+        ReplayStatus::Running
+    };
+    let values = [
+        moved.to.into(),
+        now_ms.saturating_add(moved.pause_ms).into(),
+        Value::Text(status.code()),
+        moved.is_end.then_some(now_ms).into(),
+        Value::Text(&moved.id),
+        moved.from.into(),
+        now_ms.into(),
+    ];
+    let done = conn.execute(ADVANCE, &values).await;
+    Ok(done.step("advance a replay")? == 1)
+}
+
+const COUNT: &str = "update webhook_replays set replayed = replayed + ?, passed_over = passed_over + ? where id = ?";
+
+/// Adds a batch's results to the replay's counters.
+pub(crate) async fn count_replayed(
+    conn: &mut Conn<'_>,
+    id: &str,
+    replayed: usize,
+    passed_over: usize,
+) -> Result<()> {
+    let values = [
+        i64::try_from(replayed).unwrap_or(i64::MAX).into(),
+        i64::try_from(passed_over).unwrap_or(i64::MAX).into(),
+        Value::Text(id),
+    ];
+    conn.execute(COUNT, &values)
+        .await
+        .step("count replayed events")
+        .map(drop)
+}
+
+/// Inserts and queues messages, and records the replay in each event's history.
+pub(crate) async fn deliver_again(
+    conn: &mut Conn<'_>,
+    messages: &[NewMessage<'_>],
+    statuses: &[(i64, Status)],
+    note: &str,
+    now_ms: i64,
+) -> Result<()> {
+    let written = write_messages(conn, messages, now_ms).await?;
+    conn.change_all(&[outbox::queue(&written)])
+        .await
+        .step("queue messages")?;
+    let attempts: Vec<Attempt> = statuses
+        .iter()
+        .map(|(seq, status)| Attempt {
+            message: Some(note.to_owned()),
+            ..operator_attempt(*seq, now_ms, *status, Reason::Replayed)
+        })
+        .collect();
+    insert_attempts(conn, &attempts).await
+}

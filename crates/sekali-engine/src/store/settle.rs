@@ -1,0 +1,245 @@
+//! Settling: saves the new state of events at the end of an attempt.
+//!
+//! Every write checks the lease on the event or its chunk. If another worker took the lease over, the transaction rolls
+//! back and changes nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Rows, Update};
+use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_model::event::EntityKey;
+use sekali_model::limits::NEVER_MS;
+use sekali_model::reason::{Reason, Status};
+
+use super::answers::{self, DeliveryAnswer};
+use super::attempts::{self, Attempt};
+use super::chunks::{ChunkRemainder, EncodedChunk};
+use super::claim::WORKER_TIMEOUT;
+use super::entities::{self, EntityState};
+use super::outbox;
+use super::positions::{self, PositionRow, wake_followers};
+use super::queue::EVENTS;
+
+/// An event's new state after an attempt.
+#[derive(Clone, Debug)]
+pub(crate) struct Settlement {
+    pub(crate) seq: i64,
+    /// Its own lease token, or `None` if it is leased through its chunk.
+    pub(crate) token: Option<String>,
+    pub(crate) status: Status,
+    pub(crate) reason: Option<Reason>,
+    pub(crate) message: Option<String>,
+    /// When to try again, if the status is pending.
+    pub(crate) next_attempt_at: Option<i64>,
+    /// The number of attempts that count toward the retry limit. Excludes this one if the event only waited.
+    pub(crate) attempts: i64,
+}
+
+static SETTLE: Update = Update::new(
+    "webhook_inbox",
+    "processing_status = {2}, status_reason = {3}, error_message = {4}, processed_at = {5}, next_attempt_at = {6}, \
+     attempts = {7}, lease_until = null, lease_token = null",
+    "seq = {0} and ((lease_token = {1} and processing_status = 'processing') \
+     or ({1} is null and processing_status = 'received' and next_attempt_at is null))",
+    &[
+        Kind::Int,
+        Kind::Key,
+        Kind::Key,
+        Kind::Key,
+        Kind::Text,
+        Kind::Int,
+        Kind::Int,
+        Kind::Int,
+    ],
+);
+
+/// Like [`SETTLE`], but also stores the answer.
+static SETTLE_ANSWERED: Update = Update::new(
+    "webhook_inbox",
+    "processing_status = {2}, status_reason = {3}, error_message = {4}, processed_at = {5}, next_attempt_at = {6}, \
+     attempts = {7}, response = coalesce({8}, response), \
+     http_status = coalesce({9}, http_status), lease_until = null, lease_token = null",
+    "seq = {0} and ((lease_token = {1} and processing_status = 'processing') \
+     or ({1} is null and processing_status = 'received' and next_attempt_at is null))",
+    &[
+        Kind::Int,
+        Kind::Key,
+        Kind::Key,
+        Kind::Key,
+        Kind::Text,
+        Kind::Int,
+        Kind::Int,
+        Kind::Int,
+        Kind::Bytes,
+        Kind::Int,
+    ],
+);
+
+/// An answer to store with its event: `(event seq, encoded answer, HTTP status)`.
+pub(crate) type EncodedAnswer = (i64, Vec<u8>, u16);
+
+/// Builds the update that saves the events' new states and answers.
+fn settlement_update<'s>(
+    settlements: impl Iterator<Item = &'s Settlement>,
+    kept: &'s [EncodedAnswer],
+    now_ms: i64,
+) -> BulkWrite<'s> {
+    let mut rows = Rows::with_capacity(if kept.is_empty() { 8 } else { 10 }, 0);
+    for settlement in settlements {
+        let done_at = (!settlement.status.is_pending()).then_some(now_ms);
+        let due_at = match settlement.status {
+            Status::DeadLetter => Some(NEVER_MS),
+            _ => settlement.next_attempt_at,
+        };
+        let row = [
+            settlement.seq.into(),
+            settlement.token.as_deref().into(),
+            Value::Text(settlement.status.code()),
+            settlement.reason.map(Reason::code).into(),
+            settlement.message.as_deref().into(),
+            done_at.into(),
+            due_at.into(),
+            settlement.attempts.into(),
+        ];
+        if kept.is_empty() {
+            rows.push(row);
+            continue;
+        }
+        let answer = kept.iter().find(|(seq, ..)| *seq == settlement.seq);
+        let written = answer.map(|(_, written, _)| written.as_slice());
+        let status = answer.map(|(.., status)| i64::from(*status));
+        rows.push_both(row, [written.into(), status.into()]);
+    }
+    if kept.is_empty() {
+        BulkWrite::update(&SETTLE, rows)
+    } else {
+        BulkWrite::update(&SETTLE_ANSWERED, rows)
+    }
+}
+
+/// Saves the events' new states now instead of at the end of the transaction.
+pub(crate) async fn settle<'s>(
+    conn: &mut Conn<'_>,
+    settlements: impl Iterator<Item = &'s Settlement>,
+    kept: &[EncodedAnswer],
+    now_ms: i64,
+) -> Result<()> {
+    let settlements: Vec<&Settlement> = settlements.collect();
+    let settlement_update = settlement_update(settlements.iter().copied(), kept, now_ms);
+    let settled = conn.change_all(&[settlement_update]).await;
+    match settlements.first() {
+        Some(first) if settled.step("settle events")?[0] != settlements.len() as u64 => {
+            Err(Error::LostLease { seq: first.seq })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Everything to write after an attempt to apply a batch of events.
+pub(crate) struct AttemptResults<'e> {
+    pub(crate) settlements: Vec<&'e Settlement>,
+    pub(crate) attempts: &'e [Attempt],
+    /// The entities' new states, or `None` if nothing was applied.
+    pub(crate) entities: Option<&'e BTreeMap<EntityKey, EntityState>>,
+    /// Events to add to the position index.
+    pub(crate) positions: Vec<PositionRow<'e>>,
+    /// The remainders of the events' chunks. Their leases are extended to `until`.
+    pub(crate) left: &'e [ChunkRemainder],
+    pub(crate) until: i64,
+    /// Answers to store with the events.
+    pub(crate) kept: &'e [EncodedAnswer],
+    /// The outcomes of synchronous deliveries.
+    pub(crate) answers: &'e [DeliveryAnswer],
+    /// The message chunks to queue.
+    pub(crate) messages: &'e [EncodedChunk<'e>],
+}
+
+impl AttemptResults<'_> {
+    /// Writes everything in one round trip. Fails if a lease was taken over, which rolls back the transaction.
+    pub(crate) async fn write(self, conn: &mut Conn<'_>, now_ms: i64) -> Result<()> {
+        let [kept, done] = EVENTS.chunks.keep(self.left, Some(self.until));
+        let mut changes = vec![
+            settlement_update(self.settlements.iter().copied(), self.kept, now_ms),
+            kept,
+            done,
+            attempts::record(self.attempts),
+            positions::record(self.positions.into_iter()),
+            answers::complete(self.answers),
+            outbox::queue(self.messages),
+        ];
+        changes.extend(self.entities.map(|states| entities::save(states, now_ms)));
+        let changed = conn.change_all(&changes).await.step("settle events")?;
+        let is_held = [
+            (changed[0], self.settlements.len()),
+            (changed[1] + changed[2], self.left.len()),
+        ];
+        let is_lost = is_held.iter().any(|(found, held)| *found != *held as u64);
+        match self.attempts.first() {
+            Some(first) if is_lost => Err(Error::LostLease { seq: first.seq }),
+            _ if is_lost => Err(Error::LostLease { seq: 0 }),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Records a failed attempt. Changes nothing if the lease was taken over.
+pub(crate) struct RecordFailure {
+    pub(crate) settlement: Settlement,
+    /// The retry delay, measured on the database's clock.
+    pub(crate) next_attempt_in_ms: Option<i64>,
+    /// `None` if the event only continues to wait.
+    pub(crate) attempt: Option<Attempt>,
+    pub(crate) entity: Option<EntityKey>,
+    pub(crate) version: Option<i64>,
+    /// Whether later versions may wait for this one.
+    pub(crate) has_followers: bool,
+    /// The remainder of the event's chunk.
+    pub(crate) left: Vec<ChunkRemainder>,
+    pub(crate) lease_ms: i64,
+    /// The outcome of the synchronous delivery, if there is one.
+    pub(crate) answer: Option<DeliveryAnswer>,
+}
+
+impl Transaction for RecordFailure {
+    type Output = ();
+    const STEP: &'static str = "record a failed attempt";
+
+    fn within(&self) -> Duration {
+        WORKER_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let settlement = Settlement {
+            next_attempt_at: self
+                .next_attempt_in_ms
+                .map(|delay| now.saturating_add(delay)),
+            ..self.settlement.clone()
+        };
+        // An event that failed before it reached the gate is not in the position index yet.
+        let entity = self.entity.as_ref();
+        let position = entity.map(|entity| (entity, self.version, self.settlement.seq));
+        let ended = AttemptResults {
+            settlements: vec![&settlement],
+            attempts: self.attempt.as_slice(),
+            entities: None,
+            positions: position.into_iter().collect(),
+            left: &self.left,
+            until: now.saturating_add(self.lease_ms),
+            kept: &[],
+            answers: self.answer.as_slice(),
+            messages: &[],
+        };
+        ended.write(conn, now).await?;
+        match entity {
+            Some(entity) if self.has_followers && !self.settlement.status.is_pending() => {
+                wake_followers(conn, entity, self.version, now)
+                    .await
+                    .map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Stalls: sources whose events are due while none is applied.
+//!
+//! Stalls are detected from the database alone, so `doctor` and all nodes agree. Workers store their error in the
+//! `error_message` of the source's oldest due event. The next attempt at that event overwrites it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Store, Transaction};
+use sekali_model::error::storable;
+use sekali_model::limits::NEVER_MS;
+use serde::Serialize;
+
+use super::chunks::parse_seqs;
+use super::claim::WORKER_TIMEOUT;
+
+/// How long events may be due without any attempt ending.
+const STALLED_AFTER_MS: i64 = 30_000;
+/// Prefix of an `error_message` that describes a store failure rather than the event.
+const STALL_PREFIX: &str = "stalled: ";
+
+/// A source whose events are due while none is applied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Stall {
+    /// The source's stable id.
+    pub source: String,
+    /// How many of its events are due.
+    pub events: i64,
+    /// The database error that stops the workers, if a worker could record one.
+    pub error: Option<String>,
+}
+
+impl fmt::Display for Stall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            source,
+            events,
+            error,
+        } = self;
+        let are = if *events == 1 {
+            "event is"
+        } else {
+            "events are"
+        };
+        let cause = error
+            .as_deref()
+            .unwrap_or("check that a worker runs, and read its log");
+        write!(
+            f,
+            "source {source}: {events} {are} due and none is being applied: {cause}"
+        )
+    }
+}
+
+/// Lists the sources that are stalled.
+pub async fn read_stalls(store: &Store) -> Result<Vec<Stall>> {
+    let is_idle = is_idle(store).await;
+    let due = store.read(ReadDue).await?;
+    Ok(due.iter().filter_map(|due| due.stall(is_idle)).collect())
+}
+
+/// Returns whether no attempt has ended lately, on any node.
+pub(crate) async fn is_idle(store: &Store) -> bool {
+    // The attempts table may itself be the cause of the stall.
+    store.read(ReadIdle).await.unwrap_or(true)
+}
+
+/// The events of one source that are due or leased.
+#[derive(Debug)]
+pub(crate) struct DueEvents {
+    pub(crate) source: String,
+    /// The `seq` of the oldest event.
+    pub(crate) oldest: i64,
+    pub(crate) error: Option<String>,
+    count: i64,
+    due_for_ms: i64,
+}
+
+impl DueEvents {
+    /// Returns the stall, if any. A backlog that workers are processing is not a stall, however old it is.
+    pub(crate) fn stall(&self, is_idle: bool) -> Option<Stall> {
+        let is_stalled = self.error.is_some() || (is_idle && self.due_for_ms >= STALLED_AFTER_MS);
+        is_stalled.then(|| Stall {
+            source: self.source.clone(),
+            events: self.count,
+            error: self.error.clone(),
+        })
+    }
+}
+
+/// Reads the due events of every source that has any.
+pub(crate) struct ReadDue;
+
+const QUEUED: &str = "select p.source, q.due, p.received_at, p.seqs \
+    from (select min(id) as id, cast(sum(events) as {int}) as due from webhook_parcels group by source) q \
+    join webhook_parcels p on p.id = q.id";
+
+const SCHEDULED: &str = "select source, count(*), min(next_attempt_at), min(seq) from webhook_inbox \
+    where next_attempt_at < ? and seq > 0 and processing_status in ('received', 'failed', 'processing') \
+    and (next_attempt_at <= ? or processing_status = 'processing') group by source";
+
+const ERROR: &str = "select error_message from webhook_inbox where seq = ?";
+
+impl Transaction for ReadDue {
+    type Output = Vec<DueEvents>;
+    const STEP: &'static str = "read which events are due";
+
+    fn within(&self) -> Duration {
+        WORKER_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<DueEvents>> {
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let queued = conn
+            .fetch(&QUEUED.replace("{int}", conn.integer()), &[], |row| {
+                let oldest = parse_seqs(&row.text(3)?)
+                    .into_iter()
+                    .min()
+                    .unwrap_or(i64::MAX);
+                Ok((row.text(0)?, row.int(1)?, row.int(2)?, oldest))
+            })
+            .await
+            .step(Self::STEP)?;
+        let scheduled = conn
+            .fetch(SCHEDULED, &[NEVER_MS.into(), now.into()], |row| {
+                Ok((row.text(0)?, row.int(1)?, row.int(2)?, row.int(3)?))
+            })
+            .await
+            .step(Self::STEP)?;
+        let mut sources = BTreeMap::new();
+        for (source, count, due_at, oldest) in queued.into_iter().chain(scheduled) {
+            let due = sources.entry(source.clone()).or_insert(DueEvents {
+                source,
+                oldest,
+                error: None,
+                count: 0,
+                due_for_ms: 0,
+            });
+            due.count += count;
+            due.oldest = due.oldest.min(oldest);
+            due.due_for_ms = due.due_for_ms.max(now.saturating_sub(due_at));
+        }
+        for due in sources.values_mut() {
+            let message = conn
+                .fetch_one(ERROR, &[due.oldest.into()], |row| row.opt_text(0))
+                .await
+                .step(Self::STEP)?;
+            due.error = message
+                .flatten()
+                .and_then(|text| text.strip_prefix(STALL_PREFIX).map(str::to_owned));
+        }
+        Ok(sources.into_values().collect())
+    }
+}
+
+struct ReadIdle;
+
+impl Transaction for ReadIdle {
+    type Output = bool;
+    const STEP: &'static str = "read the last attempt";
+
+    fn within(&self) -> Duration {
+        WORKER_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        const LAST: &str =
+            "select started_at, duration_us from webhook_attempts order by id desc limit 1";
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let ended_at = conn
+            .fetch_one(LAST, &[], |row| Ok(row.int(0)? + row.int(1)? / 1000))
+            .await
+            .step(Self::STEP)?;
+        Ok(ended_at.is_none_or(|at| now - at >= STALLED_AFTER_MS))
+    }
+}
+
+/// Records why an event cannot be applied. Changes nothing if the event was applied meanwhile.
+pub(crate) struct RecordStall {
+    pub(crate) seq: i64,
+    pub(crate) error: String,
+}
+
+impl Transaction for RecordStall {
+    type Output = ();
+    const STEP: &'static str = "record why events are not applied";
+
+    fn within(&self) -> Duration {
+        WORKER_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        const RECORD: &str = "update webhook_inbox set error_message = ? \
+            where seq = ? and processing_status in ('received', 'failed', 'processing')";
+        let message = storable(&format!("{STALL_PREFIX}{}", self.error));
+        conn.execute(RECORD, &[message.as_str().into(), self.seq.into()])
+            .await
+            .step(Self::STEP)
+            .map(drop)
+    }
+}

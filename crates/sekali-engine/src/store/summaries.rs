@@ -1,0 +1,81 @@
+//! Lists the events of one entity, without their bodies.
+
+use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_db::{Conn, Value};
+use sekali_model::event::{ClaimedEvent, EntityKey};
+use sekali_model::order::Position;
+use sekali_model::reason::Status;
+
+use super::entities::columns;
+use super::past::find_event;
+
+/// An event's metadata, without its body.
+#[derive(Clone)]
+pub struct EventSummary {
+    /// Its number in the inbox.
+    pub seq: i64,
+    /// What kind of event it is.
+    pub event_type: String,
+    /// Its position among the entity's events.
+    pub position: Position,
+    /// Its status, or `None` if a later release wrote one that is unknown here.
+    pub status: Option<Status>,
+    /// Whether it is a variant that an operator accepted.
+    pub is_accepted_variant: bool,
+    /// Whether it was the last event to arrive before an operator reset the entity.
+    pub precedes_reset: bool,
+}
+
+const HISTORY: &str = "select i.seq, i.event_type, i.source_version, i.occurred_at, i.type_rank, i.event_id, i.processing_status, \
+    i.bypass_equal, (select count(*) from webhook_attempts a where a.inbox_seq = i.seq and a.reason = 'entity_reset') \
+    from webhook_positions p join webhook_inbox i on i.seq = p.seq \
+    where p.source = ? and p.scope = ? and p.entity_type = ? and p.entity_id = ?";
+
+/// Reads an entity's events in arrival order.
+pub async fn history(conn: &mut Conn<'_>, key: &EntityKey) -> Result<Vec<EventSummary>> {
+    select(conn, "order by i.seq", &columns(key)).await
+}
+
+/// Reads up to 32 of an entity's events at or before `position`, highest version and latest arrival first.
+pub async fn recent_until(
+    conn: &mut Conn<'_>,
+    key: &EntityKey,
+    position: &Position,
+) -> Result<Vec<EventSummary>> {
+    const RECENT: &str = "and p.source_version <= ? and coalesce(i.occurred_at, 0) <= ? order by p.source_version desc, p.seq desc limit 32";
+    let bounds =
+        [position.version, position.occurred_at].map(|bound| Value::Int(bound.unwrap_or(i64::MAX)));
+    select(conn, RECENT, &[&columns(key)[..], &bounds].concat()).await
+}
+
+async fn select(
+    conn: &mut Conn<'_>,
+    rest: &str,
+    values: &[Value<'_>],
+) -> Result<Vec<EventSummary>> {
+    let sql = format!("{HISTORY} {rest}");
+    let events = conn.fetch(&sql, values, |row| {
+        Ok(EventSummary {
+            seq: row.int(0)?,
+            event_type: row.text(1)?,
+            position: Position {
+                version: row.opt_int(2)?,
+                occurred_at: row.opt_int(3)?,
+                rank: row.int(4)?,
+                event_id: row.text(5)?,
+            },
+            status: Status::from_code(&row.text(6)?),
+            is_accepted_variant: row.int(7)? != 0,
+            precedes_reset: row.int(8)? != 0,
+        })
+    });
+    events.await.step("read the events of an entity")
+}
+
+/// Reads an event that [`history`] listed. Fails if it no longer exists.
+pub async fn read_event(conn: &mut Conn<'_>, seq: i64) -> Result<ClaimedEvent> {
+    find_event(conn, seq).await?.ok_or_else(|| Error::NotFound {
+        what: "event",
+        name: format!("number {seq}"),
+    })
+}

@@ -1,0 +1,388 @@
+//! Events and deliveries, before and after they are stored. No I/O.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sekali_verify::MapRule;
+use sha2::{Digest as _, Sha256};
+
+use crate::limits::MAX_KEY_BYTES;
+use crate::order::Position;
+use crate::private::Private;
+use crate::reason::{Outcome, Reason, Status};
+
+pub use crate::answers::{AnswerText, Answers, StoredAnswer};
+pub(crate) use crate::fingerprint::Fingerprinter;
+pub use crate::fingerprint::{Fingerprint, Hash};
+
+/// Identifies an entity, the object that events are about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct EntityKey {
+    /// The source's stable id.
+    pub source: Arc<str>,
+    /// The tenant inside the source, `""` by default.
+    pub scope: String,
+    /// The kind of entity.
+    pub entity_type: String,
+    /// Its id.
+    pub entity_id: String,
+}
+
+/// The origin of an event's content, as reported by the sender. Stored for the audit trail.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Provenance {
+    /// The address of the content.
+    pub source_url: Option<String>,
+    /// The sender's hash of the content.
+    pub content_hash: Option<String>,
+    /// Who produced the event.
+    pub producer: Option<String>,
+    /// When the sender says it delivered the event, as written.
+    pub delivered_at: Option<String>,
+}
+
+/// How an event entered the inbox.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum EventOrigin {
+    /// The sender delivered it.
+    Webhook,
+    /// It was read from the provider's API. It is trusted because of TLS and the API key, not a signature.
+    Reconciled,
+    /// Only its id is known, from the table of an earlier handler.
+    Imported,
+}
+
+impl EventOrigin {
+    /// Derives the origin from an inbox row. A delivery with a wrong signature is never stored there, so a false
+    /// `signature_valid` marks an event that was not delivered.
+    #[doc(hidden)]
+    pub fn of(signature_valid: Option<bool>, payload_hash: &[u8]) -> Self {
+        match (signature_valid, payload_hash) {
+            (Some(false), []) => Self::Imported,
+            (Some(false), _) => Self::Reconciled,
+            _ => Self::Webhook,
+        }
+    }
+}
+
+/// The initial state of a stored event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Entry {
+    /// A worker may take it at once.
+    Due,
+    /// A worker may take it from this time on, in milliseconds UTC.
+    HeldUntil(i64),
+    /// A synchronous request applies the event itself, under a lease of this many milliseconds.
+    Held(i64),
+    /// The event is unusable. It is stored with this status and not applied.
+    Settled(Status, Reason),
+}
+
+/// A verified event that is not stored yet.
+#[derive(Clone, Debug)]
+pub struct NewEvent {
+    /// The tenant inside the source.
+    pub scope: String,
+    /// The sender's id of the event.
+    pub event_id: String,
+    /// What kind of event it is.
+    pub event_type: String,
+    /// The kind of entity, or `""` if the source maps none.
+    pub entity_type: String,
+    /// The entity's id, or `""` if the source maps none.
+    pub entity_id: String,
+    /// Its position among the entity's events.
+    pub position: Position,
+    /// Where its content comes from.
+    pub provenance: Provenance,
+    /// SHA-256 of the raw body.
+    pub payload_hash: Hash,
+    /// The fingerprint of its content.
+    pub fingerprint: Fingerprint,
+    /// SHA-256 of the signed bytes, if the replay guard is on.
+    pub replay_key: Option<Hash>,
+    /// Whether a signature was checked. `None` on an unsigned source, and false for a reconciled event.
+    pub signature_valid: Option<bool>,
+    /// Allowed headers as a JSON object.
+    pub headers: String,
+    /// The raw body.
+    pub body: Bytes,
+    /// W3C trace context of the request.
+    pub traceparent: Option<String>,
+    /// Its initial state.
+    pub entry: Entry,
+}
+
+/// The first entry in the stored headers of an event that may only write rows. No header name starts with a colon, so
+/// no sender can set it.
+pub const ROWS_ONLY: &str = r#"{":effects":"rows""#;
+
+impl NewEvent {
+    #[doc(hidden)]
+    pub fn origin(&self) -> EventOrigin {
+        EventOrigin::of(self.signature_valid, &self.payload_hash)
+    }
+}
+
+/// The settings of a source that the inbox needs.
+#[derive(Debug)]
+pub struct Sender {
+    /// The source's stable id.
+    pub id: Arc<str>,
+    /// The source's HTTP answers.
+    pub answers: Answers,
+    /// Computes the fingerprints of its events.
+    #[doc(hidden)]
+    pub fingerprinter: Fingerprinter,
+    /// The rules of its preset that change ids or relax the replay guard.
+    #[doc(hidden)]
+    pub id_rules: Vec<MapRule>,
+}
+
+/// Returns the id of a variant that an operator accepted.
+pub fn variant_id(id: &str, payload_hash: &Hash) -> String {
+    format!("{id}#{}", hex::encode(&payload_hash[..8]))
+}
+
+/// Appends a suffix that distinguishes events with the same id. The id stays in front, because stored events are looked
+/// up by it.
+pub fn with_suffix(id: String, suffix: &str) -> String {
+    let room = MAX_KEY_BYTES.saturating_sub(id.len() + 1).min(64);
+    if suffix.len() <= room
+        && !suffix.contains(|character: char| character == '@' || character.is_control())
+    {
+        format!("{id}@{suffix}")
+    } else if room > 0 {
+        format!(
+            "{id}@{}",
+            &hex::encode(Sha256::digest(suffix))[..room.min(16)]
+        )
+    } else {
+        id
+    }
+}
+
+/// One verified delivery on its way into the inbox.
+#[derive(Clone, Debug)]
+pub struct Delivery {
+    /// The source it arrived at.
+    pub source: Arc<Sender>,
+    /// The event it carries.
+    pub event: NewEvent,
+    /// When it arrived, in milliseconds UTC.
+    pub received_at: i64,
+    /// When it arrived on the monotonic clock, to measure its duration.
+    pub started: std::time::Instant,
+    /// The sender's address.
+    pub remote_address: Option<String>,
+    /// Set if the signed time is outside the window. Then only a known event with the same content is accepted.
+    pub only_if_known: Option<Reason>,
+}
+
+impl Delivery {
+    /// Returns the id that an earlier release would have given the event, if it may differ.
+    #[doc(hidden)]
+    pub fn former_id(&self) -> Option<&str> {
+        let has_suffixes = self
+            .source
+            .id_rules
+            .iter()
+            .any(|rule| rule.event_id_suffix.is_some());
+        Some(
+            self.event
+                .event_id
+                .rsplit_once('@')
+                .filter(|_| has_suffixes)?
+                .0,
+        )
+    }
+
+    /// Returns the event's entity, if it has one.
+    #[doc(hidden)]
+    pub fn entity(&self) -> Option<EntityKey> {
+        let event = &self.event;
+        (!event.entity_id.is_empty()).then(|| EntityKey {
+            source: self.source.id.clone(),
+            scope: event.scope.clone(),
+            entity_type: event.entity_type.clone(),
+            entity_id: event.entity_id.clone(),
+        })
+    }
+}
+
+/// An event under a lease.
+#[derive(Clone, Debug)]
+pub struct ClaimedEvent {
+    /// Its number in the inbox.
+    pub seq: i64,
+    /// The source's stable id.
+    pub source: String,
+    /// The tenant inside the source.
+    pub scope: String,
+    /// What kind of event it is.
+    pub event_type: String,
+    /// The kind of entity, or `""` if the source maps none.
+    pub entity_type: String,
+    /// The entity's id, or `""` if the source maps none.
+    pub entity_id: String,
+    /// Its position among the entity's events.
+    pub position: Position,
+    /// The sender's hash of the content.
+    pub content_hash: Option<String>,
+    /// The fingerprint of its content, as stored.
+    pub fingerprint: Vec<u8>,
+    /// SHA-256 of the raw body.
+    pub payload_hash: Vec<u8>,
+    /// When it arrived, in milliseconds UTC.
+    pub received_at: i64,
+    /// How long it was due before it was claimed, in milliseconds.
+    pub waited_ms: i64,
+    /// Which attempt this is, from 1.
+    pub attempt: i64,
+    /// Whether it was claimed after another worker's lease expired.
+    pub was_taken_over: bool,
+    /// The reason for its previous wait, if any.
+    pub waited_for: Option<Reason>,
+    /// Whether it is a variant that an operator accepted, to which the equal-version rule does not apply.
+    pub bypasses_equal_version: bool,
+    /// The token of its own lease, or `None` if the lease is on its chunk.
+    pub token: Option<String>,
+    /// W3C trace context of its delivery.
+    pub traceparent: Option<String>,
+    /// The stored headers, as a JSON object.
+    pub headers: String,
+    /// `None` if the payload is gone or unreadable.
+    pub body: Option<Vec<u8>>,
+    /// The values to redact from error messages.
+    pub private: Private,
+    /// The answer that an earlier attempt stored.
+    pub stored_answer: Option<StoredAnswer>,
+}
+
+impl ClaimedEvent {
+    /// Returns whether it was reconciled without an id. It may then repeat a stored event, so only the effects that
+    /// the order protects may run.
+    pub fn is_rows_only(&self) -> bool {
+        self.headers.starts_with(ROWS_ONLY)
+    }
+
+    /// Creates the first attempt at an event that was just stored, without reading it back.
+    pub fn new(
+        event: &NewEvent,
+        source: &str,
+        seq: i64,
+        token: Option<&str>,
+        received_at: i64,
+    ) -> Self {
+        Self {
+            seq,
+            source: source.to_owned(),
+            scope: event.scope.clone(),
+            event_type: event.event_type.clone(),
+            entity_type: event.entity_type.clone(),
+            entity_id: event.entity_id.clone(),
+            position: event.position.clone(),
+            content_hash: event.provenance.content_hash.clone(),
+            fingerprint: event.fingerprint.to_bytes().to_vec(),
+            payload_hash: event.payload_hash.to_vec(),
+            received_at,
+            waited_ms: 0,
+            attempt: 1,
+            was_taken_over: false,
+            waited_for: None,
+            bypasses_equal_version: false,
+            token: token.map(str::to_owned),
+            traceparent: event.traceparent.clone(),
+            headers: event.headers.clone(),
+            body: Some(event.body.to_vec()),
+            private: Private::default(),
+            stored_answer: None,
+        }
+    }
+
+    /// Returns the event's entity, if it has one.
+    pub fn entity(&self) -> Option<EntityKey> {
+        (!self.entity_id.is_empty()).then(|| EntityKey {
+            source: self.source.as_str().into(),
+            scope: self.scope.clone(),
+            entity_type: self.entity_type.clone(),
+            entity_id: self.entity_id.clone(),
+        })
+    }
+}
+
+/// A synchronous request's lease on its event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RequestLease {
+    /// Its token.
+    pub token: String,
+    /// Whether this is the event's first delivery, so that the request's copy equals the stored one.
+    pub is_new: bool,
+    /// Whether the previous holder's lease had expired.
+    pub was_taken_over: bool,
+}
+
+/// The result of admitting one delivery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    /// The delivery's outcome.
+    pub outcome: Outcome,
+    /// The reason, if the outcome needs one.
+    pub reason: Option<Reason>,
+    /// The event's number in the inbox.
+    pub seq: Option<i64>,
+    /// The lease under which a synchronous request applies the event.
+    pub lease: Option<RequestLease>,
+    /// The stored answer, if the event was applied before.
+    pub stored: Option<StoredAnswer>,
+}
+
+impl Receipt {
+    /// Creates a receipt without a lease or a stored answer.
+    #[doc(hidden)]
+    pub fn new(outcome: Outcome, reason: Option<Reason>, seq: Option<i64>) -> Self {
+        Self {
+            outcome,
+            reason,
+            seq,
+            lease: None,
+            stored: None,
+        }
+    }
+}
+
+/// The result of applying an event for a synchronous request.
+#[derive(Clone, Debug)]
+pub struct Answered {
+    /// The event's status.
+    pub status: Status,
+    /// The reason for the status.
+    pub reason: Option<Reason>,
+    /// The answer for this delivery and its duplicates, or `None` if the event is not finished.
+    pub answer: Option<StoredAnswer>,
+}
+
+/// A delivery that was refused, for its audit row.
+#[derive(Clone, Debug)]
+pub struct Rejected {
+    /// The source it was meant for.
+    pub source: Arc<str>,
+    /// When it arrived, in milliseconds UTC.
+    pub received_at: i64,
+    /// The kind of rejection.
+    pub outcome: Outcome,
+    /// The reason for the rejection.
+    pub reason: Reason,
+    /// The answer's status code.
+    pub http_status: u16,
+    /// SHA-256 of its body, if that was read completely.
+    pub payload_hash: Option<Hash>,
+    /// Whether its signature was valid, or `None` if it was not checked.
+    pub signature_valid: Option<bool>,
+    /// The sender's address.
+    pub remote_address: Option<String>,
+    /// How long it took, in microseconds.
+    pub duration_us: i64,
+}

@@ -1,0 +1,267 @@
+//! Fingerprints show whether two deliveries of one event id have the same content although their bytes differ.
+//!
+//! A fingerprint is the SHA-256 of the canonical JSON without the source's volatile paths. Keys are sorted bytewise and
+//! strings are decoded. Numbers never pass through a float, so `1` and `1.0` differ.
+//!
+//! It includes a revision of the volatile paths. A stored fingerprint with another revision is recomputed from the
+//! payload.
+
+use sekali_verify::{Json, Pointer};
+use serde::Deserialize;
+use sha2::{Digest as _, Sha256};
+
+/// A SHA-256 digest.
+pub type Hash = [u8; 32];
+
+/// A digest of an event's content, used to compare deliveries with the same event id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fingerprint {
+    /// Identifies the list of volatile paths that was used.
+    pub revision: [u8; 4],
+    /// The digest of the canonical content.
+    pub digest: Hash,
+}
+
+impl Fingerprint {
+    /// Returns the form in which it is stored: revision, then digest.
+    pub fn to_bytes(self) -> [u8; 36] {
+        let mut bytes = [0; 36];
+        bytes[..4].copy_from_slice(&self.revision);
+        bytes[4..].copy_from_slice(&self.digest);
+        bytes
+    }
+
+    /// Reads the stored form.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (revision, digest) = bytes.split_at_checked(4)?;
+        Some(Self {
+            revision: revision.try_into().ok()?,
+            digest: digest.try_into().ok()?,
+        })
+    }
+}
+
+/// How two deliveries with the same id and different bytes are compared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FingerprintRule {
+    /// The canonical JSON values, numbers as written, without the volatile paths.
+    #[default]
+    Canonical,
+    /// Different bytes always count as different content.
+    Raw,
+}
+
+/// Computes fingerprints by one source's rule.
+#[derive(Clone, Debug)]
+pub struct Fingerprinter {
+    rule: FingerprintRule,
+    volatile: Vec<Pointer>,
+    revision: [u8; 4],
+}
+
+impl Fingerprinter {
+    /// Creates a fingerprinter that ignores the `volatile` fields.
+    pub fn new(rule: FingerprintRule, volatile: Vec<Pointer>) -> Self {
+        let mut revision = volatile_revision(&volatile);
+        // The rule is part of the revision: a raw fingerprint is never compared with a canonical one.
+        revision[3] = (revision[3] & 0xfe) | u8::from(rule == FingerprintRule::Raw);
+        Self {
+            rule,
+            volatile,
+            revision,
+        }
+    }
+
+    /// Computes the fingerprint of a parsed body. A body that is not JSON is compared by its bytes.
+    pub fn of(&self, json: Option<&Json<'_>>, payload_hash: Hash) -> Fingerprint {
+        let digest = match (self.rule, json) {
+            (FingerprintRule::Canonical, Some(json)) => {
+                let volatile: Vec<&[String]> = self.volatile.iter().map(Pointer::tokens).collect();
+                let mut hasher = CanonicalHasher {
+                    sha: Sha256::new(),
+                    buffer: Vec::with_capacity(1024),
+                };
+                hasher.write(json, &volatile);
+                hasher.finish()
+            }
+            _ => payload_hash,
+        };
+        Fingerprint {
+            revision: self.revision,
+            digest,
+        }
+    }
+
+    /// Returns whether a stored body has this fingerprint under the current rule.
+    pub fn matches_body(&self, fingerprint: Fingerprint, body: &[u8], payload_hash: Hash) -> bool {
+        let json = Json::parse(body);
+        self.of(json.as_ref().ok(), payload_hash) == fingerprint
+    }
+}
+
+/// Returns the revision of a list of volatile paths: the first four bytes of its digest.
+fn volatile_revision(paths: &[Pointer]) -> [u8; 4] {
+    let mut digest = Sha256::new();
+    for path in paths {
+        digest.update(path.to_string().as_bytes());
+        digest.update([0]);
+    }
+    let digest: [u8; 32] = digest.finalize().into();
+    [digest[0], digest[1], digest[2], digest[3]]
+}
+
+struct CanonicalHasher {
+    sha: Sha256,
+    buffer: Vec<u8>,
+}
+
+impl CanonicalHasher {
+    /// Encodes a value unambiguously: every part has a tag and a length.
+    fn write(&mut self, json: &Json<'_>, volatile: &[&[String]]) {
+        match json {
+            Json::Null => self.put(b'z', b""),
+            Json::Bool(value) => self.put(if *value { b't' } else { b'f' }, b""),
+            Json::Number(text) => self.put(b'n', text.as_bytes()),
+            Json::String(text) => self.put(b's', text.as_bytes()),
+            Json::Array(items) => {
+                self.put(b'a', &items.len().to_le_bytes());
+                for (index, item) in items.iter().enumerate() {
+                    let inner = below(volatile, || index.to_string());
+                    if inner.iter().any(|rest| rest.is_empty()) {
+                        self.put(b'v', b"")
+                    } else {
+                        self.write(item, &inner)
+                    }
+                }
+            }
+            Json::Object(members) => {
+                let mut sorted: Vec<_> = members.iter().collect();
+                sorted.sort_by(|(a, _), (b, _)| a.as_bytes().cmp(b.as_bytes()));
+                self.put(b'o', b"");
+                for (key, value) in sorted {
+                    let inner = below(volatile, || {
+                        String::from_utf8_lossy(key.as_bytes()).into_owned()
+                    });
+                    if inner.iter().any(|rest| rest.is_empty()) {
+                        continue;
+                    }
+                    self.put(b'k', key.as_bytes());
+                    self.write(value, &inner);
+                }
+                self.put(b'e', b"");
+            }
+        }
+    }
+
+    fn put(&mut self, tag: u8, bytes: &[u8]) {
+        let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        self.buffer.push(tag);
+        self.buffer.extend_from_slice(&len.to_le_bytes());
+        self.buffer.extend_from_slice(bytes);
+        if self.buffer.len() > 16 * 1024 {
+            self.sha.update(&self.buffer);
+            self.buffer.clear();
+        }
+    }
+
+    fn finish(mut self) -> Hash {
+        self.sha.update(&self.buffer);
+        self.sha.finalize().into()
+    }
+}
+
+/// Returns the remainders of the volatile paths that start with `key`. An empty one means that the key itself is
+/// volatile.
+fn below<'a>(volatile: &[&'a [String]], key: impl FnOnce() -> String) -> Vec<&'a [String]> {
+    if volatile.is_empty() {
+        return Vec::new();
+    }
+    let key = key();
+    volatile
+        .iter()
+        .filter_map(|path| path.split_first())
+        .filter(|(first, _)| **first == key)
+        .map(|(_, rest)| rest)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn digest_of(body: &str, volatile: &[&str]) -> Hash {
+        let volatile = volatile.iter().map(|path| path.parse().unwrap()).collect();
+        let fingerprinter = Fingerprinter::new(FingerprintRule::Canonical, volatile);
+        fingerprinter
+            .of(Some(&Json::parse(body.as_bytes()).unwrap()), [0; 32])
+            .digest
+    }
+
+    #[test]
+    fn order_whitespace_and_escapes_do_not_matter() {
+        let first = digest_of(r#"{"a":1,"b":["x",{"c":null}]}"#, &[]);
+        assert_eq!(
+            first,
+            digest_of("{ \"b\" : [\"\\u0078\", {\"c\":null}],\n \"a\":1}", &[])
+        );
+    }
+
+    #[test]
+    fn other_values_have_other_fingerprints() {
+        let bodies = [
+            r#"{"a":1}"#,
+            r#"{"a":1.0}"#,
+            r#"{"a":"1"}"#,
+            r#"{"a":1,"b":2}"#,
+            r#"{"a":[1]}"#,
+            r#"{"a":null}"#,
+            r#"{}"#,
+            r#"[]"#,
+            r#"{"a":{}}"#,
+            r#"{"a":"\ud800"}"#,
+            r#"{"a":"\ufffd"}"#,
+            r#"{"ab":"c"}"#,
+            r#"{"a":"bc"}"#,
+        ];
+        for (index, body) in bodies.iter().enumerate() {
+            for other in &bodies[..index] {
+                assert_ne!(
+                    digest_of(body, &[]),
+                    digest_of(other, &[]),
+                    "{body} {other}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn volatile_paths_are_left_out() {
+        let volatile = ["/attempt", "/meta/sent", "/list/0"];
+        let first = digest_of(
+            r#"{"x":1,"attempt":1,"meta":{"sent":"a","by":"b"},"list":[1,2]}"#,
+            &volatile,
+        );
+        assert_eq!(
+            first,
+            digest_of(
+                r#"{"x":1,"attempt":2,"meta":{"sent":"z","by":"b"},"list":[9,2]}"#,
+                &volatile
+            )
+        );
+        assert_ne!(
+            first,
+            digest_of(
+                r#"{"x":1,"attempt":2,"meta":{"sent":"z","by":"c"},"list":[9,2]}"#,
+                &volatile
+            )
+        );
+        assert_ne!(
+            first,
+            digest_of(
+                r#"{"x":1,"attempt":2,"meta":{"sent":"z","by":"b"},"list":[9,3]}"#,
+                &volatile
+            )
+        );
+    }
+}

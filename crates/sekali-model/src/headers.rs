@@ -1,0 +1,135 @@
+//! Stores the allow-listed headers of a delivery as a JSON object. Credentials are stored only as digests.
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+use sha2::{Digest as _, Sha256};
+
+/// Longer values are truncated, because every event of a batch stores a copy of the delivery's headers.
+const MAX_VALUE_BYTES: usize = 4096;
+
+/// The headers to store, and which of them are credentials.
+#[derive(Clone, Debug, Default)]
+pub struct KeptHeaders {
+    names: Vec<(HeaderName, bool)>,
+    /// An extra member of the JSON object that Sekali adds. It is not a header.
+    own_entry: Option<&'static str>,
+}
+
+impl KeptHeaders {
+    #[doc(hidden)]
+    pub fn new(mut names: Vec<HeaderName>, own_entry: Option<&'static str>) -> Self {
+        names.sort_by(|a, b| a.as_str().cmp(b.as_str()));
+        names.dedup();
+        let names = names.into_iter().map(|name| {
+            let is_credential = is_credential(name.as_str());
+            (name, is_credential)
+        });
+        Self {
+            names: names.collect(),
+            own_entry,
+        }
+    }
+
+    /// Encodes the allowed headers of a delivery as a JSON object.
+    #[doc(hidden)]
+    pub fn write(&self, headers: &HeaderMap) -> String {
+        let mut text = String::with_capacity(128);
+        text.push('{');
+        text.extend(self.own_entry);
+        for (name, is_credential) in &self.names {
+            let Some(value) = headers.get(name) else {
+                continue;
+            };
+            let value = if *is_credential {
+                format!("sha256:{}", hex::encode(Sha256::digest(value.as_bytes()))).into()
+            } else {
+                String::from_utf8_lossy(value.as_bytes())
+            };
+            let value = &value[..value.floor_char_boundary(MAX_VALUE_BYTES)];
+            text.push_str(if text.len() == 1 { "\"" } else { ",\"" });
+            text.push_str(name.as_str());
+            text.push_str("\":");
+            // Serializing a string cannot fail.
+            text.push_str(&serde_json::to_string(&value).unwrap_or_default());
+        }
+        text.push('}');
+        text
+    }
+}
+
+/// Decodes stored headers.
+pub fn read(text: &str) -> HeaderMap {
+    let Ok(serde_json::Value::Object(kept)) = serde_json::from_str(text) else {
+        return HeaderMap::new();
+    };
+    let pair = |(name, value): (&String, &serde_json::Value)| {
+        let value = HeaderValue::from_str(value.as_str()?).ok()?;
+        Some((name.parse::<HeaderName>().ok()?, value))
+    };
+    kept.iter().filter_map(pair).collect()
+}
+
+/// Returns whether a header or parameter with this name may carry a credential.
+pub fn is_credential(name: &str) -> bool {
+    const MARKS: [&str; 8] = [
+        "authorization",
+        "cookie",
+        "token",
+        "secret",
+        "signature",
+        "password",
+        "api-key",
+        "hmac",
+    ];
+    // `signature-input` only lists what is signed, and its nonce may be the event id.
+    let is_mark = |mark: &&str| name.contains(*mark) && name != "signature-input";
+    MARKS.iter().any(is_mark) || name.ends_with("-key") && !name.ends_with("idempotency-key")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_kept_as_digests() {
+        for name in [
+            "authorization",
+            "cookie",
+            "x-gitlab-token",
+            "x-custom-key",
+            "x-signature",
+        ] {
+            assert!(is_credential(name), "{name}");
+        }
+        for name in [
+            "x-webhook-id",
+            "signature-input",
+            "content-type",
+            "x-idempotency-key",
+        ] {
+            assert!(!is_credential(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn only_listed_headers_are_kept_and_read_back() {
+        let names = ["x-b", "authorization", "x-a"].map(HeaderName::from_static);
+        let mut headers = HeaderMap::new();
+        headers.insert("x-a", HeaderValue::from_static("quote \" and \\"));
+        headers.insert("x-other", HeaderValue::from_static("not kept"));
+        headers.insert("authorization", HeaderValue::from_static("Bearer fake"));
+        let text = KeptHeaders::new(names.into(), Some(r#"":key":"scoped""#)).write(&headers);
+        assert!(
+            !text.contains("fake") && !text.contains("not kept"),
+            "{text}"
+        );
+        let back = read(&text);
+        assert_eq!(back["x-a"], headers["x-a"]);
+        assert!(
+            back["authorization"]
+                .to_str()
+                .unwrap()
+                .starts_with("sha256:")
+        );
+        assert_eq!(back.len(), 2);
+    }
+}

@@ -1,0 +1,22 @@
+//! The types and rules that all stages share. Nothing here talks to a database or a network.
+//!
+//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
+//! Programs depend on `sekali`.
+
+pub mod answers;
+pub mod clock;
+pub mod error;
+pub mod event;
+pub mod fingerprint;
+pub mod headers;
+pub mod in_flight;
+pub mod limits;
+pub mod machine;
+pub mod observer;
+pub mod order;
+pub mod pattern;
+pub mod private;
+pub mod reason;
+pub mod retry;
+pub mod supervisor;
+pub mod warning;

@@ -1,0 +1,244 @@
+//! Orders events that have the same timestamp, using the sequence information in their payloads. Pure.
+
+use std::cmp::{Ordering, Reverse};
+
+use sekali_verify::Json;
+
+/// A value that increases with each event. Only values of the same variant can be compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SequenceValue {
+    /// A number.
+    Number(i128),
+    /// The time in a UUID of version 1 or 6: tenths of microseconds.
+    Gregorian(u64),
+    /// The time in a ULID or a UUID of version 7: milliseconds.
+    Unix(u64),
+}
+
+impl SequenceValue {
+    /// Parses an integer, a ULID or a time-based UUID.
+    pub fn read(text: &str) -> Option<Self> {
+        let text = text.trim();
+        if let Ok(number) = text.parse() {
+            return Some(Self::Number(number));
+        }
+        match text.len() {
+            26 => ulid(text),
+            36 => uuid(text),
+            _ => None,
+        }
+    }
+
+    /// Compares two values. Returns `None` if they are equal or not comparable.
+    pub fn compare(self, other: Self) -> Option<Ordering> {
+        let ordering = match (self, other) {
+            (Self::Number(one), Self::Number(other)) => one.cmp(&other),
+            (Self::Gregorian(one), Self::Gregorian(other))
+            | (Self::Unix(one), Self::Unix(other)) => one.cmp(&other),
+            _ => return None,
+        };
+        (ordering != Ordering::Equal).then_some(ordering)
+    }
+}
+
+/// Reads the time at the front of a ULID: ten characters of five bits.
+fn ulid(text: &str) -> Option<SequenceValue> {
+    const CROCKFORD: &[u8] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
+    let digit = |byte: u8| {
+        let upper = byte.to_ascii_uppercase();
+        let index = CROCKFORD.iter().position(|known| *known == upper);
+        index.and_then(|index| u64::try_from(index).ok())
+    };
+    let digits = text.bytes().map(digit).collect::<Option<Vec<u64>>>()?;
+    let time = digits[..10].iter().fold(0, |sum, digit| sum << 5 | digit);
+    Some(SequenceValue::Unix(time))
+}
+
+/// Reads the time from a UUID, if its version has one.
+fn uuid(text: &str) -> Option<SequenceValue> {
+    let parts: Vec<&str> = text.split('-').collect();
+    let [low, middle, high, _, _] = parts[..] else {
+        return None;
+    };
+    let hex = |text: &str| u64::from_str_radix(text, 16).ok();
+    let (low, middle, high) = (hex(low)?, hex(middle)?, hex(high)?);
+    let (version, rest) = (high >> 12, high & 0xfff);
+    match version {
+        1 => Some(SequenceValue::Gregorian(rest << 48 | middle << 32 | low)),
+        6 => Some(SequenceValue::Gregorian(low << 28 | middle << 12 | rest)),
+        7 => Some(SequenceValue::Unix(low << 16 | middle)),
+        _ => None,
+    }
+}
+
+/// The change that an event reports.
+#[derive(Clone, Copy)]
+pub struct ChangedFields<'j> {
+    /// The previous values of the changed fields.
+    pub previous: Option<&'j Json<'j>>,
+    /// The current values of all fields.
+    pub current: Option<&'j Json<'j>>,
+}
+
+impl ChangedFields<'_> {
+    /// Returns whether this event can directly follow `other`: its previous values match the other's current ones.
+    fn follows(self, other: ChangedFields<'_>) -> bool {
+        match (self.previous, other.current) {
+            (Some(Json::Object(previous)), Some(current)) if !previous.is_empty() => {
+                matches_previous(self.previous, Some(current))
+            }
+            _ => false,
+        }
+    }
+}
+
+/// The maximum number of tied events that are linked. The work doubles with each.
+pub const MAX_CHAIN: usize = 10;
+
+/// Finds the order in which most events follow the one before them. `base` is the event before all of them, if that is known.
+///
+/// Among equally good orders, it picks the one closest to the input. Returns `None` if the events imply no order.
+pub fn link(events: &[ChangedFields<'_>], base: Option<ChangedFields<'_>>) -> Option<Vec<usize>> {
+    let len = events.len();
+    // `weights[before][next]`. The last row is the base, which counts less: an event between it and these may be missing.
+    let row = |before: Option<ChangedFields<'_>>, weight: u8| -> Vec<u8> {
+        events
+            .iter()
+            .map(|next| weight * u8::from(before.is_some_and(|before| next.follows(before))))
+            .collect()
+    };
+    let weights: Vec<_> = events
+        .iter()
+        .map(|before| row(Some(*before), 2))
+        .chain([row(base, 1)])
+        .collect();
+    // `best[left][before]` is the highest weight that the set `left` can add after `before`, and the event to take
+    // first.
+    let mut best = vec![vec![(0, Reverse(0)); len + 1]; 1 << len];
+    for left in 1..1_usize << len {
+        best[left] = weights
+            .iter()
+            .map(|weights| {
+                (0..len)
+                    .filter(|next| left & 1 << next != 0)
+                    .map(|next| {
+                        (
+                            weights[next] + best[left ^ 1 << next][next].0,
+                            Reverse(next),
+                        )
+                    })
+                    .max()
+                    .unwrap_or_default()
+            })
+            .collect();
+    }
+    let (mut order, mut left) = (Vec::new(), (1 << len) - 1);
+    while left != 0 {
+        let (_, Reverse(next)) = best[left][order.last().copied().unwrap_or(len)];
+        order.push(next);
+        left ^= 1 << next;
+    }
+    let is_symmetric = (0..len).all(|one| {
+        (0..len).all(|other| {
+            weights[one][other] == weights[other][one] && weights[len][one] == weights[len][other]
+        })
+    });
+    (!is_symmetric || (len > 2 && best[(1 << len) - 1][len].0 > 1)).then_some(order)
+}
+
+/// Returns whether `previous` matches `current`. In objects, only the members of `previous` count. Null equals a
+/// missing value.
+fn matches_previous(previous: Option<&Json<'_>>, current: Option<&Json<'_>>) -> bool {
+    match (previous, current) {
+        (Some(Json::Object(previous)), Some(Json::Object(current))) => {
+            previous.iter().all(|(name, value)| {
+                let found = current.iter().find(|(other, _)| other == name);
+                matches_previous(Some(value), found.map(|(_, value)| value))
+            })
+        }
+        (None | Some(Json::Null), None | Some(Json::Null)) => true,
+        (previous, current) => previous == current,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn order(one: &str, other: &str) -> Option<Ordering> {
+        SequenceValue::read(one)?.compare(SequenceValue::read(other)?)
+    }
+
+    #[test]
+    fn time_based_ids_are_ordered() {
+        // RFC 9562 has the first of each pair, which all hold 2022-02-22T19:22:22Z.
+        let later = [
+            (
+                "C232AB00-9414-11EC-B3C8-9F6BDECED846",
+                "c232ab01-9414-11ec-8000-000000000000",
+            ),
+            (
+                "1EC9414C-232A-6B00-B3C8-9F6BDECED846",
+                "1ec9414c-232a-6b01-8000-000000000000",
+            ),
+            (
+                "017F22E2-79B0-7CC3-98C4-DC0C0C07398F",
+                "017f22e2-79b1-7000-8000-000000000000",
+            ),
+            ("01ARZ3NDEKTSV4RRFFQ69G5FAV", "01ARZ3NDEM0000000000000000"),
+            ("9", "10"),
+        ];
+        for (one, other) in later {
+            assert_eq!(order(one, other), Some(Ordering::Less), "{one}");
+            assert_eq!(order(other, one), Some(Ordering::Greater), "{one}");
+            assert_eq!(order(one, one), None, "{one}");
+        }
+        let random = "919108f7-52d1-4320-9bac-f847db4148a8";
+        assert_eq!(SequenceValue::read(random), None);
+        assert_eq!(SequenceValue::read("evt_1"), None);
+        assert_eq!(order("12", "01ARZ3NDEKTSV4RRFFQ69G5FAV"), None);
+    }
+
+    /// Compares two events, each of which reports its previous status.
+    fn chain(
+        previous: [Option<&str>; 2],
+        current: [&str; 2],
+        base: Option<&str>,
+    ) -> Option<Ordering> {
+        let text = |value: &str| format!(r#"{{"status":"{value}","other":1}}"#);
+        let before = previous.map(|value| value.map(|value| format!(r#"{{"status":"{value}"}}"#)));
+        let (now, base) = (current.map(text), base.map(text));
+        let json = |text: &'static str| Json::parse(text.as_bytes()).unwrap();
+        // Leaked because `Json` borrows from its text.
+        let read = |text: String| -> &'static Json<'static> {
+            Box::leak(Box::new(json(Box::leak(text.into_boxed_str()))))
+        };
+        let [one, other] = before.map(|text| text.map(read));
+        let [one_now, other_now] = now.map(read);
+        let changed = |previous, current| ChangedFields {
+            previous,
+            current: Some(current),
+        };
+        let base = base.map(|text| changed(None, read(text)));
+        link(&[changed(one, one_now), changed(other, other_now)], base)
+            .map(|order| order[0].cmp(&order[1]))
+    }
+
+    #[test]
+    fn previous_values_order_tied_events() {
+        let created = chain([Some("incomplete"), None], ["active", "incomplete"], None);
+        assert_eq!(created, Some(Ordering::Greater));
+        // Either may follow the other, unless the state before both is known.
+        let (previous, current) = ([Some("active"), Some("past_due")], ["past_due", "active"]);
+        assert_eq!(chain(previous, current, None), None);
+        assert_eq!(
+            chain(previous, current, Some("active")),
+            Some(Ordering::Less)
+        );
+        // An event between them is still missing.
+        let (previous, current) = ([Some("a"), Some("c")], ["b", "d"]);
+        assert_eq!(chain(previous, current, Some("a")), Some(Ordering::Less));
+        assert_eq!(chain(previous, current, Some("x")), None);
+        assert_eq!(chain([None, None], ["a", "b"], Some("a")), None);
+    }
+}

@@ -1,0 +1,229 @@
+//! Erases events, resets entities and decides about variants. They are recorded as attempt rows, which appear in the event's history.
+
+use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_db::{Conn, Transaction};
+use sekali_engine::store::attempts::insert_attempts;
+use sekali_engine::store::outbox::wake;
+use sekali_engine::store::{operator_attempt, read_state};
+use sekali_model::event::{Delivery, EntityKey};
+use sekali_model::reason::{Reason, Status};
+
+/// Erases an event's body, stored answer, variant contents and message bodies, and discards its unsent messages.
+///
+/// The key and hashes are kept, so a redelivery is still a duplicate.
+#[derive(Clone, Debug)]
+pub struct Erase {
+    /// The event's sequence number.
+    pub seq: i64,
+}
+
+const ERASE_EVENT: &str = "update webhook_inbox set processing_status = 'erased', status_reason = 'erased_by_operator', \
+    response = null, error_message = null, next_attempt_at = null, lease_until = null, lease_token = null \
+    where seq = ? and processing_status <> 'processing'";
+
+/// Skips leased messages, which may have been sent already.
+const DISCARD_MESSAGES: &str = "update webhook_outbox set processing_status = 'discarded', \
+    status_reason = 'erased_by_operator', next_attempt_at = null \
+    where inbox_seq = ? and processing_status in ('received', 'failed', 'dead_letter')";
+
+impl Transaction for Erase {
+    type Output = ();
+    const STEP: &'static str = "erase an event";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        conn.wake_nodes().await?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let event_id = read_state(conn, self.seq).await?.event_id;
+        if conn
+            .execute(ERASE_EVENT, &[self.seq.into()])
+            .await
+            .step(Self::STEP)?
+            != 1
+        {
+            return Err(Error::Conflict {
+                problem: format!("{event_id} is being processed; try again in a moment"),
+            });
+        }
+        const ORDERED_MESSAGES: &str = "select order_key, seq from webhook_outbox where inbox_seq = ? and order_key is not null";
+        let seq = [self.seq.into()];
+        let messages = conn
+            .fetch(ORDERED_MESSAGES, &seq, |row| Ok((row.int(0)?, row.int(1)?)))
+            .await
+            .step(Self::STEP)?;
+        for sql in [
+            "delete from webhook_payloads where seq = ?",
+            // Error messages may quote the payload. Operators' notes (attempt 0) are kept.
+            "update webhook_attempts set message = null where inbox_seq = ? and attempt > 0",
+            "update webhook_variants set body = null, headers = '{}' where inbox_seq = ?",
+            "update webhook_outbox set body = null, topic = null, error_message = null where inbox_seq = ?",
+            "update webhook_outbox_attempts set message = null \
+             where message_seq in (select seq from webhook_outbox where inbox_seq = ?)",
+            DISCARD_MESSAGES,
+        ] {
+            conn.execute(sql, &[self.seq.into()])
+                .await
+                .step(Self::STEP)?;
+        }
+        // Discarded messages no longer block their successors.
+        wake(conn, &messages, now).await?;
+        insert_attempts(
+            conn,
+            &[operator_attempt(
+                self.seq,
+                now,
+                Status::Erased,
+                Reason::ErasedByOperator,
+            )],
+        )
+        .await
+    }
+}
+
+/// Clears an entity's position. Use this if a producer was restored from a backup and restarts at a lower version.
+#[derive(Clone, Debug)]
+pub struct ResetEntity {
+    /// The entity.
+    pub entity: EntityKey,
+}
+
+const RESET: &str = "update webhook_entities set version = null, occurred_at = null, type_rank = 0, last_event_id = null, \
+    deleted = 0, reset_at = ?, updated_at = ? where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+
+const LAST_EVENT: &str = "select max(seq) from webhook_positions where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+
+impl Transaction for ResetEntity {
+    type Output = ();
+    const STEP: &'static str = "reset an entity";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        conn.wake_nodes().await?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let [source, scope, entity_type, entity_id] =
+            sekali_engine::store::entities::columns(&self.entity);
+        let values = [
+            now.into(),
+            now.into(),
+            source,
+            scope,
+            entity_type,
+            entity_id,
+        ];
+        if conn.execute(RESET, &values).await.step(Self::STEP)? != 1 {
+            return Err(Error::NotFound {
+                what: "entity",
+                name: self.entity.entity_id.clone(),
+            });
+        }
+        let last = conn
+            .fetch_one(
+                LAST_EVENT,
+                &[source, scope, entity_type, entity_id],
+                |row| row.opt_int(0),
+            )
+            .await;
+        if let Some(seq) = last.step(Self::STEP)?.flatten() {
+            let status = read_state(conn, seq)
+                .await?
+                .status
+                .unwrap_or(Status::Processed);
+            insert_attempts(
+                conn,
+                &[operator_attempt(seq, now, status, Reason::EntityReset)],
+            )
+            .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Stores a variant as a new event that bypasses the equal-version rule. Its id is `<id>#<first 16 hex digits of its
+/// hash>`.
+#[derive(Clone, Debug)]
+pub struct AcceptVariant {
+    /// The variant's id.
+    pub id: i64,
+    /// The variant as an event, identified again from its stored body and headers.
+    pub event: Box<sekali_model::event::Delivery>,
+}
+
+const ACCEPT: &str = "update webhook_variants set decision = 'accepted' where id = ? and decision is null and body is not null";
+
+/// Marks a variant as needing no action. It is kept as evidence.
+#[derive(Clone, Copy, Debug)]
+pub struct DismissVariant {
+    /// The variant's id.
+    pub id: i64,
+}
+
+impl Transaction for DismissVariant {
+    type Output = ();
+    const STEP: &'static str = "dismiss a variant";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        const DISMISS: &str =
+            "update webhook_variants set decision = 'dismissed' where id = ? and decision is null";
+        match conn
+            .execute(DISMISS, &[self.id.into()])
+            .await
+            .step(Self::STEP)?
+        {
+            1 => Ok(()),
+            _ => Err(Error::Conflict {
+                problem: "the variant was already accepted or dismissed".into(),
+            }),
+        }
+    }
+}
+
+const BYPASS: &str = "update webhook_inbox set bypass_equal = 1 where seq = ?";
+
+impl Transaction for AcceptVariant {
+    /// The new event's sequence number.
+    type Output = i64;
+    const STEP: &'static str = "accept a variant";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<i64> {
+        conn.wake_nodes().await?;
+        if conn
+            .execute(ACCEPT, &[self.id.into()])
+            .await
+            .step(Self::STEP)?
+            != 1
+        {
+            return Err(Error::Conflict {
+                problem: "the variant was already accepted or dismissed, or its content was erased"
+                    .into(),
+            });
+        }
+        let name = self.event.event.event_id.clone();
+        let mut delivery = Delivery::clone(&self.event);
+        delivery.event.replay_key = None;
+        let admitted = sekali_engine::store::Admit {
+            lease: None,
+            deliveries: [delivery].into(),
+        }
+        .run(conn)
+        .await?;
+        let seq = admitted
+            .receipts
+            .first()
+            .and_then(|receipt| receipt.seq)
+            .ok_or(Error::NotFound {
+                what: "event",
+                name,
+            })?;
+        conn.execute(BYPASS, &[seq.into()]).await.step(Self::STEP)?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        insert_attempts(
+            conn,
+            &[operator_attempt(
+                seq,
+                now,
+                Status::Received,
+                Reason::VariantAccepted,
+            )],
+        )
+        .await?;
+        Ok(seq)
+    }
+}

@@ -1,0 +1,372 @@
+//! Listing, redriving and discarding messages.
+
+use sekali_db::error::{DbError, Error, Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Rows};
+use sekali_db::{Conn, Row, Transaction, Value};
+use sekali_engine::store::outbox::{ATTEMPTS, wake};
+use sekali_model::error::storable;
+use sekali_model::limits::NEVER_MS;
+use sekali_model::reason::{Reason, Status};
+use serde::Serialize;
+
+/// A message that delivers an event to a destination.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct MessageRow {
+    /// The message's sequence number in the outbox.
+    pub seq: i64,
+    /// The message id that the destination sees.
+    pub id: String,
+    /// The destination's stable id.
+    pub destination: String,
+    /// The event's sequence number.
+    pub event_seq: i64,
+    /// The id that the sender gave the event.
+    pub event_id: Option<String>,
+    /// The effect that wrote it.
+    pub effect: String,
+    /// The topic that a broker routes it by.
+    pub topic: Option<String>,
+    /// The message's status.
+    pub status: String,
+    /// The reason code for the status.
+    pub reason: Option<String>,
+    /// The HTTP status of the destination's last answer.
+    pub http_status: Option<i64>,
+    /// The last error.
+    pub message: Option<String>,
+    /// The number of attempts made.
+    pub attempts: i64,
+    /// When it was written, in milliseconds UTC.
+    pub created_at: i64,
+    /// When it was finished, in milliseconds UTC.
+    pub processed_at: Option<i64>,
+    /// When the next attempt is due, in milliseconds UTC.
+    pub next_attempt_at: Option<i64>,
+}
+
+macro_rules! message_columns {
+    () => {
+        "seq, nonce, destination, inbox_seq, effect, topic, processing_status, status_reason, http_status, error_message, \
+         attempts, created_at, processed_at, next_attempt_at, \
+         (select i.event_id from webhook_inbox i where i.seq = inbox_seq) from webhook_outbox"
+    };
+}
+
+fn message_row(row: &Row<'_>) -> Result<MessageRow, DbError> {
+    let seq = row.int(0)?;
+    Ok(MessageRow {
+        seq,
+        id: format!("msg_{seq}_{}", row.text(1)?),
+        destination: row.text(2)?,
+        event_seq: row.int(3)?,
+        event_id: row.opt_text(14)?,
+        effect: row.text(4)?,
+        topic: row.opt_text(5)?,
+        status: row.text(6)?,
+        reason: row.opt_text(7)?,
+        http_status: row.opt_int(8)?,
+        message: row.opt_text(9)?,
+        attempts: row.int(10)?,
+        created_at: row.int(11)?,
+        processed_at: row.opt_int(12)?,
+        next_attempt_at: row.opt_int(13)?.filter(|at| *at < NEVER_MS),
+    })
+}
+
+/// Reads an event's messages.
+pub(crate) async fn of_event(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<MessageRow>, DbError> {
+    const OF_EVENT: &str = concat!(
+        "select ",
+        message_columns!(),
+        " where inbox_seq = ? order by seq limit 100"
+    );
+    conn.fetch(OF_EVENT, &[seq.into()], message_row).await
+}
+
+/// Reads messages, oldest first.
+pub(super) async fn read_messages(
+    conn: &mut Conn<'_>,
+    seqs: &[i64],
+) -> Result<Vec<MessageRow>, DbError> {
+    if seqs.is_empty() {
+        return Ok(Vec::new());
+    }
+    let values: Vec<Value<'_>> = seqs.iter().copied().map(Value::Int).collect();
+    let placeholders = vec!["?"; seqs.len()].join(", ");
+    let sql = format!(
+        "select {} where seq in ({placeholders}) order by seq",
+        message_columns!()
+    );
+    conn.fetch(&sql, &values, message_row).await
+}
+
+/// An attempt to send a message.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SendRow {
+    /// The message's sequence number.
+    pub message_seq: i64,
+    /// The attempt number, starting at 1.
+    pub attempt: i64,
+    /// When it began, in milliseconds UTC.
+    pub started_at: i64,
+    /// How long it took, in microseconds.
+    pub duration_us: i64,
+    /// The message's status afterwards.
+    pub status: String,
+    /// The reason code for the status.
+    pub reason: Option<String>,
+    /// The HTTP status of the destination's answer.
+    pub http_status: Option<i64>,
+    /// The error, if any.
+    pub message: Option<String>,
+}
+
+/// Reads the attempts to send an event's messages.
+pub(crate) async fn sends_of_event(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<SendRow>, DbError> {
+    // If a worker pulled a message and never reported back, its attempt is still `processing`. Show it as expired.
+    const SENDS: &str = "select a.message_seq, a.attempt, a.started_at, a.duration_us, a.status, a.reason, a.http_status, \
+        a.message, case when a.status = 'processing' and (o.processing_status <> 'processing' or exists \
+        (select 1 from webhook_outbox_attempts b where b.message_seq = a.message_seq and b.id > a.id)) then 1 else 0 end \
+        from webhook_outbox o join webhook_outbox_attempts a on a.message_seq = o.seq \
+        where o.inbox_seq = ? and a.attempt > 0 order by a.id limit 200";
+    let read = |row: &Row<'_>| {
+        let mut send = SendRow {
+            message_seq: row.int(0)?,
+            attempt: row.int(1)?,
+            started_at: row.int(2)?,
+            duration_us: row.int(3)?,
+            status: row.text(4)?,
+            reason: row.opt_text(5)?,
+            http_status: row.opt_int(6)?,
+            message: row.opt_text(7)?,
+        };
+        if row.int(8)? != 0 {
+            send.status = Status::Failed.code().to_owned();
+            send.reason = Some(Reason::LeaseExpired.code().to_owned());
+        }
+        Ok(send)
+    };
+    conn.fetch(SENDS, &[seq.into()], read).await
+}
+
+/// Lists a destination's scheduled messages or its dead letters.
+#[derive(Clone, Debug)]
+pub struct ListMessages {
+    /// The destination.
+    pub destination: String,
+    /// Whether to list dead letters instead of messages that are waiting or will be retried.
+    pub dead: bool,
+    /// Only messages above this sequence number, for paging through dead letters.
+    pub after: i64,
+    /// Maximum number of results.
+    pub limit: i64,
+}
+
+impl Transaction for ListMessages {
+    type Output = Vec<MessageRow>;
+    const STEP: &'static str = "list messages";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<MessageRow>> {
+        const UNSENT: &str = concat!(
+            "select ",
+            message_columns!(),
+            " where destination = ? and next_attempt_at between ? and ? and seq > ? order by next_attempt_at, seq limit ?"
+        );
+        let (from, to) = if self.dead {
+            (NEVER_MS, NEVER_MS)
+        } else {
+            (0, NEVER_MS - 1)
+        };
+        let values = [
+            Value::Text(&self.destination),
+            from.into(),
+            to.into(),
+            self.after.into(),
+            self.limit.into(),
+        ];
+        conn.fetch(UNSENT, &values, message_row)
+            .await
+            .step(Self::STEP)
+    }
+}
+
+/// An operator action on failed messages or dead letters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MessageAct {
+    /// Sends them again and resets their attempt count.
+    Redrive,
+    /// Drops them unsent, which unblocks later messages.
+    Discard,
+}
+
+/// Redrives or discards messages. Skips those that are queued, in flight or finished.
+#[derive(Clone, Debug)]
+pub struct ChangeMessages {
+    /// The messages' sequence numbers.
+    pub seqs: Vec<i64>,
+    /// The action to take.
+    pub act: MessageAct,
+}
+
+const CHANGE: &str = "update webhook_outbox set processing_status = ?, status_reason = ?, next_attempt_at = ?, \
+    processed_at = ?, stale = case when ? = 1 then 1 else stale end, attempts = 0, lease_until = null, lease_token = null \
+    where seq = ? and processing_status in ('dead_letter', 'failed') and coalesce(status_reason, '') <> ?";
+
+impl Transaction for ChangeMessages {
+    /// How many were changed.
+    type Output = usize;
+    const STEP: &'static str = "change messages";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
+        Ok(self.change(conn).await?.len())
+    }
+}
+
+impl ChangeMessages {
+    /// Returns the sequence numbers of the messages that it changed.
+    async fn change(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
+        conn.wake_nodes().await?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        // A message whose transform failed has no body. A redrive would send the untransformed payload instead.
+        let excluded_reason = match self.act {
+            MessageAct::Redrive => Reason::TransformFailed.code(),
+            MessageAct::Discard => "-",
+        };
+        let (status, reason, due_at) = match self.act {
+            MessageAct::Redrive => (Status::Received, Reason::Redriven, Some(now)),
+            MessageAct::Discard => (Status::Discarded, Reason::DiscardedByOperator, None),
+        };
+        let done_at = due_at.is_none().then_some(now);
+        let mut changed = Vec::new();
+        for seq in &self.seqs {
+            let key = self.order_key(conn, *seq).await?;
+            let is_late = self.act == MessageAct::Redrive && is_overtaken(conn, key, *seq).await?;
+            let values = [
+                Value::Text(status.code()),
+                Value::Text(reason.code()),
+                due_at.into(),
+                done_at.into(),
+                i64::from(is_late).into(),
+                (*seq).into(),
+                Value::Text(excluded_reason),
+            ];
+            if conn.execute(CHANGE, &values).await.step(Self::STEP)? == 1 {
+                changed.push((key, *seq));
+            }
+        }
+        if let ([seq], true) = (&self.seqs[..], changed.is_empty()) {
+            const EXISTS: &str = "select seq from webhook_outbox where seq = ?";
+            let number = [(*seq).into()];
+            let known = conn.fetch_one(EXISTS, &number, |row| row.int(0)).await;
+            if known.step(Self::STEP)?.is_none() {
+                let (what, name) = ("message", seq.to_string());
+                return Err(Error::NotFound { what, name });
+            }
+        }
+        if changed.is_empty() && !self.seqs.is_empty() {
+            let problem = "only failed messages and dead letters can be redriven or discarded; a message whose transform failed can only be discarded";
+            return Err(Error::Conflict {
+                problem: problem.into(),
+            });
+        }
+        if self.act == MessageAct::Discard {
+            let ordered = changed
+                .iter()
+                .filter_map(|(key, seq)| Some(((*key)?, *seq)));
+            wake(conn, &ordered.collect::<Vec<_>>(), now).await?;
+        }
+        Ok(changed.into_iter().map(|(_, seq)| seq).collect())
+    }
+
+    async fn order_key(&self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<i64>> {
+        const KEY: &str = "select order_key from webhook_outbox where seq = ?";
+        let number = [seq.into()];
+        let key = conn.fetch_one(KEY, &number, |row| row.opt_int(0)).await;
+        Ok(key.step(Self::STEP)?.flatten())
+    }
+}
+
+/// Reads the destination of a message, or `None` if there is no such message.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadMessageDestination {
+    seq: i64,
+}
+
+impl ReadMessageDestination {
+    /// Creates the query for the message with this number.
+    pub fn new(seq: i64) -> Self {
+        Self { seq }
+    }
+}
+
+impl Transaction for ReadMessageDestination {
+    type Output = Option<String>;
+    const STEP: &'static str = "look up a message";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<String>> {
+        const DESTINATION: &str = "select destination from webhook_outbox where seq = ?";
+        conn.fetch_one(DESTINATION, &[self.seq.into()], |row| row.text(0))
+            .await
+            .step(Self::STEP)
+    }
+}
+
+/// Returns whether a later message with the same order key has been sent.
+async fn is_overtaken(conn: &mut Conn<'_>, key: Option<i64>, seq: i64) -> Result<bool> {
+    const LATER: &str = "select 1 from webhook_outbox where order_key = ? and seq > ? and processing_status = 'processed' limit 1";
+    let Some(key) = key else { return Ok(false) };
+    let later = conn
+        .fetch_one(LATER, &[key.into(), seq.into()], |row| row.int(0))
+        .await;
+    Ok(later.step(ChangeMessages::STEP)?.is_some())
+}
+
+/// Redrives messages, and records a note for each as attempt 0. The outcome of a bulk retry is found by these notes.
+#[derive(Clone, Debug)]
+pub struct RetryMessages {
+    redrive: ChangeMessages,
+    note: String,
+}
+
+impl RetryMessages {
+    /// Selects the messages with these sequence numbers.
+    pub fn new(seqs: Vec<i64>, note: &str) -> Self {
+        Self {
+            redrive: ChangeMessages {
+                seqs,
+                act: MessageAct::Redrive,
+            },
+            note: storable(note),
+        }
+    }
+}
+
+impl Transaction for RetryMessages {
+    /// How many were queued.
+    type Output = usize;
+    const STEP: &'static str = "retry messages";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
+        let seqs = self.redrive.change(conn).await?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let mut rows = Rows::with_capacity(8, seqs.len());
+        for seq in &seqs {
+            rows.push([
+                Value::Int(*seq),
+                Value::Int(0),
+                now.into(),
+                Value::Int(0),
+                Value::Text(Status::Received.code()),
+                Value::Text(Reason::Redriven.code()),
+                None::<i64>.into(),
+                Value::Text(&self.note),
+            ]);
+        }
+        conn.change(BulkWrite::insert(&ATTEMPTS, rows))
+            .await
+            .step(Self::STEP)?;
+        Ok(seqs.len())
+    }
+}

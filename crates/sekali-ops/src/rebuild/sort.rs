@@ -1,0 +1,75 @@
+//! Sorts an entity's stored events.
+
+use sekali_db::Conn;
+use sekali_db::error::Result;
+use sekali_engine::apply::tie::PositionedEvent;
+use sekali_engine::sources::source::Source;
+use sekali_engine::store::EventSummary;
+use sekali_model::event::EntityKey;
+use sekali_model::order::{Position, Standing};
+use sekali_model::reason::{Reason, Status};
+
+/// Sorts events from oldest to newest. `events` is in arrival order, and `last` is the entity's position.
+///
+/// This is an insertion sort because it reuses the workers' comparison. That comparison may query the database, and it
+/// prefers the earlier of two events with the same version.
+pub(super) async fn sort(
+    conn: &mut Conn<'_>,
+    source: &Source,
+    key: &EntityKey,
+    events: Vec<EventSummary>,
+    last: Option<&Position>,
+) -> Result<Vec<EventSummary>> {
+    let mut sorted: Vec<EventSummary> = Vec::with_capacity(events.len());
+    // The events before this index came before a reset, and are older than all others.
+    let mut reset_at = 0;
+    let is_last =
+        |event: &EventSummary| last.is_some_and(|last| last.event_id == event.position.event_id);
+    for mut event in events {
+        let precedes_reset = event.precedes_reset;
+        if matches!(
+            event.status,
+            Some(Status::Processed | Status::IgnoredOutOfOrder | Status::IgnoredUnmatched)
+        ) {
+            let placed = PositionedEvent {
+                source,
+                key,
+                seq: event.seq,
+                position: &event.position,
+                is_accepted_variant: event.is_accepted_variant,
+                is_untimed: !event.position.is_placed() && source.mapping.rules.have_untimed(),
+            };
+            let mut index = sorted.len();
+            while index > reset_at {
+                let other = &sorted[index - 1];
+                // Workers do not apply events strictly in arrival order, so their decision takes precedence.
+                let were_compared =
+                    ![event.status, other.status].contains(&Some(Status::IgnoredUnmatched));
+                let is_newer = if were_compared && (is_last(&event) || is_last(other)) {
+                    is_last(&event)
+                } else {
+                    match placed.compare(conn, Some(&other.position)).await?.0 {
+                        Standing::Stale(Reason::EqualVersion) => {
+                            (event.status, other.status)
+                                == (Some(Status::Processed), Some(Status::IgnoredOutOfOrder))
+                        }
+                        standing => standing == Standing::Newer,
+                    }
+                };
+                if is_newer {
+                    break;
+                }
+                index -= 1;
+            }
+            event.position = match last {
+                Some(last) if is_last(&event) => last.clone(),
+                _ => placed.position_after(sorted[..index].last().map(|before| &before.position)),
+            };
+            sorted.insert(index, event);
+        }
+        if precedes_reset {
+            reset_at = sorted.len();
+        }
+    }
+    Ok(sorted)
+}

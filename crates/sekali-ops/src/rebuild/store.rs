@@ -1,0 +1,101 @@
+//! The statements of a rebuild: listing a source's entities, and swapping two tables.
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Transaction, Value, quoted};
+use sekali_model::event::EntityKey;
+
+/// Reads the next page of a source's entities, in key order.
+#[derive(Clone, Debug)]
+pub(crate) struct NextEntities {
+    pub(crate) source: String,
+    /// The last entity of the previous page.
+    pub(crate) after: Option<EntityKey>,
+    /// Only entities updated at or after this time, in milliseconds UTC.
+    pub(crate) since_ms: i64,
+    pub(crate) limit: i64,
+}
+
+// "After this key", split into three index ranges so that no database reads more rows than it returns.
+const AFTER_KEY: [&str; 3] = [
+    "scope = ? and entity_type = ? and entity_id > ?",
+    "scope = ? and entity_type > ? and entity_id > ?",
+    "scope > ? and entity_type >= ? and entity_id > ?",
+];
+
+impl Transaction for NextEntities {
+    type Output = Vec<EntityKey>;
+    const STEP: &'static str = "read entities";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<EntityKey>> {
+        let [scope, entity_type, entity_id] = self
+            .after
+            .as_ref()
+            .map(|key| [&*key.scope, &*key.entity_type, &*key.entity_id])
+            .unwrap_or_default();
+        let mut found = Vec::new();
+        for (range, key) in AFTER_KEY.iter().zip([
+            [scope, entity_type, entity_id],
+            [scope, entity_type, ""],
+            [scope, "", ""],
+        ]) {
+            let sql = format!(
+                "select scope, entity_type, entity_id from webhook_entities where source = ? and {range} \
+                 and updated_at >= ? order by scope, entity_type, entity_id limit ?"
+            );
+            let left = self.limit - i64::try_from(found.len()).unwrap_or(i64::MAX);
+            let key = key.map(Value::Text);
+            let others = [self.since_ms.into(), left.into()];
+            let values = [&[Value::Text(&self.source)], &key[..], &others].concat();
+            let more = conn.fetch(&sql, &values, |row| {
+                Ok(EntityKey {
+                    source: self.source.as_str().into(),
+                    scope: row.text(0)?,
+                    entity_type: row.text(1)?,
+                    entity_id: row.text(2)?,
+                })
+            });
+            found.extend(more.await.step(Self::STEP)?);
+            if found.len() as i64 >= self.limit {
+                break;
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Replaces a table with another one, and keeps the original under a new name.
+#[derive(Clone, Debug)]
+pub struct SwapTables {
+    /// The table to replace.
+    pub table: String,
+    /// The replacement, which is renamed to `table`.
+    pub fresh: String,
+    /// The new name of the original table.
+    pub old: String,
+}
+
+impl Transaction for SwapTables {
+    type Output = ();
+    const STEP: &'static str = "swap tables";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        let Self { table, fresh, old } = self;
+        let sql = match conn {
+            // A single statement, because MySQL commits each rename statement separately.
+            Conn::MySql { .. } => {
+                let [table, fresh, old] = [table, fresh, old].map(|name| quoted(name, '`'));
+                format!("rename table {table} to {old}, {fresh} to {table}")
+            }
+            Conn::Sqlite { .. } | Conn::Postgres { .. } => {
+                // The name after `rename to` must not include a schema.
+                let [plain, old] = [table, old].map(|name| name.rsplit('.').next().unwrap_or(name));
+                let [table, fresh, plain, old] =
+                    [table, fresh, plain, old].map(|name| quoted(name, '"'));
+                format!(
+                    "alter table {table} rename to {old}; alter table {fresh} rename to {plain}"
+                )
+            }
+        };
+        conn.change_tables(&sql).await.step(Self::STEP)
+    }
+}

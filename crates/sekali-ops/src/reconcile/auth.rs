@@ -1,0 +1,90 @@
+//! Turns the API key into a header. No other module sees the key, and no error here quotes it.
+
+use base64::Engine as _;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
+use http::header::AUTHORIZATION;
+use http::{HeaderName, HeaderValue};
+use sekali_db::error::{Error, Result};
+use sekali_model::clock::Clock;
+use sekali_verify::api::Auth;
+use serde_json::json;
+use tokio_rustls::rustls::SignatureScheme;
+use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
+use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+
+use super::Reconciler;
+
+/// The header that authenticates a request.
+#[derive(Clone, PartialEq)]
+pub(super) struct Credential {
+    pub(super) name: HeaderName,
+    pub(super) value: HeaderValue,
+}
+
+impl Credential {
+    fn new(name: HeaderName, value: &str) -> Option<Self> {
+        let mut value = HeaderValue::from_str(value).ok()?;
+        value.set_sensitive(true);
+        Some(Self { name, value })
+    }
+
+    pub(super) fn bearer(token: &str) -> Option<Self> {
+        Self::new(AUTHORIZATION, &format!("Bearer {token}"))
+    }
+}
+
+/// Reads the key. With OAuth, the result is for the token endpoint.
+pub(super) fn credential(reconciler: &Reconciler) -> Result<Credential> {
+    let error =
+        |problem: &str| Error::config(format!("source.{}.api.key", reconciler.source.id), problem);
+    let key =
+        (reconciler.read_secret)(&reconciler.key_reference).map_err(|problem| error(&problem))?;
+    let key = String::from_utf8(key).map_err(|_| error("is not UTF-8"))?;
+    let key = key.trim_start_matches('\u{feff}').trim();
+    let credential = match &reconciler.api.auth {
+        _ if key.is_empty() => return Err(error("is empty")),
+        Auth::Oauth(_) if !key.contains(':') => {
+            return Err(error("must have the form CLIENT_ID:SECRET"));
+        }
+        Auth::Basic | Auth::Oauth(_) => {
+            let colon = if key.contains(':') { "" } else { ":" };
+            let login = BASE64_STANDARD.encode(format!("{key}{colon}"));
+            Credential::new(AUTHORIZATION, &format!("Basic {login}"))
+        }
+        Auth::Header(name) => name
+            .parse()
+            .ok()
+            .and_then(|name| Credential::new(name, key)),
+        Auth::JwtIssuer(setting) => match reconciler.values.get(setting) {
+            Some(issuer) => Credential::bearer(&jwt(key, issuer).ok_or_else(|| {
+                error(&format!(
+                    "must be an RSA private key in PEM, since api.settings.{setting} is set"
+                ))
+            })?),
+            None => Credential::bearer(key),
+        },
+        _ => Credential::bearer(key),
+    };
+    credential.ok_or_else(|| error("cannot be sent in a header; it must be one line of text"))
+}
+
+/// Signs a token that is valid for ten minutes, starting a minute ago in case the provider's clock is behind.
+fn jwt(pem: &str, issuer: &str) -> Option<String> {
+    let issued = Clock::System.now_ms() / 1000 - 60;
+    let signed = [
+        json!({ "alg": "RS256", "typ": "JWT" }),
+        json!({ "iss": issuer, "iat": issued, "exp": issued + 600 }),
+    ]
+    .map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()))
+    .join(".");
+    let signature = any_supported_type(&PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()?)
+        .ok()?
+        .choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256])?
+        .sign(signed.as_bytes())
+        .ok()?;
+    Some(format!(
+        "{signed}.{}",
+        BASE64_URL_SAFE_NO_PAD.encode(signature)
+    ))
+}

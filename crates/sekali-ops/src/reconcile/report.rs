@@ -1,0 +1,152 @@
+//! The progress and the result of a run.
+
+use std::time::Duration;
+
+use sekali_model::reason::Status;
+use serde::Serialize;
+
+/// What a run is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Progress {
+    /// Another process is reconciling the same source.
+    WaitingForOtherRun,
+    /// This many events have been compared.
+    Compared(usize),
+    /// The provider asked for a pause of this length.
+    RateLimited(Duration),
+    /// The provider has been asked to resend this many deliveries.
+    Resending(usize),
+}
+
+impl std::fmt::Display for Progress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::WaitingForOtherRun => write!(
+                f,
+                "waiting for another process that is reconciling this source"
+            ),
+            Self::Compared(count) => write!(f, "{count} events compared"),
+            Self::RateLimited(pause) => write!(
+                f,
+                "waiting {} s for the provider's rate limit",
+                pause.as_secs_f64().ceil()
+            ),
+            Self::Resending(count) => {
+                write!(f, "waiting for the provider to resend {count} deliveries")
+            }
+        }
+    }
+}
+
+/// Why a missing event is not filled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// It is older than the source's oldest stored event, so it may have been applied already.
+    Older,
+    /// The provider removed values from its payload.
+    Redacted,
+    /// It is ordered by arrival, so it would overwrite what a later event wrote.
+    Overtaken,
+    /// The provider has no payload for it, or one that the source refuses.
+    NoPayload,
+}
+
+/// How a missing event reached the inbox.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Recovery {
+    /// The provider delivered it, with a signature.
+    Resent,
+    /// It was taken from the log.
+    Reconciled,
+}
+
+/// A listed event that the inbox lacked.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct MissingEvent {
+    /// Its id.
+    pub event_id: String,
+    /// Its tenant.
+    pub scope: String,
+    /// Its type, if its payload was read.
+    pub event_type: Option<String>,
+    /// Its time in the log, in milliseconds UTC.
+    pub listed_at: i64,
+    /// Whether the id is the provider's. If not, the event may be stored under another one.
+    pub has_id: bool,
+    /// Why it cannot be filled.
+    pub obstacle: Option<Obstacle>,
+    /// How it was filled. `None` if it is still missing.
+    pub recovery: Option<Recovery>,
+}
+
+impl MissingEvent {
+    /// Returns whether it counts for the metric. An older event was another handler's to receive.
+    pub(super) fn is_open(&self) -> bool {
+        self.recovery.is_none() && self.obstacle != Some(Obstacle::Older)
+    }
+}
+
+/// The result of a run.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// The source's id.
+    pub source: String,
+    /// The start of the window, in milliseconds UTC.
+    pub since: i64,
+    /// The end of the window.
+    pub until: i64,
+    /// The number of events in the log. It is the sum of the next four.
+    pub listed: usize,
+    /// Stored events that are finished, including those that had nothing to change.
+    pub applied: usize,
+    /// Stored events that wait for a worker or a retry.
+    pub pending: usize,
+    /// Stored events that are dead letters.
+    pub dead_letters: usize,
+    /// The events that the inbox lacked, oldest first.
+    pub missing: Vec<MissingEvent>,
+    /// A warning if a part of the window could not be judged.
+    pub gap: Option<String>,
+    /// Why the provider was not asked to resend everything.
+    pub resend_problem: Option<String>,
+}
+
+impl Report {
+    /// Returns the number of missing events that were filled.
+    pub fn filled(&self) -> usize {
+        self.missing
+            .iter()
+            .filter(|event| event.recovery.is_some())
+            .count()
+    }
+
+    pub(super) fn count_stored(&mut self, status: Status) {
+        match status {
+            Status::DeadLetter => self.dead_letters += 1,
+            _ if status.is_pending() => self.pending += 1,
+            _ => self.applied += 1,
+        }
+    }
+
+    pub(super) fn log(&self) {
+        if let Some(gap) = &self.gap {
+            tracing::warn!(target: "sekali::reconcile::report", event = "reconcile.gap", source = self.source, "{gap}");
+        }
+        tracing::info!(
+            target: "sekali::reconcile::report", event = "reconcile.finished",
+            source = self.source,
+            listed = self.listed,
+            filled = self.filled(),
+            missing = self.missing.iter().filter(|event| event.is_open()).count(),
+            resend_problem = self.resend_problem,
+            "compared the inbox with the provider's log"
+        );
+    }
+}

@@ -1,0 +1,150 @@
+//! Compares listed events with the inbox, and admits those that are missing.
+
+use std::sync::Arc;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{Rows, Select};
+use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_engine::store::Admit;
+use sekali_model::event::{Delivery, EntityKey, Receipt};
+use sekali_model::reason::Status;
+
+const STEP: &str = "compare listed events with the inbox";
+
+/// An event's key within its source.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct EventKey {
+    pub(crate) scope: String,
+    pub(crate) event_id: String,
+}
+
+/// Reads the status of events. Each event has a list of keys that it may be stored under.
+pub(crate) struct FindStatuses {
+    pub(crate) source: Arc<str>,
+    pub(crate) events: Vec<Vec<EventKey>>,
+}
+
+static STATUS: Select = Select::new(
+    "processing_status",
+    "webhook_inbox",
+    "source = {0} and scope = {1} and event_id = {2}",
+    &[Kind::Key, Kind::Key, Kind::Key],
+);
+
+impl Transaction for FindStatuses {
+    /// One for each event. `None` if it is not stored.
+    type Output = Vec<Option<Status>>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let mut rows = Rows::with_capacity(3, self.events.len());
+        let mut event_of_row = Vec::new();
+        for (event, keys) in self.events.iter().enumerate() {
+            for key in keys {
+                rows.push([&*self.source, &key.scope, &key.event_id].map(Value::Text));
+                event_of_row.push(event);
+            }
+        }
+        let found = conn
+            .select_all(&STATUS, &rows, |index, row| Ok((index, row.text(0)?)))
+            .await
+            .step(STEP)?;
+        let mut statuses = vec![None; self.events.len()];
+        for (row, status) in found {
+            statuses[event_of_row[row]] = Status::from_code(&status);
+        }
+        Ok(statuses)
+    }
+}
+
+/// Finds the time of a source's oldest delivered event. Any time before `since_ms` is as good as the oldest, which
+/// saves reading all events of an old source.
+pub(crate) struct FindOldest {
+    pub(crate) source: Arc<str>,
+    pub(crate) since_ms: i64,
+    /// Whether to use the time when an event occurred, or else when it was received.
+    pub(crate) by_occurrence: bool,
+}
+
+impl Transaction for FindOldest {
+    type Output = Option<i64>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
+        const DELIVERED: &str =
+            "from webhook_inbox where source = ? and coalesce(signature_valid, 1) = 1";
+        let values = [Value::Text(&self.source), self.since_ms.into()];
+        let older = format!("select received_at {DELIVERED} and received_at < ? limit 1");
+        if let Some(at) = conn
+            .fetch_one(&older, &values, |row| row.int(0))
+            .await
+            .step(STEP)?
+        {
+            return Ok(Some(at));
+        }
+        let oldest = format!("select min(received_at), min(occurred_at) {DELIVERED}");
+        conn.fetch_one(&oldest, &values[..1], |row| {
+            let occurred = row
+                .opt_int(1)?
+                .filter(|_| self.by_occurrence)
+                .map(|ns| ns / 1_000_000);
+            Ok(row.opt_int(0)?.into_iter().chain(occurred).min())
+        })
+        .await
+        .step(STEP)
+        .map(Option::flatten)
+    }
+}
+
+/// Reads whether any event of a source has a tenant.
+pub(crate) struct HasTenants(pub(crate) Arc<str>);
+
+impl Transaction for HasTenants {
+    type Output = bool;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        const ANY: &str =
+            "select 1 from webhook_inbox where source = ? and scope > '' order by scope limit 1";
+        let found = conn
+            .fetch_one(ANY, &[Value::Text(&self.0)], |_| Ok(()))
+            .await;
+        Ok(found.step(STEP)?.is_some())
+    }
+}
+
+/// Reads whether an event changed an entity after a time.
+pub(crate) struct IsChangedSince {
+    pub(crate) entity: EntityKey,
+    pub(crate) at_ms: i64,
+}
+
+impl Transaction for IsChangedSince {
+    type Output = bool;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        const UPDATED: &str = "select updated_at from webhook_entities where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+        let key = &self.entity;
+        let key = [&*key.source, &key.scope, &key.entity_type, &key.entity_id].map(Value::Text);
+        let updated = conn.fetch_one(UPDATED, &key, |row| row.int(0)).await;
+        Ok(updated.step(STEP)? > Some(self.at_ms))
+    }
+}
+
+/// Admits listed events like deliveries. It needs no running engine, so a command can do it beside the server.
+pub(crate) struct TakeIn(pub(crate) Arc<[Delivery]>);
+
+impl Transaction for TakeIn {
+    type Output = Vec<Receipt>;
+    const STEP: &'static str = "store missing events";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<Receipt>> {
+        conn.wake_nodes().await?;
+        let admit = Admit {
+            deliveries: self.0.clone(),
+            lease: None,
+        };
+        Ok(admit.run(conn).await?.receipts)
+    }
+}

@@ -1,0 +1,34 @@
+//! The queries of the console, the commands and the alerts. They change nothing.
+
+mod alert_conditions;
+mod changes;
+mod current;
+mod database_warnings;
+mod depth;
+mod destination;
+mod history;
+mod latency;
+mod missing;
+mod null_columns;
+mod outcome;
+mod replay_preview;
+
+pub use alert_conditions::{AlertCondition, AlertConditions, ReadAlertConditions};
+pub use changes::{ColumnChange, changes};
+pub use current::{CurrentEntity, CurrentRow, CurrentValue, RowLookup, current_entity};
+pub use database_warnings::{DatabaseWarning, ReadDatabaseWarnings};
+pub use depth::{Depth, QueueDepth, ReadClock, ReadDepth};
+pub use destination::{DestinationAttempts, PageMessages, ReadDestinationAttempts};
+pub(crate) use history::ReadOrigins;
+pub use history::{
+    AttemptRow, CountRetryable, CountStatuses, DeliveryRow, EntityHistory, EntityPage, EntityRow,
+    EntityTypes, EventPage, EventRow, FailedEvent, FailureGroup, FindEntity, GapRow, GroupFailures,
+    IdMatches, Latest, ListEntities, ListEvents, ListGaps, ListGapsAfter, ListVariants,
+    NextRetryable, OpenVariant, ReadEntityPage, ReadEvents, ReadLatest, RetryBounds, Retryable,
+    SearchIds, ShowEntity, ShowEvent, StatusCounts, StoredEvent, Story, WaitingEntity,
+};
+pub use latency::{AnswerLatency, ReadLatency};
+pub use missing::{Completeness, read_completeness};
+pub use null_columns::null_columns;
+pub use outcome::{BulkOutcome, ReadReplayOutcome, RetryReceipt};
+pub use replay_preview::ReplayPreview;

@@ -1,0 +1,370 @@
+//! Reads an entity's rows from the user's tables, and names the event that set each value.
+//!
+//! It covers the tables that upserts keep in the order of events. What an event wrote is extracted from its body with
+//! the current effects.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use sekali_db::error::Result;
+use sekali_db::{Cell, ReadRow, Store, WriteKind};
+use sekali_engine::apply::prepare::plans;
+use sekali_engine::sources::effect::{
+    ColumnConfig, EffectAction, EventField, FieldRef, KeptTable, Plan, RowEffect, Transition,
+};
+use sekali_engine::sources::source::Source;
+use sekali_engine::store::ReadPast;
+use sekali_model::error::chain;
+use sekali_model::event::EntityKey;
+use sekali_model::headers;
+use sekali_model::order::origins::Origins;
+use sekali_model::private::HIDDEN;
+use sekali_verify::ValueSource;
+
+use crate::reports::ReadOrigins;
+
+/// How long to wait for a user's table, which a migration may have locked.
+const ROW_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An entity as the user's tables have it now.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct CurrentEntity {
+    /// Its row in each table.
+    pub rows: Vec<CurrentRow>,
+    /// Whether its versions are counters, so that a skipped number is a missing event.
+    pub has_counted_versions: bool,
+    /// Whether its state machine reads a private field.
+    pub is_state_private: bool,
+}
+
+/// An entity's row in one table.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CurrentRow {
+    /// The table.
+    pub table: String,
+    /// The result of reading it. Unless the row was found, the values are those of the events.
+    pub lookup: RowLookup,
+    /// The mapped columns, keys first.
+    pub values: Vec<CurrentValue>,
+}
+
+/// The result of looking for a row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RowLookup {
+    /// The table has the row.
+    Found,
+    /// The table has no such row.
+    Absent,
+    /// The row could not be read, for this reason.
+    Unreadable(String),
+}
+
+/// The value of a column. Private values are replaced by a placeholder.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CurrentValue {
+    /// The column.
+    pub column: String,
+    /// The value, unless it is null.
+    pub value: Option<String>,
+    /// The id of the event that set it.
+    pub event_id: Option<String>,
+    /// The number of that event, if it is still stored.
+    pub event_seq: Option<i64>,
+    /// The event's value, if the table certainly has another.
+    pub instead_of: Option<String>,
+}
+
+/// An event that is the origin of a value.
+struct OriginEvent {
+    seq: i64,
+    /// The cells of each upsert and delete, by the effect's index. `None` if the body is gone.
+    rows: Option<Vec<(usize, Vec<Cell>)>>,
+}
+
+/// Reads an entity's rows, and the origin of each value. A table that cannot be read is not an error.
+pub async fn current_entity(
+    store: &Store,
+    source: &Source,
+    entity: &EntityKey,
+) -> Result<CurrentEntity> {
+    let (state, seqs) = store.read(ReadOrigins(entity.clone())).await?;
+    let origins = Origins::read(state.origins.as_deref(), state.position.as_ref());
+    let events = origin_events(store, source, seqs).await?;
+    let mut rows = Vec::new();
+    for table in source.kept_tables() {
+        let reader = RowReader {
+            source,
+            entity,
+            table,
+            origins: &origins,
+            events: &events,
+        };
+        rows.extend(reader.read(store).await);
+    }
+    let differs = rows
+        .iter()
+        .flat_map(|row| &row.values)
+        .any(|value| value.instead_of.is_some());
+    // An event that was applied between the reads explains any difference.
+    if differs && store.read(ReadOrigins(entity.clone())).await?.0 != state {
+        for value in rows.iter_mut().flat_map(|row| &mut row.values) {
+            value.instead_of = None;
+        }
+    }
+    Ok(CurrentEntity {
+        rows,
+        has_counted_versions: source.mapping.counts_changes(),
+        is_state_private: is_all_private(source)
+            || transitions(source).any(|step| step.state.may_read(&source.private)),
+    })
+}
+
+/// A form is hidden as a whole, and so is the document inside it.
+fn is_all_private(source: &Source) -> bool {
+    !source.private.is_empty() && source.mapping.decode.document.is_some()
+}
+
+/// Reads events and plans their rows. Returns them by id.
+async fn origin_events(
+    store: &Store,
+    source: &Source,
+    mut seqs: Vec<i64>,
+) -> Result<HashMap<String, OriginEvent>> {
+    let mut found = HashMap::new();
+    while !seqs.is_empty() {
+        let (events, read_count) = store.read(ReadPast { seqs: seqs.clone() }).await?;
+        seqs.drain(..read_count);
+        for mut event in events.into_iter().map(|past| past.event) {
+            let headers = headers::read(&event.headers);
+            let rows = event.body.take().map(Bytes::from).map(|body| {
+                let (plans, _) = plans(source, &mut event, &headers, &body, |effect| {
+                    effect.row().is_some()
+                });
+                plans
+                    .into_iter()
+                    .filter_map(|(index, plan)| match plan {
+                        Ok(Plan::Row(cells)) => Some((index, cells)),
+                        _ => None,
+                    })
+                    .collect()
+            });
+            found.insert(
+                event.position.event_id,
+                OriginEvent {
+                    seq: event.seq,
+                    rows,
+                },
+            );
+        }
+    }
+    Ok(found)
+}
+
+fn transitions(source: &Source) -> impl Iterator<Item = &Transition> {
+    source
+        .effects
+        .iter()
+        .filter_map(|effect| -> Option<&Transition> {
+            match effect.action() {
+                EffectAction::Step(transition) => Some(transition),
+                _ => None,
+            }
+        })
+}
+
+/// Reads an entity's row in one table.
+struct RowReader<'a> {
+    source: &'a Source,
+    entity: &'a EntityKey,
+    table: &'a KeptTable,
+    origins: &'a Origins,
+    events: &'a HashMap<String, OriginEvent>,
+}
+
+impl<'a> RowReader<'a> {
+    /// Returns `None` if the entity's events do not write the table.
+    async fn read(&self, store: &Store) -> Option<CurrentRow> {
+        self.origins.of_table(&self.table.name).next()??;
+        let table = self.table.name.clone();
+        let Some((row, key)) = self.key_from_events().or_else(|| self.key_from_entity()) else {
+            let lookup = RowLookup::Unreadable("no stored event has its key".to_owned());
+            return Some(CurrentRow {
+                table,
+                lookup,
+                values: Vec::new(),
+            });
+        };
+        let write = self.table.upsert_of_all(row, &self.source.effects);
+        let names: Vec<String> = write.columns().names().cloned().collect();
+        let mut expected = key.clone();
+        expected.extend(
+            names[key.len()..]
+                .iter()
+                .map(|name| self.written(name, &key)),
+        );
+        let read = ReadRow {
+            write,
+            expected: expected.clone(),
+            time_offset: self.source.time_offset().map(str::to_owned),
+        };
+        let has_private = !self.source.private.is_empty();
+        let unreadable = |why: &str| (RowLookup::Unreadable(why.to_owned()), Vec::new());
+        let (lookup, stored) = match tokio::time::timeout(ROW_TIMEOUT, store.read(read)).await {
+            Ok(Ok(Some(stored))) => (RowLookup::Found, stored),
+            Ok(Ok(None)) => (RowLookup::Absent, Vec::new()),
+            // The error may quote a private value.
+            Ok(Err(_)) if has_private => {
+                unreadable("the query failed; `sekali check` tests the table")
+            }
+            Ok(Err(error)) => unreadable(&chain(&error)),
+            Err(_) => unreadable("the database did not answer in time"),
+        };
+        let mut values = Vec::new();
+        for (index, (column, cell)) in names.into_iter().zip(expected).enumerate() {
+            let written = cell.clone().into_text();
+            let (value, differs) = match stored.get(index) {
+                Some(stored) => (stored.text.clone(), stored.differs),
+                None if cell.is_value() => (written.clone(), false),
+                None => continue,
+            };
+            let is_shared = self.has_other_writers(&column);
+            // A statement or handler may have copied a private value into any column.
+            let is_hidden = self.is_private(&column)
+                || (has_private && !self.table.opaque.is_empty() && value != written);
+            let event = self.origin_event(&column);
+            // The column was mapped later, or an earlier release recorded only the entity's last event.
+            let is_unset =
+                cell == Cell::Keep && !is_shared && event.is_some_and(|event| event.rows.is_some());
+            let origin = self
+                .origins
+                .of_column(&table, &column)
+                .filter(|_| index >= key.len() && !is_unset);
+            values.push(CurrentValue {
+                value: if is_hidden {
+                    Some(HIDDEN.to_owned())
+                } else {
+                    value
+                },
+                event_id: origin.map(|origin| origin.event_id.clone()),
+                event_seq: origin.and(event).map(|event| event.seq),
+                instead_of: (differs && origin.is_some() && !is_hidden && !is_shared)
+                    .then(|| written.unwrap_or_else(|| "null".to_owned())),
+                column,
+            });
+        }
+        Some(CurrentRow {
+            table,
+            lookup,
+            values,
+        })
+    }
+
+    fn origin_event(&self, column: &str) -> Option<&'a OriginEvent> {
+        self.events
+            .get(&self.origins.of_column(&self.table.name, column)?.event_id)
+    }
+
+    /// Lists an event's writes to the table, the last one first.
+    fn writes(&self, event: Option<&'a OriginEvent>) -> Vec<(&'a RowEffect, &'a [Cell])> {
+        let rows = event
+            .and_then(|event| event.rows.as_deref())
+            .unwrap_or_default();
+        rows.iter()
+            .rev()
+            .filter_map(|(index, cells)| Some((self.source.effects[*index].row()?, &cells[..])))
+            .filter(|(row, _)| row.write.table() == self.table.name)
+            .collect()
+    }
+
+    /// Returns what a column's origin wrote to the row with this key, or [`Cell::Keep`].
+    fn written(&self, column: &str, key: &[Cell]) -> Cell {
+        self.writes(self.origin_event(column))
+            .into_iter()
+            .filter(|(row, cells)| {
+                row.key(cells)
+                    .iter()
+                    .map(Cell::to_text)
+                    .eq(key.iter().map(Cell::to_text))
+            })
+            .map(|(row, cells)| row.cell(cells, column))
+            .find(|cell| *cell != Cell::Keep)
+            .unwrap_or(Cell::Keep)
+    }
+
+    fn key_from_events(&self) -> Option<(&'a RowEffect, Vec<Cell>)> {
+        self.origins
+            .of_table(&self.table.name)
+            .flatten()
+            .flat_map(|origin| self.writes(self.events.get(&origin.event_id)))
+            .map(|(row, cells)| (row, row.key(cells).to_vec()))
+            .next()
+    }
+
+    /// Finds the key without a body. That works if the key is read from the same fields as the entity's.
+    fn key_from_entity(&self) -> Option<(&'a RowEffect, Vec<Cell>)> {
+        let (mapping, entity) = (&self.source.mapping, self.entity);
+        let parts: [(EventField, &[ValueSource], &str); 4] = [
+            (EventField::EntityId, &mapping.entity_id, &entity.entity_id),
+            (
+                EventField::EntityType,
+                &mapping.entity_type,
+                &entity.entity_type,
+            ),
+            (EventField::Scope, &mapping.scope, &entity.scope),
+            (EventField::Source, &[], &entity.source),
+        ];
+        let cell = |column: &ColumnConfig| {
+            let (.., value) = parts
+                .iter()
+                .find(|(field, places, _)| match &column.from.0[..] {
+                    [FieldRef::Event(read)] => read == field,
+                    [FieldRef::Place(read)] => places.first() == Some(read),
+                    _ => false,
+                })?;
+            Some(Cell::Text((*value).to_owned()))
+        };
+        self.table
+            .rows(&self.source.effects)
+            .filter(|(_, row)| row.write.kind() == WriteKind::Upsert)
+            .find_map(|(_, row)| {
+                Some((
+                    row,
+                    row.columns()
+                        .take(row.write.key_len())
+                        .map(cell)
+                        .collect::<Option<Vec<_>>>()?,
+                ))
+            })
+    }
+
+    /// Returns the transition that stores its state in a column.
+    fn transition(&self, column: &str) -> Option<&'a Transition> {
+        transitions(self.source).find(|step| {
+            step.column
+                .as_ref()
+                .is_some_and(|state| state.table() == self.table.name && state.column() == column)
+        })
+    }
+
+    fn has_other_writers(&self, column: &str) -> bool {
+        !self.table.opaque.is_empty() || self.transition(column).is_some()
+    }
+
+    fn is_private(&self, column: &str) -> bool {
+        let private = &self.source.private;
+        is_all_private(self.source)
+            || self
+                .transition(column)
+                .is_some_and(|step| step.state.may_read(private))
+            || self
+                .table
+                .rows(&self.source.effects)
+                .flat_map(|(_, row)| row.names().zip(row.columns()))
+                .any(|(name, config)| name == column && config.may_read(private))
+    }
+}

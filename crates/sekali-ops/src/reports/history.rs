@@ -1,0 +1,162 @@
+//! History queries: event lists, the full history of an event, and entities with their version gaps.
+
+use sekali_db::Row;
+use sekali_db::error::DbError;
+use sekali_model::event::EventOrigin;
+use sekali_model::limits::NEVER_MS;
+use serde::Serialize;
+
+mod bodies;
+mod cause;
+mod counts;
+mod entity;
+mod entity_list;
+mod entity_page;
+mod failures;
+mod gaps;
+mod latest;
+mod list;
+mod retryable;
+mod search;
+mod story;
+mod variants;
+
+pub use bodies::{ReadEvents, StoredEvent};
+pub use counts::{CountStatuses, StatusCounts};
+pub use entity::{EntityHistory, GapRow, ShowEntity};
+pub use entity_list::{EntityRow, EntityTypes, FindEntity, ListEntities};
+pub(crate) use entity_page::ReadOrigins;
+pub use entity_page::{EntityPage, ReadEntityPage};
+pub use failures::{FailedEvent, FailureGroup, GroupFailures};
+pub use gaps::{ListGaps, ListGapsAfter, WaitingEntity};
+pub use latest::{Latest, ReadLatest};
+pub use list::{EventPage, ListEvents};
+pub use retryable::{CountRetryable, NextRetryable, RetryBounds, Retryable};
+pub use search::{IdMatches, SearchIds};
+pub use story::{AttemptRow, DeliveryRow, ShowEvent, Story};
+pub use variants::{ListVariants, OpenVariant};
+
+/// An event in the inbox.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "EventRow", transform = add_derived_fields))]
+#[serde(remote = "Self")]
+pub struct EventRow {
+    /// The event's sequence number in the inbox.
+    pub seq: i64,
+    /// The source's stable id.
+    pub source: String,
+    /// The tenant.
+    pub scope: String,
+    /// The id that the sender gave the event.
+    pub event_id: String,
+    /// The event type.
+    pub event_type: String,
+    /// The entity type.
+    pub entity_type: String,
+    /// The entity's id.
+    pub entity_id: String,
+    /// The entity version stated in the event.
+    pub source_version: Option<i64>,
+    /// When it happened, in nanoseconds UTC.
+    pub occurred_at: Option<i64>,
+    /// The URL that its content comes from.
+    pub source_url: Option<String>,
+    /// The sender's hash of the content.
+    pub content_hash: Option<String>,
+    /// The producer named in the event.
+    pub producer: Option<String>,
+    /// SHA-256 of its body, in hex.
+    pub payload_hash: String,
+    /// Whether its signature was verified. Not set for an unsigned source, and false if its origin is not a webhook.
+    pub signature_valid: Option<bool>,
+    /// When it was received, in milliseconds UTC.
+    pub received_at: i64,
+    /// When it was finished, in milliseconds UTC.
+    pub processed_at: Option<i64>,
+    /// The processing status.
+    pub status: String,
+    /// The reason code for the status.
+    pub reason: Option<String>,
+    /// The last error.
+    pub error_message: Option<String>,
+    /// How many attempts were made.
+    pub attempts: i64,
+    /// When the next attempt is due, in milliseconds UTC.
+    pub next_attempt_at: Option<i64>,
+}
+
+impl EventRow {
+    /// Returns how the event entered the inbox.
+    pub fn origin(&self) -> EventOrigin {
+        EventOrigin::of(self.signature_valid, self.payload_hash.as_bytes())
+    }
+}
+
+/// Adds derived fields to the JSON. As fields of the struct, they would break programs that construct it.
+impl Serialize for EventRow {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct WithDerived<'r> {
+            #[serde(flatten, with = "EventRow")]
+            row: &'r EventRow,
+            origin: EventOrigin,
+            occurred_at_ms: Option<i64>,
+        }
+        WithDerived {
+            row: self,
+            origin: self.origin(),
+            occurred_at_ms: self.occurred_at.map(|at| at.div_euclid(1_000_000)),
+        }
+        .serialize(serializer)
+    }
+}
+
+#[cfg(feature = "schema")]
+fn add_derived_fields(schema: &mut schemars::Schema) {
+    if let Some(properties) = schema.get_mut("properties") {
+        properties["origin"] = serde_json::json!({
+            "description": "How it entered the inbox: `webhook`, `reconciled` or `imported`.",
+            "type": "string",
+        });
+        properties["occurred_at_ms"] = serde_json::json!({
+            "description": "When it happened, in milliseconds UTC. JavaScript cannot hold `occurred_at` exactly.",
+            "type": ["integer", "null"],
+        });
+    }
+}
+
+macro_rules! event_columns {
+    () => {
+        "seq, source, scope, event_id, event_type, entity_type, entity_id, source_version, occurred_at, source_url, \
+         content_hash, producer, payload_hash, signature_valid, received_at, processed_at, processing_status, \
+         status_reason, error_message, attempts, next_attempt_at"
+    };
+}
+use event_columns;
+
+fn event_row(row: &Row<'_>) -> Result<EventRow, DbError> {
+    Ok(EventRow {
+        seq: row.int(0)?,
+        source: row.text(1)?,
+        scope: row.text(2)?,
+        event_id: row.text(3)?,
+        event_type: row.text(4)?,
+        entity_type: row.text(5)?,
+        entity_id: row.text(6)?,
+        source_version: row.opt_int(7)?,
+        occurred_at: row.opt_int(8)?,
+        source_url: row.opt_text(9)?,
+        content_hash: row.opt_text(10)?,
+        producer: row.opt_text(11)?,
+        payload_hash: row.opt_bytes(12)?.map(hex::encode).unwrap_or_default(),
+        signature_valid: row.opt_int(13)?.map(|valid| valid != 0),
+        received_at: row.int(14)?,
+        processed_at: row.opt_int(15)?,
+        status: row.text(16)?,
+        reason: row.opt_text(17)?,
+        error_message: row.opt_text(18)?,
+        attempts: row.int(19)?,
+        next_attempt_at: row.opt_int(20)?.filter(|at| *at < NEVER_MS),
+    })
+}

@@ -1,0 +1,92 @@
+//! Reads events with their bodies, a limited amount at a time.
+
+use std::collections::{BTreeMap, HashMap};
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{Kind, Rows, Select};
+use sekali_db::{Conn, Transaction};
+use sekali_engine::store::MAX_BODY_BYTES;
+
+use super::{EventRow, event_columns, event_row};
+
+/// An event with its headers and body.
+#[derive(Clone, Debug)]
+pub struct StoredEvent {
+    /// The event's metadata and status.
+    pub row: EventRow,
+    /// The stored headers, as a JSON object.
+    pub headers: String,
+    /// The raw body, or `None` if it was pruned or erased.
+    pub body: Option<Vec<u8>>,
+}
+
+/// Reads events in the given order until their bodies reach 16 MiB.
+#[derive(Clone, Debug)]
+pub struct ReadEvents {
+    /// The events' sequence numbers.
+    pub seqs: Vec<i64>,
+}
+
+const NUMBER: &[Kind] = &[Kind::Int];
+
+static EVENTS: Select = Select::new(event_columns!(), "webhook_inbox", "seq = {0}", NUMBER);
+static PAYLOADS: Select = Select::new("headers, body", "webhook_payloads", "seq = {0}", NUMBER);
+static LENGTHS: Select = Select::new("length(body)", "webhook_payloads", "seq = {0}", NUMBER);
+
+impl Transaction for ReadEvents {
+    /// The events, and how many entries of `seqs` were consumed.
+    type Output = (Vec<StoredEvent>, usize);
+    const STEP: &'static str = "read events";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<(Vec<StoredEvent>, usize)> {
+        if self.seqs.is_empty() {
+            return Ok((Vec::new(), 0));
+        }
+        let consumed = self.fitting(conn).await?;
+        let rows: Rows<'_> = self.seqs[..consumed].iter().copied().collect();
+        let events: BTreeMap<usize, EventRow> = conn
+            .select_all(&EVENTS, &rows, |index, row| Ok((index, event_row(row)?)))
+            .await
+            .step(Self::STEP)?
+            .into_iter()
+            .collect();
+        let mut payloads: HashMap<usize, _> = conn
+            .select_all(&PAYLOADS, &rows, |index, row| {
+                Ok((index, (row.opt_text(0)?, row.opt_bytes(1)?)))
+            })
+            .await
+            .step(Self::STEP)?
+            .into_iter()
+            .collect();
+        let event = |(index, row)| {
+            let (headers, body) = payloads.remove(&index).unwrap_or_default();
+            StoredEvent {
+                headers: headers.unwrap_or_default(),
+                body,
+                row,
+            }
+        };
+        Ok((events.into_iter().map(event).collect(), consumed))
+    }
+}
+
+impl ReadEvents {
+    /// Returns how many leading events fit in one batch.
+    async fn fitting(&self, conn: &mut Conn<'_>) -> Result<usize> {
+        let rows: Rows<'_> = self.seqs.iter().copied().collect();
+        let lengths: HashMap<usize, Option<i64>> = conn
+            .select_all(&LENGTHS, &rows, |index, row| Ok((index, row.opt_int(0)?)))
+            .await
+            .step(Self::STEP)?
+            .into_iter()
+            .collect();
+        let mut bytes = 0;
+        let fits = |index: &usize| {
+            let fits = bytes < MAX_BODY_BYTES;
+            let len = lengths.get(index).copied().flatten().unwrap_or(0);
+            bytes += usize::try_from(len).unwrap_or(0);
+            fits
+        };
+        Ok((0..self.seqs.len()).take_while(fits).count())
+    }
+}

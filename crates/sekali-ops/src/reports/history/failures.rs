@@ -1,0 +1,128 @@
+//! Groups failed events by source and cause.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Transaction, Value};
+use sekali_model::limits::NEVER_MS;
+use sekali_model::reason::Status;
+
+use super::cause::error_pattern;
+use super::retryable::CAN_RETRY;
+
+/// An event in a [`FailureGroup`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct FailedEvent {
+    /// Its sequence number.
+    pub seq: i64,
+    /// When it last failed, in milliseconds UTC.
+    pub failed_at: i64,
+    /// False if it was unusable when it arrived, or if its payload is gone.
+    pub can_retry: bool,
+}
+
+/// A source's events whose errors differ only in ids and values.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct FailureGroup {
+    /// The source's stable id.
+    pub source: String,
+    /// The reason code.
+    pub reason: String,
+    /// The sequence number of one of the events.
+    pub sample_seq: i64,
+    /// That event's error. It may quote the payload.
+    pub sample: Option<String>,
+    /// The events, oldest first.
+    pub events: Vec<FailedEvent>,
+}
+
+/// Groups the dead letters, or the events that will be retried.
+#[derive(Clone, Debug)]
+pub struct GroupFailures {
+    source: Option<String>,
+    status: Status,
+}
+
+impl GroupFailures {
+    /// The most events that are grouped.
+    pub const MAX_EVENTS: usize = 5_000;
+
+    /// Selects the events with the status `dead_letter` or `failed`.
+    pub fn new(source: Option<String>, status: Status) -> Self {
+        Self { source, status }
+    }
+}
+
+impl Transaction for GroupFailures {
+    /// The groups, largest first, and whether there are more events than were grouped.
+    type Output = (Vec<FailureGroup>, bool);
+    const STEP: &'static str = "group failed events";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        // With `=`, a planner could sort by the primary key and walk through the finished rows.
+        let due = if self.status == Status::DeadLetter {
+            ">="
+        } else {
+            "<"
+        };
+        let of_source = if self.source.is_some() {
+            " and source = ?"
+        } else {
+            ""
+        };
+        let sql = format!(
+            "select seq, coalesce(processed_at, (select max(a.started_at) from webhook_attempts a \
+             where a.inbox_seq = webhook_inbox.seq), received_at), case when {CAN_RETRY} then 1 else 0 end, \
+             source, status_reason, error_message from webhook_inbox \
+             where next_attempt_at {due} {NEVER_MS} and seq > 0 and processing_status = ?{of_source} \
+             order by next_attempt_at desc, seq desc limit {}",
+            Self::MAX_EVENTS + 1
+        );
+        let mut values = vec![Value::Text(self.status.code())];
+        values.extend(self.source.as_deref().map(Value::Text));
+        let rows = conn
+            .fetch(&sql, &values, |row| {
+                let event = FailedEvent {
+                    seq: row.int(0)?,
+                    failed_at: row.int(1)?,
+                    can_retry: row.int(2)? != 0,
+                };
+                Ok((
+                    event,
+                    row.text(3)?,
+                    row.opt_text(4)?.unwrap_or_default(),
+                    row.opt_text(5)?,
+                ))
+            })
+            .await
+            .step(Self::STEP)?;
+        let is_cut = rows.len() > Self::MAX_EVENTS;
+        let mut groups = BTreeMap::new();
+        for (event, source, reason, sample) in rows.into_iter().take(Self::MAX_EVENTS) {
+            groups
+                .entry((
+                    source.clone(),
+                    reason.clone(),
+                    sample.as_deref().map(error_pattern),
+                ))
+                .or_insert_with(|| FailureGroup {
+                    source,
+                    reason,
+                    sample_seq: event.seq,
+                    sample,
+                    events: Vec::new(),
+                })
+                .events
+                .push(event);
+        }
+        let mut groups: Vec<FailureGroup> = groups.into_values().collect();
+        for group in &mut groups {
+            group.events.sort_unstable_by_key(|event| event.seq);
+        }
+        groups.sort_by_key(|group| Reverse(group.events.len()));
+        Ok((groups, is_cut))
+    }
+}

@@ -1,0 +1,206 @@
+//! Finds entities, events, messages and replays by a part of their id.
+//!
+//! The start of an id is found through the indexes, however old it is. Any other part is found only among the newest
+//! events. No query uses `like`, so no character is special.
+
+use sekali_db::error::{DbError, Result, StepContext as _};
+use sekali_db::{Conn, Row, Transaction, Value};
+use sekali_engine::store::scan::ids::{self, prefix_upper_bound};
+use sekali_model::event::EntityKey;
+
+use super::EventRow;
+use super::entity_page::events_by_seq;
+use crate::messages::{MessageRow, of_event};
+
+/// The most matches of each kind.
+const MAX_MATCHES: usize = 10;
+
+/// The first columns of the primary key of `webhook_positions`.
+const ENTITY_COLUMNS: [&str; 4] = ["entity_id", "entity_type", "source", "scope"];
+
+/// Searches for ids.
+#[derive(Clone, Debug)]
+pub struct SearchIds {
+    text: String,
+}
+
+/// The first matches of a search. Exact matches come first.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct IdMatches {
+    /// The entities.
+    pub entities: Vec<EntityKey>,
+    /// The events.
+    pub events: Vec<EventRow>,
+    /// The messages.
+    pub messages: Vec<MessageRow>,
+    /// The ids of the replays.
+    pub replays: Vec<String>,
+    /// Whether matches were left out.
+    pub has_more: bool,
+    /// Whether there are too many tenants to search the older event ids of all.
+    pub skipped_tenants: bool,
+}
+
+impl Transaction for SearchIds {
+    type Output = IdMatches;
+    const STEP: &'static str = "search for an id";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<IdMatches> {
+        let number = self
+            .text
+            .strip_prefix('#')
+            .unwrap_or(&self.text)
+            .parse::<i64>()
+            .ok();
+        let mut entities = self.entities(conn).await.step(Self::STEP)?;
+        let (by_prefix, skipped_tenants) =
+            ids::first_with_prefix(conn, &self.text, MAX_MATCHES + 1).await?;
+        let (recent_seqs, recent_entities) = self.recent(conn).await.step(Self::STEP)?;
+        let mut seqs = Vec::new();
+        add_new(&mut seqs, by_prefix);
+        add_new(&mut seqs, recent_seqs);
+        add_new(&mut entities, recent_entities);
+        if let Some(number) = number {
+            seqs.retain(|seq| *seq != number);
+            seqs.insert(0, number);
+        }
+        let mut events = events_by_seq(conn, &seqs).await?;
+        let mut replays = self.replays(conn).await.step(Self::STEP)?;
+        let messages = self.messages(conn).await.step(Self::STEP)?;
+        let has_more = entities.len().max(events.len()).max(replays.len()) > MAX_MATCHES;
+        entities.truncate(MAX_MATCHES);
+        events.truncate(MAX_MATCHES);
+        replays.truncate(MAX_MATCHES);
+        Ok(IdMatches {
+            entities,
+            events,
+            messages,
+            replays,
+            has_more,
+            skipped_tenants,
+        })
+    }
+}
+
+impl SearchIds {
+    /// The number of newest events in which any part of an id is found, ignoring case.
+    pub const RECENT_EVENTS: i64 = 5_000;
+
+    /// Creates a search for a part of an id, or for an event's `#number`.
+    pub fn new(text: &str) -> Self {
+        Self {
+            text: text.to_owned(),
+        }
+    }
+
+    async fn entities(&self, conn: &mut Conn<'_>) -> Result<Vec<EntityKey>, DbError> {
+        let mut found = Vec::new();
+        let mut next = first_entity(conn, &[Value::Text(&self.text)], ">=").await?;
+        while found.len() <= MAX_MATCHES
+            && let Some(entity) = next.take()
+            && entity.entity_id.starts_with(&self.text)
+        {
+            // Skips to the next tenant, source, type or id. `distinct` would read every event of the entity.
+            let key = [
+                &*entity.entity_id,
+                &*entity.entity_type,
+                &*entity.source,
+                &*entity.scope,
+            ]
+            .map(Value::Text);
+            for len in (1..=key.len()).rev() {
+                next = first_entity(conn, &key[..len], ">").await?;
+                if next.is_some() {
+                    break;
+                }
+            }
+            found.push(entity);
+        }
+        Ok(found)
+    }
+
+    /// Matches the ids of the newest events and their entities. The databases disagree on case, so it is done here.
+    async fn recent(&self, conn: &mut Conn<'_>) -> Result<(Vec<i64>, Vec<EntityKey>), DbError> {
+        const NEWEST: &str = "select entity_id, entity_type, source, scope, event_id, seq from webhook_inbox \
+            order by seq desc limit ?";
+        let part = self.text.to_lowercase();
+        let (mut seqs, mut entities) = (Vec::new(), Vec::new());
+        conn.fetch(NEWEST, &[Value::Int(Self::RECENT_EVENTS)], |row| {
+            if row.text(0)?.to_lowercase().contains(&part) {
+                add_new(&mut entities, [entity_key(row)?]);
+            }
+            if row.text(4)?.to_lowercase().contains(&part) {
+                add_new(&mut seqs, [row.int(5)?]);
+            }
+            Ok(())
+        })
+        .await?;
+        Ok((seqs, entities))
+    }
+
+    /// Finds a message by the number in its id, `msg_NUMBER_NONCE`.
+    async fn messages(&self, conn: &mut Conn<'_>) -> Result<Vec<MessageRow>, DbError> {
+        const EVENT: &str = "select inbox_seq from webhook_outbox where seq = ?";
+        let number = self
+            .text
+            .strip_prefix("msg_")
+            .and_then(|rest| rest.split('_').next()?.parse::<i64>().ok());
+        let mut messages = Vec::new();
+        if let Some(seq) = number
+            && let Some(event) = conn
+                .fetch_one(EVENT, &[Value::Int(seq)], |row| row.int(0))
+                .await?
+        {
+            messages = of_event(conn, event).await?;
+            messages.retain(|message| message.id.starts_with(&self.text));
+        }
+        Ok(messages)
+    }
+
+    async fn replays(&self, conn: &mut Conn<'_>) -> Result<Vec<String>, DbError> {
+        const REPLAYS: &str =
+            "select id from webhook_replays where id >= ? and id <= ? order by id limit ?";
+        let first = self.text.to_lowercase();
+        let last = prefix_upper_bound(&first);
+        let values = [
+            Value::Text(&first),
+            Value::Text(&last),
+            Value::Int(MAX_MATCHES as i64 + 1),
+        ];
+        conn.fetch(REPLAYS, &values, |row| row.text(0)).await
+    }
+}
+
+/// Finds the first entity that has all parts of `key` but the last, which is compared by `operator`.
+async fn first_entity(
+    conn: &mut Conn<'_>,
+    key: &[Value<'_>],
+    operator: &str,
+) -> Result<Option<EntityKey>, DbError> {
+    let sql = format!(
+        "select {} from webhook_positions where {} {operator} ? order by {} limit 1",
+        ENTITY_COLUMNS.join(", "),
+        ENTITY_COLUMNS[..key.len()].join(" = ? and "),
+        ENTITY_COLUMNS[key.len() - 1..].join(", "),
+    );
+    conn.fetch_one(&sql, key, entity_key).await
+}
+
+fn entity_key(row: &Row<'_>) -> Result<EntityKey, DbError> {
+    Ok(EntityKey {
+        entity_id: row.text(0)?,
+        entity_type: row.text(1)?,
+        source: row.text(2)?.into(),
+        scope: row.text(3)?,
+    })
+}
+
+/// Adds matches that are not listed yet, up to one more than is returned.
+fn add_new<T: PartialEq>(found: &mut Vec<T>, more: impl IntoIterator<Item = T>) {
+    for item in more {
+        if found.len() <= MAX_MATCHES && !found.contains(&item) {
+            found.push(item);
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! The full history of an event: its deliveries, variants, attempts, messages and entity.
+
+use sekali_db::error::{DbError, Error, Result, StepContext as _};
+use sekali_db::{Conn, Row, Transaction, Value};
+use sekali_engine::store::VariantRow;
+use sekali_engine::store::scan::ids::{self, IdRange};
+use sekali_model::event::EntityKey;
+use serde::Serialize;
+
+use super::{EntityHistory, EventRow, ShowEntity, event_columns, event_row};
+use crate::messages::{MessageRow, SendRow, of_event, sends_of_event};
+
+/// A request that delivered an event.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DeliveryRow {
+    /// When it arrived, in milliseconds UTC.
+    pub received_at: i64,
+    /// The outcome code.
+    pub outcome: String,
+    /// The reason code for the outcome.
+    pub reason: Option<String>,
+    /// The HTTP status of the answer.
+    pub http_status: i64,
+    /// SHA-256 of its body, in hex.
+    pub payload_hash: String,
+    /// Whether its signature was valid.
+    pub signature_valid: Option<bool>,
+    /// The sender's address.
+    pub remote_address: Option<String>,
+    /// How long it took, in microseconds.
+    pub duration_us: i64,
+}
+
+/// An attempt to apply an event, or an operator action.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AttemptRow {
+    /// The attempt number, starting at 1. Operator actions have 0.
+    pub attempt: i64,
+    /// When it started, in milliseconds UTC.
+    pub started_at: i64,
+    /// How long it took, in microseconds.
+    pub duration_us: i64,
+    /// The event's status afterwards.
+    pub status: String,
+    /// The reason code for the status.
+    pub reason: Option<String>,
+    /// A human-readable explanation.
+    pub message: Option<String>,
+    /// The decision of each effect.
+    pub decisions: serde_json::Value,
+}
+
+/// The full history of an event.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Story {
+    /// The event.
+    pub event: EventRow,
+    /// Its stored headers, as a JSON object.
+    pub headers: Option<String>,
+    /// Its body, if it is still stored.
+    #[serde(skip)]
+    pub body: Option<Vec<u8>>,
+    /// Its deliveries, oldest first.
+    pub deliveries: Vec<DeliveryRow>,
+    /// Its variants, oldest first.
+    pub variants: Vec<VariantRow>,
+    /// Its attempts, oldest first.
+    pub attempts: Vec<AttemptRow>,
+    /// Its messages to destinations, oldest first.
+    pub messages: Vec<MessageRow>,
+    /// The attempts to send those messages, oldest first.
+    pub sends: Vec<SendRow>,
+    /// Its entity, with that entity's latest events.
+    pub entity: Option<EntityHistory>,
+}
+
+/// Reads the full history of an event.
+#[derive(Clone, Debug)]
+pub struct ShowEvent {
+    /// The event id, or `#` followed by the sequence number.
+    pub id: String,
+    /// The source, needed if the id is ambiguous.
+    pub source: Option<String>,
+}
+
+/// Maximum number of events with the same id, across sources and tenants, to read individually.
+const MAX_ID_MATCHES: usize = 50;
+
+const BY_SEQ: &str = concat!(
+    "select ",
+    event_columns!(),
+    " from webhook_inbox where seq = ?"
+);
+const BY_ID: &str = concat!(
+    "select ",
+    event_columns!(),
+    " from webhook_inbox where event_id = ? and (? is null or source = ?)"
+);
+const PAYLOAD: &str = "select headers, body from webhook_payloads where seq = ?";
+const DELIVERIES: &str = "select received_at, outcome, reason, http_status, payload_hash, signature_valid, remote_address, \
+    duration_us from webhook_deliveries where inbox_seq = ? order by id limit 200";
+const VARIANTS: &str = "select id, event_id, payload_hash, seen, first_at, last_at, decision, headers, body \
+    from webhook_variants where inbox_seq = ? order by id";
+const ATTEMPTS: &str = "select attempt, started_at, duration_us, status, reason, message, decisions from webhook_attempts \
+    where inbox_seq = ? order by id limit 200";
+
+impl Transaction for ShowEvent {
+    type Output = Story;
+    const STEP: &'static str = "read an event's history";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Story> {
+        let event = self.find(conn).await?;
+        let seq = [event.seq.into()];
+        let (headers, body) = conn
+            .fetch_one(PAYLOAD, &seq, |row| {
+                Ok((row.opt_text(0)?, row.opt_bytes(1)?))
+            })
+            .await
+            .step(Self::STEP)?
+            .unwrap_or_default();
+        let deliveries = conn
+            .fetch(DELIVERIES, &seq, delivery_row)
+            .await
+            .step(Self::STEP)?;
+        let variants = conn
+            .fetch(VARIANTS, &seq, variant_row)
+            .await
+            .step(Self::STEP)?;
+        let attempts = conn
+            .fetch(ATTEMPTS, &seq, attempt_row)
+            .await
+            .step(Self::STEP)?;
+        let messages = of_event(conn, event.seq).await.step(Self::STEP)?;
+        let sends = sends_of_event(conn, event.seq).await.step(Self::STEP)?;
+        let entity = match (ShowEntity {
+            entity: entity_of(&event),
+        })
+        .run(conn)
+        .await
+        {
+            Ok(entity) => Some(entity),
+            // The event has no entity, or no worker has processed it yet.
+            Err(Error::NotFound { .. }) => None,
+            Err(error) => return Err(error),
+        };
+        Ok(Story {
+            event,
+            headers,
+            body,
+            deliveries,
+            variants,
+            attempts,
+            messages,
+            sends,
+            entity,
+        })
+    }
+}
+
+impl ShowEvent {
+    async fn find(&self, conn: &mut Conn<'_>) -> Result<EventRow> {
+        let seq = self
+            .id
+            .strip_prefix('#')
+            .and_then(|number| number.parse::<i64>().ok());
+        let mut found = match seq {
+            Some(seq) => self.by_seqs(conn, &[seq]).await?,
+            None => self.by_id(conn).await?,
+        };
+        if found.len() > 1 {
+            let matches: Vec<_> = found
+                .iter()
+                .map(|event| format!("#{} at {}", event.seq, event.source))
+                .collect();
+            let problem = format!(
+                "{} matches {} events: {}; select one by its #number",
+                self.id,
+                found.len(),
+                matches.join(", ")
+            );
+            return Err(Error::Conflict { problem });
+        }
+        found.pop().ok_or_else(|| Error::NotFound {
+            what: "event",
+            name: self.id.clone(),
+        })
+    }
+
+    async fn by_seqs(&self, conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<EventRow>> {
+        let mut found = Vec::new();
+        for seq in seqs {
+            let event = conn.fetch_one(BY_SEQ, &[(*seq).into()], event_row).await;
+            found.extend(event.step(Self::STEP)?);
+        }
+        Ok(found)
+    }
+
+    async fn by_id(&self, conn: &mut Conn<'_>) -> Result<Vec<EventRow>> {
+        let source = self.source.as_deref();
+        let (first, last) = (&*self.id, &*self.id);
+        let ids = IdRange {
+            source,
+            first,
+            last,
+        };
+        if let Some(seqs) = ids::find(conn, &ids, MAX_ID_MATCHES).await? {
+            return self.by_seqs(conn, &seqs).await;
+        }
+        let values = [Value::Text(&self.id), source.into(), source.into()];
+        conn.fetch(BY_ID, &values, event_row).await.step(Self::STEP)
+    }
+}
+
+fn entity_of(event: &EventRow) -> EntityKey {
+    EntityKey {
+        source: event.source.as_str().into(),
+        scope: event.scope.clone(),
+        entity_type: event.entity_type.clone(),
+        entity_id: event.entity_id.clone(),
+    }
+}
+
+fn delivery_row(row: &Row<'_>) -> Result<DeliveryRow, DbError> {
+    Ok(DeliveryRow {
+        received_at: row.int(0)?,
+        outcome: row.text(1)?,
+        reason: row.opt_text(2)?,
+        http_status: row.int(3)?,
+        payload_hash: row.opt_bytes(4)?.map(hex::encode).unwrap_or_default(),
+        signature_valid: row.opt_int(5)?.map(|valid| valid != 0),
+        remote_address: row.opt_text(6)?,
+        duration_us: row.int(7)?,
+    })
+}
+
+fn variant_row(row: &Row<'_>) -> Result<VariantRow, DbError> {
+    Ok(VariantRow {
+        id: row.int(0)?,
+        event_id: row.text(1)?,
+        payload_hash: row.opt_bytes(2)?.map(hex::encode).unwrap_or_default(),
+        seen: row.int(3)?,
+        first_at: row.int(4)?,
+        last_at: row.int(5)?,
+        decision: row.opt_text(6)?,
+        headers: row.text(7)?,
+        body: row.opt_bytes(8)?,
+    })
+}
+
+fn attempt_row(row: &Row<'_>) -> Result<AttemptRow, DbError> {
+    Ok(AttemptRow {
+        attempt: row.int(0)?,
+        started_at: row.int(1)?,
+        duration_us: row.int(2)?,
+        status: row.text(3)?,
+        reason: row.opt_text(4)?,
+        message: row.opt_text(5)?,
+        decisions: serde_json::from_str(&row.text(6)?).unwrap_or_default(),
+    })
+}

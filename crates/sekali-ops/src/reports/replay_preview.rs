@@ -1,0 +1,85 @@
+//! Counts the events that a replay would take, by the replay's own rules.
+
+use std::time::{Duration, Instant};
+
+use sekali_db::Store;
+use sekali_db::error::Result;
+use sekali_engine::apply::replay::plan_delivery;
+use sekali_engine::sources::source::Sources;
+use sekali_engine::store::{EventFilter, FindRedrivable, FindSpan, NextEvents, ReadPast};
+
+/// Counting stops after this time.
+const BUDGET: Duration = Duration::from_secs(10);
+/// The most events per step. Planning messages needs the bodies, so it takes fewer.
+const APPLY_LEN: usize = 5_000;
+const DELIVER_LEN: usize = 200;
+
+/// What a replay would do if it ran now.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct ReplayPreview {
+    /// How many events it would apply or deliver.
+    pub replayed: usize,
+    /// How many matching events it would skip.
+    pub skipped: usize,
+    /// The sequence number at which it would end (exclusive).
+    pub end_seq: i64,
+    /// Whether counting took too long and stopped early.
+    pub is_cut: bool,
+}
+
+impl ReplayPreview {
+    /// Counts the events. The last three arguments are those of [`sekali_engine::store::StartReplay`].
+    pub async fn read(
+        store: &Store,
+        sources: &Sources,
+        filter: &EventFilter,
+        destination: Option<&str>,
+        force: bool,
+    ) -> Result<Self> {
+        let (mut from, end_seq) = store
+            .read(FindSpan {
+                filter: filter.clone(),
+            })
+            .await?;
+        let (mut preview, began) = (
+            Self {
+                end_seq,
+                ..Self::default()
+            },
+            Instant::now(),
+        );
+        let limit = destination.map_or(APPLY_LEN, |_| DELIVER_LEN);
+        while from < end_seq && began.elapsed() < BUDGET {
+            let (seqs, next) = store
+                .read(NextEvents {
+                    filter: filter.clone(),
+                    from,
+                    below: end_seq,
+                    limit,
+                })
+                .await?;
+            let (replayed, read_len) = match destination {
+                None => (
+                    store.read(FindRedrivable::new(&seqs, force)).await?.len(),
+                    seqs.len(),
+                ),
+                Some(to) => {
+                    let (events, read_len) = store.read(ReadPast { seqs: seqs.clone() }).await?;
+                    (
+                        events
+                            .into_iter()
+                            .filter_map(|past| plan_delivery(sources, past, to))
+                            .count(),
+                        read_len,
+                    )
+                }
+            };
+            preview.replayed += replayed;
+            preview.skipped += read_len - replayed;
+            from = seqs.get(read_len).copied().unwrap_or(next);
+        }
+        preview.is_cut = from < end_seq;
+        Ok(preview)
+    }
+}

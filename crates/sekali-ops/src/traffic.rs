@@ -1,0 +1,298 @@
+//! Traffic over time, across all nodes and restarts.
+//!
+//! Counting a week of deliveries takes too long for a page, and counting during admission would make all nodes update
+//! one row. So a background task sums up the audit trail ([`TrafficRecorder`]), and a reader adds the newest rows itself.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use sekali_db::error::{DbErrorKind, Error, Result, StepContext as _};
+use sekali_db::{Conn, Store, Transaction};
+
+mod record;
+
+pub use record::TrafficRecorder;
+pub(crate) use record::move_cursor;
+
+/// The span of the small buckets. A series keeps two hours of them.
+pub const MINUTE_MS: i64 = 60_000;
+/// The span of the large buckets. A series keeps eight days of them.
+pub const HOUR_MS: i64 = 60 * MINUTE_MS;
+
+const STEP: &str = "read the traffic";
+/// The most rows of a table that a reader sums up itself.
+const MAX_TAIL: i64 = 5_000;
+
+/// What is counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Series {
+    /// A source's deliveries of new events.
+    New,
+    /// A source's deliveries of known events.
+    Duplicate,
+    /// A source's deliveries that were refused.
+    Refused,
+    /// Attempts that a destination answered, even if it refused that message.
+    Reached,
+    /// Attempts at which a destination was unreachable or took no messages.
+    Unreachable,
+    /// The most messages that waited for a destination.
+    Backlog,
+}
+
+impl Series {
+    const ALL: [Self; 6] = [
+        Self::New,
+        Self::Duplicate,
+        Self::Refused,
+        Self::Reached,
+        Self::Unreachable,
+        Self::Backlog,
+    ];
+
+    fn code(self) -> &'static str {
+        match self {
+            Self::New => "new",
+            Self::Duplicate => "duplicate",
+            Self::Refused => "refused",
+            Self::Reached => "reached",
+            Self::Unreachable => "unreachable",
+            Self::Backlog => "backlog",
+        }
+    }
+
+    fn from_code(code: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|series| series.code() == code)
+    }
+}
+
+/// The count of one minute or hour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Bucket {
+    /// How many there were.
+    pub count: i64,
+    /// The time of the first, in milliseconds UTC.
+    pub first_at: i64,
+    /// The time of the last.
+    pub last_at: i64,
+}
+
+impl Bucket {
+    /// Creates a bucket.
+    pub fn new(count: i64, first_at: i64, last_at: i64) -> Self {
+        Self {
+            count,
+            first_at,
+            last_at,
+        }
+    }
+}
+
+/// A series, its source or destination, and the span of its buckets.
+type SeriesKey = (Series, String, i64);
+
+/// The recent traffic of all sources and destinations.
+#[derive(Clone, Debug, Default)]
+pub struct Traffic {
+    /// The buckets of each series, by their start.
+    series: BTreeMap<SeriesKey, BTreeMap<i64, Bucket>>,
+    /// The last id of each audit table that the stored buckets include.
+    cursors: BTreeMap<String, i64>,
+    /// The database's time, in milliseconds UTC.
+    pub now_ms: i64,
+    /// Every delivery before this time is counted. It is before `now_ms` while the recorder catches up.
+    pub complete_until: i64,
+}
+
+impl Traffic {
+    /// Reads the traffic. If the database role may not read the sums, it has only the newest rows.
+    pub async fn read(store: &Store) -> Result<Self> {
+        match store.read(ReadTraffic { with_sums: true }).await {
+            Err(Error::Store { source, .. }) if source.kind() == DbErrorKind::Forbidden => {
+                store.read(ReadTraffic { with_sums: false }).await
+            }
+            traffic => traffic,
+        }
+    }
+
+    /// Returns the buckets of a series that are not empty, oldest first.
+    pub fn buckets(
+        &self,
+        series: Series,
+        subject: &str,
+        span_ms: i64,
+    ) -> impl DoubleEndedIterator<Item = Bucket> {
+        self.series
+            .get(&(series, subject.to_owned(), span_ms))
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .copied()
+    }
+
+    /// Returns when a series last counted something, however long ago that was.
+    pub fn last_at(&self, series: Series, subject: &str) -> Option<i64> {
+        Some(self.buckets(series, subject, HOUR_MS).next_back()?.last_at)
+    }
+
+    /// Adds a count from within one minute to that minute and its hour.
+    pub fn add(&mut self, series: Series, subject: &str, new: Bucket) {
+        for span_ms in [MINUTE_MS, HOUR_MS] {
+            self.series
+                .entry((series, subject.to_owned(), span_ms))
+                .or_default()
+                .entry(new.first_at / span_ms * span_ms)
+                .and_modify(|old| {
+                    old.count = if series == Series::Backlog {
+                        old.count.max(new.count)
+                    } else {
+                        old.count + new.count
+                    };
+                    old.first_at = old.first_at.min(new.first_at);
+                    old.last_at = old.last_at.max(new.last_at);
+                })
+                .or_insert(new);
+        }
+    }
+
+    /// Reads sums and cursors in one statement, so that they match.
+    async fn stored(conn: &mut Conn<'_>) -> Result<Self> {
+        const STORED: &str = "select series, subject, span_ms, start_at, count, first_at, last_at from webhook_traffic \
+            union all select 'cursor', name, 0, 0, last_id, 0, 0 from webhook_cursors";
+        let mut traffic = Self::default();
+        conn.fetch(STORED, &[], |row| {
+            let (subject, bucket) = (
+                row.text(1)?,
+                Bucket::new(row.int(4)?, row.int(5)?, row.int(6)?),
+            );
+            if let Some(series) = Series::from_code(&row.text(0)?) {
+                traffic
+                    .series
+                    .entry((series, subject, row.int(2)?))
+                    .or_default()
+                    .insert(row.int(3)?, bucket);
+            } else {
+                traffic.cursors.insert(subject, bucket.count);
+            }
+            Ok(())
+        })
+        .await
+        .step(STEP)?;
+        Ok(traffic)
+    }
+}
+
+/// A table of the audit trail.
+struct AuditTable {
+    name: &'static str,
+    /// Selects `series`, `subject` and `at_ms` for a range of ids.
+    rows: &'static str,
+}
+
+static AUDIT_TABLES: [AuditTable; 2] = [
+    AuditTable {
+        name: "webhook_deliveries",
+        rows: "select case when inbox_seq is null then 'refused' \
+            when outcome in ('duplicate', 'in_progress', 'rejected_inconsistent_duplicate', 'rejected_replay') then 'duplicate' \
+            else 'new' end as series, source as subject, received_at as at_ms from webhook_deliveries where id > ? and id <= ?",
+    },
+    AuditTable {
+        name: "webhook_outbox_attempts",
+        rows: "select case when a.reason = 'destination_unavailable' then 'unreachable' else 'reached' end as series, \
+            (select o.destination from webhook_outbox o where o.seq = a.message_seq) as subject, a.started_at as at_ms \
+            from webhook_outbox_attempts a where a.id > ? and a.id <= ? and a.attempt > 0 \
+            and (a.status = 'processed' or a.reason in ('destination_unavailable', 'message_refused') or a.http_status is not null)",
+    },
+];
+
+/// The count of one series and subject in one minute.
+type MinuteCount = (Series, String, Bucket);
+
+impl AuditTable {
+    /// Returns the id before the first row that is not summed up yet, and the last id.
+    async fn unread(&self, conn: &mut Conn<'_>, cursor: i64) -> Result<(i64, i64)> {
+        let ends = format!(
+            "select (select min(id) from {0}), (select max(id) from {0})",
+            self.name
+        );
+        let ends = conn
+            .fetch_one(&ends, &[], |row| Ok(row.opt_int(0)?.zip(row.opt_int(1)?)))
+            .await;
+        let (first, last) = ends.step(STEP)?.flatten().unwrap_or((1, 0));
+        // SQLite starts its ids again once a table is empty.
+        Ok((
+            if (first..=last).contains(&cursor) {
+                cursor
+            } else {
+                first - 1
+            },
+            last,
+        ))
+    }
+
+    async fn count(&self, conn: &mut Conn<'_>, after: i64, last: i64) -> Result<Vec<MinuteCount>> {
+        if after >= last {
+            return Ok(Vec::new());
+        }
+        let sql = format!(
+            "select series, subject, count(*), min(at_ms), max(at_ms) from ({}) r group by series, subject, at_ms - at_ms % {MINUTE_MS}",
+            self.rows
+        );
+        let counts = conn
+            .fetch(&sql, &[after.into(), last.into()], |row| {
+                let bucket = Bucket::new(row.int(2)?, row.int(3)?, row.int(4)?);
+                Ok(Series::from_code(&row.text(0)?)
+                    .zip(row.opt_text(1)?)
+                    .map(|(series, subject)| (series, subject, bucket)))
+            })
+            .await
+            .step(STEP)?;
+        Ok(counts.into_iter().flatten().collect())
+    }
+}
+
+struct ReadTraffic {
+    with_sums: bool,
+}
+
+impl Transaction for ReadTraffic {
+    type Output = Traffic;
+    const STEP: &'static str = STEP;
+
+    fn within(&self) -> Duration {
+        Duration::from_secs(10)
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Traffic> {
+        let mut traffic = if self.with_sums {
+            Traffic::stored(conn).await?
+        } else {
+            Traffic::default()
+        };
+        traffic.now_ms = conn.now_ms().await.step(STEP)?;
+        traffic.complete_until = traffic.now_ms;
+        let summed_until = traffic
+            .series
+            .iter()
+            .filter(|((series, ..), _)| {
+                matches!(series, Series::New | Series::Duplicate | Series::Refused)
+            })
+            .filter_map(|(_, buckets)| Some(buckets.values().next_back()?.last_at))
+            .max();
+        for table in &AUDIT_TABLES {
+            let (after, last) = table
+                .unread(conn, traffic.cursors.get(table.name).copied().unwrap_or(0))
+                .await?;
+            if last - after > MAX_TAIL {
+                traffic.complete_until = summed_until.unwrap_or(traffic.now_ms);
+            }
+            for (series, subject, bucket) in
+                table.count(conn, after.max(last - MAX_TAIL), last).await?
+            {
+                traffic.add(series, &subject, bucket);
+            }
+        }
+        Ok(traffic)
+    }
+}

@@ -1,0 +1,212 @@
+//! Sums up the audit trail. Any number of nodes may do it: the cursor moves in the transaction that adds the sums.
+
+use std::time::{Duration, Instant};
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::{Conn, Kind, Store, Transaction, Value};
+
+use super::{AUDIT_TABLES, AuditTable, Bucket, HOUR_MS, MinuteCount, Series, Traffic};
+use crate::reports::{ReadClock, ReadDepth};
+
+const STEP: &str = "sum up the traffic";
+/// The most ids that one statement sums up.
+const BATCH_LEN: i64 = 20_000;
+
+/// Keeps the sums of [`Traffic`] up to date.
+#[derive(Debug, Default)]
+pub struct TrafficRecorder {
+    /// The last id of each audit table, and when it was seen.
+    seen: [Option<(i64, Instant)>; 2],
+}
+
+impl TrafficRecorder {
+    /// Ids do not commit in order. After this time, all that are lower than a visible one have committed or failed.
+    pub const SETTLE_TIME: Duration = Duration::from_secs(10);
+
+    /// Sums up the rows that an earlier call saw, once they have settled. Returns how many are left.
+    pub async fn record(&mut self, store: &Store) -> Result<i64> {
+        let mut left = 0;
+        for (table, seen) in AUDIT_TABLES.iter().zip(&mut self.seen) {
+            let settled = seen
+                .take_if(|(_, at)| at.elapsed() >= Self::SETTLE_TIME)
+                .map_or(0, |(id, _)| id);
+            loop {
+                let batch = store.read(ReadBatch { table, settled }).await?;
+                let (last, unread) = (batch.table_end, batch.table_end - batch.new_cursor);
+                if batch.new_cursor == batch.old_cursor || !store.write(batch).await? {
+                    seen.get_or_insert((last, Instant::now()));
+                    left += unread;
+                    break;
+                }
+            }
+        }
+        Ok(left)
+    }
+
+    /// Records how many messages wait for each destination now.
+    pub async fn record_backlog(&self, store: &Store) -> Result<()> {
+        let mut depths = store.read(ReadDepth).await?.destinations;
+        depths.retain(|_, depth| depth.pending > 0);
+        if depths.is_empty() {
+            return Ok(());
+        }
+        let now = store.read(ReadClock).await?;
+        let counts = depths
+            .into_iter()
+            .map(|(id, depth)| (Series::Backlog, id, Bucket::new(depth.pending, now, now)));
+        store.write(AddCounts(counts.collect())).await
+    }
+}
+
+/// Counts in a read, so that SQLite's writer stays free for deliveries.
+struct ReadBatch {
+    table: &'static AuditTable,
+    settled: i64,
+}
+
+impl Transaction for ReadBatch {
+    type Output = SaveBatch;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<SaveBatch> {
+        const CURSOR: &str = "select last_id from webhook_cursors where name = ?";
+        let table = self.table;
+        let old_cursor = conn
+            .fetch_one(CURSOR, &[table.name.into()], |row| row.int(0))
+            .await
+            .step(STEP)?
+            .unwrap_or(0);
+        let (after, table_end) = table.unread(conn, old_cursor).await?;
+        let new_cursor = self.settled.min(table_end).clamp(after, after + BATCH_LEN);
+        let counts = AddCounts(table.count(conn, after, new_cursor).await?);
+        Ok(SaveBatch {
+            table,
+            table_end,
+            old_cursor,
+            new_cursor,
+            counts,
+        })
+    }
+}
+
+struct SaveBatch {
+    table: &'static AuditTable,
+    table_end: i64,
+    old_cursor: i64,
+    new_cursor: i64,
+    counts: AddCounts,
+}
+
+static NEW_CURSOR: Insert = Insert::new(
+    "webhook_cursors",
+    &[("name", Kind::Key), ("last_id", Kind::Int)],
+    OnConflict::Ignore,
+);
+
+/// Moves a cursor, which starts at 0. Returns false if another node has moved it.
+pub(crate) async fn move_cursor(
+    conn: &mut Conn<'_>,
+    name: &str,
+    from: i64,
+    to: i64,
+) -> Result<bool> {
+    const MOVE: &str = "update webhook_cursors set last_id = ? where name = ? and last_id = ?";
+    if from == 0 {
+        let mut rows = Rows::with_capacity(2, 1);
+        rows.push([Value::Text(name), from.into()]);
+        conn.change(BulkWrite::insert(&NEW_CURSOR, rows))
+            .await
+            .step(STEP)?;
+    }
+    Ok(conn
+        .execute(MOVE, &[to.into(), name.into(), from.into()])
+        .await
+        .step(STEP)?
+        > 0)
+}
+
+impl Transaction for SaveBatch {
+    /// False if another node was faster.
+    type Output = bool;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        let is_first = move_cursor(conn, self.table.name, self.old_cursor, self.new_cursor).await?;
+        if is_first {
+            self.counts.run(conn).await?;
+        }
+        Ok(is_first)
+    }
+}
+
+/// Adds counts and deletes old buckets. Age is measured from a series' newest bucket, so a silent source keeps its past.
+struct AddCounts(Vec<MinuteCount>);
+
+static BUCKETS: Insert = Insert::new(
+    "webhook_traffic",
+    &[
+        ("series", Kind::Key),
+        ("subject", Kind::Key),
+        ("span_ms", Kind::Int),
+        ("start_at", Kind::Int),
+        ("count", Kind::Int),
+        ("first_at", Kind::Int),
+        ("last_at", Kind::Int),
+    ],
+    OnConflict::Update {
+        key: "series, subject, span_ms, start_at",
+        columns: &["count", "first_at", "last_at"],
+    },
+);
+
+impl Transaction for AddCounts {
+    type Output = ();
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        const DELETE: &str = "delete from webhook_traffic where series = ? and subject = ? and span_ms = ? and start_at < ?";
+        let before = Traffic::stored(conn).await?;
+        let mut after = before.clone();
+        for (series, subject, bucket) in &self.0 {
+            after.add(*series, subject, *bucket);
+        }
+        let now = conn.now_ms().await.step(STEP)?;
+        let mut rows = Rows::with_capacity(7, self.0.len());
+        for (key @ (series, subject, span_ms), buckets) in &after.series {
+            let stored = before.series.get(key);
+            let name = [
+                series.code().into(),
+                Value::Text(subject),
+                (*span_ms).into(),
+            ];
+            let kept_ms = if *span_ms == HOUR_MS {
+                8 * 24 * HOUR_MS
+            } else {
+                2 * HOUR_MS
+            };
+            let oldest = buckets
+                .keys()
+                .next_back()
+                .map_or(now, |newest| now.min(*newest))
+                - kept_ms;
+            if stored.is_some_and(|stored| stored.range(..oldest).next().is_some()) {
+                conn.execute(DELETE, &[&name[..], &[oldest.into()]].concat())
+                    .await
+                    .step(STEP)?;
+            }
+            for (start, bucket) in buckets.range(oldest..) {
+                if stored.and_then(|stored| stored.get(start)) != Some(bucket) {
+                    rows.push_both(
+                        name,
+                        [*start, bucket.count, bucket.first_at, bucket.last_at].map(Value::from),
+                    );
+                }
+            }
+        }
+        conn.change(BulkWrite::insert(&BUCKETS, rows))
+            .await
+            .step(STEP)
+            .map(drop)
+    }
+}

@@ -1,0 +1,3 @@
+//! An injectable clock. No other module reads the system time.
+
+pub use sekali_model::clock::{Clock, millis};

@@ -1,0 +1,7 @@
+//! Destinations and the messages that they receive.
+
+pub use sekali_engine::sources::outbox::{
+    Answer, Destination, Edit, Endpoint, Message, Publisher, Sending,
+};
+
+pub use self::Publisher as Outlet;

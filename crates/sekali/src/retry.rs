@@ -1,0 +1,3 @@
+//! Retry delays: capped exponential backoff with full jitter. Pure.
+
+pub use sekali_model::retry::Retry;

@@ -1,0 +1,7 @@
+//! A source is one configured sender.
+
+pub use sekali_engine::sources::source::{
+    Addresses, Answers, ApiSettings, FingerprintRule, Mode, Network, Ordering, RateLimit,
+    ReconcileSettings, Resolve, RetryConfig, SchemeRef, SecretRef, Source, SourceConfig,
+    SourceSettings, Sources, Span, Unusable, Work, default_status,
+};

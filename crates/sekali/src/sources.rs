@@ -1,8 +1,0 @@
-//! What users configure: sources, their mappings and effects, and destinations. Nothing here starts a task.
-
-pub mod effect;
-pub mod forward;
-pub mod handler;
-pub(crate) mod mapping;
-pub mod outbox;
-pub mod source;
