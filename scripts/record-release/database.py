@@ -1,0 +1,230 @@
+#!/usr/bin/env python3
+"""database.py BINARY FOLDER URL: lets a release write one of each kind of row, and prints a dump of the database.
+
+FOLDER has `sekali.toml` and `schema.sql`. URL names an empty database on this machine; for SQLite it is `sqlite:`.
+fixtures/released/README.md lists the rows.
+"""
+
+import hmac
+import json
+import re
+import shutil
+import socket
+import sqlite3
+import ssl
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection, HTTPResponse
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any, ClassVar
+from urllib.parse import urlencode, urlsplit
+
+TLS = Path(__file__).resolve().parents[2] / "fixtures/tls"
+SECRETS = {
+    "ORDERS_SECRET": "orders-secret-not-for-production-1",
+    "APPLICATION_SECRET": "whsec_ZmFrZS1zZWNyZXQtZm9yLXRlc3RzLW9ubHktMDAwMDE=",
+}
+
+
+class StandIn(BaseHTTPRequestHandler):
+    """Is the provider's log for GET, and the application for POST."""
+
+    log: ClassVar[list[object]] = []
+    status: ClassVar[int] = 200
+
+    def do_GET(self) -> None:
+        self.answer(200, {"data": [] if "starting_after" in self.path else self.log, "has_more": False})
+
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.answer(self.status, {})
+
+    def answer(self, status: int, body: object) -> None:
+        content = json.dumps(body).encode()
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(content)))
+        self.end_headers()
+        self.wfile.write(content)
+
+
+def stand_in(*, has_tls: bool) -> int:
+    """Starts a `StandIn`, and returns its port."""
+    server = ThreadingHTTPServer(("127.0.0.1", 0), StandIn)
+    if has_tls:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(TLS / "server.pem", TLS / "server.key.pem")
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return server.server_port
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return int(listener.getsockname()[1])
+
+
+def request(port: int, method: str, path: str, body: str, headers: dict[str, str]) -> HTTPResponse:
+    connection = HTTPConnection("127.0.0.1", port, timeout=60)
+    connection.request(method, path, body, {"Connection": "close", **headers})
+    return connection.getresponse()
+
+
+def wait_until(what: str, holds: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + 60
+    while not holds():
+        if time.monotonic() > deadline:
+            raise TimeoutError(what)
+        time.sleep(0.25)
+
+
+class Release:
+    """The released binary with its configuration, in a folder of its own."""
+
+    def __init__(self, binary: Path, given: Path, url: str, folder: Path) -> None:
+        self.binary, self.folder = binary, folder
+        self.port, self.admin_port = free_port(), free_port()
+        shutil.copy(given / "schema.sql", folder)
+        shutil.copy(TLS / "ca.pem", folder)
+        config = (given / "sekali.toml").read_text()
+        config = config.replace(":8000", f":{stand_in(has_tls=False)}").replace(":8443", f":{stand_in(has_tls=True)}")
+        self.config = (
+            f"server = {{ listen = '127.0.0.1:{self.port}', internal_listen = '127.0.0.1:0' }}\n"
+            f"store = {{ url = '{url}', setup = 'schema.sql', allow_unsafe_durability = true }}\n"
+            f"admin.listen = '127.0.0.1:{self.admin_port}'\n{config}"
+        )
+
+    def run(self, *arguments: str) -> str:
+        return subprocess.check_output([self.binary, *arguments], cwd=self.folder, env=SECRETS, text=True)
+
+    def ask(self, *arguments: str) -> Any:
+        return json.loads(self.run(*arguments, "--json"))
+
+    @contextmanager
+    def serving(self, workers: int) -> Iterator[None]:
+        (self.folder / "sekali.toml").write_text(f"worker.count = {workers}\n{self.config}")
+        with subprocess.Popen([self.binary, "serve"], cwd=self.folder, env=SECRETS) as process:
+            try:
+                wait_until("the server is ready", self.is_ready)
+                yield
+            finally:
+                process.terminate()
+
+    def is_ready(self) -> bool:
+        try:
+            return request(self.port, "GET", "/readyz", "", {}).status == 200
+        except ConnectionError:
+            return False
+
+    def send(self, source: str, event_id: str, **fields: object) -> None:
+        body, now = json.dumps(fields, separators=(",", ":")), str(int(time.time()))
+        signature = hmac.new(SECRETS["ORDERS_SECRET"].encode(), f"{now}.{body}".encode(), "sha256").hexdigest()
+        signed = {"X-Webhook-Id": event_id, "X-Webhook-Timestamp": now, "X-Webhook-Signature": f"v1={signature}"}
+        request(self.port, "POST", f"/hooks/{source}", body, {"Content-Type": "application/json", **signed})
+
+    def wait_for(self, source: str, count: int, *selection: str) -> None:
+        """Waits until that many events of a source match the flags of `events list`."""
+        command = ("events", "list", "--source", source, *selection)
+        wait_until(f"{count} of {command}", lambda: len(self.ask(*command)) == count)
+
+    def retry_in_console(self, destination: str) -> None:
+        token = self.run("token", "create", "ops", "--role", "operator").strip()
+        login = request(self.admin_port, "POST", "/login", urlencode({"token": token}), {})
+        cookie = {"Cookie": login.headers["Set-Cookie"].partition(";")[0]}
+        page = request(self.admin_port, "GET", f"/destinations/{destination}", "", cookie).read().decode()
+        form = dict(re.findall(r'name="(form|once)" value="([^"]*)"', page))
+        request(self.admin_port, "POST", f"/destinations/{destination}/redrive", urlencode(form), cookie)
+
+
+def send_order(release: Release, number: int) -> None:
+    fields = {"source_version": 2, "occurred_at": "2026-01-02T03:04:05Z", "status": "paid"}
+    release.send("orders", f"e{number}", entity_id=f"o-{number}", **fields)
+
+
+def reconcile(release: Release, number: int) -> None:
+    """Adds an event to the provider's log, and fills it into both sources that read the log."""
+    customer = {"id": f"cus_{number}", "object": "customer"}
+    event = {"id": f"evt_{number}", "type": "customer.updated", "created": int(time.time()) - 600}
+    StandIn.log.insert(0, {**event, "data": {"object": customer}})
+    for source in ("billing", "customers"):
+        release.run("reconcile", source, "--fill")
+
+
+def write_finished_rows(release: Release) -> None:
+    for number in (1, 2):
+        send_order(release, number)
+        release.wait_for("orders", number, "--status", "processed")
+
+    reconcile(release, 1)
+    for source in ("billing", "customers"):
+        release.wait_for(source, 1, "--status", "processed")
+    release.run("import-keys", "billing", "--query", "select 'evt_0' as event_id")
+
+    release.send("scoped", "k1", id="k1")
+    release.wait_for("scoped", 1, "--status", "processed")
+
+    release.send("books", "overtaken", id="overtaken", type="book", entity="b-1", author="a-unknown", pages=1)
+    release.wait_for("books", 1, "--reason", "waiting_for_row")
+    release.send("books", "author", id="author", type="author", entity="a-1")
+    release.wait_for("books", 1, "--status", "processed")
+    release.send("books", "later", id="later", type="book", entity="b-1", author="a-1", pages=2)
+    release.send("books", "refused", id="refused", type="book", entity="b-2", author="a-1", pages=0)
+    release.wait_for("books", 2, "--status", "dead_letter")
+
+    def message_is(status: str) -> bool:
+        return [message["status"] for message in release.ask("events", "show", "m1")["messages"]] == [status]
+
+    StandIn.status = 500
+    release.send("mail", "m1", id="m1")
+    wait_until("the message is a dead letter", lambda: message_is("dead_letter"))
+    StandIn.status = 200
+    release.retry_in_console("mailer")
+    wait_until("the message is sent", lambda: message_is("processed"))
+
+
+def write_rows(release: Release) -> None:
+    with release.serving(workers=2):
+        write_finished_rows(release)
+        StandIn.status = 503
+        for source, event_id in (("scoped", "k2"), ("percent", "k 3")):
+            release.send(source, event_id, id=event_id)
+            release.wait_for(source, 1, "--status", "failed")
+    with release.serving(workers=0):
+        for number in (3, 4):
+            send_order(release, number)
+        reconcile(release, 2)
+
+
+def dump(url: str) -> str:
+    """Returns statements that create the database again, without comments, owners and settings of the session."""
+    parts = urlsplit(url)
+    if parts.scheme == "sqlite":
+        with closing(sqlite3.connect(parts.path)) as database:
+            (version,) = database.execute("pragma user_version").fetchone()
+            return "\n".join([*database.iterdump(), f"PRAGMA user_version = {version};\n"])
+    if parts.scheme == "postgres":
+        command = ["pg_dump", "--inserts", "--no-owner", "--no-privileges", url]
+    else:
+        login = [f"-h{parts.hostname}", f"-P{parts.port or 3306}", f"-u{parts.username}", f"-p{parts.password}"]
+        command = ["mariadb-dump", "--no-defaults", "--compact", "--hex-blob", *login, parts.path[1:]]
+    noise = re.compile(r"$|--|\\|SET |/\*M?!\d+ ?(SET|DEFINER|\\-)")
+    lines = subprocess.check_output(command, text=True).splitlines()
+    return "".join(f"{line}\n" for line in lines if not noise.match(line))
+
+
+def main(binary: str, given: str, url: str) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        url = f"sqlite:{folder}/sekali.db" if url == "sqlite:" else url
+        write_rows(Release(Path(binary).resolve(), Path(given), url, Path(folder)))
+        sys.stdout.write(dump(url))
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 4:
+        sys.exit(__doc__)
+    main(*sys.argv[1:])
