@@ -12,7 +12,6 @@ use serde::Deserialize;
 
 use super::Config;
 use super::alerts::ALERTS;
-use super::destination::DestinationKind;
 use super::explain::pasted;
 
 /// The `[check]` table.
@@ -179,7 +178,7 @@ impl Config {
         let destinations = self
             .destination
             .iter()
-            .filter(|to| to.kind == DestinationKind::Http && to.header_encoding.is_none())
+            .filter(|to| to.lacks_header_encoding())
             .map(|to| format!("destination {}: header_encoding", to.id));
         forwards.chain(destinations).map(|setting| {
             let message = format!(

@@ -1,0 +1,407 @@
+//! The kinds of destination, each with its own settings and its publisher.
+//!
+//! To add a kind, write its publisher in `crate::destination` and add a variant to [`DestinationKind`]. The compiler
+//! then asks for the rest. A new key also needs a field in [`DestinationConfig`].
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali::forward::{ForwardConfig, Forwarder, HeaderEncoding};
+use sekali::outbox::{Endpoint, Publisher};
+use sekali::receive::Applications;
+use sekali::source::Span;
+use sekali::{Clock, Destination, Error};
+use serde::Deserialize;
+
+use super::DestinationConfig;
+use crate::config::{environment, resolve_secret};
+use crate::destination::{CaFile, JsonLines, Nats, RabbitMq, Redis};
+
+/// The shortest secret of a pull destination.
+const MIN_TOKEN_BYTES: usize = 16;
+const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Brokers confirm the messages in flight together, so they get more of them.
+const BROKER_CONCURRENCY: usize = 256;
+
+/// The value of `kind`, which selects a variant of [`Target`].
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum DestinationKind {
+    Http,
+    Rabbitmq,
+    Nats,
+    Redis,
+    File,
+    Stdout,
+    Sqs,
+    Pull,
+}
+
+/// The system that receives the messages.
+pub(super) enum Target {
+    /// An HTTP endpoint.
+    Http(HttpConfig),
+    /// A RabbitMQ exchange.
+    Rabbitmq(RabbitmqConfig),
+    /// NATS JetStream.
+    Nats(Connection),
+    /// Redis Streams.
+    Redis(RedisConfig),
+    /// A file that gets a line of JSON for each message.
+    File(FileConfig),
+    /// Standard output, with a line of JSON for each message.
+    Stdout(Pace),
+    /// An Amazon SQS queue.
+    Sqs(Connection),
+    /// Workers that fetch their messages over HTTP.
+    Pull(PullConfig),
+}
+
+pub(super) struct HttpConfig {
+    connection: Connection,
+    /// The secret that signs requests: `env:NAME` or `file:PATH`.
+    secret: Option<String>,
+    /// How values are written into the headers of a request.
+    pub(super) header_encoding: Option<HeaderEncoding>,
+    /// Whether the URL's host may resolve to a private address.
+    allow_private: bool,
+}
+
+pub(super) struct RabbitmqConfig {
+    connection: Connection,
+    /// The exchange to publish to. If it is empty, the topic names a queue.
+    exchange: String,
+}
+
+pub(super) struct RedisConfig {
+    connection: Connection,
+    /// The approximate maximum length of a stream. Unlimited if unset.
+    keep: Option<u64>,
+    /// How many replicas must confirm an entry before its message counts as delivered.
+    replicas: u16,
+}
+
+pub(super) struct FileConfig {
+    /// The output file, relative to the config file.
+    path: Option<PathBuf>,
+    pace: Pace,
+}
+
+pub(super) struct PullConfig {
+    /// The secret that authenticates workers: `env:NAME` or `file:PATH`.
+    secret: Option<String>,
+}
+
+/// The settings of every kind that is reached over the network.
+pub(super) struct Connection {
+    /// A broker's URL may be given as `env:NAME`.
+    url: Option<String>,
+    schemes: Schemes,
+    /// The certificates of a private authority, in PEM; relative to the config file.
+    ca_file: Option<PathBuf>,
+    /// How long an attempt may take (10s).
+    timeout: Option<Span>,
+    pace: Pace,
+}
+
+/// What a kind's URLs look like.
+#[derive(Clone, Copy)]
+struct Schemes {
+    /// The scheme that uses TLS.
+    tls: &'static str,
+    /// The default ports, without TLS and with it.
+    ports: (u16, u16),
+}
+
+/// The settings of every kind to which Sekali sends by itself.
+#[derive(Clone, Copy)]
+pub(super) struct Pace {
+    /// The most messages in flight (16, or 256 for a broker).
+    concurrency: Option<usize>,
+    /// The most messages sent per second.
+    per_second: Option<u32>,
+}
+
+/// A key of a destination, and what is wrong with its value.
+pub(super) struct Invalid {
+    pub(super) key: String,
+    pub(super) problem: String,
+}
+
+impl Invalid {
+    pub(super) fn new(key: &str, problem: impl Into<String>) -> Self {
+        Self {
+            key: key.to_owned(),
+            problem: problem.into(),
+        }
+    }
+}
+
+impl Target {
+    /// Moves the keys of a kind out of `keys`.
+    pub(super) fn take(kind: DestinationKind, keys: &mut DestinationConfig) -> Self {
+        match kind {
+            DestinationKind::Http => Self::Http(HttpConfig {
+                connection: Connection::take(keys, "https", (80, 443)),
+                secret: keys.secret.take(),
+                header_encoding: keys.header_encoding.take(),
+                allow_private: std::mem::take(&mut keys.allow_private),
+            }),
+            DestinationKind::Rabbitmq => Self::Rabbitmq(RabbitmqConfig {
+                connection: Connection::take(keys, "amqps", (5672, 5671)),
+                exchange: keys.exchange.take().unwrap_or_default(),
+            }),
+            DestinationKind::Nats => Self::Nats(Connection::take(keys, "tls", (4222, 4222))),
+            DestinationKind::Redis => Self::Redis(RedisConfig {
+                connection: Connection::take(keys, "rediss", (6379, 6379)),
+                keep: keys.keep.take(),
+                replicas: keys.replicas.take().unwrap_or(0),
+            }),
+            DestinationKind::File => Self::File(FileConfig {
+                path: keys.path.take(),
+                pace: Pace::take(keys),
+            }),
+            DestinationKind::Stdout => Self::Stdout(Pace::take(keys)),
+            DestinationKind::Sqs => Self::Sqs(Connection::take(keys, "https", (80, 443))),
+            DestinationKind::Pull => Self::Pull(PullConfig {
+                secret: keys.secret.take(),
+            }),
+        }
+    }
+
+    /// Returns the host and port, if it is reached over the network.
+    pub(super) fn address(&self) -> Option<String> {
+        match self {
+            Self::Http(HttpConfig { connection, .. })
+            | Self::Rabbitmq(RabbitmqConfig { connection, .. })
+            | Self::Redis(RedisConfig { connection, .. })
+            | Self::Nats(connection)
+            | Self::Sqs(connection) => connection.address(),
+            Self::File(_) | Self::Stdout(_) | Self::Pull(_) => None,
+        }
+    }
+
+    /// Validates the settings, reads the secrets and builds the destination. `folder` is that of the config file.
+    pub(super) fn destination(
+        &self,
+        id: &str,
+        folder: &Path,
+        forwarder: &Arc<dyn Forwarder>,
+    ) -> Result<Destination, Invalid> {
+        match self {
+            Self::Http(http) => http
+                .connection
+                .pace
+                .destination(id, http.endpoint(folder, forwarder)?),
+            Self::Rabbitmq(rabbitmq) => {
+                rabbitmq.connection.broker(id, folder, |url, ca, timeout| {
+                    RabbitMq::new(url, &rabbitmq.exchange, ca, timeout)
+                })
+            }
+            Self::Nats(connection) => connection.broker(id, folder, Nats::new),
+            Self::Redis(redis) => redis.connection.broker(id, folder, |url, ca, timeout| {
+                Redis::new(url, redis.keep, redis.replicas, ca, timeout)
+            }),
+            Self::File(file) => file
+                .pace
+                .destination(id, JsonLines::to_file(file.path(folder)?)),
+            Self::Stdout(pace) => pace.destination(id, JsonLines::to_stdout()),
+            #[cfg(feature = "sqs")]
+            Self::Sqs(connection) => connection.broker(id, folder, crate::destination::Sqs::new),
+            #[cfg(not(feature = "sqs"))]
+            Self::Sqs(_) => Err(Invalid::new(
+                "kind",
+                "this binary has no SQS; build it with: cargo install --locked --path crates/sekali-server --features sqs",
+            )),
+            Self::Pull(pull) => pull.token(folder).map(|_| Destination::fetched(id)),
+        }
+    }
+}
+
+impl HttpConfig {
+    fn endpoint(&self, folder: &Path, forwarder: &Arc<dyn Forwarder>) -> Result<Endpoint, Invalid> {
+        let timeout = self.connection.timeout()?;
+        let forwarder = match self.connection.ca_file(folder)? {
+            Some(ca) => Arc::new(
+                Applications::trusting(&ca.pem).map_err(|error| invalid("ca_file", error))?,
+            ),
+            None => forwarder.clone(),
+        };
+        let url = self.connection.written_url()?.to_owned();
+        let reference = self
+            .secret
+            .clone()
+            .ok_or_else(|| Invalid::new("secret", "required to sign requests; write env:NAME"))?;
+        let secret = resolve_secret(&reference, folder)
+            .map_err(|problem| Invalid::new("secret", problem))?;
+        let forward = ForwardConfig {
+            url,
+            secret: reference,
+            timeout,
+            allow_private: self.allow_private,
+        };
+        let endpoint =
+            Endpoint::new(&forward, secret, forwarder, Clock::System).map_err(|error| {
+                let whole = invalid("url", error);
+                match whole.problem.split_once(": ") {
+                    Some((key, problem)) => Invalid::new(key, problem),
+                    None => whole,
+                }
+            })?;
+        Ok(endpoint.with_header_encoding(self.header_encoding.unwrap_or_default()))
+    }
+}
+
+/// Attributes an error of the engine to one of the destination's keys.
+fn invalid(key: &str, error: Error) -> Invalid {
+    match error {
+        Error::Config { problem, .. } => Invalid::new(key, problem),
+        other => Invalid::new(key, other.to_string()),
+    }
+}
+
+impl FileConfig {
+    fn path(&self, folder: &Path) -> Result<PathBuf, Invalid> {
+        let path = self
+            .path
+            .as_ref()
+            .map(|path| folder.join(path))
+            .ok_or_else(|| Invalid::new("path", "a file name is required"))?;
+        // A bare file name refers to the current folder.
+        match path.parent() {
+            Some(parent) if parent != Path::new("") && !parent.is_dir() => Err(Invalid::new(
+                "path",
+                format!("there is no folder {}", parent.display()),
+            )),
+            _ => Ok(path),
+        }
+    }
+}
+
+impl PullConfig {
+    /// Reads the workers' bearer token.
+    pub(super) fn token(&self, folder: &Path) -> Result<Vec<u8>, Invalid> {
+        let invalid = |problem: &str| Invalid::new("secret", problem);
+        let reference = self.secret.as_deref().ok_or_else(|| {
+            invalid("required to authenticate workers that fetch messages; write env:NAME")
+        })?;
+        let token = resolve_secret(reference, folder).map_err(|problem| invalid(&problem))?;
+        if token.len() < MIN_TOKEN_BYTES {
+            return Err(invalid(
+                "too short and could be guessed; generate one with: openssl rand -hex 32",
+            ));
+        }
+        Ok(token)
+    }
+}
+
+impl Connection {
+    fn take(keys: &mut DestinationConfig, tls: &'static str, ports: (u16, u16)) -> Self {
+        Self {
+            url: keys.url.take(),
+            schemes: Schemes { tls, ports },
+            ca_file: keys.ca_file.take(),
+            timeout: keys.timeout.take(),
+            pace: Pace::take(keys),
+        }
+    }
+
+    fn written_url(&self) -> Result<&str, Invalid> {
+        self.url
+            .as_deref()
+            .ok_or_else(|| Invalid::new("url", "a URL is required"))
+    }
+
+    fn url(&self) -> Result<String, Invalid> {
+        let url = self.written_url()?;
+        match url.strip_prefix("env:") {
+            Some(name) => environment(name)
+                .ok_or_else(|| Invalid::new("url", format!("the variable {name} is not set"))),
+            None => Ok(url.to_owned()),
+        }
+    }
+
+    fn address(&self) -> Option<String> {
+        let url: http::Uri = self.url().ok()?.parse().ok()?;
+        let (plain, tls) = self.schemes.ports;
+        let default_port = if url.scheme_str()? == self.schemes.tls {
+            tls
+        } else {
+            plain
+        };
+        Some(format!(
+            "{}:{}",
+            url.host()?,
+            url.port_u16().unwrap_or(default_port)
+        ))
+    }
+
+    fn timeout(&self) -> Result<Option<Span>, Invalid> {
+        match self.timeout {
+            Some(Span(Duration::ZERO)) => Err(Invalid::new("timeout", "must be greater than 0")),
+            timeout => Ok(timeout),
+        }
+    }
+
+    fn ca_file(&self, folder: &Path) -> Result<Option<CaFile>, Invalid> {
+        let Some(path) = &self.ca_file else {
+            return Ok(None);
+        };
+        let tls = format!("{}://", self.schemes.tls);
+        if !self.url()?.starts_with(&tls) {
+            return Err(Invalid::new(
+                "ca_file",
+                format!("the url does not use TLS; use {tls}"),
+            ));
+        }
+        CaFile::read(folder.join(path))
+            .map(Some)
+            .map_err(|problem| Invalid::new("ca_file", problem))
+    }
+
+    /// Builds a broker's destination. The URL may contain a password, so the errors of `connect` must not quote it.
+    fn broker<P: Publisher + 'static>(
+        &self,
+        id: &str,
+        folder: &Path,
+        connect: impl FnOnce(&str, Option<CaFile>, Duration) -> Result<P, String>,
+    ) -> Result<Destination, Invalid> {
+        let timeout = self.timeout()?.map_or(BROKER_TIMEOUT, Duration::from);
+        let publisher = connect(&self.url()?, self.ca_file(folder)?, timeout)
+            .map_err(|problem| Invalid::new("url", problem))?;
+        let pace = Pace {
+            concurrency: self.pace.concurrency.or(Some(BROKER_CONCURRENCY)),
+            ..self.pace
+        };
+        pace.destination(id, publisher)
+    }
+}
+
+impl Pace {
+    fn take(keys: &mut DestinationConfig) -> Self {
+        Self {
+            concurrency: keys.concurrency.take(),
+            per_second: keys.per_second.take(),
+        }
+    }
+
+    fn destination(
+        self,
+        id: &str,
+        publisher: impl Publisher + 'static,
+    ) -> Result<Destination, Invalid> {
+        if self.concurrency == Some(0) {
+            return Err(Invalid::new("concurrency", "must be at least 1"));
+        }
+        if self.per_second == Some(0) {
+            return Err(Invalid::new("per_second", "must be at least 1"));
+        }
+        let defaults = Destination::new(id, Arc::new(publisher));
+        Ok(Destination {
+            concurrency: self.concurrency.unwrap_or(defaults.concurrency),
+            per_second: self.per_second,
+            ..defaults
+        })
+    }
+}
