@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::config::{Config, environment};
 use crate::role::Role;
@@ -19,6 +19,7 @@ mod doctor;
 mod entities;
 mod events;
 mod handshakes;
+mod help;
 mod import_keys;
 mod init;
 mod listen;
@@ -112,7 +113,7 @@ enum Command {
     /// Without arguments, prompts for a provider, a database and a table. If there is no terminal, writes a file with
     /// every key and its default. Never overwrites existing files.
     Init(init::Init),
-    /// Validate the config file
+    /// Validate the config file against your tables, before you start or reload
     Check {
         /// Fail on any warning whose code is not listed in `check.accept`
         #[arg(long)]
@@ -127,7 +128,7 @@ enum Command {
     ///
     /// It reads the database, and so covers all nodes. To test whether one process is up, ask its /readyz.
     Status(status::StatusArgs),
-    /// Diagnose problems with secrets, the database, destinations and public URLs
+    /// Find the cause of a problem: test secrets, the database, destinations and public URLs
     Doctor {
         /// Print JSON
         #[arg(long)]
@@ -194,7 +195,7 @@ enum Command {
 
 /// Parses the command line and runs the command.
 pub(crate) fn main() -> ExitCode {
-    let result = match Cli::try_parse() {
+    let result = match parse() {
         Ok(cli) => execute(cli.command),
         Err(usage) if usage.use_stderr() => usage.exit(),
         Err(help) => {
@@ -206,6 +207,10 @@ pub(crate) fn main() -> ExitCode {
         Ok(code) => ExitCode::from(code),
         Err(error) => report_error(&error),
     }
+}
+
+fn parse() -> Result<Cli, clap::Error> {
+    Cli::from_arg_matches(&help::grouped(Cli::command()).try_get_matches()?)
 }
 
 fn execute(command: Command) -> anyhow::Result<u8> {

@@ -153,8 +153,8 @@ pub(crate) struct Pause {
     /// Destination id
     id: String,
     /// Reason for the pause, shown by `destinations list`
-    #[arg(long)]
-    reason: Option<String>,
+    #[arg(long, value_name = "REASON", alias = "reason")]
+    because: Option<String>,
 }
 
 impl Pause {
@@ -162,13 +162,13 @@ impl Pause {
         let config = self.config.load()?;
         check_name(&config, &self.id)?;
         let store = run::open_store(&config).await?;
-        let (id, reason) = (self.id.clone(), self.reason.clone());
+        let (id, reason) = (self.id.clone(), self.because.clone());
         let change = Audited::new(
             "destination.pause",
             &self.id,
             PauseDestination { id, reason },
         );
-        store.write(change.because(self.reason)).await?;
+        store.write(change.because(self.because)).await?;
         output::line(&format!(
             "{} is paused; delivery stops within two seconds. To resume, run `sekali destinations resume {}`",
             self.id, self.id

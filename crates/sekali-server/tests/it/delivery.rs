@@ -114,7 +114,7 @@ fn operators_can_inspect_and_resolve_pending_messages() {
         (output.status.code().unwrap(), text)
     };
     eventually("they failed", || count(&server, "failed") > 0);
-    let pause = ["destinations", "pause", "there", "--reason", "they move"];
+    let pause = ["destinations", "pause", "there", "--because", "they move"];
     assert_eq!(says(&pause).0, 0);
     let (code, listed) = says(&["destinations", "list"]);
     assert_eq!(code, 0);
