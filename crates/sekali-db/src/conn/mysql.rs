@@ -266,7 +266,7 @@ pub(super) async fn check(db: &mut MySqlConnection, sql: &str) -> Result<(), DbE
 mod tests {
     use super::*;
     use crate::error::{Result, StepContext as _};
-    use crate::{Conn, Database, Setup, Store, StoreOptions, Transaction};
+    use crate::{Conn, Database, Setup, Store, StoreSettings, Transaction};
 
     #[test]
     fn rows_are_one_document() {
@@ -312,9 +312,9 @@ mod tests {
     #[tokio::test]
     async fn a_savepoint_rollback_does_not_hide_a_lost_transaction_on_mariadb() {
         let url = sekali_testkit::mysql::server(sekali_testkit::mysql::Flavor::MariaDb).database();
-        let store = Store::open(StoreOptions {
+        let store = Store::open(StoreSettings {
             allow_unsafe_durability: true,
-            ..StoreOptions::serving(Database::parse(&url).unwrap())
+            ..StoreSettings::serving(Database::parse(&url).unwrap())
         })
         .await
         .unwrap();

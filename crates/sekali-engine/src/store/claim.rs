@@ -377,7 +377,7 @@ pub(crate) async fn expire_all_leases(conn: &mut Conn<'_>) -> Result<u64> {
 
 #[cfg(test)]
 mod tests {
-    use sekali_db::{Database, Store, StoreOptions};
+    use sekali_db::{Database, Store, StoreSettings};
     use tokio::sync::Notify;
 
     use super::*;
@@ -405,12 +405,9 @@ mod tests {
     #[tokio::test]
     async fn bounds_include_the_newest_open_transaction_on_postgres() {
         let url = sekali_testkit::postgres::server().database();
-        let store = Store::open(StoreOptions {
-            allow_unsafe_durability: true,
-            ..StoreOptions::serving(Database::parse(&url).unwrap())
-        })
-        .await
-        .unwrap();
+        let mut settings = StoreSettings::serving(Database::parse(&url).unwrap());
+        settings.allow_unsafe_durability = true;
+        let store = Store::open(settings).await.unwrap();
         let read_bounds = async || {
             let bounds = store
                 .read(ReadQueueBounds {

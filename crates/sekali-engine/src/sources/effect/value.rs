@@ -295,7 +295,7 @@ mod tests {
             (Timestamp, Cell::Null, Some(Cell::Null)),
         ] {
             assert_eq!(
-                cell.clone().typed(kind, None).ok(),
+                typed(cell.clone(), kind, None).ok(),
                 expected,
                 "{kind:?} {cell:?}"
             );
