@@ -36,6 +36,7 @@ pub mod error;
 mod exact;
 mod foreign;
 mod guard;
+mod migrations;
 mod network;
 pub mod rows;
 mod settings;

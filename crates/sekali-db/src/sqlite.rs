@@ -19,6 +19,7 @@ use tokio::sync::{Semaphore, oneshot};
 use crate::conn::Conn;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::guard::StatementGuard;
+use crate::migrations::{SCHEMA_VERSION, SQLITE};
 use crate::{Priority, StoreSettings, Transaction};
 
 mod checkpoint;
@@ -27,20 +28,6 @@ mod file;
 use checkpoint::Progress;
 use file::{OpenFiles, lock, refuse_other_link};
 
-const MIGRATIONS: &[&str] = &[
-    include_str!("../migrations/sqlite/0001_inbox.sql"),
-    include_str!("../migrations/sqlite/0002_parcels.sql"),
-    include_str!("../migrations/sqlite/0003_parked.sql"),
-    include_str!("../migrations/sqlite/0004_indexes.sql"),
-    include_str!("../migrations/sqlite/0005_outbox.sql"),
-    include_str!("../migrations/sqlite/0006_replays.sql"),
-    include_str!("../migrations/sqlite/0007_people.sql"),
-    include_str!("../migrations/sqlite/0008_requests.sql"),
-    include_str!("../migrations/sqlite/0009_variants.sql"),
-    include_str!("../migrations/sqlite/0010_origins.sql"),
-    include_str!("../migrations/sqlite/0011_reconcile.sql"),
-    include_str!("../migrations/sqlite/0012_traffic.sql"),
-];
 /// The maximum number of transactions in each queue.
 const MAX_WAITING: usize = 64;
 /// Connections that read at once. Each takes two file descriptors and a thread.
@@ -389,15 +376,14 @@ fn migrate(db: &mut Connection) -> Result<()> {
         .map_err(DbError::from)
         .step(STEP)?;
     let version = usize::try_from(version).unwrap_or(usize::MAX);
-    if version > MIGRATIONS.len() {
+    if version > SCHEMA_VERSION {
         return Err(Error::Conflict {
             problem: format!(
-                "the schema has version {version}, but this program only supports up to {}; upgrade Sekali",
-                MIGRATIONS.len()
+                "the schema has version {version}, but this program only supports up to {SCHEMA_VERSION}; upgrade Sekali"
             ),
         });
     }
-    for (index, sql) in MIGRATIONS.iter().enumerate().skip(version) {
+    for (index, sql) in SQLITE.iter().enumerate().skip(version) {
         transaction
             .execute_batch(sql)
             .map_err(DbError::from)

@@ -10,8 +10,6 @@ use sekali_testkit::postgres;
 use tempfile::TempDir;
 
 const MYSQL: &str = include_str!("../../sekali-db/migrations/mysql/0001_inbox.sql");
-/// The number of migrations.
-const VERSIONS: &str = "12";
 /// Words that MySQL 8 and 9 reserve, but MariaDB allows in at least some positions.
 const RESERVED: &str = "cube cume_dist dense_rank empty except first_value function grouping groups intersect json_table \
     lag last_value lateral lead library manual nth_value ntile of optimizer_costs over parallel percent_rank qualify rank \
@@ -24,6 +22,15 @@ struct TestDatabase {
     kind: &'static str,
     url: String,
     _dir: Option<TempDir>,
+}
+
+/// Returns the number of migrations.
+fn newest_version() -> usize {
+    let folder = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../sekali-db/migrations/sqlite"
+    );
+    std::fs::read_dir(folder).unwrap().count()
 }
 
 fn databases() -> [TestDatabase; 3] {
@@ -217,7 +224,8 @@ async fn nodes_that_start_at_once_create_the_schema_once() {
         }
         if test_db.kind != "sqlite" {
             let versions = test_db.rows("select count(*), max(version) from webhook_schema");
-            assert_eq!(versions, [[VERSIONS, VERSIONS]], "{}", test_db.kind);
+            let newest = newest_version().to_string();
+            assert_eq!(versions, [[&*newest, &*newest]], "{}", test_db.kind);
         }
     }
 }

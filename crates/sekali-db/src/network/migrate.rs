@@ -9,37 +9,8 @@ use sqlx::{AssertSqlSafe, Executor as _, MySqlConnection, PgConnection, Row as _
 use super::driver::Driver;
 use crate::Schema;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
+use crate::migrations::{MYSQL, POSTGRES, SCHEMA_VERSION};
 
-/// The version of the schema that this program needs.
-const SCHEMA_VERSION: usize = 12;
-const POSTGRES: [&str; SCHEMA_VERSION] = [
-    include_str!("../../migrations/postgres/0001_inbox.sql"),
-    include_str!("../../migrations/postgres/0002_parcels.sql"),
-    include_str!("../../migrations/postgres/0003_parked.sql"),
-    include_str!("../../migrations/postgres/0004_indexes.sql"),
-    include_str!("../../migrations/postgres/0005_outbox.sql"),
-    include_str!("../../migrations/postgres/0006_replays.sql"),
-    include_str!("../../migrations/postgres/0007_people.sql"),
-    include_str!("../../migrations/postgres/0008_requests.sql"),
-    include_str!("../../migrations/postgres/0009_variants.sql"),
-    include_str!("../../migrations/postgres/0010_origins.sql"),
-    include_str!("../../migrations/postgres/0011_reconcile.sql"),
-    include_str!("../../migrations/postgres/0012_traffic.sql"),
-];
-const MYSQL: [&str; SCHEMA_VERSION] = [
-    include_str!("../../migrations/mysql/0001_inbox.sql"),
-    include_str!("../../migrations/mysql/0002_parcels.sql"),
-    include_str!("../../migrations/mysql/0003_parked.sql"),
-    include_str!("../../migrations/mysql/0004_indexes.sql"),
-    include_str!("../../migrations/mysql/0005_outbox.sql"),
-    include_str!("../../migrations/mysql/0006_replays.sql"),
-    include_str!("../../migrations/mysql/0007_people.sql"),
-    include_str!("../../migrations/mysql/0008_requests.sql"),
-    include_str!("../../migrations/mysql/0009_variants.sql"),
-    include_str!("../../migrations/mysql/0010_origins.sql"),
-    include_str!("../../migrations/mysql/0011_reconcile.sql"),
-    include_str!("../../migrations/mysql/0012_traffic.sql"),
-];
 /// Marks a migration whose statements run separately, outside a transaction. Each must be safe to repeat. Such a
 /// migration changes the indexes of a large table without blocking other sessions.
 const CONCURRENTLY: &str = "-- concurrently";
