@@ -21,12 +21,15 @@ use crate::guard::{Interruption, StatementGuard};
 mod dialect;
 mod many;
 mod mysql;
+mod named_row;
 mod postgres;
 mod row;
 mod state;
 mod value;
 
 pub(crate) use mysql::{lacks_savepoint, script};
+use named_row::ResultNames;
+pub use named_row::{FromColumn, NamedRow};
 pub use row::Row;
 pub(crate) use state::ConnectionState;
 pub use value::Value;
@@ -131,10 +134,7 @@ impl Conn<'_> {
         match (wire.clock, wire.now) {
             (Clock::Manual(_), _) => Ok(wire.clock.now_ms()),
             (Clock::System, Some(now)) => Ok(now),
-            (Clock::System, None) => self
-                .fetch_one(sql, &[], |row| row.int(0))
-                .await?
-                .ok_or(DbError::Gone),
+            (Clock::System, None) => self.query_value(sql, &[]).await?.ok_or(DbError::Gone),
         }
     }
 
@@ -175,7 +175,7 @@ impl Conn<'_> {
 
     async fn fetch_transaction_id(&mut self, sql: &str) -> Result<Option<i64>, DbError> {
         match self {
-            Self::Postgres { .. } => self.fetch_one(sql, &[], |row| row.int(0)).await,
+            Self::Postgres { .. } => self.query_value(sql, &[]).await,
             Self::Sqlite { .. } | Self::MySql { .. } => Ok(None),
         }
     }
@@ -232,6 +232,50 @@ impl Conn<'_> {
         map: impl FnMut(&Row<'_>) -> Result<T, DbError> + Send,
     ) -> Result<Option<T>, DbError> {
         Ok(self.fetch(sql, values, map).await?.into_iter().next())
+    }
+
+    /// Runs a query and maps its rows, which are read by name.
+    #[doc(hidden)]
+    pub async fn query<T: Send>(
+        &mut self,
+        sql: &str,
+        values: &[Value<'_>],
+        mut map: impl FnMut(&NamedRow<'_>) -> Result<T, DbError> + Send,
+    ) -> Result<Vec<T>, DbError> {
+        let mut names = ResultNames::default();
+        self.fetch(sql, values, |row| map(&names.of(row)?)).await
+    }
+
+    /// Runs a query and maps its first row, which is read by name.
+    #[doc(hidden)]
+    pub async fn query_one<T: Send>(
+        &mut self,
+        sql: &str,
+        values: &[Value<'_>],
+        map: impl FnMut(&NamedRow<'_>) -> Result<T, DbError> + Send,
+    ) -> Result<Option<T>, DbError> {
+        Ok(self.query(sql, values, map).await?.into_iter().next())
+    }
+
+    /// Runs a query that has one column, and returns its value in each row. The column needs no name.
+    #[doc(hidden)]
+    pub async fn query_column<T: FromColumn + Send>(
+        &mut self,
+        sql: &str,
+        values: &[Value<'_>],
+    ) -> Result<Vec<T>, DbError> {
+        self.fetch(sql, values, |row| NamedRow::new(row).only())
+            .await
+    }
+
+    /// Runs a query that has one column, and returns its value in the first row.
+    #[doc(hidden)]
+    pub async fn query_value<T: FromColumn + Send>(
+        &mut self,
+        sql: &str,
+        values: &[Value<'_>],
+    ) -> Result<Option<T>, DbError> {
+        Ok(self.query_column(sql, values).await?.into_iter().next())
     }
 
     /// Runs statements that have no parameters and return no rows.

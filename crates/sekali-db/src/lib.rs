@@ -45,7 +45,7 @@ mod sqlite;
 mod statement_batch;
 mod tables;
 
-pub use conn::{Conn, QueryOutput, Row, Value};
+pub use conn::{Conn, FromColumn, NamedRow, QueryOutput, Row, Value};
 pub use convert::Cell;
 #[doc(hidden)]
 pub use foreign::{TextRow, query_foreign};

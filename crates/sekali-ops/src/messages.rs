@@ -2,7 +2,7 @@
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Rows};
-use sekali_db::{Conn, Row, Transaction, Value};
+use sekali_db::{Conn, NamedRow, Transaction, Value};
 use sekali_engine::store::outbox::{ATTEMPTS, wake};
 use sekali_model::error::storable;
 use sekali_model::limits::NEVER_MS;
@@ -49,28 +49,30 @@ macro_rules! message_columns {
     () => {
         "seq, nonce, destination, inbox_seq, effect, topic, processing_status, status_reason, http_status, error_message, \
          attempts, created_at, processed_at, next_attempt_at, \
-         (select i.event_id from webhook_inbox i where i.seq = inbox_seq) from webhook_outbox"
+         (select i.event_id from webhook_inbox i where i.seq = inbox_seq) as event_id from webhook_outbox"
     };
 }
 
-fn message_row(row: &Row<'_>) -> Result<MessageRow, DbError> {
-    let seq = row.int(0)?;
+fn message_row(row: &NamedRow<'_>) -> Result<MessageRow, DbError> {
+    let seq = row.get("seq")?;
     Ok(MessageRow {
         seq,
-        id: format!("msg_{seq}_{}", row.text(1)?),
-        destination: row.text(2)?,
-        event_seq: row.int(3)?,
-        event_id: row.opt_text(14)?,
-        effect: row.text(4)?,
-        topic: row.opt_text(5)?,
-        status: row.text(6)?,
-        reason: row.opt_text(7)?,
-        http_status: row.opt_int(8)?,
-        message: row.opt_text(9)?,
-        attempts: row.int(10)?,
-        created_at: row.int(11)?,
-        processed_at: row.opt_int(12)?,
-        next_attempt_at: row.opt_int(13)?.filter(|at| *at < NEVER_MS),
+        id: format!("msg_{seq}_{}", row.get::<String>("nonce")?),
+        destination: row.get("destination")?,
+        event_seq: row.get("inbox_seq")?,
+        event_id: row.get("event_id")?,
+        effect: row.get("effect")?,
+        topic: row.get("topic")?,
+        status: row.get("processing_status")?,
+        reason: row.get("status_reason")?,
+        http_status: row.get("http_status")?,
+        message: row.get("error_message")?,
+        attempts: row.get("attempts")?,
+        created_at: row.get("created_at")?,
+        processed_at: row.get("processed_at")?,
+        next_attempt_at: row
+            .get::<Option<i64>>("next_attempt_at")?
+            .filter(|at| *at < NEVER_MS),
     })
 }
 
@@ -81,7 +83,7 @@ pub(crate) async fn of_event(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<Messag
         message_columns!(),
         " where inbox_seq = ? order by seq limit 100"
     );
-    conn.fetch(OF_EVENT, &[seq.into()], message_row).await
+    conn.query(OF_EVENT, &[seq.into()], message_row).await
 }
 
 /// Reads messages, oldest first.
@@ -98,7 +100,7 @@ pub(super) async fn read_messages(
         "select {} where seq in ({placeholders}) order by seq",
         message_columns!()
     );
-    conn.fetch(&sql, &values, message_row).await
+    conn.query(&sql, &values, message_row).await
 }
 
 /// An attempt to send a message.
@@ -128,27 +130,27 @@ pub(crate) async fn sends_of_event(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<
     // If a worker pulled a message and never reported back, its attempt is still `processing`. Show it as expired.
     const SENDS: &str = "select a.message_seq, a.attempt, a.started_at, a.duration_us, a.status, a.reason, a.http_status, \
         a.message, case when a.status = 'processing' and (o.processing_status <> 'processing' or exists \
-        (select 1 from webhook_outbox_attempts b where b.message_seq = a.message_seq and b.id > a.id)) then 1 else 0 end \
+        (select 1 from webhook_outbox_attempts b where b.message_seq = a.message_seq and b.id > a.id)) then 1 else 0 end as is_expired \
         from webhook_outbox o join webhook_outbox_attempts a on a.message_seq = o.seq \
         where o.inbox_seq = ? and a.attempt > 0 order by a.id limit 200";
-    let read = |row: &Row<'_>| {
+    let read = |row: &NamedRow<'_>| {
         let mut send = SendRow {
-            message_seq: row.int(0)?,
-            attempt: row.int(1)?,
-            started_at: row.int(2)?,
-            duration_us: row.int(3)?,
-            status: row.text(4)?,
-            reason: row.opt_text(5)?,
-            http_status: row.opt_int(6)?,
-            message: row.opt_text(7)?,
+            message_seq: row.get("message_seq")?,
+            attempt: row.get("attempt")?,
+            started_at: row.get("started_at")?,
+            duration_us: row.get("duration_us")?,
+            status: row.get("status")?,
+            reason: row.get("reason")?,
+            http_status: row.get("http_status")?,
+            message: row.get("message")?,
         };
-        if row.int(8)? != 0 {
+        if row.get("is_expired")? {
             send.status = Status::Failed.code().to_owned();
             send.reason = Some(Reason::LeaseExpired.code().to_owned());
         }
         Ok(send)
     };
-    conn.fetch(SENDS, &[seq.into()], read).await
+    conn.query(SENDS, &[seq.into()], read).await
 }
 
 /// Lists a destination's scheduled messages or its dead letters.
@@ -186,7 +188,7 @@ impl Transaction for ListMessages {
             self.after.into(),
             self.limit.into(),
         ];
-        conn.fetch(UNSENT, &values, message_row)
+        conn.query(UNSENT, &values, message_row)
             .await
             .step(Self::STEP)
     }
@@ -259,7 +261,7 @@ impl ChangeMessages {
         if let ([seq], true) = (&self.seqs[..], changed.is_empty()) {
             const EXISTS: &str = "select seq from webhook_outbox where seq = ?";
             let number = [(*seq).into()];
-            let known = conn.fetch_one(EXISTS, &number, |row| row.int(0)).await;
+            let known = conn.query_value::<i64>(EXISTS, &number).await;
             if known.step(Self::STEP)?.is_none() {
                 let (what, name) = ("message", seq.to_string());
                 return Err(Error::NotFound { what, name });
@@ -283,7 +285,7 @@ impl ChangeMessages {
     async fn order_key(&self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<i64>> {
         const KEY: &str = "select order_key from webhook_outbox where seq = ?";
         let number = [seq.into()];
-        let key = conn.fetch_one(KEY, &number, |row| row.opt_int(0)).await;
+        let key = conn.query_value::<Option<i64>>(KEY, &number).await;
         Ok(key.step(Self::STEP)?.flatten())
     }
 }
@@ -307,7 +309,7 @@ impl Transaction for ReadMessageDestination {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<String>> {
         const DESTINATION: &str = "select destination from webhook_outbox where seq = ?";
-        conn.fetch_one(DESTINATION, &[self.seq.into()], |row| row.text(0))
+        conn.query_value::<String>(DESTINATION, &[self.seq.into()])
             .await
             .step(Self::STEP)
     }
@@ -318,7 +320,7 @@ async fn is_overtaken(conn: &mut Conn<'_>, key: Option<i64>, seq: i64) -> Result
     const LATER: &str = "select 1 from webhook_outbox where order_key = ? and seq > ? and processing_status = 'processed' limit 1";
     let Some(key) = key else { return Ok(false) };
     let later = conn
-        .fetch_one(LATER, &[key.into(), seq.into()], |row| row.int(0))
+        .query_value::<i64>(LATER, &[key.into(), seq.into()])
         .await;
     Ok(later.step(ChangeMessages::STEP)?.is_some())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::{Conn, Row, Value, mysql, postgres};
+use super::{Conn, NamedRow, ResultNames, Row, Value, mysql, postgres};
 use crate::error::DbError;
 use crate::rows::{BulkWrite, Insert, Native, Rows, Select};
 
@@ -105,13 +105,16 @@ impl Conn<'_> {
         &mut self,
         native: &Native,
         rows: &Rows<'_>,
-        mut map: impl FnMut(&Row<'_>) -> Result<T, DbError> + Send,
+        mut map: impl FnMut(&NamedRow<'_>) -> Result<T, DbError> + Send,
     ) -> Result<Vec<T>, DbError> {
         match self {
             _ if rows.is_empty() => Ok(Vec::new()),
             Self::Postgres { db, .. } => {
                 let rows = postgres::fetch_all(db, native.text(), native.kinds(), rows).await?;
-                rows.iter().map(|row| map(&Row::Postgres(row, 0))).collect()
+                let mut names = ResultNames::default();
+                rows.iter()
+                    .map(|row| map(&names.of(&Row::Postgres(row, 0))?))
+                    .collect()
             }
             Self::Sqlite { .. } | Self::MySql { .. } => Err(DbError::Gone),
         }
@@ -123,10 +126,10 @@ impl Conn<'_> {
         &mut self,
         select: &Select,
         rows: &Rows<'_>,
-        mut map: impl FnMut(usize, &Row<'_>) -> Result<T, DbError> + Send,
+        mut map: impl FnMut(usize, &NamedRow<'_>) -> Result<T, DbError> + Send,
     ) -> Result<Vec<T>, DbError> {
         let texts = select.texts();
-        let input_index = |number: i64| usize::try_from(number - 1).unwrap_or_default();
+        let mut names = ResultNames::default();
         match self {
             _ if rows.is_empty() => Ok(Vec::new()),
             Self::Sqlite { db, .. } => {
@@ -135,7 +138,7 @@ impl Conn<'_> {
                 for (index, row) in rows.iter().enumerate() {
                     let mut results = statement.query(rusqlite::params_from_iter(row))?;
                     while let Some(row) = results.next()? {
-                        found.push(map(index, &Row::Sqlite(row))?);
+                        found.push(map(index, &names.of(&Row::Sqlite(row))?)?);
                     }
                 }
                 Ok(found)
@@ -146,8 +149,8 @@ impl Conn<'_> {
                 results
                     .iter()
                     .map(|row| {
-                        let number = Row::Postgres(row, 0).int(0)?;
-                        map(input_index(number), &Row::Postgres(row, 1))
+                        let index = input_index(&Row::Postgres(row, 0))?;
+                        map(index, &names.of(&Row::Postgres(row, 1))?)
                     })
                     .collect()
             }
@@ -162,13 +165,19 @@ impl Conn<'_> {
                 results
                     .iter()
                     .map(|row| {
-                        let number = Row::MySql(row, 0).int(0)?;
-                        map(input_index(number), &Row::MySql(row, 1))
+                        let index = input_index(&Row::MySql(row, 0))?;
+                        map(index, &names.of(&Row::MySql(row, 1))?)
                     })
                     .collect()
             }
         }
     }
+}
+
+/// Returns the index of the input row that a result row belongs to. Servers number the input rows from 1.
+fn input_index(row: &Row<'_>) -> Result<usize, DbError> {
+    let number: i64 = NamedRow::new(row).get("n")?;
+    Ok(usize::try_from(number - 1).unwrap_or_default())
 }
 
 /// Returns the id of each input row that was inserted. Each row in `new` has the id, followed by the key columns.

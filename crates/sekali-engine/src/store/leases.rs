@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{Rows, Select};
-use sekali_db::{Conn, Kind, Row, Transaction};
+use sekali_db::{Conn, Kind, NamedRow, Transaction};
 use sekali_model::event::{Answered, ClaimedEvent, StoredAnswer};
 use sekali_model::order::Position;
 use sekali_model::private::Private;
-use sekali_model::reason::{Reason, Status};
+use sekali_model::reason::Status;
 
 use super::chunks::ChunkRemainder;
 use super::claim::WORKER_TIMEOUT;
@@ -210,7 +210,7 @@ pub(super) async fn read_leased<T: Send>(
     conn: &mut Conn<'_>,
     taken: &Leases,
     rows: &'static Select,
-    mut read: impl FnMut(&Row<'_>, Option<&str>) -> Result<Option<T>, DbError> + Send,
+    mut read: impl FnMut(&NamedRow<'_>, Option<&str>) -> Result<Option<T>, DbError> + Send,
 ) -> Result<LeasedRows<T>> {
     let queued = taken.chunks.iter().flat_map(|(_, seqs)| seqs);
     let wanted: Vec<(i64, bool)> = taken
@@ -245,10 +245,11 @@ pub(crate) struct ReadLeasedEvents {
     pub(crate) taken: Leases,
 }
 
+/// The columns are in the order in which they are read, which is the fastest.
 static EVENTS: Select = Select::new(
-    "i.seq, i.source, i.scope, i.event_id, i.event_type, i.entity_type, i.entity_id, i.source_version, i.occurred_at, \
-     i.type_rank, i.content_hash, i.fingerprint, i.payload_hash, i.received_at, i.attempts, i.processing_status, \
-     i.status_reason, i.bypass_equal, i.next_attempt_at, i.lease_token, p.headers, p.body, i.traceparent, i.response",
+    "i.processing_status, i.lease_token, i.next_attempt_at, i.source_version, i.occurred_at, i.type_rank, i.event_id, \
+     p.headers, i.seq, i.received_at, i.source, i.scope, i.event_type, i.entity_type, i.entity_id, i.content_hash, \
+     i.fingerprint, i.payload_hash, i.attempts, i.status_reason, i.bypass_equal, i.traceparent, p.body, i.response",
     "webhook_inbox i left join webhook_payloads p on p.seq = i.seq",
     "i.seq = {0}",
     &[Kind::Int],
@@ -264,8 +265,8 @@ impl Transaction for ReadLeasedEvents {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<LeasedRows<ClaimedEvent>> {
         let taken = &self.taken;
-        let read = |row: &Row<'_>, token: Option<&str>| {
-            if is_held(row, 15, 18, 19, token)? {
+        let read = |row: &NamedRow<'_>, token: Option<&str>| {
+            if is_held(row, token)? {
                 claimed(row, token, taken).map(Some)
             } else {
                 Ok(None)
@@ -279,20 +280,16 @@ impl Transaction for ReadLeasedEvents {
 }
 
 /// Returns whether a row is still leased under `token` or, without a token, is still unprocessed in its chunk.
-pub(super) fn is_held(
-    row: &Row<'_>,
-    status_column: usize,
-    due_at_column: usize,
-    token_column: usize,
-    token: Option<&str>,
-) -> Result<bool, DbError> {
-    let status = row.text(status_column)?;
+pub(super) fn is_held(row: &NamedRow<'_>, token: Option<&str>) -> Result<bool, DbError> {
+    let status: Option<Status> = row.get("processing_status")?;
     Ok(match token {
         Some(token) => {
-            status == Status::Processing.code()
-                && row.opt_text(token_column)?.as_deref() == Some(token)
+            status == Some(Status::Processing)
+                && row.get::<Option<String>>("lease_token")?.as_deref() == Some(token)
         }
-        None => status == Status::Received.code() && row.opt_int(due_at_column)?.is_none(),
+        None => {
+            status == Some(Status::Received) && row.get::<Option<i64>>("next_attempt_at")?.is_none()
+        }
     })
 }
 
@@ -301,52 +298,64 @@ pub(super) async fn event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<(Statu
     let seqs: Rows<'_> = std::iter::once(seq).collect();
     let no_leases = Leases::default();
     let found = conn.select_all(&EVENTS, &seqs, |_, row| {
-        let status = Status::from_code(&row.text(15)?).unwrap_or(Status::Received);
+        let status = row
+            .get::<Option<Status>>("processing_status")?
+            .unwrap_or(Status::Received);
         Ok((status, claimed(row, None, &no_leases)?))
     });
     Ok(found.await.step("read an event")?.pop())
 }
 
-fn claimed(row: &Row<'_>, token: Option<&str>, taken: &Leases) -> Result<ClaimedEvent, DbError> {
+fn claimed(
+    row: &NamedRow<'_>,
+    token: Option<&str>,
+    taken: &Leases,
+) -> Result<ClaimedEvent, DbError> {
     let position = Position {
-        version: row.opt_int(7)?,
-        occurred_at: row.opt_int(8)?,
-        rank: row.int(9)?,
-        event_id: row.text(3)?,
+        version: row.get("source_version")?,
+        occurred_at: row.get("occurred_at")?,
+        rank: row.get("type_rank")?,
+        event_id: row.get("event_id")?,
     };
     // If `headers` was overwritten with another type, treat the payload as unreadable, so that only this event fails.
-    let headers = row.opt_text(20).ok().flatten();
-    let (seq, received_at) = (row.int(0)?, row.int(13)?);
+    let headers = row.get::<Option<String>>("headers").ok().flatten();
+    let (seq, received_at): (i64, i64) = (row.get("seq")?, row.get("received_at")?);
     let due_at = taken.due_at.get(&seq).copied().unwrap_or(received_at);
     Ok(ClaimedEvent {
         seq,
-        source: row.text(1)?,
-        scope: row.text(2)?,
-        event_type: row.text(4)?,
-        entity_type: row.text(5)?,
-        entity_id: row.text(6)?,
+        source: row.get("source")?,
+        scope: row.get("scope")?,
+        event_type: row.get("event_type")?,
+        entity_type: row.get("entity_type")?,
+        entity_id: row.get("entity_id")?,
         position,
-        content_hash: row.opt_text(10)?,
-        fingerprint: row.opt_bytes(11)?.unwrap_or_default(),
-        payload_hash: row.opt_bytes(12)?.unwrap_or_default(),
+        content_hash: row.get("content_hash")?,
+        fingerprint: row
+            .get::<Option<Vec<u8>>>("fingerprint")?
+            .unwrap_or_default(),
+        payload_hash: row
+            .get::<Option<Vec<u8>>>("payload_hash")?
+            .unwrap_or_default(),
         received_at,
         waited_ms: taken.claimed_at.saturating_sub(due_at).max(0),
         // The claim already counted the attempt of a scheduled event.
-        attempt: row.int(14)? + i64::from(token.is_none()),
+        attempt: row.get::<i64>("attempts")? + i64::from(token.is_none()),
         was_taken_over: taken.is_takeover
             || taken
                 .answers
                 .get(&seq)
                 .is_some_and(|delivery| delivery.was_taken_over),
-        waited_for: row.opt_text(16)?.as_deref().and_then(Reason::from_code),
-        bypasses_equal_version: row.int(17)? != 0,
+        waited_for: row.get("status_reason")?,
+        bypasses_equal_version: row.get("bypass_equal")?,
         token: token.map(str::to_owned),
-        traceparent: row.opt_text(22)?,
-        body: row.opt_bytes(21)?.filter(|_| headers.is_some()),
+        traceparent: row.get("traceparent")?,
+        body: row
+            .get::<Option<Vec<u8>>>("body")?
+            .filter(|_| headers.is_some()),
         headers: headers.unwrap_or_default(),
         private: Private::default(),
         stored_answer: row
-            .opt_bytes(23)?
+            .get::<Option<Vec<u8>>>("response")?
             .as_deref()
             .and_then(StoredAnswer::from_bytes),
     })

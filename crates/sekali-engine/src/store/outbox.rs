@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
-use sekali_db::{Conn, Kind, Row, Transaction, Value};
+use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Reason, Status};
 
@@ -202,10 +202,9 @@ pub(crate) struct ReadMessages {
 }
 
 static HELD: Select = Select::new(
-    "o.seq, o.nonce, o.destination, o.order_key, o.topic, o.stale, o.attempts, i.source, i.scope, \
-     i.event_id, i.event_type, i.entity_type, i.entity_id, i.received_at, i.traceparent, p.headers, \
-     coalesce(o.body, p.body), o.processing_status, o.next_attempt_at, o.lease_token, \
-     case when o.body is null then 0 else 1 end",
+    "o.processing_status, o.lease_token, o.next_attempt_at, o.seq, o.nonce, o.destination, o.order_key, o.topic, o.stale, \
+     o.attempts, i.source, i.scope, i.event_id, i.event_type, i.entity_type, i.entity_id, i.received_at, i.traceparent, \
+     p.headers, coalesce(o.body, p.body) as body, case when o.body is null then 0 else 1 end as is_transformed",
     "webhook_outbox o join webhook_inbox i on i.seq = o.inbox_seq left join webhook_payloads p on p.seq = o.inbox_seq",
     "o.seq = {0}",
     &[Kind::Int],
@@ -233,8 +232,8 @@ impl Transaction for ReadMessages {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<LeasedRows<LeasedMessage>> {
-        let read = |row: &Row<'_>, token: Option<&str>| {
-            if is_held(row, 17, 18, 19, token)? {
+        let read = |row: &NamedRow<'_>, token: Option<&str>| {
+            if is_held(row, token)? {
                 message(row, token).map(Some)
             } else {
                 Ok(None)
@@ -255,9 +254,11 @@ impl Transaction for ReadMessages {
         }
         let before = conn.select_all(&PREDECESSOR, &rows, |index, row| {
             let before = Predecessor {
-                seq: row.int(0)?,
-                status: Status::from_code(&row.text(1)?).unwrap_or(Status::Received),
-                due_at: row.opt_int(2)?,
+                seq: row.get("seq")?,
+                status: row
+                    .get::<Option<Status>>("processing_status")?
+                    .unwrap_or(Status::Received),
+                due_at: row.get("next_attempt_at")?,
             };
             Ok((index, before))
         });
@@ -268,29 +269,29 @@ impl Transaction for ReadMessages {
     }
 }
 
-fn message(row: &Row<'_>, token: Option<&str>) -> Result<LeasedMessage, DbError> {
-    let seq = row.int(0)?;
+fn message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessage, DbError> {
+    let seq = row.get("seq")?;
     Ok(LeasedMessage {
         seq,
-        id: format!("msg_{seq}_{}", row.text(1)?),
-        destination: row.text(2)?,
-        order_key: row.opt_int(3)?,
-        topic: row.opt_text(4)?,
-        is_stale: row.int(5)? != 0,
+        id: format!("msg_{seq}_{}", row.get::<String>("nonce")?),
+        destination: row.get("destination")?,
+        order_key: row.get("order_key")?,
+        topic: row.get("topic")?,
+        is_stale: row.get("stale")?,
         // The claim already counted the attempt of a scheduled message.
-        attempt: row.int(6)? + i64::from(token.is_none()),
+        attempt: row.get::<i64>("attempts")? + i64::from(token.is_none()),
         token: token.map(str::to_owned),
-        source: row.text(7)?,
-        scope: row.text(8)?,
-        event_id: row.text(9)?,
-        event_type: row.text(10)?,
-        entity_type: row.text(11)?,
-        entity_id: row.text(12)?,
-        received_at: row.int(13)?,
-        traceparent: row.opt_text(14)?,
-        headers: row.opt_text(15)?.unwrap_or_default(),
-        body: row.opt_bytes(16)?.map(Bytes::from),
-        is_transformed: row.int(20)? != 0,
+        source: row.get("source")?,
+        scope: row.get("scope")?,
+        event_id: row.get("event_id")?,
+        event_type: row.get("event_type")?,
+        entity_type: row.get("entity_type")?,
+        entity_id: row.get("entity_id")?,
+        received_at: row.get("received_at")?,
+        traceparent: row.get("traceparent")?,
+        headers: row.get::<Option<String>>("headers")?.unwrap_or_default(),
+        body: row.get::<Option<Vec<u8>>>("body")?.map(Bytes::from),
+        is_transformed: row.get("is_transformed")?,
         before: None,
     })
 }

@@ -23,7 +23,7 @@ pub async fn find_event_seq(
     const BY_ID: &str =
         "select seq from webhook_inbox where source = ? and scope = ? and event_id = ?";
     let id = [&*key.source, &key.scope, event_id].map(Value::Text);
-    conn.fetch_one(BY_ID, &id, |row| row.int(0))
+    conn.query_value::<i64>(BY_ID, &id)
         .await
         .step("find an event by its id")
 }
@@ -105,7 +105,7 @@ impl Transaction for ReadAppliedEffects {
         for seq in &self.seqs {
             let event = [(*seq).into()];
             let attempts = conn
-                .fetch(DECISIONS, &event, |row| row.text(0))
+                .query_column::<String>(DECISIONS, &event)
                 .await
                 .step(Self::STEP)?
                 .into_iter()
@@ -130,7 +130,7 @@ async fn is_superseded(conn: &mut Conn<'_>, event: &ClaimedEvent) -> Result<bool
     };
     let entity = columns(&entity);
     let last = conn
-        .fetch_one(LAST_EVENT_ID, &entity, |row| row.opt_text(0))
+        .query_value::<Option<String>>(LAST_EVENT_ID, &entity)
         .await
         .step(ReadPast::STEP)?
         .flatten();

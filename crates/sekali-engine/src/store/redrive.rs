@@ -2,7 +2,7 @@
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::rows::{Rows, Select};
-use sekali_db::{Conn, Kind, Row, Transaction, Value};
+use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
 use sekali_model::error::storable;
 use sekali_model::reason::{Reason, Status};
 
@@ -160,19 +160,19 @@ impl Transaction for FindRedrivable {
     }
 }
 
-fn stored_state(row: &Row<'_>) -> Result<StoredState, DbError> {
+fn stored_state(row: &NamedRow<'_>) -> Result<StoredState, DbError> {
     Ok(StoredState {
-        status: Status::from_code(&row.text(0)?),
-        event_id: row.text(1)?,
-        attempts: row.int(2)?,
-        reason: row.opt_text(3)?.as_deref().and_then(Reason::from_code),
+        status: row.get("processing_status")?,
+        event_id: row.get("event_id")?,
+        attempts: row.get("attempts")?,
+        reason: row.get("status_reason")?,
     })
 }
 
 /// Reads the state of an event. Fails if there is no such event.
 pub async fn read_state(conn: &mut Conn<'_>, seq: i64) -> Result<StoredState> {
     let values = [seq.into()];
-    conn.fetch_one(STATE, &values, stored_state)
+    conn.query_one(STATE, &values, stored_state)
         .await
         .step("read an event's status")?
         .ok_or_else(|| Error::NotFound {

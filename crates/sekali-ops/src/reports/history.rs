@@ -1,6 +1,6 @@
 //! History queries: event lists, the full history of an event, and entities with their version gaps.
 
-use sekali_db::Row;
+use sekali_db::NamedRow;
 use sekali_db::error::DbError;
 use sekali_model::event::EventOrigin;
 use sekali_model::limits::NEVER_MS;
@@ -135,28 +135,33 @@ macro_rules! event_columns {
 }
 use event_columns;
 
-fn event_row(row: &Row<'_>) -> Result<EventRow, DbError> {
+fn event_row(row: &NamedRow<'_>) -> Result<EventRow, DbError> {
     Ok(EventRow {
-        seq: row.int(0)?,
-        source: row.text(1)?,
-        scope: row.text(2)?,
-        event_id: row.text(3)?,
-        event_type: row.text(4)?,
-        entity_type: row.text(5)?,
-        entity_id: row.text(6)?,
-        source_version: row.opt_int(7)?,
-        occurred_at: row.opt_int(8)?,
-        source_url: row.opt_text(9)?,
-        content_hash: row.opt_text(10)?,
-        producer: row.opt_text(11)?,
-        payload_hash: row.opt_bytes(12)?.map(hex::encode).unwrap_or_default(),
-        signature_valid: row.opt_int(13)?.map(|valid| valid != 0),
-        received_at: row.int(14)?,
-        processed_at: row.opt_int(15)?,
-        status: row.text(16)?,
-        reason: row.opt_text(17)?,
-        error_message: row.opt_text(18)?,
-        attempts: row.int(19)?,
-        next_attempt_at: row.opt_int(20)?.filter(|at| *at < NEVER_MS),
+        seq: row.get("seq")?,
+        source: row.get("source")?,
+        scope: row.get("scope")?,
+        event_id: row.get("event_id")?,
+        event_type: row.get("event_type")?,
+        entity_type: row.get("entity_type")?,
+        entity_id: row.get("entity_id")?,
+        source_version: row.get("source_version")?,
+        occurred_at: row.get("occurred_at")?,
+        source_url: row.get("source_url")?,
+        content_hash: row.get("content_hash")?,
+        producer: row.get("producer")?,
+        payload_hash: row
+            .get::<Option<Vec<u8>>>("payload_hash")?
+            .map(hex::encode)
+            .unwrap_or_default(),
+        signature_valid: row.get("signature_valid")?,
+        received_at: row.get("received_at")?,
+        processed_at: row.get("processed_at")?,
+        status: row.get("processing_status")?,
+        reason: row.get("status_reason")?,
+        error_message: row.get("error_message")?,
+        attempts: row.get("attempts")?,
+        next_attempt_at: row
+            .get::<Option<i64>>("next_attempt_at")?
+            .filter(|at| *at < NEVER_MS),
     })
 }

@@ -82,7 +82,7 @@ static ADMIT: Native = Native::new(
             case when met.is_new then v.if_new else v.if_known end, v.payload_hash, v.signature_valid,
             v.remote_address, v.duration_us
         from met join v on v.n = met.n where met.seq is not null)
-    select place, seq, is_new::int::bigint, (select id from parcels where lease_token is not null)
+    select (select id from parcels where lease_token is not null) as leased_chunk, place, is_new, seq
     from met where seq is not null",
 );
 
@@ -112,16 +112,17 @@ impl Transaction for FastAdmit {
         }
         let mut leased = None;
         let done = conn.run_native(&ADMIT, &rows, |row| {
-            leased = row.opt_int(3)?;
-            let index = usize::try_from(row.int(0)?).unwrap_or(usize::MAX);
-            let outcome = match row.int(2)? {
-                1 => Outcome::Accepted,
-                _ => Outcome::Duplicate,
+            leased = row.get("leased_chunk")?;
+            let index = usize::try_from(row.get::<i64>("place")?).unwrap_or(usize::MAX);
+            let outcome = if row.get("is_new")? {
+                Outcome::Accepted
+            } else {
+                Outcome::Duplicate
             };
             let is_held = matches!(all.get(index), Some(delivery) if is_held(delivery));
             let receipt = Receipt {
                 lease: is_held.then(|| request_lease(true)),
-                ..Receipt::new(outcome, None, Some(row.int(1)?))
+                ..Receipt::new(outcome, None, Some(row.get("seq")?))
             };
             Ok((index, receipt))
         });

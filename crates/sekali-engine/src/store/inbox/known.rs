@@ -244,7 +244,7 @@ pub(super) async fn is_same_content(
 }
 
 static BY_ID: Select = Select::new(
-    "seq, payload_hash, fingerprint, processing_status, next_attempt_at, response, status_reason, event_type, signature_valid",
+    "payload_hash, signature_valid, seq, event_type, fingerprint, processing_status, status_reason, next_attempt_at, response",
     "webhook_inbox",
     "source = {0} and scope = {1} and event_id = {2}",
     &[Kind::Key, Kind::Key, Kind::Key],
@@ -263,23 +263,23 @@ pub(super) async fn find_known<'d>(
     }
     let found = conn
         .select_all(&BY_ID, &rows, |index, row| {
-            let payload_hash = row.opt_bytes(1)?;
-            let signature_valid = row.opt_int(8)?.map(|valid| valid != 0);
+            let payload_hash: Option<Vec<u8>> = row.get("payload_hash")?;
+            let signature_valid = row.get("signature_valid")?;
             let known = ExistingEvent {
-                seq: row.int(0)?,
-                event_type: row.text(7)?,
+                seq: row.get("seq")?,
+                event_type: row.get("event_type")?,
                 origin: EventOrigin::of(
                     signature_valid,
                     payload_hash.as_deref().unwrap_or_default(),
                 ),
                 payload_hash,
-                fingerprint: row.opt_bytes(2)?,
+                fingerprint: row.get("fingerprint")?,
                 state: Some(ExistingState {
-                    status: Status::from_code(&row.text(3)?),
-                    reason: row.opt_text(6)?.as_deref().and_then(Reason::from_code),
-                    next_attempt_at: row.opt_int(4)?,
+                    status: row.get("processing_status")?,
+                    reason: row.get("status_reason")?,
+                    next_attempt_at: row.get("next_attempt_at")?,
                     answer: row
-                        .opt_bytes(5)?
+                        .get::<Option<Vec<u8>>>("response")?
                         .as_deref()
                         .and_then(StoredAnswer::from_bytes),
                 }),
@@ -301,8 +301,8 @@ pub(super) async fn find_by_replay_key(
 ) -> Result<Option<(i64, String)>> {
     let key = delivery.event.replay_key.as_ref().map(|key| &key[..]);
     let values = [Value::Text(&delivery.source.id), key.into()];
-    conn.fetch_one(FIND_BY_REPLAY_KEY, &values, |row| {
-        Ok((row.int(0)?, row.text(1)?))
+    conn.query_one(FIND_BY_REPLAY_KEY, &values, |row| {
+        Ok((row.get("seq")?, row.get("event_type")?))
     })
     .await
     .step("find an event by its signed bytes")
@@ -311,7 +311,7 @@ pub(super) async fn find_by_replay_key(
 const READ_BODY: &str = "select body from webhook_payloads where seq = ?";
 
 pub(in crate::store) async fn read_body(conn: &mut Conn<'_>, seq: i64) -> Result<Option<Vec<u8>>> {
-    conn.fetch_one(READ_BODY, &[seq.into()], |row| row.opt_bytes(0))
+    conn.query_value::<Option<Vec<u8>>>(READ_BODY, &[seq.into()])
         .await
         .step("read a payload")
         .map(Option::flatten)

@@ -63,7 +63,7 @@ const EVENTS: &str = concat!(
      and entity_id = ? order by source_version desc, seq desc limit 50) as newest) order by source_version desc, occurred_at desc, seq desc"
 );
 
-const GAPS: &str = "select previous + 1, source_version - 1 from (select source_version, \
+const GAPS: &str = "select previous + 1 as first_missing, source_version - 1 as last_missing from (select source_version, \
     lag(source_version) over (order by source_version) as previous from webhook_positions where source = ? and scope = ? \
     and entity_type = ? and entity_id = ? and source_version >= 0) as known where source_version > previous + 1 limit 50";
 
@@ -75,19 +75,19 @@ impl Transaction for ShowEntity {
         let key = &self.entity;
         let values = columns(key);
         let entity = conn
-            .fetch_one(ENTITY, &values, |row| {
+            .query_one(ENTITY, &values, |row| {
                 Ok((
-                    row.opt_int(0)?,
-                    row.opt_int(1)?,
-                    row.opt_text(2)?,
-                    row.int(3)? != 0,
-                    row.opt_text(4)?,
+                    row.get("version")?,
+                    row.get("occurred_at")?,
+                    row.get("last_event_id")?,
+                    row.get("deleted")?,
+                    row.get("state")?,
                 ))
             })
             .await
             .step(Self::STEP)?;
         let events = conn
-            .fetch(EVENTS, &values, event_row)
+            .query(EVENTS, &values, event_row)
             .await
             .step(Self::STEP)?;
         if entity.is_none() && events.is_empty() {
@@ -97,10 +97,10 @@ impl Transaction for ShowEntity {
             });
         }
         let gaps = conn
-            .fetch(GAPS, &values, |row| {
+            .query(GAPS, &values, |row| {
                 Ok(GapRow {
-                    from: row.int(0)?,
-                    to: row.int(1)?,
+                    from: row.get("first_missing")?,
+                    to: row.get("last_missing")?,
                 })
             })
             .await

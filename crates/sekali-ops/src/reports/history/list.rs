@@ -111,7 +111,7 @@ impl Search<'_> {
     async fn read_back(&mut self, conn: &mut Conn<'_>, rows: i64) -> Result<()> {
         let values = [self.below.into(), (rows - 1).into()];
         let lowest = conn
-            .fetch_one(LOWEST, &values, |row| row.int(0))
+            .query_value::<i64>(LOWEST, &values)
             .await
             .step(ListEvents::STEP)?
             .unwrap_or(0)
@@ -149,7 +149,7 @@ impl Search<'_> {
         );
         let left = i64::try_from(self.limit - self.events.len()).unwrap_or(i64::MAX);
         let values = [values, &condition.values, &[left.into()]].concat();
-        let events = conn.fetch(&sql, &values, event_row).await;
+        let events = conn.query(&sql, &values, event_row).await;
         self.events.extend(events.step(ListEvents::STEP)?);
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The full history of an event: its deliveries, variants, attempts, messages and entity.
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
-use sekali_db::{Conn, Row, Transaction, Value};
+use sekali_db::{Conn, NamedRow, Transaction, Value};
 use sekali_engine::store::VariantRow;
 use sekali_engine::store::scan::ids::{self, IdRange};
 use sekali_model::event::EntityKey;
@@ -115,22 +115,22 @@ impl Transaction for ShowEvent {
         let event = self.find(conn).await?;
         let seq = [event.seq.into()];
         let (headers, body) = conn
-            .fetch_one(PAYLOAD, &seq, |row| {
-                Ok((row.opt_text(0)?, row.opt_bytes(1)?))
+            .query_one(PAYLOAD, &seq, |row| {
+                Ok((row.get("headers")?, row.get("body")?))
             })
             .await
             .step(Self::STEP)?
             .unwrap_or_default();
         let deliveries = conn
-            .fetch(DELIVERIES, &seq, delivery_row)
+            .query(DELIVERIES, &seq, delivery_row)
             .await
             .step(Self::STEP)?;
         let variants = conn
-            .fetch(VARIANTS, &seq, variant_row)
+            .query(VARIANTS, &seq, variant_row)
             .await
             .step(Self::STEP)?;
         let attempts = conn
-            .fetch(ATTEMPTS, &seq, attempt_row)
+            .query(ATTEMPTS, &seq, attempt_row)
             .await
             .step(Self::STEP)?;
         let messages = of_event(conn, event.seq).await.step(Self::STEP)?;
@@ -192,7 +192,7 @@ impl ShowEvent {
     async fn by_seqs(&self, conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<EventRow>> {
         let mut found = Vec::new();
         for seq in seqs {
-            let event = conn.fetch_one(BY_SEQ, &[(*seq).into()], event_row).await;
+            let event = conn.query_one(BY_SEQ, &[(*seq).into()], event_row).await;
             found.extend(event.step(Self::STEP)?);
         }
         Ok(found)
@@ -210,7 +210,7 @@ impl ShowEvent {
             return self.by_seqs(conn, &seqs).await;
         }
         let values = [Value::Text(&self.id), source.into(), source.into()];
-        conn.fetch(BY_ID, &values, event_row).await.step(Self::STEP)
+        conn.query(BY_ID, &values, event_row).await.step(Self::STEP)
     }
 }
 
@@ -223,41 +223,47 @@ fn entity_of(event: &EventRow) -> EntityKey {
     }
 }
 
-fn delivery_row(row: &Row<'_>) -> Result<DeliveryRow, DbError> {
+fn delivery_row(row: &NamedRow<'_>) -> Result<DeliveryRow, DbError> {
     Ok(DeliveryRow {
-        received_at: row.int(0)?,
-        outcome: row.text(1)?,
-        reason: row.opt_text(2)?,
-        http_status: row.int(3)?,
-        payload_hash: row.opt_bytes(4)?.map(hex::encode).unwrap_or_default(),
-        signature_valid: row.opt_int(5)?.map(|valid| valid != 0),
-        remote_address: row.opt_text(6)?,
-        duration_us: row.int(7)?,
+        received_at: row.get("received_at")?,
+        outcome: row.get("outcome")?,
+        reason: row.get("reason")?,
+        http_status: row.get("http_status")?,
+        payload_hash: row
+            .get::<Option<Vec<u8>>>("payload_hash")?
+            .map(hex::encode)
+            .unwrap_or_default(),
+        signature_valid: row.get("signature_valid")?,
+        remote_address: row.get("remote_address")?,
+        duration_us: row.get("duration_us")?,
     })
 }
 
-fn variant_row(row: &Row<'_>) -> Result<VariantRow, DbError> {
+fn variant_row(row: &NamedRow<'_>) -> Result<VariantRow, DbError> {
     Ok(VariantRow {
-        id: row.int(0)?,
-        event_id: row.text(1)?,
-        payload_hash: row.opt_bytes(2)?.map(hex::encode).unwrap_or_default(),
-        seen: row.int(3)?,
-        first_at: row.int(4)?,
-        last_at: row.int(5)?,
-        decision: row.opt_text(6)?,
-        headers: row.text(7)?,
-        body: row.opt_bytes(8)?,
+        id: row.get("id")?,
+        event_id: row.get("event_id")?,
+        payload_hash: row
+            .get::<Option<Vec<u8>>>("payload_hash")?
+            .map(hex::encode)
+            .unwrap_or_default(),
+        seen: row.get("seen")?,
+        first_at: row.get("first_at")?,
+        last_at: row.get("last_at")?,
+        decision: row.get("decision")?,
+        headers: row.get("headers")?,
+        body: row.get("body")?,
     })
 }
 
-fn attempt_row(row: &Row<'_>) -> Result<AttemptRow, DbError> {
+fn attempt_row(row: &NamedRow<'_>) -> Result<AttemptRow, DbError> {
     Ok(AttemptRow {
-        attempt: row.int(0)?,
-        started_at: row.int(1)?,
-        duration_us: row.int(2)?,
-        status: row.text(3)?,
-        reason: row.opt_text(4)?,
-        message: row.opt_text(5)?,
-        decisions: serde_json::from_str(&row.text(6)?).unwrap_or_default(),
+        attempt: row.get("attempt")?,
+        started_at: row.get("started_at")?,
+        duration_us: row.get("duration_us")?,
+        status: row.get("status")?,
+        reason: row.get("reason")?,
+        message: row.get("message")?,
+        decisions: serde_json::from_str(&row.get::<String>("decisions")?).unwrap_or_default(),
     })
 }

@@ -1,0 +1,165 @@
+//! Reads the columns of a result row by name.
+//!
+//! A column that is selected as it is keeps its name, without the table's prefix. Every expression needs an alias,
+//! because each database names expressions differently. Choose an alias that is not reserved on MySQL. It must also
+//! differ from the columns in `order by`, `group by` and `having`, where it would take their place.
+
+use std::cell::Cell;
+
+use sekali_model::reason::{Reason, Status};
+use sqlx::error::UnexpectedNullError;
+use sqlx::{Column as _, Row as _};
+
+use super::Row;
+use crate::error::DbError;
+
+/// One row of a query result, read by column name.
+pub struct NamedRow<'r> {
+    row: &'r Row<'r>,
+    len: usize,
+    /// The column after the one that was read last.
+    next: Cell<usize>,
+}
+
+impl<'r> NamedRow<'r> {
+    /// Wraps a row without the check of [`ResultNames`].
+    pub(super) fn new(row: &'r Row<'r>) -> Self {
+        Self {
+            row,
+            len: row.len(),
+            next: Cell::new(0),
+        }
+    }
+
+    /// Returns the value of a column. Names are compared without regard to case.
+    ///
+    /// The search starts after the column that was read last. Any order works, and the query's own order costs one
+    /// comparison per column.
+    pub fn get<T: FromColumn>(&self, name: &str) -> Result<T, DbError> {
+        let index = self.find(name)?;
+        T::from_column(self.row, index)?.ok_or_else(|| unreadable(name, UnexpectedNullError))
+    }
+
+    /// Returns the value of a row that has exactly one column.
+    pub(super) fn only<T: FromColumn>(&self) -> Result<T, DbError> {
+        if self.len != 1 {
+            return Err(unreadable(self.name(0), "it is not the only column"));
+        }
+        T::from_column(self.row, 0)?.ok_or_else(|| unreadable(self.name(0), UnexpectedNullError))
+    }
+
+    fn find(&self, name: &str) -> Result<usize, DbError> {
+        let next = self.next.get();
+        let index = (next..self.len)
+            .chain(0..next)
+            .find(|index| self.name(*index).eq_ignore_ascii_case(name))
+            .ok_or_else(|| sqlx::Error::ColumnNotFound(name.to_owned()))?;
+        self.next.set(index + 1);
+        Ok(index)
+    }
+
+    fn name(&self, index: usize) -> &'r str {
+        match *self.row {
+            Row::Sqlite(row) => row.as_ref().column_name(index).unwrap_or_default(),
+            Row::Postgres(row, start) => row.columns()[start + index].name(),
+            Row::MySql(row, start) => row.columns()[start + index].name(),
+        }
+    }
+
+    fn expect_distinct_names(&self) -> Result<(), DbError> {
+        let names: Vec<&str> = (0..self.len).map(|index| self.name(index)).collect();
+        for (index, name) in names.iter().enumerate() {
+            let mut earlier = names[..index].iter();
+            if earlier.any(|other| other.eq_ignore_ascii_case(name)) {
+                return Err(unreadable(name, "two columns have this name"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<'r> std::ops::Deref for NamedRow<'r> {
+    type Target = Row<'r>;
+
+    fn deref(&self) -> &Row<'r> {
+        self.row
+    }
+}
+
+/// Wraps the rows of one result. They share their column names, so only the first is checked for ambiguous ones.
+#[derive(Default)]
+pub(super) struct ResultNames {
+    are_checked: bool,
+}
+
+impl ResultNames {
+    pub(super) fn of<'r>(&mut self, row: &'r Row<'r>) -> Result<NamedRow<'r>, DbError> {
+        let row = NamedRow::new(row);
+        if !self.are_checked {
+            row.expect_distinct_names()?;
+            self.are_checked = true;
+        }
+        Ok(row)
+    }
+}
+
+fn unreadable(column: &str, problem: impl Into<sqlx::error::BoxDynError>) -> DbError {
+    DbError::Network(sqlx::Error::ColumnDecode {
+        index: column.to_owned(),
+        source: problem.into(),
+    })
+}
+
+/// A type that a column can be read as. A column that may be null is read as an `Option`.
+pub trait FromColumn: Sized {
+    /// Decodes a column. Returns `None` if it is null and the type has no value for that.
+    fn from_column(row: &Row<'_>, index: usize) -> Result<Option<Self>, DbError>;
+}
+
+impl<T: FromColumn> FromColumn for Option<T> {
+    fn from_column(row: &Row<'_>, index: usize) -> Result<Option<Self>, DbError> {
+        T::from_column(row, index).map(Some)
+    }
+}
+
+impl FromColumn for i64 {
+    fn from_column(row: &Row<'_>, index: usize) -> Result<Option<Self>, DbError> {
+        row.opt_int(index)
+    }
+}
+
+/// Any integer but 0 is true.
+impl FromColumn for bool {
+    fn from_column(row: &Row<'_>, index: usize) -> Result<Option<Self>, DbError> {
+        Ok(row.opt_int(index)?.map(|number| number != 0))
+    }
+}
+
+impl FromColumn for String {
+    fn from_column(row: &Row<'_>, index: usize) -> Result<Option<Self>, DbError> {
+        row.opt_text(index)
+    }
+}
+
+/// On SQLite, a value of another type counts as null.
+impl FromColumn for Vec<u8> {
+    fn from_column(row: &Row<'_>, index: usize) -> Result<Option<Self>, DbError> {
+        row.opt_bytes(index)
+    }
+}
+
+/// A code is always optional, because a later release may have written one that is unknown here.
+impl FromColumn for Option<Status> {
+    fn from_column(row: &Row<'_>, index: usize) -> Result<Option<Self>, DbError> {
+        let code = row.opt_text(index)?;
+        Ok(Some(code.as_deref().and_then(Status::from_code)))
+    }
+}
+
+/// An unknown code is `None`, as for a [`Status`].
+impl FromColumn for Option<Reason> {
+    fn from_column(row: &Row<'_>, index: usize) -> Result<Option<Self>, DbError> {
+        let code = row.opt_text(index)?;
+        Ok(Some(code.as_deref().and_then(Reason::from_code)))
+    }
+}
