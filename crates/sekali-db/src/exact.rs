@@ -39,7 +39,7 @@ pub(crate) async fn expect_exact(
     }
     let table = table.rsplit('.').next().unwrap_or(table);
     let names = [Value::Text(table), Value::Text(column)];
-    let kind = conn.fetch_one(TYPE, &names, |row| row.text(0));
+    let kind = conn.query_value::<String>(TYPE, &names);
     match kind.await? {
         Some(kind) if has_numeric_affinity(&kind) => Err(DbError::Rounded {
             number: text.to_owned(),

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use sekali_db::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
-use sekali_db::{Conn, Row, Transaction, Value};
+use sekali_db::{Conn, NamedRow, Transaction, Value};
 use sekali_model::error::storable;
 use sekali_model::reason::Role;
 use serde::Serialize;
@@ -90,13 +90,13 @@ impl Transaction for ListTokens {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<TokenRow>> {
         const TOKENS: &str = "select id, name, role, created_at, ends_at from webhook_tokens order by created_at, id";
-        let tokens = conn.fetch(TOKENS, &[], |row| {
+        let tokens = conn.query(TOKENS, &[], |row| {
             Ok(TokenRow {
-                id: row.text(0)?,
-                name: row.text(1)?,
-                role: row.text(2)?,
-                created_at: row.int(3)?,
-                ends_at: row.opt_int(4)?,
+                id: row.get("id")?,
+                name: row.get("name")?,
+                role: row.get("role")?,
+                created_at: row.get("created_at")?,
+                ends_at: row.get("ends_at")?,
             })
         });
         tokens.await.step(Self::STEP)
@@ -159,11 +159,11 @@ impl Transaction for FindPerson {
         let found = match &self.0 {
             Proves::Token(hash) => {
                 let values = [Value::Bytes(hash), now];
-                conn.fetch_one(BY_TOKEN, &values, person).await
+                conn.query_one(BY_TOKEN, &values, person).await
             }
             Proves::Session(hash) => {
                 let values = [Value::Bytes(hash), now, now];
-                conn.fetch_one(BY_SESSION, &values, person).await
+                conn.query_one(BY_SESSION, &values, person).await
             }
         };
         Ok(found.step(Self::STEP)?.flatten())
@@ -171,9 +171,9 @@ impl Transaction for FindPerson {
 }
 
 /// Decodes a user. A role that this version does not know grants no access.
-fn person(row: &Row<'_>) -> Result<Option<Person>, DbError> {
-    let (token_id, name) = (row.text(0)?, row.text(1)?);
-    let role = Role::from_code(&row.text(2)?);
+fn person(row: &NamedRow<'_>) -> Result<Option<Person>, DbError> {
+    let (token_id, name) = (row.get("id")?, row.get("name")?);
+    let role = Role::from_code(&row.get::<String>("role")?);
     Ok(role.map(|role| Person {
         token_id,
         name,
@@ -357,15 +357,15 @@ impl Transaction for ListActs {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<ActRow>> {
         let values = [self.before.unwrap_or(i64::MAX).into(), self.limit.into()];
-        let entries = conn.fetch(AUDIT_LOG, &values, |row| {
+        let entries = conn.query(AUDIT_LOG, &values, |row| {
             Ok(ActRow {
-                id: row.int(0)?,
-                at: row.int(1)?,
-                who: row.text(2)?,
-                role: row.text(3)?,
-                action: row.text(4)?,
-                subject: row.text(5)?,
-                why: row.opt_text(6)?,
+                id: row.get("id")?,
+                at: row.get("at_ms")?,
+                who: row.get("who")?,
+                role: row.get("role")?,
+                action: row.get("action")?,
+                subject: row.get("subject")?,
+                why: row.get("why")?,
             })
         });
         entries.await.step(Self::STEP)

@@ -47,7 +47,9 @@ impl Transaction for Erase {
         const ORDERED_MESSAGES: &str = "select order_key, seq from webhook_outbox where inbox_seq = ? and order_key is not null";
         let seq = [self.seq.into()];
         let messages = conn
-            .fetch(ORDERED_MESSAGES, &seq, |row| Ok((row.int(0)?, row.int(1)?)))
+            .query(ORDERED_MESSAGES, &seq, |row| {
+                Ok((row.get("order_key")?, row.get("seq")?))
+            })
             .await
             .step(Self::STEP)?;
         for sql in [
@@ -115,11 +117,7 @@ impl Transaction for ResetEntity {
             });
         }
         let last = conn
-            .fetch_one(
-                LAST_EVENT,
-                &[source, scope, entity_type, entity_id],
-                |row| row.opt_int(0),
-            )
+            .query_value::<Option<i64>>(LAST_EVENT, &[source, scope, entity_type, entity_id])
             .await;
         if let Some(seq) = last.step(Self::STEP)?.flatten() {
             let status = read_state(conn, seq)

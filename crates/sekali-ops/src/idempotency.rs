@@ -39,8 +39,12 @@ impl RequestKey {
             Value::Text(&self.key),
             since.into(),
         ];
-        let found = conn.fetch_one(FIND, &values, |row| {
-            Ok((row.opt_bytes(0)?.unwrap_or_default(), row.text(1)?))
+        let found = conn.query_one(FIND, &values, |row| {
+            Ok((
+                row.get::<Option<Vec<u8>>>("request_hash")?
+                    .unwrap_or_default(),
+                row.get::<String>("outcome")?,
+            ))
         });
         let Some((hash, outcome)) = found.await.step(STEP)? else {
             return Ok(None);

@@ -132,29 +132,36 @@ impl Pruned {
     }
 }
 
-/// Like the queries below, selects a batch of `(id, time, is deletable, source)`.
-const PAYLOADS: &str = "select p.seq, i.received_at, i.processing_status not in ('received', 'processing', 'failed', \
-    'dead_letter') and not exists (select 1 from webhook_outbox o where o.inbox_seq = p.seq \
-    and o.processing_status not in ('processed', 'discarded')), i.source \
+/// Like the queries below, selects a batch with the columns `row_id`, `at_ms`, `is_deletable` and `source`.
+const PAYLOADS: &str = "select p.seq as row_id, i.received_at as at_ms, \
+    i.processing_status not in ('received', 'processing', 'failed', 'dead_letter') \
+    and not exists (select 1 from webhook_outbox o where o.inbox_seq = p.seq \
+    and o.processing_status not in ('processed', 'discarded')) as is_deletable, i.source \
     from webhook_payloads p join webhook_inbox i on i.seq = p.seq where p.seq > ? order by p.seq limit ?";
 
-const KEYS: &str = "select seq, received_at, processing_status not in ('received', 'processing', 'failed', 'dead_letter') \
+const KEYS: &str = "select seq as row_id, received_at as at_ms, \
+    processing_status not in ('received', 'processing', 'failed', 'dead_letter') \
     and not exists (select 1 from webhook_payloads p where p.seq = i.seq) \
-    and not exists (select 1 from webhook_outbox o where o.inbox_seq = i.seq), source from webhook_inbox i where seq > ? \
-    order by seq limit ?";
+    and not exists (select 1 from webhook_outbox o where o.inbox_seq = i.seq) as is_deletable, source \
+    from webhook_inbox i where seq > ? order by seq limit ?";
 
-const DELIVERIES: &str =
-    "select id, received_at, 1, source from webhook_deliveries where id > ? order by id limit ?";
+const DELIVERIES: &str = "select id as row_id, received_at as at_ms, 1 as is_deletable, source \
+    from webhook_deliveries where id > ? order by id limit ?";
 
-const ATTEMPTS: &str = "select id, started_at, 1, (select i.source from webhook_inbox i where i.seq = a.inbox_seq) from webhook_attempts a \
-    where id > ? order by id limit ?";
+const ATTEMPTS: &str = "select id as row_id, started_at as at_ms, 1 as is_deletable, \
+    (select i.source from webhook_inbox i where i.seq = a.inbox_seq) as source \
+    from webhook_attempts a where id > ? order by id limit ?";
 
-const MESSAGES: &str = "select seq, created_at, processing_status = 'processed' or (processing_status = 'discarded' \
+const MESSAGES: &str = "select seq as row_id, created_at as at_ms, \
+    processing_status = 'processed' or (processing_status = 'discarded' \
     and not exists (select 1 from webhook_outbox_parcels p where p.destination = o.destination \
-    and p.received_at <= o.created_at)), (select i.source from webhook_inbox i where i.seq = o.inbox_seq) from webhook_outbox o where seq > ? order by seq limit ?";
+    and p.received_at <= o.created_at)) as is_deletable, \
+    (select i.source from webhook_inbox i where i.seq = o.inbox_seq) as source \
+    from webhook_outbox o where seq > ? order by seq limit ?";
 
-const SENDS: &str = "select id, started_at, 1, (select i.source from webhook_outbox o join webhook_inbox i on i.seq = o.inbox_seq \
-    where o.seq = a.message_seq) from webhook_outbox_attempts a where id > ? order by id limit ?";
+const SENDS: &str = "select id as row_id, started_at as at_ms, 1 as is_deletable, \
+    (select i.source from webhook_outbox o join webhook_inbox i on i.seq = o.inbox_seq \
+    where o.seq = a.message_seq) as source from webhook_outbox_attempts a where id > ? order by id limit ?";
 
 static DELETE_PAYLOAD: Delete = Delete::new("webhook_payloads", "seq = {0}", ID);
 
@@ -162,7 +169,7 @@ static DELETE_VARIANTS: Delete = Delete::new("webhook_variants", "inbox_seq = {0
 
 /// Finds the position index keys of the events to delete.
 static POSITIONS: Select = Select::new(
-    "entity_id, entity_type, source, scope, coalesce(source_version, -1), seq",
+    "entity_id, entity_type, source, scope, coalesce(source_version, -1) as version, seq",
     "webhook_inbox",
     "seq = {0}",
     ID,
@@ -287,13 +294,13 @@ impl Prune {
         };
         let values: [Value<'_>; 2] = [scan.at.into(), self.batch_len.into()];
         let rows = conn
-            .fetch(batch, &values, |row| {
-                let source = row.opt_text(3)?;
+            .query(batch, &values, |row| {
+                let source: Option<String> = row.get("source")?;
                 let own = source.and_then(|source| self.of_sources.get(&source));
                 let before = before(own.unwrap_or(&self.retention));
-                let (at, is_deletable) = (row.int(1)?, row.int(2)? != 0);
+                let (at, is_deletable): (i64, bool) = (row.get("at_ms")?, row.get("is_deletable")?);
                 let is_old = before.is_some_and(|before| at < before);
-                Ok((row.int(0)?, at, is_deletable && is_old))
+                Ok((row.get("row_id")?, at, is_deletable && is_old))
             })
             .await
             .step(Self::STEP)?;
@@ -321,8 +328,13 @@ async fn delete_positions(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
     let rows: Rows<'_> = ids.iter().copied().collect();
     let found = conn
         .select_all(&POSITIONS, &rows, |_, row| {
-            let key = [row.text(0)?, row.text(1)?, row.text(2)?, row.text(3)?];
-            Ok((key, row.int(4)?, row.int(5)?))
+            let key: [String; 4] = [
+                row.get("entity_id")?,
+                row.get("entity_type")?,
+                row.get("source")?,
+                row.get("scope")?,
+            ];
+            Ok((key, row.get::<i64>("version")?, row.get::<i64>("seq")?))
         })
         .await
         .step(Prune::STEP)?;

@@ -161,17 +161,17 @@ impl Traffic {
         const STORED: &str = "select series, subject, span_ms, start_at, count, first_at, last_at from webhook_traffic \
             union all select 'cursor', name, 0, 0, last_id, 0, 0 from webhook_cursors";
         let mut traffic = Self::default();
-        conn.fetch(STORED, &[], |row| {
+        conn.query(STORED, &[], |row| {
             let (subject, bucket) = (
-                row.text(1)?,
-                Bucket::new(row.int(4)?, row.int(5)?, row.int(6)?),
+                row.get("subject")?,
+                Bucket::new(row.get("count")?, row.get("first_at")?, row.get("last_at")?),
             );
-            if let Some(series) = Series::from_code(&row.text(0)?) {
+            if let Some(series) = Series::from_code(&row.get::<String>("series")?) {
                 traffic
                     .series
-                    .entry((series, subject, row.int(2)?))
+                    .entry((series, subject, row.get("span_ms")?))
                     .or_default()
-                    .insert(row.int(3)?, bucket);
+                    .insert(row.get("start_at")?, bucket);
             } else {
                 traffic.cursors.insert(subject, bucket.count);
             }
@@ -213,11 +213,15 @@ impl AuditTable {
     /// Returns the id before the first row that is not summed up yet, and the last id.
     async fn unread(&self, conn: &mut Conn<'_>, cursor: i64) -> Result<(i64, i64)> {
         let ends = format!(
-            "select (select min(id) from {0}), (select max(id) from {0})",
+            "select (select min(id) from {0}) as first_id, (select max(id) from {0}) as last_id",
             self.name
         );
         let ends = conn
-            .fetch_one(&ends, &[], |row| Ok(row.opt_int(0)?.zip(row.opt_int(1)?)))
+            .query_one(&ends, &[], |row| {
+                Ok(row
+                    .get::<Option<i64>>("first_id")?
+                    .zip(row.get::<Option<i64>>("last_id")?))
+            })
             .await;
         let (first, last) = ends.step(STEP)?.flatten().unwrap_or((1, 0));
         // SQLite starts its ids again once a table is empty.
@@ -236,14 +240,16 @@ impl AuditTable {
             return Ok(Vec::new());
         }
         let sql = format!(
-            "select series, subject, count(*), min(at_ms), max(at_ms) from ({}) r group by series, subject, at_ms - at_ms % {MINUTE_MS}",
+            "select series, subject, count(*) as total, min(at_ms) as first_at, max(at_ms) as last_at from ({}) r \
+             group by series, subject, at_ms - at_ms % {MINUTE_MS}",
             self.rows
         );
         let counts = conn
-            .fetch(&sql, &[after.into(), last.into()], |row| {
-                let bucket = Bucket::new(row.int(2)?, row.int(3)?, row.int(4)?);
-                Ok(Series::from_code(&row.text(0)?)
-                    .zip(row.opt_text(1)?)
+            .query(&sql, &[after.into(), last.into()], |row| {
+                let bucket =
+                    Bucket::new(row.get("total")?, row.get("first_at")?, row.get("last_at")?);
+                Ok(Series::from_code(&row.get::<String>("series")?)
+                    .zip(row.get("subject")?)
                     .map(|(series, subject)| (series, subject, bucket)))
             })
             .await

@@ -8,7 +8,7 @@ use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Postgres, SqlSafeStr as _};
 
 use super::many::inserted_ids;
-use super::{Row, Value};
+use super::{NamedRow, Row, Value};
 use crate::error::DbError;
 use crate::quoted;
 use crate::rows::{Binding, BulkWrite, Insert, Kind, PostgresText, Rows, combine_writes};
@@ -211,8 +211,8 @@ pub struct ColumnTypes {
     cached: Mutex<HashMap<String, Arc<HashMap<String, String>>>>,
 }
 
-const COLUMNS: &str = "select a.attname::text, format('%I.%I', n.nspname, t.typname) from pg_attribute a \
-    join pg_type t on t.oid = a.atttypid join pg_namespace n on n.oid = t.typnamespace \
+const COLUMNS: &str = "select a.attname::text as column_name, format('%I.%I', n.nspname, t.typname) as type_name \
+    from pg_attribute a join pg_type t on t.oid = a.atttypid join pg_namespace n on n.oid = t.typnamespace \
     where a.attrelid = to_regclass(?) and a.attnum > 0 and not a.attisdropped";
 
 impl ColumnTypes {
@@ -228,7 +228,8 @@ impl ColumnTypes {
         let rows = fetch(db, COLUMNS, &[Value::Text(&quoted(table, '"'))]).await?;
         let pair = |row| {
             let row = Row::Postgres(row, 0);
-            Ok((row.text(0)?, row.text(1)?))
+            let row = NamedRow::new(&row);
+            Ok((row.get("column_name")?, row.get("type_name")?))
         };
         let columns: Result<HashMap<_, _>, DbError> = rows.iter().map(pair).collect();
         let columns = Arc::new(columns?);

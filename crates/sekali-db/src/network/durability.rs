@@ -9,7 +9,7 @@ use sekali_model::warning::{Warning, WarningCode};
 use crate::{Safeguard, StoreSettings};
 
 /// Reads PostgreSQL's durability settings, as rows of name and value.
-pub(super) const POSTGRES: &str = "select name, coalesce(current_setting(name, true), '') \
+pub(super) const POSTGRES: &str = "select name, coalesce(current_setting(name, true), '') as setting \
     from unnest(array['fsync', 'full_page_writes', 'neon.tenant_id', 'neon.timeline_id']) name";
 
 /// The same for MySQL and MariaDB. A variable that the server does not have gives no row.

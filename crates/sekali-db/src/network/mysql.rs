@@ -57,8 +57,8 @@ impl Driver for MySql {
         rows.iter()
             .map(|row| {
                 Ok((
-                    row.try_get_unchecked(0)?,
-                    row.try_get_unchecked::<Option<String>, _>(1)?
+                    row.try_get_unchecked("Variable_name")?,
+                    row.try_get_unchecked::<Option<String>, _>("Value")?
                         .unwrap_or_default(),
                 ))
             })

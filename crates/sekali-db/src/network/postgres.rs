@@ -31,8 +31,8 @@ const WATCH_CLIENT: &str = "select set_config('client_connection_check_interval'
 
 /// Allocates the transaction id before reading the time. Once no transaction with a lower id is running, no row with an
 /// earlier time can still be written.
-const TRANSACTION_ID_AND_TIME: &str =
-    "select pg_current_xact_id()::text, (extract(epoch from clock_timestamp()) * 1000)::bigint";
+const TRANSACTION_ID_AND_TIME: &str = "select pg_current_xact_id()::text, \
+    (extract(epoch from clock_timestamp()) * 1000)::bigint as now_ms";
 
 impl Driver for Postgres {
     type Shared = ColumnTypes;
@@ -73,7 +73,7 @@ impl Driver for Postgres {
         }
         let rows = db.fetch_all(durability::POSTGRES).await?;
         rows.iter()
-            .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)))
+            .map(|row| Ok((row.try_get("name")?, row.try_get("setting")?)))
             .collect::<sqlx::Result<_>>()
             .map(ServerSettings)
     }
@@ -113,7 +113,10 @@ impl Driver for Postgres {
                         "{begin}; {TRANSACTION_ID_AND_TIME}"
                     ))))
                     .await?;
-                begun.last().ok_or(sqlx::Error::RowNotFound)?.try_get(1)
+                begun
+                    .last()
+                    .ok_or(sqlx::Error::RowNotFound)?
+                    .try_get("now_ms")
             }
             CommitMode::Autocommit => db
                 .execute(sqlx::raw_sql(AssertSqlSafe(begin)))

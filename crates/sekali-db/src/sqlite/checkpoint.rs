@@ -125,7 +125,7 @@ pub(super) fn start(
 
 /// Runs a checkpoint that does not wait for locks, and returns the number of pages in the log.
 fn pass(db: &Connection) -> rusqlite::Result<i64> {
-    db.query_row("pragma wal_checkpoint(passive)", [], |row| row.get(1))
+    db.query_row("pragma wal_checkpoint(passive)", [], |row| row.get("log"))
 }
 
 /// Enables the write-ahead log and returns the resulting journal mode. It retries, because SQLite ignores the busy

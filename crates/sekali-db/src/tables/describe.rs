@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::convert::Vendor;
 use crate::error::{DbError, Result, StepContext as _};
-use crate::{Conn, Row, Transaction, Value, quoted};
+use crate::{Conn, NamedRow, Transaction, Value, quoted};
 
 /// A user's table.
 #[derive(Clone, Debug, Default)]
@@ -71,35 +71,89 @@ pub struct UniqueIndex {
     pub is_usable: bool,
 }
 
-// Each list has the query for SQLite, for PostgreSQL and for MySQL.
-const COLUMNS: [&str; 3] = [
-    "select name, lower(type), pk > 0, \"notnull\" = 0, dflt_value, hidden > 0, hidden > 1, lower(type) \
-     from pragma_table_xinfo(?) order by cid",
-    "select a.attname::text, case t.typtype when 'e' then 'enum' else lower(format_type(a.atttypid, null)) end, \
-     exists (select from pg_index i where i.indrelid = a.attrelid and i.indisprimary and a.attnum = any (i.indkey)), \
-     not a.attnotnull, coalesce(pg_get_expr(d.adbin, d.adrelid), t.typdefault, case when a.attidentity <> '' then \
-     'nextval(' || quote_literal(pg_get_serial_sequence(a.attrelid::regclass::text, a.attname)) || ')' end), \
-     a.attidentity <> '' or a.attgenerated <> '' or coalesce(pg_get_expr(d.adbin, d.adrelid), '') like 'nextval(%', \
-     a.attgenerated <> '', ( \
-     with recursive base (id, size, brackets, depth) as (select a.atttypid, a.atttypmod, '', 0 union all \
-     select case b.typtype when 'd' then b.typbasetype else b.typelem end, greatest(size, b.typtypmod), \
-     case b.typtype when 'd' then brackets else '[]' end, depth + 1 \
-     from base join pg_type b on b.oid = id where b.typtype = 'd' or b.typcategory = 'A') \
-     select coalesce((select 'enum(' || string_agg('''' || replace(enumlabel::text, '''', '''''') || '''', ',' \
-     order by enumsortorder) || ')' from pg_enum where enumtypid = id), format_type(id, size)) || brackets \
-     from base order by depth desc limit 1) \
-     from pg_attribute a join pg_type t on t.oid = a.atttypid \
-     left join pg_attrdef d on d.adrelid = a.attrelid and d.adnum = a.attnum \
-     where a.attrelid = to_regclass(?) and a.attnum > 0 and not a.attisdropped order by a.attnum",
-    // MariaDB shows a default as SQL. MySQL shows a constant without its quotes.
-    "select column_name, lower(column_type), cast(column_key = 'PRI' as signed), cast(is_nullable = 'YES' as signed), \
-     if(version() like '%MariaDB%' or extra like '%DEFAULT_GENERATED%', column_default, \
-     concat('''', replace(column_default, '''', ''''''), '''')), \
-     cast(extra like '%auto_increment%' or extra like '% GENERATED%' or extra like '%on update%' as signed), \
-     cast(extra like '% GENERATED%' as signed), column_type \
-     from information_schema.columns where table_schema = coalesce(nullif(?, ''), database()) and table_name = ? \
-     order by ordinal_position",
-];
+// Each list has the query for SQLite, for PostgreSQL and for MySQL. The three name their columns alike.
+const COLUMNS: [&str; 3] = [SQLITE_COLUMNS, POSTGRES_COLUMNS, MYSQL_COLUMNS];
+
+const SQLITE_COLUMNS: &str = r#"
+    select name as column_name,
+        lower(type) as type_name,
+        pk > 0 as is_primary,
+        "notnull" = 0 as is_nullable,
+        dflt_value as default_sql,
+        hidden > 0 as is_generated,
+        hidden > 1 as is_computed,
+        lower(type) as declared
+    from pragma_table_xinfo(?)
+    order by cid"#;
+
+/// `base` unwraps domains and arrays, one step per row. Its deepest row is the declared type: a domain over
+/// `varchar(9)[]` gives `character varying(9)[]`, and an enum gives its labels, as in `enum('new','paid')`.
+const POSTGRES_COLUMNS: &str = "
+    select a.attname::text as column_name,
+        case t.typtype when 'e' then 'enum' else lower(format_type(a.atttypid, null)) end as type_name,
+        exists (
+            select from pg_index i
+            where i.indrelid = a.attrelid and i.indisprimary and a.attnum = any (i.indkey)
+        ) as is_primary,
+        not a.attnotnull as is_nullable,
+        coalesce(
+            pg_get_expr(d.adbin, d.adrelid),
+            t.typdefault,
+            case when a.attidentity <> '' then
+                'nextval(' || quote_literal(pg_get_serial_sequence(a.attrelid::regclass::text, a.attname)) || ')'
+            end
+        ) as default_sql,
+        a.attidentity <> ''
+            or a.attgenerated <> ''
+            or coalesce(pg_get_expr(d.adbin, d.adrelid), '') like 'nextval(%' as is_generated,
+        a.attgenerated <> '' as is_computed,
+        (
+            with recursive base (id, size, brackets, depth) as (
+                select a.atttypid, a.atttypmod, '', 0
+                union all
+                select case b.typtype when 'd' then b.typbasetype else b.typelem end,
+                    greatest(size, b.typtypmod),
+                    case b.typtype when 'd' then brackets else '[]' end,
+                    depth + 1
+                from base join pg_type b on b.oid = id
+                where b.typtype = 'd' or b.typcategory = 'A'
+            )
+            select coalesce(
+                (
+                    select 'enum('
+                        || string_agg('''' || replace(enumlabel::text, '''', '''''') || '''', ',' order by enumsortorder)
+                        || ')'
+                    from pg_enum where enumtypid = id
+                ),
+                format_type(id, size)
+            ) || brackets
+            from base order by depth desc limit 1
+        ) as declared
+    from pg_attribute a
+    join pg_type t on t.oid = a.atttypid
+    left join pg_attrdef d on d.adrelid = a.attrelid and d.adnum = a.attnum
+    where a.attrelid = to_regclass(?) and a.attnum > 0 and not a.attisdropped
+    order by a.attnum";
+
+/// MariaDB shows a default as SQL. MySQL shows a constant without its quotes.
+const MYSQL_COLUMNS: &str = "
+    select column_name,
+        lower(column_type) as type_name,
+        cast(column_key = 'PRI' as signed) as is_primary,
+        cast(is_nullable = 'YES' as signed) as is_nullable,
+        if(
+            version() like '%MariaDB%' or extra like '%DEFAULT_GENERATED%',
+            column_default,
+            concat('''', replace(column_default, '''', ''''''), '''')
+        ) as default_sql,
+        cast(
+            extra like '%auto_increment%' or extra like '% GENERATED%' or extra like '%on update%' as signed
+        ) as is_generated,
+        cast(extra like '% GENERATED%' as signed) as is_computed,
+        column_type as declared
+    from information_schema.columns
+    where table_schema = coalesce(nullif(?, ''), database()) and table_name = ?
+    order by ordinal_position";
 
 const IS_MARIADB: &str = "select 1 from dual where version() like '%MariaDB%'";
 
@@ -108,14 +162,20 @@ const MARIADB_CHECKS: &str = "select check_clause from information_schema.check_
 
 const UNIQUE: [&str; 3] = [
     // An integer primary key is the row's number and has no index.
-    "select i.name, c.name, not i.partial from pragma_index_list(?1) i, pragma_index_info(i.name) c where i.\"unique\" \
-     union all select '', name, 1 from pragma_table_info(?1) where pk > 0",
-    "select i.indexrelid::text, a.attname::text, i.indpred is null and i.indimmediate and i.indisvalid \
-     from pg_index i cross join unnest(i.indkey) with ordinality k (attnum, place) \
-     left join pg_attribute a on a.attrelid = i.indrelid and a.attnum = k.attnum \
-     where i.indrelid = to_regclass(?) and i.indisunique and k.place <= i.indnkeyatts",
-    "select index_name, column_name, cast(1 as signed) from information_schema.statistics \
-     where table_schema = coalesce(nullif(?, ''), database()) and table_name = ? and non_unique = 0",
+    r#"select i.name as index_name, c.name as column_name, not i.partial as is_usable
+    from pragma_index_list(?1) i, pragma_index_info(i.name) c
+    where i."unique"
+    union all
+    select '', name, 1 from pragma_table_info(?1) where pk > 0"#,
+    "select i.indexrelid::text as index_name, a.attname::text as column_name,
+        i.indpred is null and i.indimmediate and i.indisvalid as is_usable
+    from pg_index i
+    cross join unnest(i.indkey) with ordinality k (attnum, place)
+    left join pg_attribute a on a.attrelid = i.indrelid and a.attnum = k.attnum
+    where i.indrelid = to_regclass(?) and i.indisunique and k.place <= i.indnkeyatts",
+    "select index_name, column_name, cast(1 as signed) as is_usable
+    from information_schema.statistics
+    where table_schema = coalesce(nullif(?, ''), database()) and table_name = ? and non_unique = 0",
 ];
 
 const VIEW: [&str; 3] = [
@@ -156,16 +216,16 @@ pub(super) async fn read_columns(
 ) -> Result<Vec<TableColumn>, DbError> {
     let mut columns = query_catalogue(conn, name, COLUMNS, |row| {
         Ok(TableColumn {
-            name: row.text(0)?,
-            type_name: row.text(1)?,
-            is_primary: row.int(2)? != 0,
-            is_nullable: row.int(3)? != 0,
+            name: row.get("column_name")?,
+            type_name: row.get("type_name")?,
+            is_primary: row.get("is_primary")?,
+            is_nullable: row.get("is_nullable")?,
             default: row
-                .opt_text(4)?
+                .get::<Option<String>>("default_sql")?
                 .filter(|sql| !sql.eq_ignore_ascii_case("null") && !sql.starts_with("NULL::")),
-            is_generated: row.opt_int(5)? == Some(1),
-            is_computed: row.opt_int(6)? == Some(1),
-            declared: row.text(7)?,
+            is_generated: row.get::<Option<bool>>("is_generated")?.unwrap_or(false),
+            is_computed: row.get::<Option<bool>>("is_computed")?.unwrap_or(false),
+            declared: row.get("declared")?,
         })
     })
     .await?;
@@ -174,7 +234,10 @@ pub(super) async fn read_columns(
         && columns.iter().any(|column| column.declared == "longtext")
         && conn.fetch_one(IS_MARIADB, &[], |_| Ok(())).await?.is_some()
     {
-        let checks = query_catalogue(conn, name, [MARIADB_CHECKS; 3], |row| row.text(0)).await?;
+        let checks = query_catalogue(conn, name, [MARIADB_CHECKS; 3], |row| {
+            row.get::<String>("check_clause")
+        })
+        .await?;
         for column in &mut columns {
             if checks.contains(&format!("json_valid(`{}`)", column.name)) {
                 "json".clone_into(&mut column.declared);
@@ -191,7 +254,11 @@ pub(super) async fn read_table(conn: &mut Conn<'_>, name: &str) -> Result<Option
     }
     let mut unique = BTreeMap::<String, UniqueIndex>::new();
     let parts = query_catalogue(conn, name, UNIQUE, |row| {
-        Ok((row.text(0)?, row.opt_text(1)?, row.int(2)? != 0))
+        Ok((
+            row.get("index_name")?,
+            row.get::<Option<String>>("column_name")?,
+            row.get("is_usable")?,
+        ))
     });
     for (index, column, is_usable) in parts.await? {
         let index = unique.entry(index).or_default();
@@ -226,9 +293,7 @@ impl Transaction for ListTables {
                 "select table_name from information_schema.tables where table_schema = database()"
             }
         };
-        conn.fetch(sql, &[], |row| row.text(0))
-            .await
-            .step(Self::STEP)
+        conn.query_column::<String>(sql, &[]).await.step(Self::STEP)
     }
 }
 
@@ -237,7 +302,7 @@ pub(super) async fn query_catalogue<T: Send>(
     conn: &mut Conn<'_>,
     table: &str,
     [sqlite, postgres, mysql]: [&str; 3],
-    map: impl FnMut(&Row<'_>) -> Result<T, DbError> + Send,
+    map: impl FnMut(&NamedRow<'_>) -> Result<T, DbError> + Send,
 ) -> Result<Vec<T>, DbError> {
     let (schema, name) = table.split_once('.').unwrap_or(("", table));
     // `to_regclass` folds a name without quotes to lower case.
@@ -247,5 +312,5 @@ pub(super) async fn query_catalogue<T: Send>(
         Conn::Postgres { .. } => (postgres, &[Value::Text(&exact)]),
         Conn::MySql { .. } => (mysql, &[Value::Text(schema), Value::Text(name)]),
     };
-    conn.fetch(sql, names, map).await
+    conn.query(sql, names, map).await
 }

@@ -14,11 +14,13 @@ pub(super) struct LooseKey {
 }
 
 /// On SQLite, each unique index has its own collations.
-const SQLITE: &str = "select distinct c.name, lower(c.coll) from pragma_index_list(?) i, pragma_index_xinfo(i.name) c \
+const SQLITE: &str = "select distinct c.name as column_name, lower(c.coll) as collation_name \
+    from pragma_index_list(?) i, pragma_index_xinfo(i.name) c \
     where i.\"unique\" and c.key and c.coll <> 'BINARY' and c.name is not null";
 
 /// `character` ignores trailing spaces and `citext` ignores case. Other types follow their collation.
-const POSTGRES: &str = "select a.attname::text, coalesce(c.collname, format_type(a.atttypid, null))::text \
+const POSTGRES: &str = "select a.attname::text as column_name, \
+    coalesce(c.collname, format_type(a.atttypid, null))::text as collation_name \
     from pg_attribute a left join pg_collation c on c.oid = a.attcollation and not c.collisdeterministic \
     where a.attrelid = to_regclass(?) and a.attnum > 0 \
     and (c.oid is not null or format_type(a.atttypid, null) in ('character', 'bpchar', 'citext'))";
@@ -35,8 +37,8 @@ pub(super) async fn find(
 ) -> Result<Vec<LooseKey>, DbError> {
     let mut found = query_catalogue(conn, table, [SQLITE, POSTGRES, MYSQL], |row| {
         Ok(LooseKey {
-            column: row.text(0)?,
-            collation: row.text(1)?,
+            column: row.get("column_name")?,
+            collation: row.get("collation_name")?,
         })
     })
     .await?;

@@ -24,7 +24,7 @@ pub(super) async fn row_security(
     }
     let name = quoted(table, '"');
     let role = conn
-        .fetch_one(HIDDEN_FROM, &[Value::Text(&name)], |row| row.text(0))
+        .query_value::<String>(HIDDEN_FROM, &[Value::Text(&name)])
         .await?;
     Ok(role.map(|role| {
         let message = format!(

@@ -97,7 +97,7 @@ impl StateRow<'_> {
         let sql = Dialect::of(conn, self.column).await?.select()?;
         let key = self.bound(self.key());
         let key: Vec<_> = key.iter().map(Cell::as_value).collect();
-        let row = conn.fetch_one(&sql, &key, |row| row.opt_text(0)).await?;
+        let row = conn.query_value::<Option<String>>(&sql, &key).await?;
         Ok(row.map(|stored| match stored {
             Some(stored) => self.state_named(stored, machine),
             None => machine.initial().to_owned(),

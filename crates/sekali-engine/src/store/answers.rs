@@ -64,10 +64,12 @@ impl Transaction for ReadAnswers {
         let rows: Rows<'_> = self.seqs.iter().copied().collect();
         let answers = conn.select_all(&ANSWERS, &rows, |index, row| {
             let answered = Answered {
-                status: Status::from_code(&row.text(0)?).unwrap_or(Status::Processing),
-                reason: row.opt_text(1)?.as_deref().and_then(Reason::from_code),
+                status: row
+                    .get::<Option<Status>>("processing_status")?
+                    .unwrap_or(Status::Processing),
+                reason: row.get("status_reason")?,
                 answer: row
-                    .opt_bytes(2)?
+                    .get::<Option<Vec<u8>>>("response")?
                     .as_deref()
                     .and_then(StoredAnswer::from_bytes),
             };

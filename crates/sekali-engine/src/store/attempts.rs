@@ -80,8 +80,8 @@ impl Transaction for ReadWaitingSince {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
         const SINCE: &str = "select started_at, duration_us from webhook_attempts \
             where inbox_seq = ? and reason = 'waiting_for_row' order by started_at desc limit 1";
-        conn.fetch_one(SINCE, &[self.seq.into()], |row| {
-            Ok(row.int(0)? + row.int(1)? / 1000)
+        conn.query_one(SINCE, &[self.seq.into()], |row| {
+            Ok(row.get::<i64>("started_at")? + row.get::<i64>("duration_us")? / 1000)
         })
         .await
         .step(Self::STEP)

@@ -133,12 +133,12 @@ impl ChunkTable {
         }
         let found = conn.select_all(&self.free, &rows, |index, row| {
             let chunk = FreeChunk {
-                id: row.int(0)?,
+                id: row.get("id")?,
                 source: names[index].clone(),
-                seqs: parse_seqs(&row.text(1)?),
-                bytes: row.int(2)?,
-                received_at: row.int(3)?,
-                is_expired: row.opt_int(4)?.is_some(),
+                seqs: parse_seqs(&row.get::<String>("seqs")?),
+                bytes: row.get("bytes")?,
+                received_at: row.get("received_at")?,
+                is_expired: row.get::<Option<i64>>("lease_until")?.is_some(),
             };
             Ok((index, chunk))
         });
@@ -264,7 +264,7 @@ impl ChunkTable {
             rows.push([Value::Text(source), from.chunk.into()]);
         }
         conn.select_all(&self.bounds, &rows, |_, row| {
-            Ok(row.opt_int(0)?.zip(row.opt_int(1)?))
+            Ok(row.get::<Option<i64>>("first_id")?.zip(row.get("last_id")?))
         })
         .await
         .step("find the start of the queue")
@@ -289,7 +289,9 @@ pub(super) async fn newest(
     }
     while let Some(name) = next.filter(|_| found.len() < len) {
         let values = [Value::Text(&name), limit.into()];
-        let seqs = conn.fetch(NEWEST, &values, |row| Ok(parse_seqs(&row.text(0)?)));
+        let seqs = conn.query(NEWEST, &values, |row| {
+            Ok(parse_seqs(&row.get::<String>("seqs")?))
+        });
         found.extend(seqs.await.step(STEP)?.concat());
         next = match source {
             Some(_) => None,
@@ -301,7 +303,7 @@ pub(super) async fn newest(
 
 async fn source_after(conn: &mut Conn<'_>, name: &str) -> Result<Option<String>, DbError> {
     let values = [Value::Text(name)];
-    let next = conn.fetch_one(NEXT_SOURCE, &values, |row| row.opt_text(0));
+    let next = conn.query_value::<Option<String>>(NEXT_SOURCE, &values);
     Ok(next.await?.flatten())
 }
 

@@ -395,7 +395,7 @@ mod tests {
 
         async fn run(&self, conn: &mut Conn<'_>) -> Result<i64> {
             const OWN: &str = "select pg_current_xact_id()::text::bigint";
-            let own = conn.fetch_one(OWN, &[], |row| row.int(0)).await;
+            let own = conn.query_value::<i64>(OWN, &[]).await;
             self.began.notify_one();
             self.may_end.notified().await;
             Ok(own.step(Self::STEP)?.unwrap_or_default())

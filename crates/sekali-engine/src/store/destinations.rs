@@ -28,11 +28,11 @@ impl Transaction for PausedDestinations {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<PausedRow>> {
         const PAUSED: &str = "select id, paused_at, reason from webhook_destinations order by id";
-        let paused = conn.fetch(PAUSED, &[], |row| {
+        let paused = conn.query(PAUSED, &[], |row| {
             Ok(PausedRow {
-                id: row.text(0)?,
-                paused_at: row.int(1)?,
-                reason: row.opt_text(2)?,
+                id: row.get("id")?,
+                paused_at: row.get("paused_at")?,
+                reason: row.get("reason")?,
             })
         });
         paused.await.step(Self::STEP)
@@ -117,7 +117,7 @@ impl Transaction for PendingDestinations {
     const STEP: &'static str = "list the destinations with pending messages";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<String>> {
-        conn.fetch(PENDING, &[NEVER_MS.into()], |row| row.text(0))
+        conn.query_column::<String>(PENDING, &[NEVER_MS.into()])
             .await
             .step(Self::STEP)
     }
@@ -142,7 +142,7 @@ impl Transaction for ReadRecentRedrive {
             (now - RECENT_MS).into(),
             now.into(),
         ];
-        conn.fetch_one(LATEST, &values, |row| row.int(0))
+        conn.query_value::<i64>(LATEST, &values)
             .await
             .step(Self::STEP)
     }

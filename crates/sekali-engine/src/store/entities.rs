@@ -100,21 +100,21 @@ async fn select(
     let mut rows = Rows::with_capacity(4, keys.len());
     keys.iter().for_each(|key| rows.push(columns(key)));
     let states = conn.select_all(query, &rows, |index, row| {
-        let position = match row.opt_text(3)? {
+        let position = match row.get("last_event_id")? {
             Some(event_id) => Some(Position {
-                version: row.opt_int(0)?,
-                occurred_at: row.opt_int(1)?,
-                rank: row.int(2)?,
+                version: row.get("version")?,
+                occurred_at: row.get("occurred_at")?,
+                rank: row.get("type_rank")?,
                 event_id,
             }),
             None => None,
         };
         let state = EntityState {
             position,
-            is_deleted: row.int(4)? != 0,
-            was_reset: row.opt_int(5)?.is_some(),
-            machine_state: row.opt_text(6)?,
-            origins: row.opt_text(7)?,
+            is_deleted: row.get("deleted")?,
+            was_reset: row.get::<Option<i64>>("reset_at")?.is_some(),
+            machine_state: row.get("state")?,
+            origins: row.get("origins")?,
             has_moved: false,
         };
         Ok((index, state))

@@ -137,16 +137,16 @@ impl Transaction for ListHandshakes {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<HandshakeRow>> {
         let source = self.source.as_deref();
         let values = [source.into(), source.into(), self.limit.into()];
-        let rows = conn.fetch(LIST, &values, |row| {
+        let rows = conn.query(LIST, &values, |row| {
             Ok(HandshakeRow {
-                source: row.text(0)?,
-                at_ms: row.int(1)?,
-                kind: row.text(2)?,
-                outcome: row.text(3)?,
-                remote_address: row.opt_text(4)?,
-                detail: row.opt_text(5)?,
+                source: row.get("source")?,
+                at_ms: row.get("at_ms")?,
+                kind: row.get("kind")?,
+                outcome: row.get("outcome")?,
+                remote_address: row.get("remote_address")?,
+                detail: row.get("detail")?,
                 secret: row
-                    .opt_text(6)?
+                    .get::<Option<String>>("secret")?
                     .map(|text| Secret::of_any_length(text.as_bytes())),
             })
         });

@@ -133,7 +133,7 @@ pub(crate) async fn missing_versions(
     let mut values = columns(key).to_vec();
     values.extend([Value::Int(from), Value::Int(below)]);
     let finished = conn
-        .fetch_one(FINISHED_VERSIONS, &values, |row| row.int(0))
+        .query_value::<i64>(FINISHED_VERSIONS, &values)
         .await
         .step("count earlier versions")?
         .unwrap_or(0);
@@ -153,7 +153,7 @@ pub(crate) async fn waiting_since(
 ) -> Result<Option<i64>> {
     let mut values = columns(key).to_vec();
     values.push(version.into());
-    conn.fetch_one(WAITING_SINCE, &values, |row| row.opt_int(0))
+    conn.query_value::<Option<i64>>(WAITING_SINCE, &values)
         .await
         .step("find waiting events")
         .map(Option::flatten)
@@ -224,7 +224,7 @@ async fn wake(
     now_ms: i64,
 ) -> Result<u64> {
     const STEP: &str = "wake waiting events";
-    let waiting = conn.fetch(waiting, values, |row| row.int(0)).await;
+    let waiting = conn.query_column::<i64>(waiting, values).await;
     let mut rows = Rows::with_capacity(2, 0);
     for seq in waiting.step(STEP)? {
         rows.push([seq.into(), now_ms.into()]);

@@ -43,7 +43,7 @@ pub(crate) struct LentMessages {
 }
 
 static FENCING_TOKEN: Select = Select::new(
-    "max(id)",
+    "max(id) as fencing_token",
     "webhook_outbox_attempts",
     "message_seq = {0}",
     &[Kind::Int],
@@ -99,7 +99,9 @@ impl Transaction for LendMessages {
         }
         let seqs: Rows<'_> = self.lend.iter().map(|message| message.seq).collect();
         let mut fences = conn
-            .select_all(&FENCING_TOKEN, &seqs, |index, row| Ok((index, row.int(0)?)))
+            .select_all(&FENCING_TOKEN, &seqs, |index, row| {
+                Ok((index, row.get("fencing_token")?))
+            })
             .await
             .step(Self::STEP)?;
         fences.sort_unstable();
@@ -150,10 +152,10 @@ impl Transaction for ReadAttemptStatus {
             "select status from webhook_outbox_attempts where id = ? and message_seq = ?";
         let values = [self.fence.into(), self.seq.into()];
         let status = conn
-            .fetch_one(END, &values, |row| row.text(0))
+            .query_value::<Option<Status>>(END, &values)
             .await
             .step(Self::STEP)?
-            .and_then(|code| Status::from_code(&code));
+            .flatten();
         Ok(status.filter(|status| *status != Status::Processing))
     }
 }

@@ -18,7 +18,7 @@ impl Transaction for PendingSources {
     const STEP: &'static str = "list the sources with pending events";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<String>> {
-        conn.fetch(PENDING_SOURCES, &[NEVER_MS.into()], |row| row.text(0))
+        conn.query_column::<String>(PENDING_SOURCES, &[NEVER_MS.into()])
             .await
             .step(Self::STEP)
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Conn, Row, Transaction, Value};
+use sekali_db::{Conn, NamedRow, Transaction, Value};
 use sekali_model::reason::Reason;
 use serde::Serialize;
 
@@ -90,23 +90,23 @@ pub struct RejectedRow {
 macro_rules! columns {
     ($rest:literal) => {
         concat!(
-            "select id, source, at_ms, reason, method, url, headers, length(body), ",
+            "select id, source, at_ms, reason, method, url, headers, length(body) as bytes, ",
             $rest
         )
     };
 }
 
-fn read(row: &Row<'_>) -> Result<RejectedRow, DbError> {
+fn read(row: &NamedRow<'_>) -> Result<RejectedRow, DbError> {
     Ok(RejectedRow {
-        id: row.int(0)?,
-        source: row.text(1)?,
-        at_ms: row.int(2)?,
-        reason: row.text(3)?,
-        method: row.text(4)?,
-        url: row.text(5)?,
-        headers: row.text(6)?,
-        bytes: row.int(7)?,
-        body: row.opt_bytes(8)?.unwrap_or_default(),
+        id: row.get("id")?,
+        source: row.get("source")?,
+        at_ms: row.get("at_ms")?,
+        reason: row.get("reason")?,
+        method: row.get("method")?,
+        url: row.get("url")?,
+        headers: row.get("headers")?,
+        bytes: row.get("bytes")?,
+        body: row.get::<Option<Vec<u8>>>("body")?.unwrap_or_default(),
     })
 }
 
@@ -125,11 +125,11 @@ impl Transaction for ListRejected {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<RejectedRow>> {
         const LIST: &str = columns!(
-            "null from webhook_rejected_requests where (? is null or source = ?) order by id desc limit ?"
+            "null as body from webhook_rejected_requests where (? is null or source = ?) order by id desc limit ?"
         );
         let source = self.source.as_deref();
         let values = [source.into(), source.into(), self.limit.into()];
-        conn.fetch(LIST, &values, read).await.step(Self::STEP)
+        conn.query(LIST, &values, read).await.step(Self::STEP)
     }
 }
 
@@ -146,7 +146,7 @@ impl Transaction for FindRejected {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<RejectedRow>> {
         const FIND: &str = columns!("body from webhook_rejected_requests where id = ?");
-        conn.fetch_one(FIND, &[self.id.into()], read)
+        conn.query_one(FIND, &[self.id.into()], read)
             .await
             .step(Self::STEP)
     }

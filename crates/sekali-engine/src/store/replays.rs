@@ -5,7 +5,7 @@
 //! single update.
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
-use sekali_db::{Conn, Row, Transaction, Value};
+use sekali_db::{Conn, NamedRow, Transaction, Value};
 use sekali_model::error::storable;
 use sekali_model::reason::{Reason, ReplayStatus, Status};
 use serde::Serialize;
@@ -174,7 +174,7 @@ impl Transaction for ListReplaysAfter {
         let sql = format!(
             "{REPLAYS} where started_at < ? or (started_at = ? and id > ?) order by started_at desc, id limit ?"
         );
-        conn.fetch(&sql, &values, replay).await.step(Self::STEP)
+        conn.query(&sql, &values, replay).await.step(Self::STEP)
     }
 }
 
@@ -201,7 +201,7 @@ impl Transaction for ListReplays {
         };
         values.push(self.limit.into());
         let sql = format!("{REPLAYS}{which} order by started_at desc, id limit ?");
-        conn.fetch(&sql, &values, replay).await.step(Self::STEP)
+        conn.query(&sql, &values, replay).await.step(Self::STEP)
     }
 }
 
@@ -222,7 +222,7 @@ impl Transaction for ShowReplay {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<ReplayRow> {
         let sql = format!("{REPLAYS} where id = ?");
-        conn.fetch_one(&sql, &[Value::Text(&self.0)], replay)
+        conn.query_one(&sql, &[Value::Text(&self.0)], replay)
             .await
             .step(Self::STEP)?
             .ok_or_else(|| Error::NotFound {
@@ -241,24 +241,26 @@ fn unreadable_filter() -> EventFilter {
     }
 }
 
-fn replay(row: &Row<'_>) -> Result<ReplayRow, DbError> {
+fn replay(row: &NamedRow<'_>) -> Result<ReplayRow, DbError> {
     Ok(ReplayRow {
-        id: row.text(0)?,
-        started_by: row.text(1)?,
-        reason: row.text(2)?,
-        filter: serde_json::from_str(&row.text(3)?).unwrap_or_else(|_| unreadable_filter()),
-        payload_filter: row.opt_text(4)?,
-        destination: row.opt_text(5)?,
-        force: row.int(6)? != 0,
-        per_second: row.int(7)?,
-        status: ReplayStatus::from_code(&row.text(8)?).unwrap_or(ReplayStatus::Paused),
-        next_seq: row.int(9)?,
-        end_seq: row.int(10)?,
-        replayed: row.int(11)?,
-        passed_over: row.int(12)?,
-        started_at: row.int(13)?,
-        due_at: row.int(14)?,
-        ended_at: row.opt_int(15)?,
+        id: row.get("id")?,
+        started_by: row.get("started_by")?,
+        reason: row.get("reason")?,
+        filter: serde_json::from_str(&row.get::<String>("filter")?)
+            .unwrap_or_else(|_| unreadable_filter()),
+        payload_filter: row.get("payload_filter")?,
+        destination: row.get("destination")?,
+        force: row.get("forced")?,
+        per_second: row.get("per_second")?,
+        status: ReplayStatus::from_code(&row.get::<String>("status")?)
+            .unwrap_or(ReplayStatus::Paused),
+        next_seq: row.get("next_seq")?,
+        end_seq: row.get("end_seq")?,
+        replayed: row.get("replayed")?,
+        passed_over: row.get("passed_over")?,
+        started_at: row.get("started_at")?,
+        due_at: row.get("due_at")?,
+        ended_at: row.get("ended_at")?,
     })
 }
 
@@ -284,7 +286,7 @@ impl Transaction for ChangeReplay {
         let now = conn.now_ms().await.step(Self::STEP)?;
         let (id, to) = (Value::Text(&self.id), self.to);
         let current = conn
-            .fetch_one(STATUS, &[id], |row| row.text(0))
+            .query_value::<String>(STATUS, &[id])
             .await
             .step(Self::STEP)?
             .ok_or_else(|| Error::NotFound {

@@ -30,7 +30,7 @@ impl Transaction for FindSpan {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<(i64, i64)> {
         let mut end = conn
-            .fetch_one(END, &[], |row| row.opt_int(0))
+            .query_value::<Option<i64>>(END, &[])
             .await
             .step(Self::STEP)?
             .flatten()
@@ -78,7 +78,7 @@ impl Transaction for NextEvents {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<(Vec<i64>, i64)> {
         let from = [self.from.into(), ROWS.into()];
         let end = conn
-            .fetch_one(HIGHEST, &from, |row| row.int(0))
+            .query_value::<i64>(HIGHEST, &from)
             .await
             .step(Self::STEP)?
             .unwrap_or(i64::MAX)
@@ -97,7 +97,7 @@ impl Transaction for NextEvents {
         let between = [self.from.into(), end.into()];
         let values = [&between, &*condition.values, &[limit.into()]].concat();
         let found = conn
-            .fetch(&sql, &values, |row| row.int(0))
+            .query_column::<i64>(&sql, &values)
             .await
             .step(Self::STEP)?;
         let next = match found.last() {

@@ -42,10 +42,11 @@ impl ScheduledTable {
         }
         let due = conn.select_all(&self.due, &rows, |index, row| {
             let scheduled = ScheduledRow {
-                seq: row.int(0)?,
-                is_expired: row.text(1)? == Status::Processing.code(),
-                bytes: row.opt_int(2)?.unwrap_or(0),
-                due_at: row.int(3)?,
+                seq: row.get("seq")?,
+                is_expired: row.get::<Option<Status>>("processing_status")?
+                    == Some(Status::Processing),
+                bytes: row.get::<Option<i64>>("bytes")?.unwrap_or(0),
+                due_at: row.get("next_attempt_at")?,
             };
             Ok((index, scheduled))
         });
@@ -65,7 +66,9 @@ impl ScheduledTable {
             rows.push([source, now_ms.into(), from.due_at.into(), 1.into()]);
         }
         let mut first = vec![None; from.len()];
-        let found = conn.select_all(&self.first, &rows, |index, row| Ok((index, row.int(0)?)));
+        let found = conn.select_all(&self.first, &rows, |index, row| {
+            Ok((index, row.get("next_attempt_at")?))
+        });
         for (index, due_at) in found.await.step("find the start of the queue")? {
             first[index] = Some(due_at);
         }

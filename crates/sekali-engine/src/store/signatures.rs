@@ -63,13 +63,15 @@ impl Transaction for ReadWrongSignatures {
         let since = conn.now_ms().await.step(Self::STEP)? - MAX_AGE_MS;
         // `doctor` and uptime checks send these bodies without a signature.
         let probes = ["", "{}"].map(|body| Some(Sha256::digest(body).to_vec()));
-        let newest = conn.fetch(NEWEST, &[], |row| {
-            let reason = row.opt_text(3)?.unwrap_or_default();
+        let newest = conn.query(NEWEST, &[], |row| {
+            let reason = row.get::<Option<String>>("reason")?.unwrap_or_default();
             let is_wrong = reason.starts_with("signature_");
-            let is_probe = reason == "signature_missing" && probes.contains(&row.opt_bytes(4)?);
-            let counts =
-                row.int(1)? >= since && !is_probe && (is_wrong || row.opt_int(2)? == Some(1));
-            Ok(counts.then_some((row.text(0)?, is_wrong)))
+            let is_probe = reason == "signature_missing"
+                && probes.contains(&row.get::<Option<Vec<u8>>>("payload_hash")?);
+            let counts = row.get::<i64>("received_at")? >= since
+                && !is_probe
+                && (is_wrong || row.get::<Option<i64>>("signature_valid")? == Some(1));
+            Ok(counts.then_some((row.get("source")?, is_wrong)))
         });
         let mut sources = BTreeMap::<String, Vec<bool>>::new();
         for (source, is_wrong) in newest.await.step(Self::STEP)?.into_iter().flatten() {

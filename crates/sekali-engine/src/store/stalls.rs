@@ -99,7 +99,8 @@ const QUEUED: &str = "select p.source, q.due, p.received_at, p.seqs \
     from (select min(id) as id, cast(sum(events) as {int}) as due from webhook_parcels group by source) q \
     join webhook_parcels p on p.id = q.id";
 
-const SCHEDULED: &str = "select source, count(*), min(next_attempt_at), min(seq) from webhook_inbox \
+const SCHEDULED: &str = "select source, count(*) as due, min(next_attempt_at) as first_due_at, min(seq) as oldest_seq \
+    from webhook_inbox \
     where next_attempt_at < ? and seq > 0 and processing_status in ('received', 'failed', 'processing') \
     and (next_attempt_at <= ? or processing_status = 'processing') group by source";
 
@@ -115,19 +116,29 @@ impl Transaction for ReadDue {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<DueEvents>> {
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let queued = conn
-            .fetch(&QUEUED.replace("{int}", conn.integer()), &[], |row| {
-                let oldest = parse_seqs(&row.text(3)?)
+        let queued: Vec<(String, i64, i64, i64)> = conn
+            .query(&QUEUED.replace("{int}", conn.integer()), &[], |row| {
+                let oldest = parse_seqs(&row.get::<String>("seqs")?)
                     .into_iter()
                     .min()
                     .unwrap_or(i64::MAX);
-                Ok((row.text(0)?, row.int(1)?, row.int(2)?, oldest))
+                Ok((
+                    row.get("source")?,
+                    row.get("due")?,
+                    row.get("received_at")?,
+                    oldest,
+                ))
             })
             .await
             .step(Self::STEP)?;
         let scheduled = conn
-            .fetch(SCHEDULED, &[NEVER_MS.into(), now.into()], |row| {
-                Ok((row.text(0)?, row.int(1)?, row.int(2)?, row.int(3)?))
+            .query(SCHEDULED, &[NEVER_MS.into(), now.into()], |row| {
+                Ok((
+                    row.get("source")?,
+                    row.get("due")?,
+                    row.get("first_due_at")?,
+                    row.get("oldest_seq")?,
+                ))
             })
             .await
             .step(Self::STEP)?;
@@ -146,7 +157,7 @@ impl Transaction for ReadDue {
         }
         for due in sources.values_mut() {
             let message = conn
-                .fetch_one(ERROR, &[due.oldest.into()], |row| row.opt_text(0))
+                .query_value::<Option<String>>(ERROR, &[due.oldest.into()])
                 .await
                 .step(Self::STEP)?;
             due.error = message
@@ -172,7 +183,9 @@ impl Transaction for ReadIdle {
             "select started_at, duration_us from webhook_attempts order by id desc limit 1";
         let now = conn.now_ms().await.step(Self::STEP)?;
         let ended_at = conn
-            .fetch_one(LAST, &[], |row| Ok(row.int(0)? + row.int(1)? / 1000))
+            .query_one(LAST, &[], |row| {
+                Ok(row.get::<i64>("started_at")? + row.get::<i64>("duration_us")? / 1000)
+            })
             .await
             .step(Self::STEP)?;
         Ok(ended_at.is_none_or(|at| now - at >= STALLED_AFTER_MS))

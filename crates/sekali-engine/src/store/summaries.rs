@@ -27,7 +27,8 @@ pub struct EventSummary {
 }
 
 const HISTORY: &str = "select i.seq, i.event_type, i.source_version, i.occurred_at, i.type_rank, i.event_id, i.processing_status, \
-    i.bypass_equal, (select count(*) from webhook_attempts a where a.inbox_seq = i.seq and a.reason = 'entity_reset') \
+    i.bypass_equal, \
+    (select count(*) from webhook_attempts a where a.inbox_seq = i.seq and a.reason = 'entity_reset') as resets \
     from webhook_positions p join webhook_inbox i on i.seq = p.seq \
     where p.source = ? and p.scope = ? and p.entity_type = ? and p.entity_id = ?";
 
@@ -54,19 +55,19 @@ async fn select(
     values: &[Value<'_>],
 ) -> Result<Vec<EventSummary>> {
     let sql = format!("{HISTORY} {rest}");
-    let events = conn.fetch(&sql, values, |row| {
+    let events = conn.query(&sql, values, |row| {
         Ok(EventSummary {
-            seq: row.int(0)?,
-            event_type: row.text(1)?,
+            seq: row.get("seq")?,
+            event_type: row.get("event_type")?,
             position: Position {
-                version: row.opt_int(2)?,
-                occurred_at: row.opt_int(3)?,
-                rank: row.int(4)?,
-                event_id: row.text(5)?,
+                version: row.get("source_version")?,
+                occurred_at: row.get("occurred_at")?,
+                rank: row.get("type_rank")?,
+                event_id: row.get("event_id")?,
             },
-            status: Status::from_code(&row.text(6)?),
-            is_accepted_variant: row.int(7)? != 0,
-            precedes_reset: row.int(8)? != 0,
+            status: row.get("processing_status")?,
+            is_accepted_variant: row.get("bypass_equal")?,
+            precedes_reset: row.get("resets")?,
         })
     });
     events.await.step("read the events of an entity")

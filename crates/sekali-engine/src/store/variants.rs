@@ -72,7 +72,7 @@ pub(super) async fn store_variant(
         return Ok(());
     }
     let count = conn
-        .fetch_one(COUNT, &[seq.into()], |row| row.int(0))
+        .query_value::<i64>(COUNT, &[seq.into()])
         .await
         .step("count variants")?;
     if count.unwrap_or(0) >= MAX_VARIANTS {

@@ -71,8 +71,11 @@ impl Transaction for ReadVanishedFields {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         const VANISHED: &str = "select source, states from webhook_fields where vanished > 0";
         let rows = conn
-            .fetch(VANISHED, &[], |row| {
-                Ok((row.text(0)?, parse(&row.text(1)?)))
+            .query(VANISHED, &[], |row| {
+                Ok((
+                    row.get::<String>("source")?,
+                    parse(&row.get::<String>("states")?),
+                ))
             })
             .await
             .step(Self::STEP)?;
@@ -117,16 +120,18 @@ impl Transaction for ReadFieldProgress {
     const STEP: &'static str = "look for events whose fields are unchecked";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<FieldProgress> {
-        const PROGRESS: &str = "select (select last_id from webhook_cursors where name = ?), i.last_seq, f.source, f.event_type, f.states \
+        const PROGRESS: &str = "select (select last_id from webhook_cursors where name = ?) as cursor_seq, i.last_seq, \
+            f.source, f.event_type, f.states \
             from (select max(seq) as last_seq from webhook_inbox) i left join webhook_fields f on f.vanished > 0";
         let mut progress = FieldProgress::default();
-        conn.fetch(PROGRESS, &[CURSOR.into()], |row| {
-            progress.cursor = row.opt_int(0)?.unwrap_or(0);
-            progress.last_seq = row.opt_int(1)?.unwrap_or(0);
-            if let Some(source) = row.opt_text(2)? {
-                progress
-                    .alerting
-                    .insert((source, row.text(3)?), parse(&row.text(4)?));
+        conn.query(PROGRESS, &[CURSOR.into()], |row| {
+            progress.cursor = row.get::<Option<i64>>("cursor_seq")?.unwrap_or(0);
+            progress.last_seq = row.get::<Option<i64>>("last_seq")?.unwrap_or(0);
+            if let Some(source) = row.get("source")? {
+                progress.alerting.insert(
+                    (source, row.get("event_type")?),
+                    parse(&row.get::<String>("states")?),
+                );
             }
             Ok(())
         })
@@ -145,8 +150,11 @@ impl Transaction for ReadFieldStates {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         const ALL: &str = "select source, event_type, states from webhook_fields";
         let rows = conn
-            .fetch(ALL, &[], |row| {
-                Ok(((row.text(0)?, row.text(1)?), parse(&row.text(2)?)))
+            .query(ALL, &[], |row| {
+                Ok((
+                    (row.get("source")?, row.get("event_type")?),
+                    parse(&row.get::<String>("states")?),
+                ))
             })
             .await
             .step(Self::STEP)?;
@@ -172,8 +180,11 @@ impl Transaction for ListSamples {
             count(*) over (partition by source, event_type) as total \
             from webhook_inbox where seq > ? and seq <= ?) i where place <= ? or place + ? > total order by seq";
         let values = [self.after, self.last, self.per_end, self.per_end].map(Value::Int);
-        conn.fetch(SAMPLES, &values, |row| {
-            Ok(((row.text(0)?, row.text(1)?), row.int(2)?))
+        conn.query(SAMPLES, &values, |row| {
+            Ok((
+                (row.get("source")?, row.get("event_type")?),
+                row.get("seq")?,
+            ))
         })
         .await
         .step(Self::STEP)

@@ -46,12 +46,12 @@ impl Transaction for NextEntities {
             let key = key.map(Value::Text);
             let others = [self.since_ms.into(), left.into()];
             let values = [&[Value::Text(&self.source)], &key[..], &others].concat();
-            let more = conn.fetch(&sql, &values, |row| {
+            let more = conn.query(&sql, &values, |row| {
                 Ok(EntityKey {
                     source: self.source.as_str().into(),
-                    scope: row.text(0)?,
-                    entity_type: row.text(1)?,
-                    entity_id: row.text(2)?,
+                    scope: row.get("scope")?,
+                    entity_type: row.get("entity_type")?,
+                    entity_id: row.get("entity_id")?,
                 })
             });
             found.extend(more.await.step(Self::STEP)?);

@@ -31,11 +31,12 @@ pub struct ReadAlertConditions;
 
 /// The threshold of 5 matches the consecutive failures after which the relay pauses a destination. A message whose
 /// retry is in flight still counts as waiting.
-const UNREACHABLE: &str = "select destination, count(*), max(created_at) from webhook_outbox \
+const UNREACHABLE: &str = "select destination as subject, count(*) as total, max(created_at) as latest_at \
+    from webhook_outbox \
     where next_attempt_at < ? and status_reason = 'destination_unavailable' \
     group by destination having sum(attempts) >= 5";
 
-const VARIANTS: &str = "select i.source, count(*), max(v.last_at) \
+const VARIANTS: &str = "select i.source as subject, count(*) as total, max(v.last_at) as latest_at \
     from (select inbox_seq, last_at from webhook_variants where decision is null order by id desc limit 10000) v \
     join webhook_inbox i on i.seq = v.inbox_seq group by i.source";
 
@@ -61,12 +62,12 @@ async fn counted(
     values: &[Value<'_>],
 ) -> Result<BTreeMap<String, AlertCondition>> {
     let rows = conn
-        .fetch(statement, values, |row| {
+        .query(statement, values, |row| {
             let condition = AlertCondition {
-                count: row.int(1)?,
-                latest_at: row.int(2)?,
+                count: row.get("total")?,
+                latest_at: row.get("latest_at")?,
             };
-            Ok((row.text(0)?, condition))
+            Ok((row.get("subject")?, condition))
         })
         .await
         .step(ReadAlertConditions::STEP)?;

@@ -53,7 +53,7 @@ impl Transaction for ReadDatabaseWarnings {
             Conn::Sqlite { .. } => Ok(Vec::new()),
             Conn::Postgres { .. } => {
                 let seconds = conn
-                    .fetch_one(OLDEST, &[], |row| row.opt_int(0))
+                    .query_value::<Option<i64>>(OLDEST, &[])
                     .await
                     .step(Self::STEP)?
                     .flatten()
@@ -64,7 +64,9 @@ impl Transaction for ReadDatabaseWarnings {
                 Ok(old.into_iter().collect())
             }
             Conn::MySql { .. } => {
-                let settings = conn.fetch(SETTINGS, &[], |row| Ok((row.text(0)?, row.text(1)?)));
+                let settings = conn.query(SETTINGS, &[], |row| {
+                    Ok((row.get("variable_name")?, row.get("value")?))
+                });
                 Ok(undersized(&settings.await.step(Self::STEP)?))
             }
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Conn, Row, Transaction};
+use sekali_db::{Conn, NamedRow, Transaction};
 use sekali_model::limits::NEVER_MS;
 use serde::Serialize;
 
@@ -44,25 +44,29 @@ impl Depth {
 #[derive(Clone, Copy, Debug)]
 pub struct ReadDepth;
 
-const QUEUED: &str = "select source, cast(sum(events) as {int}), min(received_at) from webhook_parcels group by source";
+const QUEUED: &str = "select source as subject, cast(sum(events) as {int}) as total, min(received_at) as at_ms \
+    from webhook_parcels group by source";
 
 /// The age of a redriven or replayed event counts from when it was requeued.
-const SCHEDULED: &str = "select source, count(*), \
-    min(case when status_reason in ('redriven', 'replayed') then next_attempt_at else received_at end) from webhook_inbox \
+const SCHEDULED: &str = "select source as subject, count(*) as total, \
+    min(case when status_reason in ('redriven', 'replayed') then next_attempt_at else received_at end) as at_ms \
+    from webhook_inbox \
     where next_attempt_at < ? and seq > 0 and processing_status in ('received', 'failed', 'processing') group by source";
 
-const DEAD: &str = "select source, count(*), max(processed_at) from webhook_inbox \
+const DEAD: &str = "select source as subject, count(*) as total, max(processed_at) as at_ms from webhook_inbox \
     where next_attempt_at = ? and seq > 0 and processing_status = 'dead_letter' group by source";
 
-const QUEUED_MESSAGES: &str = "select destination, cast(sum(events) as {int}), min(received_at) \
-    from webhook_outbox_parcels group by destination";
+const QUEUED_MESSAGES: &str = "select destination as subject, cast(sum(events) as {int}) as total, \
+    min(received_at) as at_ms from webhook_outbox_parcels group by destination";
 
-const SCHEDULED_MESSAGES: &str = "select destination, count(*), \
-    min(case when status_reason in ('redriven', 'replayed') then next_attempt_at else created_at end) from webhook_outbox \
+const SCHEDULED_MESSAGES: &str = "select destination as subject, count(*) as total, \
+    min(case when status_reason in ('redriven', 'replayed') then next_attempt_at else created_at end) as at_ms \
+    from webhook_outbox \
     where next_attempt_at < ? and processing_status in ('received', 'failed', 'processing') group by destination";
 
 /// A message whose transform failed has no `processed_at`.
-const DEAD_MESSAGES: &str = "select destination, count(*), max(coalesce(processed_at, created_at)) from webhook_outbox \
+const DEAD_MESSAGES: &str = "select destination as subject, count(*) as total, \
+    max(coalesce(processed_at, created_at)) as at_ms from webhook_outbox \
     where next_attempt_at = ? and processing_status = 'dead_letter' group by destination";
 
 impl Transaction for ReadDepth {
@@ -91,8 +95,8 @@ async fn depths(
     const STEP: &str = ReadDepth::STEP;
     let (never, mut depths) = ([NEVER_MS.into()], BTreeMap::<String, QueueDepth>::new());
     let queued = queued.replace("{int}", conn.integer());
-    let queued = conn.fetch(&queued, &[], counted).await;
-    let scheduled = conn.fetch(scheduled, &never, counted).await;
+    let queued = conn.query(&queued, &[], counted).await;
+    let scheduled = conn.query(scheduled, &never, counted).await;
     let pending = queued.step(STEP)?.into_iter();
     for (id, len, oldest) in pending.chain(scheduled.step(STEP)?) {
         let depth = depths.entry(id).or_default();
@@ -100,7 +104,7 @@ async fn depths(
         let known = depth.oldest_received_at.into_iter();
         depth.oldest_received_at = known.chain(oldest).min();
     }
-    let dead = conn.fetch(dead, &never, counted).await;
+    let dead = conn.query(dead, &never, counted).await;
     for (id, len, last) in dead.step(STEP)? {
         let depth = depths.entry(id).or_default();
         (depth.dead_letters, depth.last_dead_at) = (len, last);
@@ -108,8 +112,8 @@ async fn depths(
     Ok(depths)
 }
 
-fn counted(row: &Row<'_>) -> Result<(String, i64, Option<i64>), DbError> {
-    Ok((row.text(0)?, row.int(1)?, row.opt_int(2)?))
+fn counted(row: &NamedRow<'_>) -> Result<(String, i64, Option<i64>), DbError> {
+    Ok((row.get("subject")?, row.get("total")?, row.get("at_ms")?))
 }
 
 /// Reads the database's clock, in milliseconds UTC.

@@ -51,13 +51,13 @@ impl PageMessages {
             PAGE_LEN + 1
         );
         let mut seqs = conn
-            .fetch(&sql, &[id, after.into()], |row| row.int(0))
+            .query_column::<i64>(&sql, &[id, after.into()])
             .await
             .step(STEP)?;
         if !is_dead {
             let chunks = conn
-                .fetch(QUEUED, &[id, SCAN_LEN.into()], |row| {
-                    Ok(parse_seqs(&row.text(0)?))
+                .query(QUEUED, &[id, SCAN_LEN.into()], |row| {
+                    Ok(parse_seqs(&row.get::<String>("seqs")?))
                 })
                 .await
                 .step(STEP)?;
@@ -76,7 +76,7 @@ impl PageMessages {
             and coalesce(destination, '') = ? and processing_status = 'processed' order by seq desc limit ?";
         let below = Value::Int(self.cursor.unwrap_or(i64::MAX));
         let lowest = conn
-            .fetch_one(LOWEST, &[below, SCAN_LEN.into()], |row| row.int(0))
+            .query_value::<i64>(LOWEST, &[below, SCAN_LEN.into()])
             .await
             .step(STEP)?;
         let values = [
@@ -86,7 +86,7 @@ impl PageMessages {
             Value::Int(PAGE_LEN as i64 + 1),
         ];
         Ok((
-            conn.fetch(DELIVERED, &values, |row| row.int(0))
+            conn.query_column::<i64>(DELIVERED, &values)
                 .await
                 .step(STEP)?,
             lowest,
@@ -149,24 +149,24 @@ impl Transaction for ReadDestinationAttempts {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<DestinationAttempts> {
         const ENDS: &str = "select \
-            (select received_at from webhook_outbox_parcels where destination = ? order by id limit 1), \
+            (select received_at from webhook_outbox_parcels where destination = ? order by id limit 1) as queued_at, \
             (select next_attempt_at from webhook_outbox where destination = ? and next_attempt_at is not null \
              and processing_status <> 'processing' and coalesce(status_reason, '') <> 'waiting_for_message' \
-             order by next_attempt_at limit 1), \
-            (select max(id) from webhook_outbox_attempts), \
+             order by next_attempt_at limit 1) as scheduled_at, \
+            (select max(id) from webhook_outbox_attempts) as last_attempt_id, \
             (select seq from webhook_outbox where destination = ? and next_attempt_at is not null \
-             and error_message is not null order by next_attempt_at desc, seq desc limit 1)";
+             and error_message is not null order by next_attempt_at desc, seq desc limit 1) as unsent_seq";
         let id = Value::Text(&self.0);
         let (next_at, last_attempt, unsent) = conn
-            .fetch_one(ENDS, &[id, id, id], |row| {
+            .query_one(ENDS, &[id, id, id], |row| {
                 let next_at = row
-                    .opt_int(0)?
-                    .or(row.opt_int(1)?)
+                    .get::<Option<i64>>("queued_at")?
+                    .or(row.get("scheduled_at")?)
                     .filter(|at| *at < NEVER_MS);
                 Ok((
                     next_at,
-                    row.opt_int(2)?.unwrap_or(0),
-                    row.opt_int(3)?.unwrap_or(0),
+                    row.get::<Option<i64>>("last_attempt_id")?.unwrap_or(0),
+                    row.get::<Option<i64>>("unsent_seq")?.unwrap_or(0),
                 ))
             })
             .await
@@ -177,16 +177,17 @@ impl Transaction for ReadDestinationAttempts {
             ("a.message_seq = ?", unsent, "a.started_at"),
         ] {
             let sql = format!(
-                "select a.message, a.started_at, (select o.inbox_seq from webhook_outbox o where o.seq = a.message_seq) \
+                "select a.message, a.started_at, \
+                 (select o.inbox_seq from webhook_outbox o where o.seq = a.message_seq) as inbox_seq \
                  from webhook_outbox_attempts a where {among} and a.status in ('failed', 'dead_letter') \
                  and (select o.destination from webhook_outbox o where o.seq = a.message_seq) = ? order by {order} desc limit 1"
             );
             let found = conn
-                .fetch_one(&sql, &[Value::Int(bound), id], |row| {
+                .query_one(&sql, &[Value::Int(bound), id], |row| {
                     Ok(DestinationAttempts {
-                        error: row.opt_text(0)?,
-                        error_at: row.int(1)?,
-                        error_event_seq: row.int(2)?,
+                        error: row.get("message")?,
+                        error_at: row.get("started_at")?,
+                        error_event_seq: row.get("inbox_seq")?,
                         next_at,
                     })
                 })

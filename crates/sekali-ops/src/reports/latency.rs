@@ -35,8 +35,12 @@ impl Transaction for ReadLatency {
     const STEP: &'static str = "read response times";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<BTreeMap<String, AnswerLatency>> {
-        let newest = conn.fetch(NEWEST, &[], |row| {
-            Ok((row.text(0)?, row.text(1)? == "duplicate", row.int(2)?))
+        let newest = conn.query(NEWEST, &[], |row| {
+            Ok((
+                row.get("source")?,
+                row.get::<String>("outcome")? == "duplicate",
+                row.get("duration_us")?,
+            ))
         });
         let mut sources = BTreeMap::<String, (usize, Vec<i64>)>::new();
         for (source, is_duplicate, took) in newest.await.step(Self::STEP)? {

@@ -38,7 +38,8 @@ pub async fn read_completeness(
 struct ReadCompleteness;
 
 const ALL: &str = "select r.source, r.compared_at, r.problem, (select count(*) from webhook_missing m where m.source = r.source \
-    and (select i.seq from webhook_inbox i where i.source = m.source and i.scope = m.scope and i.event_id = m.event_id) is null) \
+    and (select i.seq from webhook_inbox i where i.source = m.source and i.scope = m.scope \
+    and i.event_id = m.event_id) is null) as missing \
     from webhook_reconciliations r";
 
 impl Transaction for ReadCompleteness {
@@ -50,13 +51,13 @@ impl Transaction for ReadCompleteness {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        conn.fetch(ALL, &[], |row| {
+        conn.query(ALL, &[], |row| {
             let state = Completeness {
-                compared_at: row.opt_int(1)?,
-                problem: row.opt_text(2)?,
-                missing: row.int(3)?,
+                compared_at: row.get("compared_at")?,
+                problem: row.get("problem")?,
+                missing: row.get("missing")?,
             };
-            Ok((row.text(0)?, state))
+            Ok((row.get("source")?, state))
         })
         .await
         .step(Self::STEP)

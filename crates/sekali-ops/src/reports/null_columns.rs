@@ -111,13 +111,9 @@ impl Transaction for ReadNewest {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
         const NEWEST: &str = "select seq from webhook_inbox where source = ? and processing_status = 'processed' order by seq desc limit ?";
-        conn.fetch(
-            NEWEST,
-            &[Value::Text(&self.source), MAX_EVENTS.into()],
-            |row| row.int(0),
-        )
-        .await
-        .step(Self::STEP)
+        conn.query_column::<i64>(NEWEST, &[Value::Text(&self.source), MAX_EVENTS.into()])
+            .await
+            .step(Self::STEP)
     }
 }
 

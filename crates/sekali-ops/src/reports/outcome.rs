@@ -233,7 +233,7 @@ impl Notes<'_> {
             let mut values = values.clone();
             values.extend([Value::Int(from), Value::Int(below)]);
             for rank in conn
-                .fetch(&sql, &values, |row| row.opt_int(0))
+                .query_column::<Option<i64>>(&sql, &values)
                 .await
                 .step(STEP)?
             {
@@ -249,7 +249,7 @@ impl Notes<'_> {
 async fn first_id_since(conn: &mut Conn<'_>, table: &str, at_ms: i64) -> Result<i64> {
     let last = format!("select max(id) from {table}");
     let last = conn
-        .fetch_one(&last, &[], |row| row.opt_int(0))
+        .query_value::<Option<i64>>(&last, &[])
         .await
         .step(STEP)?;
     let probe = format!(
@@ -259,8 +259,11 @@ async fn first_id_since(conn: &mut Conn<'_>, table: &str, at_ms: i64) -> Result<
     while low < high {
         let middle = low + (high - low) / 2;
         let found = conn
-            .fetch_one(&probe, &[Value::Int(middle)], |row| {
-                Ok((row.int(0)?, row.int(1)? + row.int(2)? / 1000))
+            .query_one(&probe, &[Value::Int(middle)], |row| {
+                Ok((
+                    row.get::<i64>("id")?,
+                    row.get::<i64>("started_at")? + row.get::<i64>("duration_us")? / 1000,
+                ))
             })
             .await;
         match found.step(STEP)? {

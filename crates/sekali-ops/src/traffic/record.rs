@@ -73,7 +73,7 @@ impl Transaction for ReadBatch {
         const CURSOR: &str = "select last_id from webhook_cursors where name = ?";
         let table = self.table;
         let old_cursor = conn
-            .fetch_one(CURSOR, &[table.name.into()], |row| row.int(0))
+            .query_value::<i64>(CURSOR, &[table.name.into()])
             .await
             .step(STEP)?
             .unwrap_or(0);

@@ -90,7 +90,7 @@ macro_rules! table {
                 " set lease_until = ? where lease_token is not null and lease_until > ?"
             ),
             bounds: Select::new(
-                "min(id), max(id)",
+                "min(id) as first_id, max(id) as last_id",
                 $table,
                 concat!($column, " = {0} and id >= {1}"),
                 &[Kind::Key, Kind::Int],

@@ -138,7 +138,7 @@ pub async fn wake(conn: &mut Conn<'_>, done: &[(i64, i64)], now_ms: i64) -> Resu
         rows.push([(*key).into(), (*seq).into(), WAKE_LIMIT.into()]);
     }
     let next: BTreeSet<i64> = conn
-        .select_all(&SUCCESSORS, &rows, |_, row| row.int(0))
+        .select_all(&SUCCESSORS, &rows, |_, row| row.get("seq"))
         .await
         .step(STEP)?
         .into_iter()
@@ -168,13 +168,13 @@ async fn shorten_waits(conn: &mut Conn<'_>, settled: &[SettledMessage], now_ms: 
         rows.push([(*key).into(), (*seq).into(), 1.into(), 1.into()]);
     }
     let sleeping = conn.select_all(&PREDECESSOR, &rows, |index, row| {
-        let sleeps = match Status::from_code(&row.text(1)?) {
-            Some(Status::Received | Status::Failed) => {
-                row.opt_int(2)?.is_some_and(|due_at| due_at > now_ms)
-            }
+        let sleeps = match row.get("processing_status")? {
+            Some(Status::Received | Status::Failed) => row
+                .get::<Option<i64>>("next_attempt_at")?
+                .is_some_and(|due_at| due_at > now_ms),
             // An older dead letter was known when its follower was scheduled, so it blocks.
             Some(Status::DeadLetter) => row
-                .opt_int(3)?
+                .get::<Option<i64>>("processed_at")?
                 .is_some_and(|ended_at| ended_at < now_ms - RECENT_MS),
             _ => false,
         };

@@ -153,5 +153,5 @@ async fn fetch_if_few(
 /// Returns up to [`MAX_CANDIDATES`] + 1 results, so that the caller can detect overflow.
 async fn fetch_limited(conn: &mut Conn<'_>, sql: &str, values: &[Value<'_>]) -> Result<Vec<i64>> {
     let sql = format!("{sql} limit {}", MAX_CANDIDATES + 1);
-    conn.fetch(&sql, values, |row| row.int(0)).await.step(STEP)
+    conn.query_column::<i64>(&sql, values).await.step(STEP)
 }

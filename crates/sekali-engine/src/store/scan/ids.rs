@@ -110,7 +110,7 @@ async fn in_scopes(
                 [source, scope, ids.first, ids.last].map(Value::Text);
             rows.push([source, scope, first, last, limit.into()]);
         }
-        let more = conn.select_all(&WITH_IDS, &rows, |_, row| row.int(0));
+        let more = conn.select_all(&WITH_IDS, &rows, |_, row| row.get::<i64>("seq"));
         found.extend(more.await.step(STEP)?);
     }
     Ok(found)
@@ -125,14 +125,16 @@ async fn scopes(
     let [first, last] = [source.unwrap_or(""), source.unwrap_or(HIGHEST)].map(Value::Text);
     let scopes = if conn.has_loose_index_scan() {
         let values = [first, last, (max + 1).into()];
-        conn.fetch(DISTINCT_SCOPES, &values, |row| {
-            Ok((row.text(0)?, row.text(1)?))
+        conn.query(DISTINCT_SCOPES, &values, |row| {
+            Ok((row.get("source")?, row.get("scope")?))
         })
         .await
     } else {
         let values = [first, last, last, max.into()];
-        conn.fetch(SCOPES, &values, |row| Ok((row.text(0)?, row.text(1)?)))
-            .await
+        conn.query(SCOPES, &values, |row| {
+            Ok((row.get("source")?, row.get("scope")?))
+        })
+        .await
     };
     scopes.step(STEP)
 }

@@ -11,8 +11,8 @@ const STEP: &str = "find events by arrival time";
 const MARGIN_MS: i64 = 30_000;
 
 // Two subqueries, because not every database uses index lookups for `min` and `max` in the same select.
-const ENDS: &str =
-    "select (select min(seq) from webhook_inbox), (select max(seq) from webhook_inbox)";
+const ENDS: &str = "select (select min(seq) from webhook_inbox) as first_seq, \
+    (select max(seq) from webhook_inbox) as last_seq";
 
 const FROM: &str = "select seq, received_at from webhook_inbox where seq >= ? order by seq limit 1";
 
@@ -27,7 +27,11 @@ pub async fn first_after(conn: &mut Conn<'_>, at_ms: i64) -> Result<i64> {
 }
 
 async fn first_at(conn: &mut Conn<'_>, at_ms: i64) -> Result<i64> {
-    let ends = conn.fetch_one(ENDS, &[], |row| Ok(row.opt_int(0)?.zip(row.opt_int(1)?)));
+    let ends = conn.query_one(ENDS, &[], |row| {
+        Ok(row
+            .get::<Option<i64>>("first_seq")?
+            .zip(row.get::<Option<i64>>("last_seq")?))
+    });
     let Some((mut low, last)) = ends.await.step(STEP)?.flatten() else {
         return Ok(0);
     };
@@ -35,7 +39,9 @@ async fn first_at(conn: &mut Conn<'_>, at_ms: i64) -> Result<i64> {
     while low < high {
         let middle = low + (high - low) / 2;
         let from = [middle.into()];
-        let found = conn.fetch_one(FROM, &from, |row| Ok((row.int(0)?, row.int(1)?)));
+        let found = conn.query_one(FROM, &from, |row| {
+            Ok((row.get::<i64>("seq")?, row.get::<i64>("received_at")?))
+        });
         match found.await.step(STEP)? {
             Some((seq, received_at)) if received_at < at_ms => low = seq + 1,
             _ => high = middle,

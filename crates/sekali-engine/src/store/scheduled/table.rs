@@ -21,7 +21,7 @@ macro_rules! table {
         ScheduledTable {
             // Parameters: source or destination, now, limit, earliest due time.
             due: Select::new(
-                concat!("seq, processing_status, ", $bytes, ", next_attempt_at"),
+                concat!("seq, processing_status, ", $bytes, " as bytes, next_attempt_at"),
                 $table,
                 concat!(
                     $column,

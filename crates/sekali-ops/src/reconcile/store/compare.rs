@@ -46,12 +46,14 @@ impl Transaction for FindStatuses {
             }
         }
         let found = conn
-            .select_all(&STATUS, &rows, |index, row| Ok((index, row.text(0)?)))
+            .select_all(&STATUS, &rows, |index, row| {
+                Ok((index, row.get("processing_status")?))
+            })
             .await
             .step(STEP)?;
         let mut statuses = vec![None; self.events.len()];
         for (row, status) in found {
-            statuses[event_of_row[row]] = Status::from_code(&status);
+            statuses[event_of_row[row]] = status;
         }
         Ok(statuses)
     }
@@ -75,20 +77,22 @@ impl Transaction for FindOldest {
             "from webhook_inbox where source = ? and coalesce(signature_valid, 1) = 1";
         let values = [Value::Text(&self.source), self.since_ms.into()];
         let older = format!("select received_at {DELIVERED} and received_at < ? limit 1");
-        if let Some(at) = conn
-            .fetch_one(&older, &values, |row| row.int(0))
-            .await
-            .step(STEP)?
-        {
+        if let Some(at) = conn.query_value::<i64>(&older, &values).await.step(STEP)? {
             return Ok(Some(at));
         }
-        let oldest = format!("select min(received_at), min(occurred_at) {DELIVERED}");
-        conn.fetch_one(&oldest, &values[..1], |row| {
+        let oldest = format!(
+            "select min(received_at) as first_received_at, min(occurred_at) as first_occurred_at {DELIVERED}"
+        );
+        conn.query_one(&oldest, &values[..1], |row| {
             let occurred = row
-                .opt_int(1)?
+                .get::<Option<i64>>("first_occurred_at")?
                 .filter(|_| self.by_occurrence)
                 .map(|ns| ns / 1_000_000);
-            Ok(row.opt_int(0)?.into_iter().chain(occurred).min())
+            Ok(row
+                .get::<Option<i64>>("first_received_at")?
+                .into_iter()
+                .chain(occurred)
+                .min())
         })
         .await
         .step(STEP)
@@ -127,7 +131,7 @@ impl Transaction for IsChangedSince {
         const UPDATED: &str = "select updated_at from webhook_entities where source = ? and scope = ? and entity_type = ? and entity_id = ?";
         let key = &self.entity;
         let key = [&*key.source, &key.scope, &key.entity_type, &key.entity_id].map(Value::Text);
-        let updated = conn.fetch_one(UPDATED, &key, |row| row.int(0)).await;
+        let updated = conn.query_value::<i64>(UPDATED, &key).await;
         Ok(updated.step(STEP)? > Some(self.at_ms))
     }
 }

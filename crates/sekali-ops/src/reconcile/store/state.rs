@@ -78,9 +78,13 @@ impl Transaction for LeaseRun {
             .await
             .step(STEP)?;
         let now_ms = conn.now_ms().await.step(STEP)?;
-        let (lease_until, scheduled_at, checked_until) = conn
-            .fetch_one(STATE, &[source], |row| {
-                Ok((row.int(0)?, row.int(1)?, row.opt_int(2)?))
+        let (lease_until, scheduled_at, checked_until): (i64, i64, Option<i64>) = conn
+            .query_one(STATE, &[source], |row| {
+                Ok((
+                    row.get("lease_until")?,
+                    row.get("scheduled_at")?,
+                    row.get("checked_until")?,
+                ))
             })
             .await
             .step(STEP)?
@@ -247,7 +251,7 @@ impl Transaction for ReadApiPause {
         const PAUSED: &str =
             "select max(paused_until) from webhook_reconciliations where api_host = ?";
         let until = conn
-            .fetch_one(PAUSED, &[Value::Text(&self.0)], |row| row.opt_int(0))
+            .query_value::<Option<i64>>(PAUSED, &[Value::Text(&self.0)])
             .await
             .step(Self::STEP)?;
         let left = until.flatten().unwrap_or(0) - conn.now_ms().await.step(Self::STEP)?;

@@ -31,7 +31,12 @@ const NUMBER: &[Kind] = &[Kind::Int];
 
 static EVENTS: Select = Select::new(event_columns!(), "webhook_inbox", "seq = {0}", NUMBER);
 static PAYLOADS: Select = Select::new("headers, body", "webhook_payloads", "seq = {0}", NUMBER);
-static LENGTHS: Select = Select::new("length(body)", "webhook_payloads", "seq = {0}", NUMBER);
+static LENGTHS: Select = Select::new(
+    "length(body) as bytes",
+    "webhook_payloads",
+    "seq = {0}",
+    NUMBER,
+);
 
 impl Transaction for ReadEvents {
     /// The events, and how many entries of `seqs` were consumed.
@@ -52,7 +57,13 @@ impl Transaction for ReadEvents {
             .collect();
         let mut payloads: HashMap<usize, _> = conn
             .select_all(&PAYLOADS, &rows, |index, row| {
-                Ok((index, (row.opt_text(0)?, row.opt_bytes(1)?)))
+                Ok((
+                    index,
+                    (
+                        row.get::<Option<String>>("headers")?,
+                        row.get::<Option<Vec<u8>>>("body")?,
+                    ),
+                ))
             })
             .await
             .step(Self::STEP)?
@@ -75,7 +86,7 @@ impl ReadEvents {
     async fn fitting(&self, conn: &mut Conn<'_>) -> Result<usize> {
         let rows: Rows<'_> = self.seqs.iter().copied().collect();
         let lengths: HashMap<usize, Option<i64>> = conn
-            .select_all(&LENGTHS, &rows, |index, row| Ok((index, row.opt_int(0)?)))
+            .select_all(&LENGTHS, &rows, |index, row| Ok((index, row.get("bytes")?)))
             .await
             .step(Self::STEP)?
             .into_iter()

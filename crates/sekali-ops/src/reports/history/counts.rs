@@ -8,7 +8,7 @@ use sekali_db::{Conn, Transaction};
 /// How many of the newest events are counted.
 const COUNTED: i64 = 10_000;
 
-const COUNTS: &str = "select processing_status, count(*) \
+const COUNTS: &str = "select processing_status, count(*) as total \
     from (select processing_status from webhook_inbox where seq > 0 order by seq desc limit ?) newest \
     group by processing_status";
 
@@ -39,7 +39,12 @@ impl Transaction for CountStatuses {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<StatusCounts> {
         let counted = [COUNTED.into()];
         let counts = conn
-            .fetch(COUNTS, &counted, |row| Ok((row.text(0)?, row.int(1)?)))
+            .query(COUNTS, &counted, |row| {
+                Ok((
+                    row.get::<String>("processing_status")?,
+                    row.get::<i64>("total")?,
+                ))
+            })
             .await
             .step(Self::STEP)?
             .into_iter()

@@ -58,7 +58,7 @@ impl Transaction for FindEntity {
                 entity_id: self.entity_id.clone(),
             };
             let key = columns(&key);
-            let found = conn.fetch_one(EXISTS, &key, |row| row.int(0));
+            let found = conn.query_value::<i64>(EXISTS, &key);
             if found.await.step(Self::STEP)?.is_some() {
                 types.with_id.push(next.clone());
             }
@@ -126,15 +126,15 @@ impl Transaction for ListEntities {
                 Value::Text(&after_id),
                 Value::Int(i64::try_from(left).unwrap_or(i64::MAX)),
             ];
-            let rows = conn.fetch(OF_TYPE, &values, |row| {
+            let rows = conn.query(OF_TYPE, &values, |row| {
                 Ok(EntityRow {
                     entity_type: entity_type.clone(),
-                    entity_id: row.text(0)?,
-                    version: row.opt_int(1)?,
-                    occurred_at: row.opt_int(2)?,
-                    last_event_id: row.opt_text(3)?,
-                    state: row.opt_text(4)?,
-                    deleted: row.int(5)? != 0,
+                    entity_id: row.get("entity_id")?,
+                    version: row.get("version")?,
+                    occurred_at: row.get("occurred_at")?,
+                    last_event_id: row.get("last_event_id")?,
+                    state: row.get("state")?,
+                    deleted: row.get("deleted")?,
                 })
             });
             listed.extend(rows.await.step(Self::STEP)?);
@@ -160,7 +160,7 @@ async fn next_type(
         Some(_) => NEXT_TYPE,
         None => FIRST_TYPE,
     };
-    conn.fetch_one(statement, &values, |row| row.text(0))
+    conn.query_value::<String>(statement, &values)
         .await
         .step("find an entity type")
 }

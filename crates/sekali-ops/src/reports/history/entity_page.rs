@@ -69,9 +69,11 @@ impl ReadEntityPage {
             );
             let values = [columns(&self.entity).to_vec(), bounds].concat();
             found.extend(
-                conn.fetch(&sql, &values, |row| Ok((row.int(0)?, row.int(1)?)))
-                    .await
-                    .step(Self::STEP)?,
+                conn.query(&sql, &values, |row| {
+                    Ok((row.get("source_version")?, row.get("seq")?))
+                })
+                .await
+                .step(Self::STEP)?,
             );
         }
         found.truncate(PAGE_LEN + 1);
@@ -159,7 +161,7 @@ async fn states(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<HashMap<i64, String
     );
     let attempts = conn
         .select_all(&DECISIONS, &seq_rows(seqs), |index, row| {
-            Ok((seqs[index], row.text(0)?))
+            Ok((seqs[index], row.get::<String>("decisions")?))
         })
         .await
         .step(ReadEntityPage::STEP)?;

@@ -75,7 +75,8 @@ impl Transaction for GroupFailures {
         };
         let sql = format!(
             "select seq, coalesce(processed_at, (select max(a.started_at) from webhook_attempts a \
-             where a.inbox_seq = webhook_inbox.seq), received_at), case when {CAN_RETRY} then 1 else 0 end, \
+             where a.inbox_seq = webhook_inbox.seq), received_at) as failed_at, \
+             case when {CAN_RETRY} then 1 else 0 end as can_retry, \
              source, status_reason, error_message from webhook_inbox \
              where next_attempt_at {due} {NEVER_MS} and seq > 0 and processing_status = ?{of_source} \
              order by next_attempt_at desc, seq desc limit {}",
@@ -84,17 +85,18 @@ impl Transaction for GroupFailures {
         let mut values = vec![Value::Text(self.status.code())];
         values.extend(self.source.as_deref().map(Value::Text));
         let rows = conn
-            .fetch(&sql, &values, |row| {
+            .query(&sql, &values, |row| {
                 let event = FailedEvent {
-                    seq: row.int(0)?,
-                    failed_at: row.int(1)?,
-                    can_retry: row.int(2)? != 0,
+                    seq: row.get("seq")?,
+                    failed_at: row.get("failed_at")?,
+                    can_retry: row.get("can_retry")?,
                 };
                 Ok((
                     event,
-                    row.text(3)?,
-                    row.opt_text(4)?.unwrap_or_default(),
-                    row.opt_text(5)?,
+                    row.get::<String>("source")?,
+                    row.get::<Option<String>>("status_reason")?
+                        .unwrap_or_default(),
+                    row.get::<Option<String>>("error_message")?,
                 ))
             })
             .await

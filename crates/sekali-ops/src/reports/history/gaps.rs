@@ -39,8 +39,9 @@ pub struct ListGaps {
 }
 
 const GAPS: &str = "select w.source, w.scope, w.entity_type, w.entity_id, (select e.version from webhook_entities e \
-    where e.source = w.source and e.scope = w.scope and e.entity_type = w.entity_type and e.entity_id = w.entity_id), \
-    min(w.source_version), count(*), min(w.received_at), min(w.seq) \
+    where e.source = w.source and e.scope = w.scope and e.entity_type = w.entity_type \
+    and e.entity_id = w.entity_id) as entity_version, \
+    min(w.source_version) as lowest_waiting, count(*) as waiting, min(w.received_at) as since, min(w.seq) as first_seq \
     from (select seq, source, scope, entity_type, entity_id, source_version, \
     received_at, status_reason from webhook_inbox where next_attempt_at < ? and seq > 0 order by next_attempt_at, seq limit 20000) w \
     where w.status_reason = 'waiting_for_version' and (? is null or w.source = ?) \
@@ -95,18 +96,18 @@ impl Transaction for ListGapsAfter {
             seq.into(),
             self.limit.into(),
         ];
-        let gaps = conn.fetch(GAPS, &values, |row| {
+        let gaps = conn.query(GAPS, &values, |row| {
             let gap = WaitingEntity {
-                source: row.text(0)?,
-                scope: row.text(1)?,
-                entity_type: row.text(2)?,
-                entity_id: row.text(3)?,
-                stands_at: row.opt_int(4)?,
-                lowest_waiting: row.opt_int(5)?.unwrap_or(0),
-                waiting: row.int(6)?,
-                since: row.int(7)?,
+                source: row.get("source")?,
+                scope: row.get("scope")?,
+                entity_type: row.get("entity_type")?,
+                entity_id: row.get("entity_id")?,
+                stands_at: row.get("entity_version")?,
+                lowest_waiting: row.get::<Option<i64>>("lowest_waiting")?.unwrap_or(0),
+                waiting: row.get("waiting")?,
+                since: row.get("since")?,
             };
-            Ok((gap, row.int(8)?))
+            Ok((gap, row.get("first_seq")?))
         });
         gaps.await.step(Self::STEP)
     }

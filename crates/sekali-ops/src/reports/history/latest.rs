@@ -35,17 +35,23 @@ impl Transaction for ReadLatest {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let source = [Value::Text(&self.source)];
         let mut latest: Self::Output = conn
-            .fetch(VERSIONS, &source, |row| {
-                let (version, body) = (row.opt_int(2)?, None);
-                Ok(((row.text(0)?, row.text(1)?), Latest { version, body }))
+            .query(VERSIONS, &source, |row| {
+                let (version, body) = (row.get("version")?, None);
+                Ok((
+                    (row.get("entity_type")?, row.get("entity_id")?),
+                    Latest { version, body },
+                ))
             })
             .await
             .step(Self::STEP)?
             .into_iter()
             .collect();
-        let newest = conn.fetch(NEWEST, &source, |row| {
-            let (version, body) = (row.opt_int(2)?, row.opt_bytes(3)?);
-            Ok(((row.text(0)?, row.text(1)?), Latest { version, body }))
+        let newest = conn.query(NEWEST, &source, |row| {
+            let (version, body) = (row.get("source_version")?, row.get("body")?);
+            Ok((
+                (row.get("entity_type")?, row.get("entity_id")?),
+                Latest { version, body },
+            ))
         });
         for (entity, event) in newest.await.step(Self::STEP)? {
             let known = latest.entry(entity).or_default();

@@ -1,7 +1,7 @@
 //! Counts and lists the events or messages that a bulk retry takes. Reads no finished rows.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Conn, Row, Transaction, Value};
+use sekali_db::{Conn, NamedRow, Transaction, Value};
 use sekali_engine::store::EventFilter;
 use sekali_engine::store::scan::ids;
 use sekali_model::limits::NEVER_MS;
@@ -62,7 +62,7 @@ impl Retryable {
         columns: &str,
         rest: &str,
         bounds: &[i64],
-        read: fn(&Row<'_>) -> Result<T, DbError>,
+        read: fn(&NamedRow<'_>) -> Result<T, DbError>,
     ) -> Result<Vec<T>> {
         let last_id;
         let (table, condition, mut values) = match self {
@@ -92,7 +92,7 @@ impl Retryable {
              and processing_status = '{status}' and {condition}{rest}"
         );
         values.extend(bounds.iter().copied().map(Value::Int));
-        conn.fetch(&sql, &values, read).await.step(STEP)
+        conn.query(&sql, &values, read).await.step(STEP)
     }
 }
 
@@ -113,14 +113,15 @@ impl Transaction for CountRetryable {
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        const COLUMNS: &str = "count(*), min(seq), max(seq), max(processed_at)";
+        const COLUMNS: &str = "count(*) as total, min(seq) as first_seq, max(seq) as last_seq, \
+            max(processed_at) as last_processed_at";
         let counted = self.0.fetch(conn, COLUMNS, "", &[], |row| {
             let bounds = RetryBounds {
-                after: row.opt_int(1)?.unwrap_or(1) - 1,
-                before: row.opt_int(2)?.unwrap_or(0) + 1,
-                as_of: row.opt_int(3)?.unwrap_or(0),
+                after: row.get::<Option<i64>>("first_seq")?.unwrap_or(1) - 1,
+                before: row.get::<Option<i64>>("last_seq")?.unwrap_or(0) + 1,
+                as_of: row.get::<Option<i64>>("last_processed_at")?.unwrap_or(0),
             };
-            Ok((row.int(0)?, bounds))
+            Ok((row.get("total")?, bounds))
         });
         Ok(counted.await?.pop().unwrap_or_default())
     }
@@ -151,7 +152,9 @@ impl Transaction for NextRetryable {
             as_of,
         } = self.1;
         self.0
-            .fetch(conn, "seq", REST, &[after, before, as_of], |row| row.int(0))
+            .fetch(conn, "seq", REST, &[after, before, as_of], |row| {
+                row.get("seq")
+            })
             .await
     }
 }

@@ -4,7 +4,7 @@
 //! events. No query uses `like`, so no character is special.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Conn, Row, Transaction, Value};
+use sekali_db::{Conn, NamedRow, Transaction, Value};
 use sekali_engine::store::scan::ids::{self, prefix_upper_bound};
 use sekali_model::event::EntityKey;
 
@@ -126,12 +126,20 @@ impl SearchIds {
             order by seq desc limit ?";
         let part = self.text.to_lowercase();
         let (mut seqs, mut entities) = (Vec::new(), Vec::new());
-        conn.fetch(NEWEST, &[Value::Int(Self::RECENT_EVENTS)], |row| {
-            if row.text(0)?.to_lowercase().contains(&part) {
+        conn.query(NEWEST, &[Value::Int(Self::RECENT_EVENTS)], |row| {
+            if row
+                .get::<String>("entity_id")?
+                .to_lowercase()
+                .contains(&part)
+            {
                 add_new(&mut entities, [entity_key(row)?]);
             }
-            if row.text(4)?.to_lowercase().contains(&part) {
-                add_new(&mut seqs, [row.int(5)?]);
+            if row
+                .get::<String>("event_id")?
+                .to_lowercase()
+                .contains(&part)
+            {
+                add_new(&mut seqs, [row.get("seq")?]);
             }
             Ok(())
         })
@@ -148,9 +156,7 @@ impl SearchIds {
             .and_then(|rest| rest.split('_').next()?.parse::<i64>().ok());
         let mut messages = Vec::new();
         if let Some(seq) = number
-            && let Some(event) = conn
-                .fetch_one(EVENT, &[Value::Int(seq)], |row| row.int(0))
-                .await?
+            && let Some(event) = conn.query_value::<i64>(EVENT, &[Value::Int(seq)]).await?
         {
             messages = of_event(conn, event).await?;
             messages.retain(|message| message.id.starts_with(&self.text));
@@ -168,7 +174,7 @@ impl SearchIds {
             Value::Text(&last),
             Value::Int(MAX_MATCHES as i64 + 1),
         ];
-        conn.fetch(REPLAYS, &values, |row| row.text(0)).await
+        conn.query_column::<String>(REPLAYS, &values).await
     }
 }
 
@@ -184,15 +190,15 @@ async fn first_entity(
         ENTITY_COLUMNS[..key.len()].join(" = ? and "),
         ENTITY_COLUMNS[key.len() - 1..].join(", "),
     );
-    conn.fetch_one(&sql, key, entity_key).await
+    conn.query_one(&sql, key, entity_key).await
 }
 
-fn entity_key(row: &Row<'_>) -> Result<EntityKey, DbError> {
+fn entity_key(row: &NamedRow<'_>) -> Result<EntityKey, DbError> {
     Ok(EntityKey {
-        entity_id: row.text(0)?,
-        entity_type: row.text(1)?,
-        source: row.text(2)?.into(),
-        scope: row.text(3)?,
+        entity_id: row.get("entity_id")?,
+        entity_type: row.get("entity_type")?,
+        source: row.get::<String>("source")?.into(),
+        scope: row.get("scope")?,
     })
 }
 

@@ -42,14 +42,14 @@ impl Transaction for ListVariants {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<OpenVariant>> {
         let values = [self.before.unwrap_or(i64::MAX).into(), self.limit.into()];
-        let open = conn.fetch(OPEN, &values, |row| {
+        let open = conn.query(OPEN, &values, |row| {
             Ok(OpenVariant {
-                id: row.int(0)?,
-                source: row.text(1)?,
-                event_seq: row.int(2)?,
-                event_id: row.text(3)?,
-                seen: row.int(4)?,
-                last_at: row.int(5)?,
+                id: row.get("id")?,
+                source: row.get("source")?,
+                event_seq: row.get("inbox_seq")?,
+                event_id: row.get("event_id")?,
+                seen: row.get("seen")?,
+                last_at: row.get("last_at")?,
             })
         });
         open.await.step(Self::STEP)
