@@ -429,8 +429,13 @@ mod tests {
     }
 
     #[test]
-    fn every_key_of_the_last_release_is_still_read() {
-        assert_every_key_is_read(include_str!("../../../fixtures/released/every-key.toml"));
+    fn every_key_of_the_releases_is_still_read() {
+        assert_every_key_is_read(include_str!(
+            "../../../fixtures/released/0.1.0/every-key.toml"
+        ));
+        assert_every_key_is_read(include_str!(
+            "../../../fixtures/released/0.1.1/every-key.toml"
+        ));
     }
 
     fn assert_every_key_is_read(template: &str) {

@@ -27,9 +27,14 @@ use tower::ServiceExt as _;
 mod example;
 
 #[rustfmt::skip]
-#[path = "../../../fixtures/released/embedding.rs"]
+#[path = "../../../fixtures/released/0.1.0/embedding.rs"]
 #[expect(dead_code, reason = "the test calls `start`, not `main`")]
-mod released_example;
+mod example_of_0_1_0;
+
+#[rustfmt::skip]
+#[path = "../../../fixtures/released/0.1.1/embedding.rs"]
+#[expect(dead_code, reason = "the test calls `start`, not `main`")]
+mod example_of_0_1_1;
 
 async fn engine(folder: &tempfile::TempDir, sources: Vec<Source>) -> Engine {
     let database = Database::Sqlite(folder.path().join("test.db"));
@@ -216,9 +221,19 @@ async fn the_example_ships_an_order_once() {
 }
 
 #[tokio::test]
-async fn the_released_example_ships_an_order_once() {
+async fn the_example_of_0_1_0_ships_an_order_once() {
     assert_ships_once(async |database, secret| {
-        released_example::start(database, secret.into())
+        example_of_0_1_0::start(database, secret.into())
+            .await
+            .unwrap()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_example_of_0_1_1_ships_an_order_once() {
+    assert_ships_once(async |database, secret| {
+        example_of_0_1_1::start(database, secret.into())
             .await
             .unwrap()
     })

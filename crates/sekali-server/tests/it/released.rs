@@ -1,38 +1,53 @@
-//! The interfaces of the last release still work. `fixtures/released` describes them.
+//! The interfaces of every release still work. `fixtures/released` describes them.
 
 use std::collections::BTreeSet;
 
-use sekali_testkit::mysql::Flavor;
 use serde_json::Value;
 
 use crate::examples;
 use crate::forwarded::APPLICATION_SECRET;
+use crate::reconcile::{READ_KEY, STRIPE, StandIn};
 use crate::support::{
-    Connection, Kind, ORDERS, Server, Start, TestStore, eventually, hook, on_each_store, order,
-    orders_with,
+    CA, Connection, ORDERS, Server, Start, TestStore, eventually, hook, order, orders_with,
 };
 
-const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/released");
+mod databases;
+
+/// The folders of `fixtures/released`.
+pub(crate) const RELEASES: [&str; 2] = ["0.1.0", "0.1.1"];
+
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/released");
 
 type Lines = BTreeSet<String>;
 
-fn released(file: &str) -> String {
-    std::fs::read_to_string(format!("{RELEASED}/{file}")).unwrap()
+fn released(release: &str, file: &str) -> String {
+    let text = std::fs::read_to_string(format!("{FOLDER}/{release}/{file}")).unwrap();
+    assert!(!text.is_empty(), "{release}/{file} is empty");
+    text
 }
 
-/// Fails if a line of the release is missing today.
+/// Fails if a line of a release is missing today.
 fn assert_kept(file: &str, today: &Lines) {
     let text: String = today.iter().flat_map(|line| [line, "\n"]).collect();
     std::fs::write(format!("{}/{file}", env!("CARGO_TARGET_TMPDIR")), text).unwrap();
-    let released = released(file);
-    let gone: Vec<&str> = released
-        .lines()
-        .filter(|line| !today.contains(*line))
-        .collect();
-    assert!(
-        !released.is_empty() && gone.is_empty(),
-        "{file} has what is gone: {gone:#?}"
-    );
+    for release in RELEASES {
+        let released = released(release, file);
+        let gone: Vec<&str> = released
+            .lines()
+            .filter(|line| !today.contains(*line))
+            .collect();
+        assert!(
+            gone.is_empty(),
+            "{release}/{file} has what is gone: {gone:#?}"
+        );
+    }
+}
+
+#[test]
+fn the_version_tells_this_build_from_the_releases() {
+    let printed = Start::new("").succeeds(&["--version"]);
+    let version = printed.trim_end().strip_prefix("sekali ").unwrap();
+    assert!(!RELEASES.contains(&version), "{printed}");
 }
 
 #[test]
@@ -55,11 +70,27 @@ fn commands_and_flags_are_still_accepted() {
             && !is_accepted("never", "")
             && !is_accepted("serve", "--role=never")
     );
-    for line in released("commands.txt").lines() {
-        let (command, flags) = line.split_once(':').unwrap();
-        for flag in flags.split(' ') {
-            assert!(is_accepted(command, flag), "sekali {command} {flag}");
-        }
+    let lists = RELEASES.map(|release| released(release, "commands.txt"));
+    let uses: BTreeSet<(&str, &str)> = lists
+        .iter()
+        .flat_map(|list| list.lines())
+        .map(|line| line.split_once(':').unwrap())
+        .flat_map(|(command, flags)| flags.split(' ').map(move |flag| (command, flag)))
+        .collect();
+    for (command, flag) in uses {
+        assert!(is_accepted(command, flag), "sekali {command} {flag}");
+    }
+}
+
+#[test]
+fn warning_codes_can_still_be_accepted() {
+    let accepting =
+        |codes: &[&str]| Start::new(&format!("{ORDERS}\n[check]\naccept = {codes:?}\n"));
+    accepting(&["never"]).fails(&["check"]);
+    // 0.1.0 had no codes.
+    for release in &RELEASES[1..] {
+        let codes = released(release, "warnings.txt");
+        accepting(&codes.lines().collect::<Vec<_>>()).succeeds(&["check"]);
     }
 }
 
@@ -133,16 +164,25 @@ fn schema_fields(api: &Value, schema: &Value, at: &str, lines: &mut Lines) {
 }
 
 /// Starts a receiver and makes everything happen that has a metric.
-fn receiver_with_a_history() -> Server {
+fn receiver_with_a_history() -> (Server, StandIn) {
     let source = orders_with("equal_version = \"tie_break\"").replace(
         "\"env:ORDERS_SECRET\"",
         "{ from = 'env:ORDERS_SECRET', until = '2200-01-01T00:00:00Z' }",
     );
-    let server = Server::start(&format!(
+    let api = StandIn::start(&STRIPE);
+    let server = Start::new(&format!(
         "{source}[[source.effect]]\nkind = 'message'\nto = 'log'\n[[destination]]\nid = 'log'\nkind = 'file'\npath = 'log.jsonl'\n\
-         [lock]\n url = 'redis://127.0.0.1:{}'\n",
-        sekali_testkit::free_port()
-    ));
+         [lock]\n url = 'redis://127.0.0.1:{}'\n\
+         [[source]]\nid = 'shop'\npreset = 'stripe'\nsecrets = ['env:ORDERS_SECRET']\nreconcile.start = '2020-01-01T00:00:00Z'\n\
+         api = {{ url = '{}', key = 'file:api.key', ca_file = 'ca.pem' }}\n",
+        sekali_testkit::free_port(),
+        api.url()
+    ))
+    .file("api.key", READ_KEY)
+    .file("ca.pem", CA)
+    .serve();
+    api.lose(1);
+    server.start.succeeds(&["reconcile", "shop"]);
     for (id, body) in [
         ("first", order("o-1", 3, "new")),
         ("first", order("o-1", 3, "variant")),
@@ -156,17 +196,19 @@ fn receiver_with_a_history() -> Server {
     let wait_for =
         |name: &str| eventually(name, || server.internal("/metrics").text().contains(name));
     wait_for("sekali_received_to_sent_seconds_count");
+    wait_for("sekali_problem{kind=\"events_missing\"");
     server.edit("alter table orders rename to no_orders; alter table webhook_entities rename to no_entities");
     hook("fails", order("o-2", 1, "new")).send(&server);
     wait_for("sekali_store_errors_total");
     server.edit("alter table no_entities rename to webhook_entities");
     wait_for("sekali_worker_retries_total");
-    server
+    (server, api)
 }
 
 #[test]
 fn metrics_have_their_names_and_labels() {
-    let text = receiver_with_a_history().internal("/metrics").text();
+    let (server, _api) = receiver_with_a_history();
+    let text = server.internal("/metrics").text();
     let without_values = text
         .lines()
         .filter(|line| !line.starts_with('#'))
@@ -184,13 +226,20 @@ fn metrics_have_their_names_and_labels() {
 
 #[test]
 fn answers_and_commands_have_their_json_fields() {
-    let server = receiver_with_a_history();
+    let (server, _api) = receiver_with_a_history();
     let mut lines = Lines::new();
     let mut add = |name: &str, json: &[u8]| {
         for value in serde_json::Deserializer::from_slice(json).into_iter() {
             json_fields(&value.unwrap(), &format!("{name}: "), &mut lines);
         }
     };
+    server.edit("create table handled (event_id text); insert into handled values ('old')");
+    server.start.succeeds(&["token", "create", "ops"]);
+    // Their exit codes say whether they found a problem.
+    for command in ["status --json", "doctor --json"] {
+        let output = server.run(&command.split(' ').collect::<Vec<_>>());
+        add(command, &output.stdout);
+    }
     for command in [
         "events list --json",
         "events show first --json",
@@ -199,6 +248,13 @@ fn answers_and_commands_have_their_json_fields() {
         "destinations list --json",
         "messages list --json",
         "prune --json",
+        "check --json",
+        "token list --json",
+        "reconcile shop --json",
+        "import-keys orders --table handled --json",
+        "events redrive --all --dry-run --json",
+        "messages redrive --to log --all --dry-run --json",
+        "messages discard --to log --all --dry-run --json",
     ] {
         let output = server.run(&command.split(' ').collect::<Vec<_>>());
         assert!(output.status.success(), "{command}: {output:?}");
@@ -234,56 +290,20 @@ fn json_fields(value: &Value, at: &str, lines: &mut Lines) {
 
 #[test]
 fn the_example_configurations_still_work() {
-    examples::run_all(&TestStore::sqlite(), &format!("{RELEASED}/examples"));
-    let printed = Start::new("")
-        .file("sekali.toml", released("examples/handing-on/sekali.toml"))
-        .env("GATEWAY_WEBHOOK_SECRET", crate::payments::SECRET)
-        .env("ACCOUNTS_SECRET", APPLICATION_SECRET)
-        .succeeds(&["check"]);
-    assert!(
-        printed.ends_with("the configuration can be used\n"),
-        "{printed}"
-    );
-}
-
-on_each_store! {
-    a_database_of_the_release_keeps_working;
-}
-
-fn a_database_of_the_release_keeps_working(store: &TestStore) {
-    let name = match store.kind {
-        None => "sqlite",
-        Some(Kind::Postgres) => "postgres",
-        Some(Kind::MySql(Flavor::MariaDb)) => "mariadb",
-        Some(Kind::MySql(Flavor::MySql)) => "mysql",
-    };
-    store.run(&released(&format!("databases/{name}.sql")));
-    let is_postgres = name == "postgres";
-    if is_postgres {
-        store.run("grant update (last_event_id) on webhook_entities to pg_monitor");
+    for release in RELEASES {
+        examples::run_all(
+            &TestStore::sqlite(),
+            &format!("{FOLDER}/{release}/examples"),
+        );
+        let config = released(release, "examples/handing-on/sekali.toml");
+        let printed = Start::new("")
+            .file("sekali.toml", config)
+            .env("GATEWAY_WEBHOOK_SECRET", crate::payments::SECRET)
+            .env("ACCOUNTS_SECRET", APPLICATION_SECRET)
+            .succeeds(&["check"]);
+        assert!(
+            printed.ends_with("the configuration can be used\n"),
+            "{release}: {printed}"
+        );
     }
-    let server = store.receiver(ORDERS, "").serve();
-    if is_postgres {
-        let may_write =
-            "select has_column_privilege('pg_monitor', 'webhook_entities', 'origins', 'update')";
-        assert_eq!(store.query(may_write), "t", "a role needs no new grant");
-    }
-    assert_eq!(
-        hook("e1", order("o-1", 2, "paid")).send(&server).says(),
-        "200 duplicate"
-    );
-    store.wait_applied();
-    assert_eq!(
-        hook("late", order("o-1", 1, "new")).send(&server).says(),
-        "202 accepted"
-    );
-    store.wait_applied();
-    assert_eq!(
-        store.query("select last_event_id from orders order by 1"),
-        "e1\ne2\ne3\ne4"
-    );
-    assert_eq!(
-        store.query("select count(*) from webhook_attempts where status = 'processed'"),
-        "4"
-    );
 }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use super::{source, upsert};
+use crate::released::RELEASES;
 use crate::support::{Kind, TestStore, assert_has, eventually, hook, on_each_store};
 
 const STORES: [&str; 4] = ["sqlite", "postgres", "mariadb", "mysql"];
@@ -50,17 +51,21 @@ fn cases(file: &str, store: usize) -> Vec<Case> {
 }
 
 #[test]
-fn what_the_release_wrote_correctly_stays_the_same() {
+fn what_the_releases_wrote_correctly_stays_the_same() {
     for (store, name) in STORES.iter().enumerate() {
         let today = cases("conversions.txt", store);
-        for old in cases("released/conversions.txt", store) {
+        let released = RELEASES
+            .iter()
+            .flat_map(|release| cases(&format!("released/{release}/conversions.txt"), store));
+        for old in released {
             let new = today
                 .iter()
                 .find(|new| new.column_type == old.column_type && new.value == old.value)
                 .unwrap();
             let has_changed = old.result != "refused" && old.result != new.result;
             assert_eq!(
-                has_changed, new.is_corrected,
+                has_changed,
+                new.is_corrected && !old.is_corrected,
                 "{name}: {old:?} is now {new:?}"
             );
         }

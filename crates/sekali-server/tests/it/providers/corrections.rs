@@ -1,4 +1,4 @@
-//! Plays each preset's cases from `fixtures/providers`, on a new database and on one that the last release wrote.
+//! Plays each preset's cases from `fixtures/providers`, on a new database and on one that 0.1.0 wrote.
 
 use std::fs;
 
@@ -8,7 +8,10 @@ use super::fixture::{Case, FIXTURES, Fixture};
 use crate::support::Server;
 
 fn recording(fixture: &Fixture, extension: &str) -> String {
-    format!("{FIXTURES}/released/presets/{}.{extension}", fixture.name)
+    format!(
+        "{FIXTURES}/released/0.1.0/presets/{}.{extension}",
+        fixture.name
+    )
 }
 
 /// Plays cases, and rebuilds each table afterwards, which must change nothing.
@@ -60,7 +63,8 @@ fn every_case_ends_as_its_provider_shows_it() {
 
 #[test]
 fn configurations_and_databases_of_the_release_keep_working() {
-    let dump = fs::read_to_string(format!("{FIXTURES}/released/databases/sqlite.sql")).unwrap();
+    let dump =
+        fs::read_to_string(format!("{FIXTURES}/released/0.1.0/databases/sqlite.sql")).unwrap();
     let schema: Vec<&str> = dump
         .lines()
         .filter(|line| !line.starts_with("INSERT"))
