@@ -35,7 +35,11 @@ pub use sekali_ops::reports::{
     WaitingEntity, read_completeness,
 };
 
-pub use self::DatabaseWarning as Strain;
+// An alias would lack the variants of an enum, and the pattern of a unit struct.
+pub use self::{
+    DatabaseWarning as Strain, ReadAlertConditions as ReadConcerns,
+    ReadDatabaseWarnings as ReadStrains,
+};
 
 /// The former name of [`AlertCondition`].
 #[deprecated(note = "use `AlertCondition`")]
@@ -55,17 +59,3 @@ pub type Act = AuditEntry;
 /// The former name of [`IdempotentChange`].
 #[deprecated(note = "use `IdempotentChange`")]
 pub type Once<T> = IdempotentChange<T>;
-/// The former name of [`ReadAlertConditions`].
-#[deprecated(note = "use `ReadAlertConditions`")]
-pub type ReadConcerns = ReadAlertConditions;
-/// The former name of [`ReadAlertConditions`], as a value.
-#[deprecated(note = "use `ReadAlertConditions`")]
-#[expect(non_upper_case_globals, reason = "it stands for a unit struct")]
-pub const ReadConcerns: ReadAlertConditions = ReadAlertConditions;
-/// The former name of [`ReadDatabaseWarnings`].
-#[deprecated(note = "use `ReadDatabaseWarnings`")]
-pub type ReadStrains = ReadDatabaseWarnings;
-/// The former name of [`ReadDatabaseWarnings`], as a value.
-#[deprecated(note = "use `ReadDatabaseWarnings`")]
-#[expect(non_upper_case_globals, reason = "it stands for a unit struct")]
-pub const ReadStrains: ReadDatabaseWarnings = ReadDatabaseWarnings;
