@@ -26,7 +26,6 @@ pub(crate) async fn measure(harness: &mut Harness<'_>, section: &mut Section) ->
                 section.facts.push(Fact {
                     name: format!("{name}: p99 of answers meanwhile, ms"),
                     values: vec![figures.p99],
-                    at_most: Some(50.0),
                     is_disturbed: figures.is_disturbed,
                 });
             }

@@ -56,7 +56,7 @@ pub(crate) async fn measure(options: &Options) -> Result<()> {
         ceiling.rounds.push(bare(options.requests, round).await?);
     }
     println!(
-        "{:<34} {:>9}/s  {:>6}   (min..max), µs of the server and of the store's an event; † not to be used",
+        "{:<34} {:>9}/s  {:>6}   (min..max), µs per event in the receiver and in the database; † disturbed",
         "what", "median", "share"
     );
     let most = ceiling.spread(|figures| figures.rate).median;

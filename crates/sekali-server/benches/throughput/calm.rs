@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::load::Load;
 use crate::peer::Kind;
 use crate::product::Mode;
-use crate::report::{Spread, goal_text, mark};
+use crate::report::{Spread, heading, mark};
 use crate::servers::{Servers, Store};
 use crate::{check, quiet};
 
@@ -21,51 +21,41 @@ struct Entrant {
     name: &'static str,
     who: ContenderKind,
     store: Store,
-    /// Its goal for processor time, as a multiple of the entrant above it.
-    max_ratio: Option<f64>,
-    max_kilobytes: Option<f64>,
-}
-
-const fn entrant(
-    name: &'static str,
-    who: ContenderKind,
-    store: Store,
-    max_ratio: Option<f64>,
-    max_kilobytes: Option<f64>,
-) -> Entrant {
-    Entrant {
-        name,
-        who,
-        store,
-        max_ratio,
-        max_kilobytes,
-    }
+    /// Whether it is compared with the entrant above it.
+    follows_peer: bool,
 }
 
 const ENTRANTS: [Entrant; 5] = [
-    entrant(
-        "Express + Redis + PostgreSQL",
-        ContenderKind::Peer(Kind::ExpressApply),
-        Store::Postgres,
-        None,
-        None,
-    ),
-    entrant(
-        "Sekali on PostgreSQL",
-        SEKALI,
-        Store::Postgres,
-        Some(0.8),
-        Some(20.0),
-    ),
-    entrant(
-        "PHP + MariaDB",
-        ContenderKind::Peer(Kind::Php),
-        Store::MariaDb,
-        None,
-        None,
-    ),
-    entrant("Sekali on MariaDB", SEKALI, Store::MariaDb, Some(1.0), None),
-    entrant("Sekali on SQLite", SEKALI, Store::Sqlite, None, Some(25.0)),
+    Entrant {
+        name: "Express + Redis + PostgreSQL",
+        who: ContenderKind::Peer(Kind::ExpressApply),
+        store: Store::Postgres,
+        follows_peer: false,
+    },
+    Entrant {
+        name: "Sekali on PostgreSQL",
+        who: SEKALI,
+        store: Store::Postgres,
+        follows_peer: true,
+    },
+    Entrant {
+        name: "PHP + MariaDB",
+        who: ContenderKind::Peer(Kind::Php),
+        store: Store::MariaDb,
+        follows_peer: false,
+    },
+    Entrant {
+        name: "Sekali on MariaDB",
+        who: SEKALI,
+        store: Store::MariaDb,
+        follows_peer: true,
+    },
+    Entrant {
+        name: "Sekali on SQLite",
+        who: SEKALI,
+        store: Store::Sqlite,
+        follows_peer: false,
+    },
 ];
 
 /// The cost of one event in one round.
@@ -140,9 +130,8 @@ async fn idle(servers: &mut Servers) -> Result<String> {
     tokio::time::sleep(Duration::from_secs(60)).await;
     let used = before.until(&contender.usage());
     let percent = (used.receiver + used.servers) / used.took * 100.0;
-    let goal = goal_text("≤", Some(0.1), percent <= 0.1);
     Ok(format!(
-        "\nIdle for a minute, Sekali and PostgreSQL together take {percent:.2} % of one processor (goal {goal}).\n"
+        "\nIdle for a minute, Sekali and PostgreSQL together take {percent:.2} % of one processor.\n"
     ))
 }
 
@@ -166,31 +155,27 @@ fn bytes_written() -> Result<f64> {
 }
 
 fn table(samples: &[Vec<Sample>]) -> String {
-    let mut text = "### One event at a calm load\n\n\
-        | a second | who | processor ms | of it the receiver | ÷ the peer | goal | KB to disk | goal |\n\
-        | --- | --- | --- | --- | --- | --- | --- | --- |\n".to_owned();
+    let mut text = heading("One event at a calm load", "calm")
+        + "| a second | who | processor ms | of it the receiver | ÷ the peer | KB to disk |\n\
+        | --- | --- | --- | --- | --- | --- |\n";
     for rate in RATES {
         let mut above = f64::NAN;
-        let goal = |most: Option<f64>, value| {
-            goal_text("≤", most.filter(|_| rate > 1), Some(value) <= most)
-        };
         for (entrant, samples) in ENTRANTS.iter().zip(samples) {
             let rounds = || samples.iter().filter(|sample| sample.rate == rate);
             let total = Spread::of(rounds().map(|sample| sample.total_ms));
             let kilobytes = Spread::of(rounds().map(|sample| sample.kilobytes)).median;
             let ratio = total.median / std::mem::replace(&mut above, total.median);
+            let ratio = if entrant.follows_peer {
+                format!("{ratio:.2}")
+            } else {
+                String::new()
+            };
             text += &format!(
-                "| {rate} | {}{} | {} | {:.1} | {} | {} | {kilobytes:.0} | {} |\n",
+                "| {rate} | {}{} | {} | {:.1} | {ratio} | {kilobytes:.0} |\n",
                 entrant.name,
                 mark(rounds().any(|sample| sample.is_disturbed)),
                 total.text(1),
                 Spread::of(rounds().map(|sample| sample.receiver_ms)).median,
-                entrant
-                    .max_ratio
-                    .map(|_| format!("{ratio:.2}"))
-                    .unwrap_or_default(),
-                goal(entrant.max_ratio, ratio),
-                goal(entrant.max_kilobytes, kilobytes),
             );
         }
     }

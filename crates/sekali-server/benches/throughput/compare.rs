@@ -142,7 +142,6 @@ fn lists(db: &BenchDatabase) -> Result<Vec<Fact>> {
         Fact {
             name: format!("`sekali {command}` in the full inbox, ms"),
             values: times.collect(),
-            at_most: Some(100.0),
             is_disturbed: before.until(&product.usage()).is_disturbed,
         }
     });

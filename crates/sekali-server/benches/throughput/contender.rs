@@ -46,6 +46,8 @@ pub(crate) struct Traffic {
 pub(crate) struct Figures {
     /// Deliveries per second. The time includes applying, if the contender applies events.
     pub(crate) rate: f64,
+    /// Whether answers were timed. A case that only sends messages has no answers.
+    pub(crate) has_latencies: bool,
     pub(crate) p50: f64,
     pub(crate) p99: f64,
     /// Processor microseconds per delivery, for the receiver and for its database servers.
@@ -65,6 +67,7 @@ impl Figures {
         let within = |share: f64| latencies.quantile(share).as_secs_f64() * 1e3;
         Self {
             rate: deliveries as f64 / used.took,
+            has_latencies: latencies.len() > 0,
             p50: within(0.5),
             p99: within(0.99),
             receiver: cost(used.receiver),

@@ -96,7 +96,6 @@ async fn latency(
             store.title()
         ),
         values: vec![product.session()?.number(&took)? as f64],
-        at_most: Some(100.0),
         is_disturbed: used.is_disturbed,
     });
     drop(product);

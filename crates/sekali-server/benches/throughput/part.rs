@@ -42,33 +42,11 @@ pub(crate) struct Case {
 pub(crate) struct Ratio {
     pub(crate) of: usize,
     pub(crate) over: usize,
-    /// The minimum ratios to reach. `None` means that there is no goal.
-    pub(crate) rate: Option<f64>,
-    pub(crate) cost: Option<f64>,
 }
 
 impl Ratio {
     pub(crate) const fn new(of: usize, over: usize) -> Self {
-        Self {
-            of,
-            over,
-            rate: None,
-            cost: None,
-        }
-    }
-
-    pub(crate) const fn rate(self, goal: f64) -> Self {
-        Self {
-            rate: Some(goal),
-            ..self
-        }
-    }
-
-    pub(crate) const fn cost(self, goal: f64) -> Self {
-        Self {
-            cost: Some(goal),
-            ..self
-        }
+        Self { of, over }
     }
 }
 

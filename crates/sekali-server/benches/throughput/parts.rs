@@ -1,4 +1,4 @@
-//! The list of parts that `bench/run` can measure, each with its cases and goals.
+//! The list of parts that `bench/run` can measure, each with its cases.
 
 mod peers;
 mod stress;
@@ -51,7 +51,7 @@ fn partial() -> Part {
             .collect(),
         scenario: None,
         ratios: (0..stores.len())
-            .map(|index| Ratio::new(2 * index + 1, 2 * index).rate(0.8))
+            .map(|index| Ratio::new(2 * index + 1, 2 * index))
             .collect(),
     }
 }

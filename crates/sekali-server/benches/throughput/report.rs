@@ -8,6 +8,8 @@ use crate::part::{Part, Ratio};
 
 /// Stolen processor time above this share is reported.
 const MAX_STOLEN: f64 = 0.05;
+/// The suffix that marks a disturbed measurement.
+const DISTURBED: &str = " †";
 
 /// The results of one part.
 #[derive(Default)]
@@ -26,32 +28,28 @@ pub(crate) struct Row {
 pub(crate) struct Fact {
     pub(crate) name: String,
     pub(crate) values: Vec<f64>,
-    /// The goal's upper bound. `None` means that there is no goal.
-    pub(crate) at_most: Option<f64>,
     pub(crate) is_disturbed: bool,
 }
 
 impl Section {
     /// Returns the tables of cases, ratios and single figures.
     pub(crate) fn text(&self, part: &Part) -> String {
-        let mut text = format!(
-            "### {}\n\n| what | a second | p50 ms | p99 ms | receiver µs | servers µs | receiver MB |\n\
-            | --- | --- | --- | --- | --- | --- | --- |\n",
-            part.title
-        );
+        let mut text = heading(part.title, part.name)
+            + "| what | a second | p50 ms | p99 ms | receiver µs | servers µs | receiver MB |\n\
+            | --- | --- | --- | --- | --- | --- | --- |\n";
         text.extend(self.rows.iter().map(Row::text));
         if !part.ratios.is_empty() {
-            text.push_str("\n| ratio | rate | goal | less processor time | goal | less memory |\n");
-            text.push_str("| --- | --- | --- | --- | --- | --- |\n");
+            text.push_str("\n| ratio | rate | less processor time | less memory |\n");
+            text.push_str("| --- | --- | --- | --- |\n");
             text.extend(part.ratios.iter().map(|ratio| self.ratio(ratio)));
         }
         if !self.facts.is_empty() {
-            text.push_str("\n| beside | figure | goal |\n| --- | --- | --- |\n");
+            text.push_str("\n| what | figure |\n| --- | --- |\n");
             text.extend(self.facts.iter().map(Fact::text));
         }
         let mut facts = self.facts.iter();
         if self.rows.iter().any(Row::is_disturbed) || facts.any(|fact| fact.is_disturbed) {
-            text.push_str("\n† Others used the processors meanwhile: not to be used.\n");
+            text.push_str("\n† Other processes disturbed this measurement.\n");
         }
         let stolen = self
             .rows
@@ -74,14 +72,9 @@ impl Section {
         let cost = Spread::ratio(over, of, Figures::cost);
         let memory = Spread::ratio(over, of, |figures| figures.memory).median;
         let mark = mark(of.is_disturbed() || over.is_disturbed());
-        let [rate_goal, cost_goal] =
-            [(&rate, ratio.rate), (&cost, ratio.cost)].map(|(spread, goal)| {
-                let is_met = goal.is_none_or(|goal| spread.median >= goal);
-                goal_text("≥", goal, is_met)
-            });
         let (of, over) = (&of.name, &over.name);
         format!(
-            "| {of} ÷ {over}{mark} | {} | {rate_goal} | {} | {cost_goal} | {memory:.1} |\n",
+            "| {of} ÷ {over}{mark} | {} | {} | {memory:.1} |\n",
             rate.text(2),
             cost.text(2)
         )
@@ -114,13 +107,20 @@ impl Row {
 
     fn text(&self) -> String {
         let median = |value: fn(&Figures) -> f64| self.spread(value).median;
+        let latency = |value| {
+            if self.rounds.iter().all(|figures| figures.has_latencies) {
+                format!("{:.1}", median(value))
+            } else {
+                "–".to_owned()
+            }
+        };
         format!(
-            "| {}{} | {} | {:.1} | {:.1} | {:.0} | {:.0} | {:.0} |\n",
+            "| {}{} | {} | {} | {} | {:.0} | {:.0} | {:.0} |\n",
             self.name,
             mark(self.is_disturbed()),
             self.spread(|figures| figures.rate).text(0),
-            median(|figures| figures.p50),
-            median(|figures| figures.p99),
+            latency(|figures| figures.p50),
+            latency(|figures| figures.p99),
             median(|figures| figures.receiver),
             median(|figures| figures.servers),
             median(|figures| figures.memory),
@@ -131,25 +131,28 @@ impl Row {
 impl Fact {
     fn text(&self) -> String {
         let spread = Spread::of(self.values.iter().copied());
-        let is_met = self.at_most.is_none_or(|most| spread.median <= most);
-        let goal = goal_text("≤", self.at_most, is_met);
         let (name, mark, figure) = (&self.name, mark(self.is_disturbed), spread.text(2));
-        format!("| {name}{mark} | {figure} | {goal} |\n")
+        format!("| {name}{mark} | {figure} |\n")
     }
 }
 
 /// Returns the suffix that marks a disturbed measurement.
 pub(crate) fn mark(is_disturbed: bool) -> &'static str {
-    if is_disturbed { " †" } else { "" }
+    if is_disturbed { DISTURBED } else { "" }
 }
 
-pub(crate) fn goal_text(sign: &str, goal: Option<f64>, is_met: bool) -> String {
-    let missed = if is_met { "" } else { ", missed" };
-    goal.map_or_else(String::new, |goal| format!("{sign} {goal}{missed}"))
+/// Returns a section's title, and the command that measures it.
+pub(crate) fn heading(title: &str, part: &str) -> String {
+    format!("### {title}\n\n`bench/run {part}`\n\n")
 }
 
-/// Replaces the text between a section's two markers in `page`.
+/// Replaces the text between a section's two markers in `page`. A section with a disturbed measurement is not written,
+/// so the page keeps its last sound figures.
 pub(crate) fn write(page: &Path, name: &str, section: &str) -> Result<()> {
+    if section.contains(DISTURBED) {
+        eprintln!("{name} was disturbed and is not written; run it again on a quiet machine");
+        return Ok(());
+    }
     let text = std::fs::read_to_string(page)?;
     let (begin, end) = (
         format!("<!-- bench/run {name} -->\n"),

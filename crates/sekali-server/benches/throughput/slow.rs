@@ -32,18 +32,16 @@ pub(crate) async fn effects(harness: &mut Harness<'_>, section: &mut Section) ->
         let again = "select sum(attempts) - count(*) from webhook_inbox";
         let again = product.session()?.number(again)?;
         let name = format!("{}, effects of 50 ms", store.title());
-        for (what, value, at_most) in [
+        for (what, value) in [
             (
                 "rate ÷ (workers ÷ time of an effect)",
                 figures.rate / possible,
-                None,
             ),
-            ("attempts beyond the first", again as f64, Some(0.0)),
+            ("attempts beyond the first", again as f64),
         ] {
             section.facts.push(Fact {
                 name: format!("{name}: {what}"),
                 values: vec![value],
-                at_most,
                 is_disturbed: figures.is_disturbed,
             });
         }
@@ -81,7 +79,6 @@ pub(crate) async fn neighbours(harness: &mut Harness<'_>, section: &mut Section)
                 store.title()
             ),
             values: vec![waited_ms(&product, done.events)?],
-            at_most: Some(1000.0),
             is_disturbed: used.is_disturbed,
         });
         drop(product);

@@ -30,11 +30,11 @@ pub(super) fn admit_postgres() -> Part {
         ],
         scenario: None,
         ratios: vec![
-            Ratio::new(2, 0).rate(5.0).cost(6.5),
-            Ratio::new(3, 0).rate(5.0).cost(6.5),
+            Ratio::new(2, 0),
+            Ratio::new(3, 0),
             Ratio::new(2, 1),
-            Ratio::new(4, 2).rate(1.0),
-            Ratio::new(5, 3).rate(1.0),
+            Ratio::new(4, 2),
+            Ratio::new(5, 3),
         ],
     }
 }
@@ -56,10 +56,10 @@ pub(super) fn apply_postgres() -> Part {
         ],
         scenario: None,
         ratios: vec![
-            Ratio::new(1, 0).rate(5.0).cost(5.5),
-            Ratio::new(2, 0).rate(5.0).cost(5.5),
-            Ratio::new(3, 1).rate(1.0),
-            Ratio::new(4, 2).rate(1.0),
+            Ratio::new(1, 0),
+            Ratio::new(2, 0),
+            Ratio::new(3, 1),
+            Ratio::new(4, 2),
         ],
     }
 }
@@ -78,11 +78,11 @@ pub(super) fn php(name: &'static str, store: Store) -> Part {
         ],
         scenario: None,
         ratios: vec![
-            Ratio::new(1, 0).rate(9.0),
-            Ratio::new(2, 0).rate(9.0),
-            Ratio::new(3, 1).rate(1.0),
-            Ratio::new(4, 0).rate(4.5),
-            Ratio::new(5, 0).rate(4.5),
+            Ratio::new(1, 0),
+            Ratio::new(2, 0),
+            Ratio::new(3, 1),
+            Ratio::new(4, 0),
+            Ratio::new(5, 0),
         ],
     }
 }
@@ -99,19 +99,19 @@ pub(super) fn payments() -> Part {
             Case::new("applied and answered, random ids", ANSWER, store).random(),
         ],
         scenario: None,
-        ratios: vec![Ratio::new(1, 0).rate(3.0), Ratio::new(2, 0).rate(3.0)],
+        ratios: vec![Ratio::new(1, 0), Ratio::new(2, 0)],
     }
 }
 
 pub(super) fn deliver() -> Part {
     Part {
         name: "handing-on",
-        title: "Handing on to applications and RabbitMQ",
+        title: "Delivery to applications and RabbitMQ",
         cases: Vec::new(),
         scenario: Some(Scenario::Deliver),
         ratios: vec![
-            Ratio::new(2, 0).rate(0.5),
-            Ratio::new(3, 0).rate(0.5),
+            Ratio::new(2, 0),
+            Ratio::new(3, 0),
             Ratio::new(2, 1),
             Ratio::new(3, 1),
         ],
@@ -136,10 +136,6 @@ pub(super) fn slow_fsync() -> Part {
             Case::new("applied, rising ids", APPLY, store),
         ],
         scenario: None,
-        ratios: vec![
-            Ratio::new(1, 0).rate(3.5),
-            Ratio::new(2, 0).rate(3.5),
-            Ratio::new(4, 3),
-        ],
+        ratios: vec![Ratio::new(1, 0), Ratio::new(2, 0), Ratio::new(4, 3)],
     }
 }

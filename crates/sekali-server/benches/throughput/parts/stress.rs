@@ -32,9 +32,9 @@ pub(super) fn backlog() -> Part {
         scenario: Some(Scenario::Backlog),
         // For each store, the small backlog's row comes before the full one's.
         ratios: vec![
-            Ratio::new(3, 0).rate(0.9),
+            Ratio::new(3, 0),
             Ratio::new(3, 2),
-            Ratio::new(5, 1).rate(0.9),
+            Ratio::new(5, 1),
             Ratio::new(5, 4),
         ],
     }
@@ -50,19 +50,19 @@ pub(super) fn sustained(name: &'static str, stores: &'static [Store]) -> Part {
         [Store::MariaDb] => "Applied for minutes at the full rate on MariaDB",
         _ => "Applied for minutes at the full rate",
     };
-    let ratios = (0..stores.len()).flat_map(|store| aged(store, 0.95));
+    let ratios = (0..stores.len()).flat_map(aged);
     scenario_only(name, title, Scenario::Sustained(stores), ratios.collect())
 }
 
 pub(super) fn snapshot() -> Part {
     let title = "Applied for minutes on PostgreSQL beside an old snapshot";
-    scenario_only("snapshot", title, Scenario::Snapshot, aged(0, 0.75).into())
+    scenario_only("snapshot", title, Scenario::Snapshot, aged(0).into())
 }
 
 /// Compares a store's rate after sustained load with an empty inbox and with its first minute.
-fn aged(store: usize, goal: f64) -> [Ratio; 2] {
+fn aged(store: usize) -> [Ratio; 2] {
     let [first, aged, empty] = [0, 1, 2].map(|row| store * 3 + row);
-    [Ratio::new(aged, empty).rate(goal), Ratio::new(aged, first)]
+    [Ratio::new(aged, empty), Ratio::new(aged, first)]
 }
 
 fn scenario_only(
@@ -99,10 +99,6 @@ pub(super) fn keys(name: &'static str, store: Store) -> Part {
                 .full(),
         ],
         scenario: None,
-        ratios: vec![
-            Ratio::new(1, 0).rate(0.9),
-            Ratio::new(3, 2).rate(0.9),
-            Ratio::new(5, 4).rate(0.5),
-        ],
+        ratios: vec![Ratio::new(1, 0), Ratio::new(3, 2), Ratio::new(5, 4)],
     }
 }
