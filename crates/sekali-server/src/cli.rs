@@ -28,6 +28,8 @@ pub(crate) mod output;
 mod providers;
 mod rebuild;
 mod reconcile;
+#[cfg(test)]
+mod reference;
 mod replays;
 mod send;
 mod status;

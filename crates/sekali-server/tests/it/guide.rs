@@ -60,6 +60,12 @@ impl Page {
         std::fs::write(path, text).unwrap();
     }
 
+    fn append(&self, name: &str, text: &str) {
+        let path = self.folder.path().join(name);
+        let mut file = File::options().append(true).open(path).unwrap();
+        write!(file, "\n{}", self.placed(text)).unwrap();
+    }
+
     fn listens(&self) -> String {
         let (_, listen) = &self.places[0];
         let internal = free_port();
@@ -98,7 +104,7 @@ impl Page {
                 std::thread::sleep(Duration::from_millis(20));
             }
         };
-        for (number, (language, text)) in blocks(page).enumerate() {
+        for (number, (language, text)) in blocks(&with_opening(page)).enumerate() {
             let name = text.lines().next().and_then(|line| line.strip_prefix("# "));
             match (language, name) {
                 ("sh", _) => {
@@ -118,10 +124,25 @@ impl Page {
                     }
                 }
                 ("text", _) => text.lines().for_each(|line| wait(line, line)),
-                (_, Some(name)) => self.write(name, &text),
+                (_, Some(name)) => match name.strip_prefix("add to ") {
+                    Some(name) => self.append(name, &text),
+                    None => self.write(name, &text),
+                },
                 _ => {}
             }
         }
+    }
+}
+
+/// Puts the opening that the destinations' pages share before a page that links to it.
+fn with_opening(page: &str) -> String {
+    const DELIVER: &str = include_str!("../../../../docs/guide/deliver.md");
+    if page.contains("(deliver.md#try-a-destination)") {
+        let mut sections = DELIVER.split("\n## ");
+        let opening = sections.find(|section| section.starts_with("Try a destination"));
+        format!("{}{page}", opening.unwrap())
+    } else {
+        page.to_owned()
     }
 }
 
@@ -144,6 +165,23 @@ fn play_on_postgres(text: &str) {
     let mut page = Page::new(APPLICATION, free_port());
     page.env.push(("DATABASE_URL", server.database()));
     page.play(text);
+}
+
+#[test]
+fn the_first_event_of_the_readme() {
+    const README: &str = include_str!("../../../../README.md");
+    let (_, commands) = blocks(README)
+        .find(|(_, text)| text.contains("sekali init"))
+        .unwrap();
+    // Between blocks, `play` moves the server to free ports, and waits until it is ready.
+    let (setup, rest) = commands.split_once("sekali serve & sleep 1\n").unwrap();
+    let script: String = [setup, "sekali serve &\n", rest]
+        .map(|block| format!("\n```sh\n{block}```\n"))
+        .concat();
+    let mut page = Page::new(APPLICATION, free_port());
+    let folder = page.folder.path().display().to_string();
+    page.env.push(("TMPDIR", folder));
+    page.play(&(script + "\n```text\n200     duplicate  1\n202     accepted   1\n```"));
 }
 
 #[test]

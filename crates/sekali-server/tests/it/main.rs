@@ -13,6 +13,7 @@ mod console;
 mod conversions;
 mod databases;
 mod delivery;
+mod docs;
 mod duplicates;
 mod examples;
 mod forwarded;

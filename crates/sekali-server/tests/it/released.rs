@@ -164,7 +164,7 @@ fn schema_fields(api: &Value, schema: &Value, at: &str, lines: &mut Lines) {
 }
 
 /// Starts a receiver and makes everything happen that has a metric.
-fn receiver_with_a_history() -> (Server, StandIn) {
+pub(crate) fn receiver_with_a_history() -> (Server, StandIn) {
     let source = orders_with("equal_version = \"tie_break\"").replace(
         "\"env:ORDERS_SECRET\"",
         "{ from = 'env:ORDERS_SECRET', until = '2200-01-01T00:00:00Z' }",
