@@ -10,9 +10,9 @@ use axum::Router;
 use axum::middleware::map_response;
 use axum::response::Response;
 use http::{HeaderName, HeaderValue, header};
+use sekali::{Destination, Engine};
 
 mod actions;
-mod actor;
 mod api;
 mod auth;
 mod input;
@@ -24,15 +24,23 @@ mod retries;
 mod search;
 mod state;
 
-pub(crate) use auth::new_token;
-pub(crate) use state::Admin;
+use state::Admin;
+pub(crate) use state::ConsoleSettings;
+
+use crate::last_hour::LastHour;
 
 /// Returns the routes of the console and the API.
-pub(crate) fn router(admin: Arc<Admin>) -> Router {
+pub(crate) fn router(
+    engine: &Engine,
+    destinations: Vec<Destination>,
+    last_hour: Arc<LastHour>,
+    settings: ConsoleSettings,
+) -> Router {
+    let admin = Admin::new(engine, destinations, last_hour, settings);
     pages::routes()
         .merge(api::routes())
         .layer(map_response(add_security_headers))
-        .with_state(admin)
+        .with_state(Arc::new(admin))
 }
 
 /// Adds headers that forbid resources from other origins, framing and, by default, caching.

@@ -95,7 +95,7 @@ async fn check(
     let source = ALERTS.to_owned();
     let sent = parse_sent(store.read(ReadLatest { source }).await?);
     let is_alerted = |kind, subject: &str| is_active(&sent, &(kind, subject.to_owned()));
-    let health = Health::read(store, config, &is_alerted).await?;
+    let health = Health::read(store, &config.health(), &is_alerted).await?;
     let now_ms = health.traffic.now_ms;
     let active = health
         .problems

@@ -23,7 +23,7 @@ pub(crate) use rabbitmq::RabbitMq;
 pub(crate) use redis::Redis;
 #[cfg(feature = "sqs")]
 pub(crate) use sqs::Sqs;
-pub(crate) use test_delivery::{TestDelivery, try_out};
+pub(crate) use test_delivery::TestDelivery;
 
 /// The certificates of a private authority. Some clients take the path, others the content.
 pub(crate) struct CaFile {

@@ -4,6 +4,7 @@
 //! find it in [`Health::read`], and list it in `docs/guide/alerts.md`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -15,10 +16,9 @@ use sekali::store::{
     ReadDepth, ReadVanishedFields, ReadWrongSignatures, VanishedField, WrongSignatures,
     read_completeness, read_stalls,
 };
-use sekali::{Error, Result, Store};
+use sekali::{Error, Result, SourceSettings, Store};
 use serde::{Deserialize, Serialize};
 
-use crate::config::{AlertsConfig, Config};
 use crate::format::{counted, duration};
 
 mod rules;
@@ -27,6 +27,45 @@ pub(crate) use rules::unreachable_since;
 
 /// A destination that has failed for this long is a problem.
 const UNREACHABLE_AFTER_MS: i64 = 60_000;
+
+/// What is watched, and the thresholds of its problems.
+#[derive(Clone, Debug)]
+pub(crate) struct HealthSettings {
+    /// The configured sources.
+    pub(crate) sources: Vec<WatchedSource>,
+    /// The ids of the configured destinations.
+    pub(crate) destinations: Vec<String>,
+    /// How long an event or message may wait.
+    pub(crate) backlog: Duration,
+    /// How long before its expiry a secret is a problem.
+    pub(crate) secret_ends: Duration,
+    /// The shortest silence of a source that can be a problem.
+    pub(crate) silence: Duration,
+}
+
+/// What the rules need to know about a source.
+#[derive(Clone, Debug)]
+pub(crate) struct WatchedSource {
+    id: String,
+    /// Whether it can be compared with its provider's log.
+    has_api: bool,
+    /// The expiry of each secret that has one, in milliseconds UTC.
+    secret_ends: Vec<Option<i64>>,
+}
+
+impl From<&SourceSettings> for WatchedSource {
+    fn from(source: &SourceSettings) -> Self {
+        Self {
+            id: source.id.clone(),
+            has_api: source.api.is_some(),
+            secret_ends: source
+                .secrets
+                .iter()
+                .map(|secret| secret.until.map(Timestamp::as_millisecond))
+                .collect(),
+        }
+    }
+}
 
 /// The kinds of problems, most urgent first.
 #[derive(
@@ -124,13 +163,13 @@ impl Health {
     /// Reads the problems that raise alerts.
     pub(crate) async fn read(
         store: &Store,
-        config: &Config,
+        settings: &HealthSettings,
         is_alerted: IsAlerted<'_>,
     ) -> Result<Self> {
-        let with_api: Vec<&str> = config
-            .source
+        let with_api: Vec<&str> = settings
+            .sources
             .iter()
-            .filter(|source| source.api.is_some())
+            .filter(|source| source.has_api)
             .map(|source| &*source.id)
             .collect();
         let mut health = Self {
@@ -148,29 +187,19 @@ impl Health {
             }
             fields => fields?,
         };
-        let settings = config.alerts.clone().unwrap_or_default();
         let mut problems = health.queue_problems(millis(settings.backlog), is_alerted);
-        for destination in &config.destination {
-            problems.extend(health.outage(
-                &destination.id,
-                conditions.unreachable.get(&destination.id),
-                is_alerted,
-            ));
+        for id in &settings.destinations {
+            problems.extend(health.outage(id, conditions.unreachable.get(id), is_alerted));
         }
-        for source in &config.source {
+        for source in &settings.sources {
             let id = &source.id;
-            let ends: Vec<_> = source
-                .secrets
-                .iter()
-                .map(|secret| secret.until.map(Timestamp::as_millisecond))
-                .collect();
             problems.extend(rules::secret_expiry(
                 id,
-                &ends,
+                &source.secret_ends,
                 health.traffic.now_ms,
                 millis(settings.secret_ends),
             ));
-            problems.extend(health.silence(id, &settings, is_alerted));
+            problems.extend(health.silence(id, settings, is_alerted));
             problems.extend(missing_fields(id, &vanished));
         }
         problems.extend(
@@ -198,8 +227,8 @@ impl Health {
 
     /// Also reads two problems that raise no alert. A stalled worker could not deliver one, and anybody can cause wrong
     /// signatures.
-    pub(crate) async fn read_all(store: &Store, config: &Config) -> Result<Self> {
-        let mut health = Self::read(store, config, &|_, _| false).await?;
+    pub(crate) async fn read_all(store: &Store, settings: &HealthSettings) -> Result<Self> {
+        let mut health = Self::read(store, settings, &|_, _| false).await?;
         let now = health.traffic.now_ms;
         health.problems.extend(
             read_stalls(store)
@@ -351,7 +380,7 @@ impl Health {
     fn silence(
         &self,
         id: &str,
-        settings: &AlertsConfig,
+        settings: &HealthSettings,
         is_alerted: IsAlerted<'_>,
     ) -> Option<HealthProblem> {
         let hours: Vec<_> = self.traffic.buckets(Series::New, id, HOUR_MS).collect();

@@ -11,7 +11,7 @@ use axum::routing::get;
 use sekali::Engine;
 use sekali::receive::Receiver;
 
-use crate::config::Config;
+use crate::health::HealthSettings;
 use crate::telemetry::Metrics;
 
 mod descriptors;
@@ -34,7 +34,7 @@ pub(crate) struct ServerState {
     pub(crate) receiver: Receiver,
     pub(crate) sources: sekali::Sources,
     pub(crate) store: sekali::Store,
-    pub(crate) config: Config,
+    pub(crate) health: HealthSettings,
     pub(crate) clock: sekali::Clock,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) pull_api: PullApi,
@@ -44,14 +44,14 @@ impl ServerState {
     /// Creates the state for one engine.
     pub(crate) fn new(
         engine: &Engine,
-        config: Config,
+        health: HealthSettings,
         metrics: Arc<Metrics>,
         receiver: Receiver,
         pull_api: PullApi,
     ) -> Self {
         Self {
             pull_api,
-            config,
+            health,
             receiver,
             sources: engine.sources().clone(),
             store: engine.store().clone(),

@@ -3,9 +3,12 @@
 //! `run` starts and stops the server, `http` has the listeners, `admin` has the console and the API, and `cli` has a
 //! module per command. The `sekali` crate processes the deliveries.
 
+mod actions;
+mod actor;
 mod admin;
 mod alerts;
 mod body;
+mod bulk;
 mod cli;
 mod config;
 mod decision;
@@ -14,10 +17,11 @@ mod format;
 mod health;
 mod hidden;
 mod http;
-mod redrive;
+mod last_hour;
 mod role;
 mod run;
 mod telemetry;
+mod tokens;
 mod unsafe_text;
 
 /// The system allocator took a tenth of the time of a delivery.

@@ -203,6 +203,11 @@ pub(crate) async fn run(
             .clone()
             .keep("log summaries", telemetry::report_suppressed_periodically),
     );
+    let sampling = supervisor.spawn(
+        "sampling deliveries",
+        process.last_hour.clone(),
+        async |last_hour| last_hour.sample_every_minute().await,
+    );
     let Signals { stop, mut reload } = orders;
     tokio::pin!(stop);
     let mut former = JoinSet::new();
@@ -231,6 +236,7 @@ pub(crate) async fn run(
     for listener in inside.into_iter().flatten() {
         let _ = tokio::time::timeout(Duration::from_secs(1), listener).await;
     }
+    sampling.abort();
     floods.abort();
     telemetry::report_suppressed();
     // The routers hold the receiver, and the engine waits for it to be dropped.

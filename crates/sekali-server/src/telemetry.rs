@@ -7,12 +7,10 @@ mod logs;
 mod metrics;
 mod missing;
 mod queues;
-mod recent;
 mod stderr;
 mod traces;
 
 pub(crate) use floods::{report_suppressed, report_suppressed_periodically};
 pub(crate) use logs::{log_filter, start_logs};
 pub(crate) use metrics::Metrics;
-pub(crate) use recent::{MinuteTally, Tally};
 pub(crate) use traces::Traces;

@@ -1,30 +1,22 @@
 //! The actions of console and API users. Each change commits together with its audit log entry.
 
-use std::marker::PhantomData;
-use std::sync::{Arc, PoisonError};
+use std::sync::PoisonError;
 
-use sekali::ColumnChange;
-use sekali::db::Transaction;
-use sekali::identify::restore;
 use sekali::store::{
-    AcceptVariant, AuditEntry, ChangeMessages, DismissVariant, EntityHistory, EventFilter,
-    FindRequest, Finished, IdempotentChange, ListMessages, MessageAct, PauseDestination, Recorded,
-    Redrive, RequestKey, ResumeDestination, ShowEvent, Story,
+    DismissVariant, EntityHistory, EventFilter, Finished, IdempotentChange, RequestKey, ShowEvent,
+    Story, VariantRow,
 };
+use sekali::{ColumnChange, Destination};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::actor::Actor;
-use super::input::EventQuery;
 use super::problem::Problem;
 use super::state::Admin;
+use crate::actions;
+use crate::actor::Actor;
 use crate::body::without_private;
-use crate::destination::{TestDelivery, try_out};
+use crate::destination::TestDelivery;
 use crate::hidden::redact_story;
-use crate::redrive::{expect_unfinished, redrive_all};
-
-/// The most messages that one transaction redrives.
-const BATCH_LEN: i64 = 200;
 
 /// Runs a closure when dropped.
 struct OnDrop<F: FnMut()>(F);
@@ -36,61 +28,25 @@ impl<F: FnMut()> Drop for OnDrop<F> {
 }
 
 impl Admin {
-    /// Commits a change and its audit entry, at most once per idempotency key.
-    pub(super) async fn record<T: Transaction>(
-        &self,
-        actor: &Actor,
-        act: AuditEntry,
-        change: T,
-    ) -> Result<T::Output, Problem>
-    where
-        T::Output: Serialize + DeserializeOwned + Sync,
-    {
-        let change = IdempotentChange {
-            request: actor.request.clone(),
-            change: Recorded { act, change },
-        };
-        match (self.store.write(change).await, &actor.request) {
-            // A concurrent duplicate may have committed first and left nothing to change.
-            (Err(error @ sekali::Error::Conflict { .. }), Some(request)) => self
-                .stored_result(request)
-                .await?
-                .ok_or_else(|| error.into()),
-            (done, _) => Ok(done?),
-        }
-    }
-
-    /// Returns the stored result of a request, if it has already run.
-    async fn stored_result<T>(&self, request: &RequestKey) -> sekali::Result<Option<T>>
-    where
-        T: DeserializeOwned + Send + Sync + 'static,
-    {
-        let find = FindRequest {
-            request: request.clone(),
-            of: PhantomData,
-        };
-        self.store.read(find).await
-    }
-
     /// Runs work that takes several transactions, and stores its result. If it is interrupted, a retry does the rest.
     pub(super) async fn in_steps<T>(
         &self,
         actor: &Actor,
-        work: impl AsyncFnOnce() -> Result<T, Problem>,
+        work: impl Future<Output = Result<T, Problem>>,
     ) -> Result<T, Problem>
     where
         T: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
     {
         let Some(request) = &actor.request else {
-            return work().await;
+            return work.await;
         };
         let _guard = self.begin(request)?;
-        if let Some(known) = self.stored_result(request).await? {
+        if let Some(known) = actor.stored_result(&self.store).await? {
             return Ok(known);
         }
         let end = IdempotentChange {
             request: actor.request.clone(),
-            change: Finished(work().await?),
+            change: Finished(work.await?),
         };
         Ok(self.store.write(end).await?)
     }
@@ -132,10 +88,7 @@ impl Admin {
     ) -> Result<(), Problem> {
         let event = &story.event;
         let subject = format!("#{} {} of {}", event.seq, event.event_id, event.source);
-        Ok(self
-            .store
-            .write(actor.audit_entry("event.look", subject))
-            .await?)
+        Ok(actor.record(&self.store, "event.look", &subject).await?)
     }
 
     /// Records a body search in the audit log. The search text is omitted, because the log outlives the bodies.
@@ -145,10 +98,7 @@ impl Admin {
         filter: &EventFilter,
     ) -> Result<(), Problem> {
         let filter = serde_json::to_string(filter).unwrap_or_default();
-        Ok(self
-            .store
-            .write(actor.audit_entry("events.search", filter))
-            .await?)
+        Ok(actor.record(&self.store, "events.search", &filter).await?)
     }
 
     /// Returns the columns that each event of an entity changed, and records the access in the audit log.
@@ -165,9 +115,7 @@ impl Admin {
             "{} {} of {}",
             entity.entity_type, entity.entity_id, entity.source
         );
-        self.store
-            .write(actor.audit_entry("entity.look", subject))
-            .await?;
+        actor.record(&self.store, "entity.look", &subject).await?;
         let seqs = entity.events.iter().rev().map(|event| event.seq).collect();
         let open = |body: &[u8]| without_private(body, &self.settings.private).into_owned();
         Ok(sekali::changes(&self.store, source, seqs, open).await?)
@@ -180,41 +128,8 @@ impl Admin {
         seq: i64,
         force: bool,
     ) -> Result<(), Problem> {
-        let (action, verb) = if force {
-            ("event.replay", "replayed")
-        } else {
-            ("event.redrive", "redriven")
-        };
-        let change = Redrive {
-            seqs: vec![seq],
-            force,
-            note: Some(actor.note(verb)),
-        };
-        self.record(actor, actor.audit_entry(action, format!("#{seq}")), change)
-            .await?;
-        Ok(())
-    }
-
-    /// Retries all matching events, and returns their number.
-    pub(super) async fn redrive_all(
-        &self,
-        actor: &Actor,
-        which: &EventQuery,
-    ) -> Result<usize, Problem> {
-        let mut page = which.page()?;
-        expect_unfinished(&mut page.filter).map_err(Problem::invalid)?;
-        let subject = serde_json::to_string(&page.filter).unwrap_or_default();
-        let transaction = |seqs: Vec<i64>| {
-            let change = Redrive {
-                seqs,
-                force: false,
-                note: Some(actor.note("redriven")),
-            };
-            let act = actor.audit_entry("events.redrive", subject.clone());
-            Recorded { act, change }
-        };
-        let redrive = async || Ok(redrive_all(&self.store, page, Some(transaction)).await?);
-        self.in_steps(actor, redrive).await
+        let note = actor.note(if force { "replayed" } else { "redriven" });
+        Ok(actions::redrive_event(&self.store, actor, seq, force, note).await?)
     }
 
     /// Stores a variant as a separate event, and returns its sequence number.
@@ -224,23 +139,14 @@ impl Admin {
         story: &Story,
         variant: i64,
     ) -> Result<i64, Problem> {
-        let found = story
-            .variants
-            .iter()
-            .find(|known| known.id == variant)
-            .ok_or_else(|| Problem::not_found("variant", &variant.to_string()))?;
+        let variant = find_variant(story, variant)?;
         let source = self
             .sources
             .get(&story.event.source)
             .ok_or_else(|| Problem::not_found("source", &story.event.source))?;
-        let delivery = restore(&Arc::clone(source), found, &sekali::Clock::System)?;
-        let subject = format!("variant {variant} of {}", story.event.event_id);
-        let change = AcceptVariant {
-            id: variant,
-            event: Box::new(delivery),
-        };
-        self.record(actor, actor.audit_entry("variant.accept", subject), change)
-            .await
+        let accepted =
+            actions::accept_variant(&self.store, actor, source, &story.event, variant).await?;
+        Ok(accepted.seq)
     }
 
     /// Marks a variant as needing no action.
@@ -250,83 +156,55 @@ impl Admin {
         story: &Story,
         variant: i64,
     ) -> Result<(), Problem> {
-        if !story.variants.iter().any(|known| known.id == variant) {
-            return Err(Problem::not_found("variant", &variant.to_string()));
-        }
-        let subject = format!("variant {variant} of {}", story.event.event_id);
-        let act = actor.audit_entry("variant.dismiss", subject);
-        self.record(actor, act, DismissVariant { id: variant })
-            .await
+        let id = find_variant(story, variant)?.id;
+        let subject = format!("variant {id} of {}", story.event.event_id);
+        Ok(actor
+            .commit(
+                &self.store,
+                "variant.dismiss",
+                &subject,
+                DismissVariant { id },
+            )
+            .await?)
     }
 
-    /// Fails if no destination has this id.
-    pub(super) fn expect_destination(&self, id: &str) -> Result<(), Problem> {
-        if self.config.destination.iter().any(|known| known.id == id) {
-            Ok(())
-        } else {
-            Err(Problem::not_found("destination", id))
-        }
+    /// Returns the destination with this id, or fails if it is not configured.
+    pub(super) fn expect_destination(&self, id: &str) -> Result<&Destination, Problem> {
+        self.destinations
+            .iter()
+            .find(|known| *known.id == *id)
+            .ok_or_else(|| Problem::not_found("destination", id))
     }
 
     /// Pauses delivery to a destination.
     pub(super) async fn pause(&self, actor: &Actor, id: &str) -> Result<(), Problem> {
         self.expect_destination(id)?;
-        let change = PauseDestination {
-            id: id.to_owned(),
-            reason: actor.why.clone(),
-        };
-        self.record(actor, actor.audit_entry("destination.pause", id), change)
-            .await
+        Ok(actions::pause_destination(&self.store, actor, id).await?)
     }
 
     /// Resumes delivery to a destination.
     pub(super) async fn resume(&self, actor: &Actor, id: &str) -> Result<(), Problem> {
         self.expect_destination(id)?;
-        let change = ResumeDestination { id: id.to_owned() };
-        self.record(actor, actor.audit_entry("destination.resume", id), change)
-            .await?;
-        Ok(())
-    }
-
-    /// Retries a destination's dead letters, and returns their number.
-    pub(super) async fn redrive_messages(&self, actor: &Actor, id: &str) -> Result<usize, Problem> {
-        self.expect_destination(id)?;
-        let redrive = async || {
-            let (mut count, mut after) = (0, 0);
-            loop {
-                let list = ListMessages {
-                    destination: id.to_owned(),
-                    dead: true,
-                    after,
-                    limit: BATCH_LEN,
-                };
-                let messages = self.store.read(list).await?;
-                let Some(last) = messages.last() else {
-                    return Ok(count);
-                };
-                after = last.seq;
-                let change = ChangeMessages {
-                    seqs: messages.iter().map(|message| message.seq).collect(),
-                    act: MessageAct::Redrive,
-                };
-                let act = actor.audit_entry("messages.redrive", id);
-                count += self.store.write(Recorded { act, change }).await?;
-            }
-        };
-        self.in_steps(actor, redrive).await
+        Ok(actions::resume_destination(&self.store, actor, id).await?)
     }
 
     /// Sends a test message to a destination, bypassing its queue.
-    pub(super) async fn try_out(&self, actor: &Actor, id: &str) -> Result<TestDelivery, Problem> {
-        self.expect_destination(id)?;
-        let send = async || {
-            self.store
-                .write(actor.audit_entry("destination.test", id))
-                .await?;
-            try_out(&self.destinations, id)
+    pub(super) async fn send_test(&self, actor: &Actor, id: &str) -> Result<TestDelivery, Problem> {
+        let destination = self.expect_destination(id)?;
+        let send = async {
+            actor.record(&self.store, "destination.test", id).await?;
+            TestDelivery::send(destination)
                 .await
-                .map_err(|error| Problem::invalid(format!("{error:#}")))
+                .map_err(|error| Problem::invalid(error.to_string()))
         };
         self.in_steps(actor, send).await
     }
+}
+
+fn find_variant(story: &Story, id: i64) -> Result<&VariantRow, Problem> {
+    story
+        .variants
+        .iter()
+        .find(|variant| variant.id == id)
+        .ok_or_else(|| Problem::not_found("variant", &id.to_string()))
 }

@@ -17,6 +17,7 @@ use super::problem::Problem;
 use super::queries::{DestinationView, Overview, SourceView};
 use super::replays::{ReplayTarget, replay_step};
 use super::state::Admin;
+use crate::actions;
 use crate::destination::TestDelivery;
 use crate::health::{Health, Verdict};
 
@@ -123,7 +124,7 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
 struct NoInput {}
 
 async fn status(call: ApiCall<NoInput>) -> ApiResult<Verdict> {
-    let health = Health::read_all(&call.admin.store, &call.admin.config).await?;
+    let health = Health::read_all(&call.admin.store, &call.admin.settings.health).await?;
     Ok(health.verdict())
 }
 
@@ -202,7 +203,9 @@ async fn redrive_messages(call: ApiCall<DestinationAction>) -> ApiResult<Changed
 
 async fn test_destination(call: ApiCall<DestinationAction>) -> ApiResult<TestDelivery> {
     let DestinationAction { id, why } = call.input;
-    call.admin.try_out(&call.actor.with_reason(why), &id).await
+    call.admin
+        .send_test(&call.actor.with_reason(why), &id)
+        .await
 }
 
 /// The paging parameters of the list of replays.
@@ -297,7 +300,7 @@ struct ReplayStep {
 async fn change_replay(call: ApiCall<ReplayStep>) -> ApiResult<Changed> {
     let ReplayStep { id, step, why } = call.input;
     let (actor, to) = (call.actor.with_reason(why), replay_step(&step)?);
-    call.admin.change_replay(&actor, &id, to).await?;
+    actions::change_replay(&call.admin.store, &actor, &id, to).await?;
     Ok(Changed { count: 1 })
 }
 

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use http::{HeaderMap, header};
-use ring::rand::{SecureRandom as _, SystemRandom};
 use sekali::reason::Role;
-use sekali::store::{AddToken, CloseSession, FindPerson, OpenSession, Person, Proves, SecretHash};
+use sekali::store::{CloseSession, FindPerson, OpenSession, Person, Proves};
 use sha2::{Digest as _, Sha256};
 
-use super::actor::Actor;
 use super::problem::Problem;
 use super::state::Admin;
+use crate::actor::Actor;
+use crate::tokens::{new_secret, secret_hash};
 
 const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// Slows down token guessing.
@@ -19,38 +19,6 @@ const FAILED_LOGIN_DELAY: Duration = Duration::from_secs(1);
 const COOKIE: &str = "sekali_session";
 /// Holds the key of the login form, which is shown before there is a session.
 const LOGIN_COOKIE: &str = "sekali_login";
-
-/// Generates a token. Returns the transaction that stores its hash, and its secret.
-pub(crate) fn new_token(
-    name: &str,
-    role: Role,
-    good_for: Option<Duration>,
-) -> anyhow::Result<(AddToken, String)> {
-    let secret = new_secret()?;
-    let secret_hash = secret_hash(&secret);
-    let id = hex::encode(&secret_hash[..6]);
-    let add = AddToken {
-        id,
-        name: name.to_owned(),
-        role,
-        secret_hash,
-        good_for,
-    };
-    Ok((add, secret))
-}
-
-/// Generates a secret with 256 random bits.
-fn new_secret() -> anyhow::Result<String> {
-    let mut bytes = [0; 32];
-    SystemRandom::new()
-        .fill(&mut bytes)
-        .map_err(|_| anyhow::anyhow!("the system's random number generator failed"))?;
-    Ok(format!("sek_{}", hex::encode(bytes)))
-}
-
-fn secret_hash(secret: &str) -> SecretHash {
-    Sha256::digest(secret).into()
-}
 
 fn read_cookie<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     headers
@@ -156,8 +124,11 @@ impl Admin {
     }
 
     fn cookie(&self, name: &str, secret: &str, good_for: Duration) -> String {
-        let is_https = self.settings.https || self.config.tls.is_some();
-        let secure = if is_https { "; Secure" } else { "" };
+        let secure = if self.settings.is_https {
+            "; Secure"
+        } else {
+            ""
+        };
         let seconds = good_for.as_secs();
         format!("{name}={secret}; Path=/; HttpOnly; SameSite=Strict; Max-Age={seconds}{secure}")
     }

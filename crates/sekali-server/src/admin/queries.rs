@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use schemars::JsonSchema;
-use sekali::ColumnChange;
 use sekali::event::EntityKey;
 use sekali::source::SecretRef;
 use sekali::store::{
@@ -12,14 +11,15 @@ use sekali::store::{
     QueueDepth, ReadDepth, ReadLatency, ReadWrongSignatures, ShowEntity, Stall, WrongSignatures,
     read_completeness, read_stalls,
 };
+use sekali::{ColumnChange, Destination};
 use serde::{Deserialize, Serialize};
 
-use super::actor::Actor;
 use super::input::rows;
 use super::problem::Problem;
 use super::state::Admin;
+use crate::actor::Actor;
 use crate::hidden::redact_rows;
-use crate::telemetry::{MinuteTally, Tally};
+use crate::last_hour::{MinuteTally, Tally};
 
 /// A summary of the receiver's health and traffic.
 #[derive(Serialize, JsonSchema)]
@@ -49,7 +49,7 @@ impl Admin {
     pub(super) async fn overview(&self) -> Result<Overview, Problem> {
         let depth = self.store.read(ReadDepth).await?;
         let counted = self.store.read(CountStatuses).await?;
-        let (sources, minutes) = self.metrics.last_hour();
+        let (sources, minutes) = self.last_hour.tallies();
         Ok(Overview {
             wrong_signatures: self.store.read(ReadWrongSignatures).await?,
             stalls: read_stalls(&self.store).await?,
@@ -84,7 +84,7 @@ pub(super) struct SourceView {
 impl Admin {
     /// Lists the sources.
     pub(super) fn sources(&self) -> Vec<SourceView> {
-        let find = |id: &str| self.config.source.iter().find(|source| source.id == id);
+        let find = |id: &str| self.settings.sources.iter().find(|source| source.id == id);
         let secret = |secret: &SecretRef| match secret.until {
             Some(until) => format!("{} until {until}", secret.from),
             None => secret.from.clone(),
@@ -125,17 +125,17 @@ impl Admin {
     pub(super) async fn destinations(&self) -> Result<Vec<DestinationView>, Problem> {
         let mut depth = self.store.read(ReadDepth).await?.destinations;
         let paused = self.store.read(PausedDestinations).await?;
-        let view = |id: &String| {
-            let paused = paused.iter().find(|row| row.id == *id);
+        let view = |destination: &Destination| {
+            let id = &*destination.id;
+            let paused = paused.iter().find(|row| row.id == id);
             DestinationView {
-                id: id.clone(),
+                id: id.to_owned(),
                 depth: depth.remove(id).unwrap_or_default(),
                 paused_at: paused.map(|row| row.paused_at),
                 paused_because: paused.and_then(|row| row.reason.clone()),
             }
         };
-        let configured = self.config.destination.iter().map(|one| &one.id);
-        Ok(configured.map(view).collect())
+        Ok(self.destinations.iter().map(view).collect())
     }
 }
 

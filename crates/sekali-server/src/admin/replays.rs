@@ -1,12 +1,12 @@
 //! Previews, starts, pauses, resumes and cancels replays.
 
 use sekali::reason::ReplayStatus;
-use sekali::store::{ChangeReplay, FindSpan, NextEvents, StartReplay};
+use sekali::store::{FindSpan, NextEvents, StartReplay};
 
-use super::actor::Actor;
 use super::input::EventQuery;
 use super::problem::Problem;
 use super::state::Admin;
+use crate::actor::Actor;
 
 /// The most events that one query counts.
 const BATCH_LEN: usize = 5_000;
@@ -81,33 +81,9 @@ impl Admin {
             started_by: actor.person.name.clone(),
             reason,
         };
-        self.record(
-            actor,
-            actor.audit_entry("replay.start", subject),
-            change.below(end_seq),
-        )
-        .await
-    }
-
-    /// Pauses, resumes or cancels a replay.
-    pub(super) async fn change_replay(
-        &self,
-        actor: &Actor,
-        id: &str,
-        to: ReplayStatus,
-    ) -> Result<(), Problem> {
-        let action = match to {
-            ReplayStatus::Paused => "replay.pause",
-            ReplayStatus::Running => "replay.resume",
-            ReplayStatus::Cancelled | ReplayStatus::Done => "replay.cancel",
-        };
-        let change = ChangeReplay {
-            id: id.to_owned(),
-            to,
-        };
-        self.record(actor, actor.audit_entry(action, id), change)
-            .await?;
-        Ok(())
+        Ok(actor
+            .commit(&self.store, "replay.start", &subject, change.below(end_seq))
+            .await?)
     }
 }
 

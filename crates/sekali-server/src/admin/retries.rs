@@ -1,55 +1,64 @@
-//! The console's bulk retries. Each takes only what the operator saw counted, and returns a receipt for its outcome.
+//! The bulk retries of the API and the console.
+//!
+//! The API returns a count. The console takes only what the operator saw counted, and returns a receipt for the outcome.
 
-use sekali::Error;
-use sekali::store::{
-    AuditEntry, FindRedrivable, NextRetryable, ReadClock, Recorded, Redrive, RetryBounds,
-    RetryMessages, RetryReceipt, Retryable,
-};
+use sekali::store::{FindRedrivable, ReadClock, RetryBounds, RetryReceipt, Retryable};
 
-use super::actor::Actor;
+use super::input::EventQuery;
 use super::problem::Problem;
 use super::state::Admin;
-
-/// The most events or messages that one transaction queues.
-const BATCH_LEN: usize = 200;
+use crate::actor::Actor;
+use crate::bulk::{self, Selection, expect_unfinished};
 
 impl Admin {
+    /// Retries all matching events, and returns their number.
+    pub(super) async fn redrive_events(
+        &self,
+        actor: &Actor,
+        which: &EventQuery,
+    ) -> Result<usize, Problem> {
+        let mut page = which.page()?;
+        expect_unfinished(&mut page.filter).map_err(Problem::invalid)?;
+        let selection = Selection::Events {
+            filter: page.filter,
+            before: page.before_seq,
+        };
+        self.redrive(actor, selection, Some(&actor.note("redriven")))
+            .await
+    }
+
+    /// Retries a destination's dead letters, and returns their number.
+    pub(super) async fn redrive_messages(&self, actor: &Actor, id: &str) -> Result<usize, Problem> {
+        self.expect_destination(id)?;
+        self.redrive(actor, Selection::dead_messages(id), None)
+            .await
+    }
+
+    async fn redrive(
+        &self,
+        actor: &Actor,
+        selection: Selection,
+        note: Option<&str>,
+    ) -> Result<usize, Problem> {
+        let redrive = async move {
+            let result = bulk::redrive(&self.store, actor, selection, note).await?;
+            Ok(result.unless_all_refused()?)
+        };
+        self.in_steps(actor, redrive).await
+    }
+
     /// Retries the matching events or messages, oldest first.
     pub(super) async fn retry_matching(
         &self,
         actor: &Actor,
         which: Retryable,
-        mut bounds: RetryBounds,
+        bounds: RetryBounds,
     ) -> Result<RetryReceipt, Problem> {
-        let (destination, act) = match &which {
-            Retryable::Events(filter) => (
-                None,
-                actor.audit_entry(
-                    "events.redrive",
-                    serde_json::to_string(filter).unwrap_or_default(),
-                ),
-            ),
-            Retryable::Messages(id, _) => {
-                self.expect_destination(id)?;
-                (Some(id.clone()), actor.audit_entry("messages.redrive", id))
-            }
-            _ => return Err(Problem::invalid("only events and messages can be retried")),
-        };
-        let retry = async move || {
-            let mut receipt = RetryReceipt::new(destination, self.store.read(ReadClock).await?);
-            loop {
-                let seqs = self
-                    .store
-                    .read(NextRetryable::new(which.clone(), bounds))
-                    .await?;
-                let Some(last) = seqs.last() else {
-                    return Ok(receipt);
-                };
-                bounds.after = *last;
-                self.requeue(actor, &act, &seqs, &mut receipt).await?;
-            }
-        };
-        self.in_steps(actor, retry).await
+        let selection = Selection::Counted(which, bounds);
+        if let Some(id) = selection.destination() {
+            self.expect_destination(id)?;
+        }
+        self.in_steps(actor, self.retry(actor, selection)).await
     }
 
     /// Retries these events, unless they have stopped failing since they were listed.
@@ -58,52 +67,30 @@ impl Admin {
         actor: &Actor,
         seqs: &[i64],
     ) -> Result<RetryReceipt, Problem> {
-        let retry = async || {
-            let mut receipt = RetryReceipt::new(None, self.store.read(ReadClock).await?);
+        let retry = async move {
             let seqs = self.store.read(FindRedrivable::new(seqs, false)).await?;
-            if let (Some(first), Some(last)) = (seqs.first(), seqs.last()) {
-                let sample = self.story(&format!("#{first}"), None).await?.event;
-                let (source, reason) = (sample.source, sample.reason.unwrap_or_default());
-                let subject = format!(
-                    "a group of {} of {source} ({reason}), from #{first} to #{last}",
-                    seqs.len()
-                );
-                let act = actor.audit_entry("events.redrive", subject);
-                self.requeue(actor, &act, &seqs, &mut receipt).await?;
-            }
-            Ok(receipt)
+            let (Some(first), Some(last)) = (seqs.first(), seqs.last()) else {
+                return Ok(RetryReceipt::new(None, self.store.read(ReadClock).await?));
+            };
+            let sample = self.story(&format!("#{first}"), None).await?.event;
+            let (source, reason) = (sample.source, sample.reason.unwrap_or_default());
+            let subject = format!(
+                "a group of {} of {source} ({reason}), from #{first} to #{last}",
+                seqs.len()
+            );
+            self.retry(actor, Selection::Listed { seqs, subject }).await
         };
         self.in_steps(actor, retry).await
     }
 
-    async fn requeue(
-        &self,
-        actor: &Actor,
-        act: &AuditEntry,
-        seqs: &[i64],
-        receipt: &mut RetryReceipt,
-    ) -> Result<(), Problem> {
-        for batch in seqs.chunks(BATCH_LEN) {
-            let (seqs, act, note) = (batch.to_vec(), act.clone(), actor.note(&receipt.label()));
-            let queued = if receipt.destination.is_some() {
-                let change = RetryMessages::new(seqs, &note);
-                self.store.write(Recorded { act, change }).await
-            } else {
-                let change = Redrive {
-                    seqs,
-                    force: false,
-                    note: Some(note),
-                };
-                self.store.write(Recorded { act, change }).await
-            };
-            match queued {
-                Ok(count) => receipt.count += count as u32,
-                // A worker or another operator took the whole batch first.
-                Err(Error::Conflict { .. }) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
+    /// Redrives a selection with a note by which its outcome can be found.
+    async fn retry(&self, actor: &Actor, selection: Selection) -> Result<RetryReceipt, Problem> {
+        let destination = selection.destination().map(str::to_owned);
+        let mut receipt = RetryReceipt::new(destination, self.store.read(ReadClock).await?);
+        let note = actor.note(&receipt.label());
+        let result = bulk::redrive(&self.store, actor, selection, Some(&note)).await?;
+        receipt.count = result.count as u32;
         receipt.until = self.store.read(ReadClock).await?;
-        Ok(())
+        Ok(receipt)
     }
 }

@@ -6,10 +6,10 @@
 
 use sekali::store::{EventPage, ReadEvents, StoredEvent};
 
-use super::actor::Actor;
 use super::input::EventQuery;
 use super::problem::Problem;
 use super::state::Admin;
+use crate::actor::Actor;
 use crate::body::pretty;
 use crate::hidden::redact_rows;
 

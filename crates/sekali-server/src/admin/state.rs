@@ -3,24 +3,36 @@
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 
-use sekali::{Destination, Sources, Store};
+use sekali::{Destination, Engine, SourceSettings, Sources, Store};
+use sekali_verify::Pointer;
 use tokio::sync::Semaphore;
 
-use crate::config::{AdminConfig, Config};
-use crate::http::ServerState;
-use crate::telemetry::Metrics;
+use crate::health::HealthSettings;
+use crate::last_hour::LastHour;
 
 /// The most failed logins that are answered at once. Each takes a second.
 const MAX_FAILED_LOGINS: usize = 4;
 
+/// What the console and the API need from the configuration.
+#[derive(Clone, Debug)]
+pub(crate) struct ConsoleSettings {
+    /// The configured sources. The engine also has the built-in source of alerts.
+    pub(crate) sources: Vec<SourceSettings>,
+    /// What counts as a problem.
+    pub(crate) health: HealthSettings,
+    /// The paths of the body values to hide.
+    pub(crate) private: Vec<Pointer>,
+    /// Whether browsers reach the console over HTTPS. If so, cookies are marked `Secure`.
+    pub(crate) is_https: bool,
+}
+
 /// The state shared by the console and the API.
-pub(crate) struct Admin {
+pub(super) struct Admin {
     pub(super) store: Store,
     pub(super) sources: Sources,
-    pub(super) metrics: Arc<Metrics>,
     pub(super) destinations: Vec<Destination>,
-    pub(super) config: Config,
-    pub(super) settings: AdminConfig,
+    pub(super) last_hour: Arc<LastHour>,
+    pub(super) settings: ConsoleSettings,
     pub(super) failed_logins: Semaphore,
     /// The idempotency keys of multi-transaction requests that are running.
     pub(super) in_flight: Mutex<HashSet<String>>,
@@ -28,18 +40,17 @@ pub(crate) struct Admin {
 
 impl Admin {
     /// Creates the state for one configuration.
-    pub(crate) fn new(
-        app: &ServerState,
+    pub(super) fn new(
+        engine: &Engine,
         destinations: Vec<Destination>,
-        config: &Config,
-        settings: AdminConfig,
+        last_hour: Arc<LastHour>,
+        settings: ConsoleSettings,
     ) -> Self {
         Self {
+            store: engine.store().clone(),
+            sources: engine.sources().clone(),
             destinations,
-            store: app.store.clone(),
-            sources: app.sources.clone(),
-            metrics: app.metrics.clone(),
-            config: config.clone(),
+            last_hour,
             settings,
             failed_logins: Semaphore::new(MAX_FAILED_LOGINS),
             in_flight: Mutex::default(),

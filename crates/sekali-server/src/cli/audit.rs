@@ -1,89 +1,30 @@
-//! Records commands in the audit log, with the console's action codes.
-//!
-//! Every viewer can read a subject. Build it from ids and names, never from a URL, SQL or a jq filter.
+//! Names the user of a command for the audit log, and tells them if the command is missing from it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use sekali::Store;
-use sekali::db::{Conn, Transaction};
-use sekali::reason::Role;
-use sekali::store::{AuditEntry, Person};
 
 use super::output;
+use crate::actor::Actor;
 use crate::config::environment;
 
 /// Whether the database role was refused an entry. A command may write many, and says so once.
 static WAS_REFUSED: AtomicBool = AtomicBool::new(false);
 
-/// Returns the login name, or else the user id.
-pub(super) fn operator() -> String {
-    ["SUDO_USER", "USER", "LOGNAME"]
+/// Returns the user who runs this command, by login name or else by user id.
+pub(super) fn actor() -> Actor {
+    let login = ["SUDO_USER", "USER", "LOGNAME"]
         .into_iter()
         .filter_map(environment)
         .find(|name| !name.is_empty())
-        .unwrap_or_else(|| format!("uid {}", rustix::process::getuid().as_raw()))
-}
-
-fn entry(action: &'static str, subject: &str) -> AuditEntry {
-    AuditEntry {
-        person: Person {
-            token_id: String::new(),
-            // MySQL's column holds 255 characters.
-            name: format!("{:.200} (command line)", operator()),
-            role: Role::Operator,
-        },
-        action,
-        subject: subject.to_owned(),
-        why: None,
-    }
-}
-
-/// A change that commits with its audit entry, or alone if the database role may not write the audit log.
-pub(super) struct Audited<T> {
-    entry: AuditEntry,
-    change: T,
-}
-
-impl<T> Audited<T> {
-    pub(super) fn new(action: &'static str, subject: &str, change: T) -> Self {
-        Self {
-            entry: entry(action, subject),
-            change,
-        }
-    }
-
-    pub(super) fn because(mut self, why: Option<String>) -> Self {
-        self.entry.why = why;
-        self
-    }
-}
-
-impl<T: Transaction> Transaction for Audited<T> {
-    type Output = T::Output;
-    const STEP: &'static str = T::STEP;
-
-    fn within(&self) -> Duration {
-        self.change.within()
-    }
-
-    async fn run(&self, conn: &mut Conn<'_>) -> sekali::Result<T::Output> {
-        let done = self.change.run(conn).await?;
-        if !self.entry.write_if_allowed(conn).await? {
-            WAS_REFUSED.store(true, Ordering::Relaxed);
-        }
-        Ok(done)
-    }
+        .unwrap_or_else(|| format!("uid {}", rustix::process::getuid().as_raw()));
+    Actor::command_line(login, || WAS_REFUSED.store(true, Ordering::Relaxed))
 }
 
 /// Records work that has no single transaction. A failure is only a note: a full disk must not keep `prune` from running.
 pub(super) async fn record(store: &Store, action: &'static str, subject: &str) {
-    match store.write(entry(action, subject)).await {
-        Ok(()) => {}
-        Err(error) if crate::run::is_forbidden(&error) => {
-            WAS_REFUSED.store(true, Ordering::Relaxed)
-        }
-        Err(error) => note_missing(&sekali::chain(&error)),
+    if let Err(error) = actor().record(store, action, subject).await {
+        note_missing(&sekali::chain(&error));
     }
 }
 

@@ -17,10 +17,10 @@ use tokio::sync::oneshot;
 use super::output;
 use super::traffic::{SendRate, SendTarget, progress, send};
 use super::{DONE, FAILED};
-use crate::admin::new_token;
 use crate::config::Config;
 use crate::role::Role;
 use crate::run;
+use crate::tokens::new_token;
 
 mod check;
 mod requests;

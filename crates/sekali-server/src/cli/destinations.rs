@@ -7,16 +7,16 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use sekali::forward::Forwarder;
 use sekali::receive::Applications;
-use sekali::store::{PauseDestination, PausedDestinations, ReadDepth, ResumeDestination};
+use sekali::store::{PausedDestinations, ReadDepth};
 use sekali::{Clock, Error};
 use serde::Serialize;
 
-use super::audit::{self, Audited};
+use super::audit;
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE, FAILED};
 use crate::config::Config;
-use crate::destination::try_out;
-use crate::run;
+use crate::destination::TestDelivery;
+use crate::{actions, run};
 
 /// How long `test` waits for the database, which it needs only for the audit log.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -137,13 +137,9 @@ fn is_configured(config: &Config, id: &str) -> bool {
         .any(|destination| destination.id == id)
 }
 
-/// Fails if the destination is not configured, so that a typo is noticed.
-fn check_name(config: &Config, id: &str) -> anyhow::Result<()> {
-    if !is_configured(config, id) {
-        let (what, name) = ("destination", id.to_owned());
-        return Err(Error::NotFound { what, name }.into());
-    }
-    Ok(())
+fn not_configured(id: &str) -> Error {
+    let (what, name) = ("destination", id.to_owned());
+    Error::NotFound { what, name }
 }
 
 #[derive(Debug, Args)]
@@ -160,15 +156,13 @@ pub(crate) struct Pause {
 impl Pause {
     async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
-        check_name(&config, &self.id)?;
+        // A typo would otherwise pause nothing, unnoticed.
+        if !is_configured(&config, &self.id) {
+            return Err(not_configured(&self.id).into());
+        }
         let store = run::open_store(&config).await?;
-        let (id, reason) = (self.id.clone(), self.because.clone());
-        let change = Audited::new(
-            "destination.pause",
-            &self.id,
-            PauseDestination { id, reason },
-        );
-        store.write(change.because(self.because)).await?;
+        let actor = audit::actor().with_reason(self.because);
+        actions::pause_destination(&store, &actor, &self.id).await?;
         output::line(&format!(
             "{} is paused; delivery stops within two seconds. To resume, run `sekali destinations resume {}`",
             self.id, self.id
@@ -188,9 +182,7 @@ pub(crate) struct Resume {
 impl Resume {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
-        let id = self.id.clone();
-        let change = Audited::new("destination.resume", &self.id, ResumeDestination { id });
-        store.write(change).await?;
+        actions::resume_destination(&store, &audit::actor(), &self.id).await?;
         output::line(&format!("delivery to {} resumed", self.id));
         Ok(DONE)
     }
@@ -209,7 +201,11 @@ impl TestDestinationArgs {
         let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
         let config = self.config.load()?;
         let destinations = config.destinations(&forwarder)?;
-        let delivery = try_out(&destinations, &self.id).await?;
+        let destination = destinations
+            .iter()
+            .find(|known| *known.id == self.id)
+            .ok_or_else(|| not_configured(&self.id))?;
+        let delivery = TestDelivery::send(destination).await?;
         output::line(&delivery.sentence(&self.id));
         match tokio::time::timeout(AUDIT_TIMEOUT, run::open_store(&config)).await {
             Ok(Ok(store)) => audit::record(&store, "destination.test", &self.id).await,

@@ -9,7 +9,7 @@ use sekali::store::{
     ShowEntity, WaitingEntity,
 };
 
-use super::audit::Audited;
+use super::audit;
 use super::output::{self, or_dash, time, time_ns};
 use super::{ConfigArgs, DONE};
 use crate::hidden::redact_rows;
@@ -357,8 +357,14 @@ impl Reset {
         if !entity.scope.is_empty() {
             subject = format!("{subject}, tenant {}", entity.scope);
         }
-        let change = Audited::new("entity.reset", subject.trim(), ResetEntity { entity });
-        store.write(change).await?;
+        audit::actor()
+            .commit(
+                &store,
+                "entity.reset",
+                subject.trim(),
+                ResetEntity { entity },
+            )
+            .await?;
         output::line(&format!(
             "{} was reset; its next event will be applied regardless of its version",
             self.one.id()

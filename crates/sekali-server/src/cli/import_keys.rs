@@ -12,7 +12,7 @@ use sekali_verify::Preset;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use super::audit::Audited;
+use super::audit;
 use super::{ConfigArgs, DONE, output};
 use crate::config::parse_database;
 use crate::run;
@@ -156,8 +156,8 @@ impl ImportKeysArgs {
                 let is_first = summary.completed == keys.len();
                 let import = ImportKeys::new(&source.id, keys);
                 summary.imported += if is_first {
-                    store
-                        .write(Audited::new("keys.import", &source.id, import))
+                    audit::actor()
+                        .commit(store, "keys.import", &source.id, import)
                         .await?
                 } else {
                     store.write(import).await?

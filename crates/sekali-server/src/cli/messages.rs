@@ -9,9 +9,10 @@ use sekali::store::{
 use sekali::{Error, Reason, Store};
 use serde_json::json;
 
-use super::audit::Audited;
+use super::audit;
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE};
+use crate::bulk::{self, Selection};
 use crate::config::Config;
 use crate::run;
 
@@ -202,14 +203,14 @@ impl ChangeMessagesArgs {
     async fn run(self, act: MessageAct) -> anyhow::Result<u8> {
         let config = self.chosen.config.load()?;
         let store = run::open_store(&config).await?;
-        let verb = match act {
-            MessageAct::Redrive => "requeued",
-            MessageAct::Discard => "discarded",
+        let (action, verb) = match act {
+            MessageAct::Redrive => ("messages.redrive", "requeued"),
+            MessageAct::Discard => ("messages.discard", "discarded"),
         };
         let mut count = 0;
         if self.all {
             for destination in self.chosen.destinations(&config)? {
-                count += self.change_dead(&store, destination, act).await?;
+                count += self.change_dead(&store, &destination, act).await?;
             }
         } else {
             let seqs = self
@@ -223,7 +224,10 @@ impl ChangeMessagesArgs {
             } else {
                 let numbers: Vec<String> =
                     seqs.iter().map(|seq| format!("message {seq}")).collect();
-                store.write(change(seqs, act, &numbers.join(", "))).await?
+                let change = ChangeMessages { seqs, act };
+                audit::actor()
+                    .commit(&store, action, &numbers.join(", "), change)
+                    .await?
             };
         }
         if self.json {
@@ -235,49 +239,23 @@ impl ChangeMessagesArgs {
         Ok(DONE)
     }
 
-    /// Redrives or discards all dead letters of a destination. Pages by number, so a message that fails again meanwhile
-    /// is not handled twice.
+    /// Redrives or discards all dead letters of a destination, and returns their number.
     async fn change_dead(
         &self,
         store: &Store,
-        destination: String,
+        destination: &str,
         act: MessageAct,
-    ) -> anyhow::Result<usize> {
-        /// Messages per transaction.
-        const PAGE: i64 = 200;
-        let (mut count, mut after) = (0, 0);
-        loop {
-            let list = ListMessages {
-                destination: destination.clone(),
-                dead: true,
-                after,
-                limit: PAGE,
-            };
-            let found = store.read(list).await?;
-            let seqs: Vec<i64> = found.iter().map(|message| message.seq).collect();
-            let Some(last) = seqs.last().copied() else {
-                return Ok(count);
-            };
-            after = last;
-            count += if self.dry_run {
-                seqs.len()
-            } else {
-                match store.write(change(seqs, act, &destination)).await {
-                    // Another process changed them first.
-                    Err(Error::Conflict { .. }) => 0,
-                    changed => changed?,
-                }
-            };
+    ) -> sekali::Result<usize> {
+        let (actor, selection) = (audit::actor(), Selection::dead_messages(destination));
+        if self.dry_run {
+            return bulk::count(store, selection).await;
         }
+        let result = match act {
+            MessageAct::Redrive => bulk::redrive(store, &actor, selection, None).await?,
+            MessageAct::Discard => bulk::discard(store, &actor, destination).await?,
+        };
+        Ok(result.count)
     }
-}
-
-fn change(seqs: Vec<i64>, act: MessageAct, subject: &str) -> Audited<ChangeMessages> {
-    let action = match act {
-        MessageAct::Redrive => "messages.redrive",
-        MessageAct::Discard => "messages.discard",
-    };
-    Audited::new(action, subject, ChangeMessages { seqs, act })
 }
 
 /// Parses `#17`, `17`, or the message id that a destination received (`msg_17_…`).

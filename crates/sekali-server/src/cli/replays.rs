@@ -2,12 +2,12 @@
 
 use clap::{Args, Subcommand};
 use sekali::reason::ReplayStatus;
-use sekali::store::{ChangeReplay, ListReplays, ReplayRow};
+use sekali::store::{ListReplays, ReplayRow};
 
-use super::audit::Audited;
+use super::audit;
 use super::output::{self, time};
 use super::{ConfigArgs, DONE};
-use crate::run;
+use crate::{actions, run};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Replays {
@@ -25,9 +25,9 @@ impl Replays {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         match self {
             Self::List(args) => args.run().await,
-            Self::Pause(args) => args.change("replay.pause", ReplayStatus::Paused).await,
-            Self::Resume(args) => args.change("replay.resume", ReplayStatus::Running).await,
-            Self::Cancel(args) => args.change("replay.cancel", ReplayStatus::Cancelled).await,
+            Self::Pause(args) => args.change(ReplayStatus::Paused).await,
+            Self::Resume(args) => args.change(ReplayStatus::Running).await,
+            Self::Cancel(args) => args.change(ReplayStatus::Cancelled).await,
         }
     }
 }
@@ -91,12 +91,9 @@ pub(crate) struct ReplayIdArgs {
 }
 
 impl ReplayIdArgs {
-    async fn change(self, action: &'static str, to: ReplayStatus) -> anyhow::Result<u8> {
+    async fn change(self, to: ReplayStatus) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
-        let id = self.id.clone();
-        store
-            .write(Audited::new(action, &self.id, ChangeReplay { id, to }))
-            .await?;
+        actions::change_replay(&store, &audit::actor(), &self.id, to).await?;
         output::line(&format!("the replay {} is {to}", self.id));
         Ok(DONE)
     }

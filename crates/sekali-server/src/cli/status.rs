@@ -18,7 +18,7 @@ pub(crate) struct StatusArgs {
 impl StatusArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
-        let verdict = Health::read_all(&run::open_store(&config).await?, &config)
+        let verdict = Health::read_all(&run::open_store(&config).await?, &config.health())
             .await?
             .verdict();
         if self.json {

@@ -5,11 +5,11 @@ use sekali::reason::Role;
 use sekali::source::Span;
 use sekali::store::{ListTokens, RevokeToken, TokenRow};
 
-use super::audit::Audited;
+use super::audit;
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE};
-use crate::admin::new_token;
 use crate::run;
+use crate::tokens::new_token;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
@@ -61,8 +61,8 @@ impl Create {
         let (add, secret) = new_token(&self.name, self.role, good_for)?;
         let id = add.id.clone();
         let subject = format!("{id} for {} ({})", self.name, self.role.code());
-        store
-            .write(Audited::new("token.create", &subject, add))
+        audit::actor()
+            .commit(&store, "token.create", &subject, add)
             .await?;
         output::line(&secret);
         output::note(&format!(
@@ -118,8 +118,8 @@ impl Revoke {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         let id = self.id.clone();
-        store
-            .write(Audited::new("token.revoke", &self.id, RevokeToken { id }))
+        audit::actor()
+            .commit(&store, "token.revoke", &self.id, RevokeToken { id })
             .await?;
         output::line(&format!("the token {} was revoked", self.id));
         Ok(DONE)

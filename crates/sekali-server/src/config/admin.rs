@@ -5,6 +5,9 @@ use std::net::SocketAddr;
 use sekali_verify::Pointer;
 use serde::Deserialize;
 
+use super::Config;
+use crate::admin::ConsoleSettings;
+
 /// The settings of the console and the API.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -24,5 +27,18 @@ impl Default for AdminConfig {
             https: false,
             private: Vec::new(),
         }
+    }
+}
+
+impl Config {
+    /// Returns the settings of the console and the API, if they are enabled.
+    pub(crate) fn console(&self) -> Option<ConsoleSettings> {
+        let admin = self.admin.as_ref()?;
+        Some(ConsoleSettings {
+            sources: self.source.clone(),
+            health: self.health(),
+            private: admin.private.clone(),
+            is_https: admin.https || self.tls.is_some(),
+        })
     }
 }

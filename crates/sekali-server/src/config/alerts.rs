@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Config;
+use crate::health::HealthSettings;
 
 /// The id of the built-in source whose events are alerts.
 pub(crate) const ALERTS: &str = "sekali";
@@ -46,6 +47,18 @@ impl Default for AlertsConfig {
 }
 
 impl Config {
+    /// Returns what counts as a problem. Without `[alerts]`, the default thresholds apply.
+    pub(crate) fn health(&self) -> HealthSettings {
+        let alerts = self.alerts.clone().unwrap_or_default();
+        HealthSettings {
+            sources: self.source.iter().map(Into::into).collect(),
+            destinations: self.destination.iter().map(|to| to.id.clone()).collect(),
+            backlog: alerts.backlog.into(),
+            secret_ends: alerts.secret_ends.into(),
+            silence: alerts.silence.into(),
+        }
+    }
+
     /// Builds the source of alerts, if they are enabled.
     pub(super) fn alerts_source(&self) -> Result<Option<Source>> {
         let Some(alerts) = &self.alerts else {

@@ -2,12 +2,11 @@
 
 use std::time::Instant;
 
-use anyhow::Context as _;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};
 use schemars::JsonSchema;
 use sekali::outbox::Message;
-use sekali::{Clock, Destination, Error};
+use sekali::{Clock, Destination};
 use serde::{Deserialize, Serialize};
 
 use crate::config::ALERTS;
@@ -28,7 +27,25 @@ pub(crate) struct TestDelivery {
     pub(crate) took_ms: u64,
 }
 
+/// The destination has no publisher to test.
+#[derive(Debug, thiserror::Error)]
+#[error("a pull destination cannot be tested, because workers fetch its messages")]
+pub(crate) struct NotTestable;
+
 impl TestDelivery {
+    /// Sends a test message to a destination, and returns the result.
+    pub(crate) async fn send(destination: &Destination) -> Result<Self, NotTestable> {
+        let publisher = destination.outlet.as_ref().ok_or(NotTestable)?;
+        let (began, message) = (Instant::now(), message());
+        let answer = publisher.send(&message).await;
+        Ok(Self {
+            taken: answer.failure.is_none(),
+            http_status: answer.http_status,
+            problem: answer.failure.map(|failure| failure.message),
+            took_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
+        })
+    }
+
     /// Describes the result in one line.
     pub(crate) fn sentence(&self, id: &str) -> String {
         let status = self
@@ -44,28 +61,6 @@ impl TestDelivery {
             }
         }
     }
-}
-
-/// Sends a test message to a destination, and returns the result.
-pub(crate) async fn try_out(
-    destinations: &[Destination],
-    id: &str,
-) -> anyhow::Result<TestDelivery> {
-    let found = destinations.iter().find(|of| *of.id == *id);
-    let (what, name) = ("destination", id.to_owned());
-    let found = found.ok_or(Error::NotFound { what, name })?;
-    let publisher = found
-        .outlet
-        .as_ref()
-        .context("a pull destination cannot be tested, because workers fetch its messages")?;
-    let (began, message) = (Instant::now(), message());
-    let answer = publisher.send(&message).await;
-    Ok(TestDelivery {
-        taken: answer.failure.is_none(),
-        http_status: answer.http_status,
-        problem: answer.failure.map(|failure| failure.message),
-        took_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
-    })
 }
 
 fn message() -> Message {

@@ -13,7 +13,7 @@ const USUAL_GAPS: i64 = 15;
 
 /// Returns a source's average time between events, if it has been silent for much longer than that.
 ///
-/// The silence must also be half as long again as the longest in its history, so nights and weekends only alert once.
+/// The silence must also be 1.5 times the longest gap in its history, so nights and weekends only alert once.
 /// A history that is shorter than `min_silence_ms` is a burst, and not a rhythm.
 pub(super) fn broken_rhythm(hours: &[Bucket], now_ms: i64, min_silence_ms: i64) -> Option<i64> {
     let (first_at, last_at) = (hours.first()?.first_at, hours.last()?.last_at);

@@ -29,7 +29,7 @@ pub(crate) async fn metrics(State(app): State<Arc<ServerState>>) -> Response {
     // The depth is read separately, so that it does not depend on every table that health reads.
     let (depth, health, stalls) = tokio::join!(
         app.store.read(ReadDepth),
-        Health::read(&app.store, &app.config, &|_, _| false),
+        Health::read(&app.store, &app.health, &|_, _| false),
         read_stalls(&app.store)
     );
     let depth = depth.unwrap_or_default();

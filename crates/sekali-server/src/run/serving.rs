@@ -17,10 +17,11 @@ use sekali::{Clock, Destination, Engine, EngineOptions, Sources, Store, chain};
 use tokio::task::JoinHandle;
 
 use super::{history, prune};
-use crate::admin::{self, Admin};
+use crate::admin;
 use crate::alerts;
 use crate::config::{ALERTS, Config, LockConfig};
 use crate::http::{self, PullApi, Routes, ServerState};
+use crate::last_hour::LastHour;
 use crate::role::Role;
 use crate::telemetry::{Metrics, Traces};
 
@@ -33,6 +34,7 @@ pub(super) struct ProcessState {
     pub(super) store: Store,
     pub(super) lock: Option<Lock>,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) last_hour: Arc<LastHour>,
     pub(super) traces: Option<Arc<Traces>>,
     /// The public, internal and admin routes.
     pub(super) routes: [Routes; 3],
@@ -42,10 +44,14 @@ impl ProcessState {
     /// Starts the lock, metrics and traces.
     pub(super) fn new(config: &Config, role: Role, store: Store) -> anyhow::Result<Self> {
         let lock = config.lock.as_ref().map(LockConfig::start).transpose()?;
+        let metrics = Arc::new(Metrics::new(config.metrics.negative_buckets, lock.as_ref()));
+        let counters = metrics.clone();
+        let last_hour = LastHour::new(Clock::System, move || counters.delivery_totals());
         Ok(Self {
             role,
             store,
-            metrics: Arc::new(Metrics::new(config.metrics.negative_buckets, lock.as_ref())),
+            metrics,
+            last_hour: Arc::new(last_hour),
             lock,
             traces: Traces::start(config)?.map(Arc::new),
             routes: Default::default(),
@@ -109,15 +115,19 @@ impl Serving {
         let pull_api = PullApi::new(engine.pull().cloned(), tokens);
         let app = ServerState::new(
             &engine,
-            config.clone(),
+            config.health(),
             process.metrics.clone(),
             receiver.clone(),
             pull_api,
         );
         let app = Arc::new(app);
-        let admin = config.admin.clone().map_or_else(Router::new, |settings| {
-            let admin = Admin::new(&app, destinations.clone(), config, settings);
-            admin::router(Arc::new(admin))
+        let admin = config.console().map_or_else(Router::new, |settings| {
+            admin::router(
+                &engine,
+                destinations.clone(),
+                process.last_hour.clone(),
+                settings,
+            )
         });
         let mut background_tasks = Vec::new();
         if process.role.applies() {

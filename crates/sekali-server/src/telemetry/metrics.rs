@@ -1,6 +1,6 @@
 //! The metrics, in the OpenMetrics text format.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use prometheus_client::metrics::counter::Counter;
@@ -10,14 +10,14 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use sekali::lock::Lock;
 use sekali::store::Depth;
-use sekali::{Clock, Outcome, Sources};
+use sekali::{Outcome, Sources};
 
 use super::labels::{LabelSet, TypeLabels};
 use super::lock::LockCollector;
 use super::missing::MissingGauges;
 use super::queues::QueueGauges;
-use super::recent::{MinuteTally, Recent, Tally};
 use crate::health::HealthProblem;
+use crate::last_hour::DeliveryTotals;
 
 mod observer;
 
@@ -61,7 +61,6 @@ pub(crate) struct Metrics {
     /// Every destination seen since startup.
     destinations: Mutex<HashSet<Arc<str>>>,
     types: TypeLabels,
-    recent: Recent,
     /// The earliest expiry among each source's secrets, if any.
     secret_ends: Family<LabelSet<1>, Gauge>,
     hot: RwLock<HashMap<Box<str>, Arc<SourceMetrics>>>,
@@ -123,7 +122,6 @@ impl Metrics {
             outbox: QueueGauges::default(),
             destinations: Mutex::default(),
             types: TypeLabels::default(),
-            recent: Recent::default(),
             secret_ends: Family::default(),
             hot: RwLock::default(),
         };
@@ -324,9 +322,17 @@ impl Metrics {
         known.extend(destinations);
     }
 
-    /// Returns the last hour's deliveries, by source and by minute.
-    pub(crate) fn last_hour(&self) -> (BTreeMap<String, Tally>, Vec<MinuteTally>) {
-        self.recent.last_hour(Clock::System.now_ms())
+    /// Returns the values of `sekali_deliveries_total`.
+    pub(crate) fn delivery_totals(&self) -> DeliveryTotals {
+        let mut totals = DeliveryTotals::new();
+        let sources = self.hot.read().unwrap_or_else(PoisonError::into_inner);
+        for (source, hot) in sources.iter() {
+            let outcomes = hot.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+            for (outcome, counter) in outcomes.iter() {
+                totals.insert((source.to_string(), *outcome), counter.get());
+            }
+        }
+        totals
     }
 
     fn hot(&self, source: &str) -> Arc<SourceMetrics> {
@@ -345,10 +351,12 @@ impl Metrics {
             drift: self.drift.get_or_create(&label).clone(),
             claimed: self.due_to_claimed.get_or_create(&label).clone(),
         });
+        // If another thread was faster, its entry stays, because it may already hold a counter.
         self.hot
             .write()
             .unwrap_or_else(PoisonError::into_inner)
-            .insert(source.into(), hot.clone());
-        hot
+            .entry(source.into())
+            .or_insert(hot)
+            .clone()
     }
 }

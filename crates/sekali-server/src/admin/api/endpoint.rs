@@ -18,7 +18,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::openapi::OpenApi;
 use super::output::{ENVELOPE, Output};
-use crate::admin::actor::Actor;
+use crate::actor::Actor;
 use crate::admin::input::{fields, read};
 use crate::admin::problem::Problem;
 use crate::admin::state::Admin;

@@ -126,7 +126,7 @@ struct RedriveAll {
 async fn redrive(call: ApiCall<RedriveAll>) -> ApiResult<Changed> {
     let RedriveAll { which, why } = call.input;
     let actor = call.actor.with_reason(why);
-    let count = call.admin.redrive_all(&actor, &which).await?;
+    let count = call.admin.redrive_events(&actor, &which).await?;
     Ok(Changed { count })
 }
 

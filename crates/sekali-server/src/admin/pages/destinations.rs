@@ -17,7 +17,6 @@ use super::chart::{Chart, Period};
 use super::components::{at, at_or_dash, button, facts, status, table, text, url_encode};
 use super::handler::{query, render_with_health, submit_and_redirect, submit_and_render};
 use super::retry::outcome_page;
-use crate::admin::actor::Actor;
 use crate::admin::auth::Visitor;
 use crate::admin::input::read;
 use crate::admin::problem::Problem;
@@ -132,7 +131,7 @@ fn page(id: &str) -> String {
 pub(super) async fn destinations(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
     render_with_health(&admin, &request, "Destinations", async |visitor, health| {
         let mut rows = Vec::new();
-        for destination in &admin.config.destination {
+        for destination in &admin.destinations {
             rows.push(
                 DestinationSummary::read(&admin, health, &destination.id)
                     .await?
@@ -202,11 +201,8 @@ pub(super) async fn test_destination(
 ) -> Response {
     submit_and_render(&admin, request, "Destinations", async |form| {
         // Reloading the page should send another test, not repeat the stored result.
-        let actor = Actor {
-            request: None,
-            ..form.actor()
-        };
-        let result = admin.try_out(&actor, &id).await?;
+        let actor = form.actor().with_request(None);
+        let result = admin.send_test(&actor, &id).await?;
         Ok(html! {
             h1 { "Destinations" }
             p role="status" { (result.sentence(&id)) }

@@ -14,7 +14,7 @@ use subtle::ConstantTimeEq as _;
 
 use super::components::url;
 use super::layout::{bare_page, console_page};
-use crate::admin::actor::Actor;
+use crate::actor::Actor;
 use crate::admin::auth::Visitor;
 use crate::admin::input::fields;
 use crate::admin::problem::Problem;
@@ -116,7 +116,7 @@ pub(super) async fn render_with_health(
         Ok(visitor) => visitor,
         Err(response) => return response,
     };
-    match Health::read_all(&admin.store, &admin.config).await {
+    match Health::read_all(&admin.store, &admin.settings.health).await {
         Ok(health) => respond(
             &visitor,
             Some(&health),
@@ -145,7 +145,7 @@ async fn visitor(admin: &Admin, request: &Parts) -> Result<Visitor, Response> {
 async fn health(admin: &Admin) -> Option<Health> {
     tokio::time::timeout(
         HEALTH_TIMEOUT,
-        Health::read_all(&admin.store, &admin.config),
+        Health::read_all(&admin.store, &admin.settings.health),
     )
     .await
     .ok()?
@@ -187,10 +187,10 @@ impl Form {
     }
 
     pub(super) fn actor(&self) -> Actor {
-        Actor {
-            request: self.request.clone(),
-            ..self.visitor.actor().with_reason(self.get("why"))
-        }
+        self.visitor
+            .actor()
+            .with_reason(self.get("why"))
+            .with_request(self.request.clone())
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Res
     render_with_health(&admin, &request, "Overview", async |_, health| {
         let chosen: ChartQuery = read(query(&request))?;
         let latency = admin.store.read(ReadLatency).await?;
-        let sources: Vec<&str> = admin.config.source.iter().map(|source| &*source.id).collect();
+        let sources: Vec<&str> = admin.settings.sources.iter().map(|source| &*source.id).collect();
         let rows: Vec<_> = sources.iter().map(|id| source_row(health, &latency, id)).collect();
         let head = ["Status", "Source", "Events in 24 h", "Last event", "Last hour", "Refused in 24 h", "Waiting", "Dead letters", "Answers (p99)"];
         Ok(html! {

@@ -17,6 +17,7 @@ use super::components::{
 };
 use super::handler::{PageError, query, render_page, submit_and_redirect};
 use super::retry::{hidden_fields, progress, refresh_seconds};
+use crate::actions;
 use crate::admin::auth::Visitor;
 use crate::admin::input::{EventQuery, read};
 use crate::admin::problem::Problem;
@@ -167,8 +168,8 @@ fn filter_form(admin: &Admin, which: &ReplayFields) -> Markup {
                 label for="destination" { "Action" }
                 select #destination name="destination" {
                     option value="" { "Apply again" }
-                    @for to in &admin.config.destination {
-                        option value=(to.id) selected[which.destination.as_ref() == Some(&to.id)] { "Deliver to " (to.id) }
+                    @for to in &admin.destinations {
+                        option value=(&*to.id) selected[which.destination.as_deref() == Some(&*to.id)] { "Deliver to " (&*to.id) }
                     }
                 }
             }
@@ -256,9 +257,7 @@ pub(super) async fn change_replay(
     request: Request,
 ) -> Response {
     submit_and_redirect(&admin, request, async |form| {
-        admin
-            .change_replay(&form.actor(), &id, replay_step(&step)?)
-            .await?;
+        actions::change_replay(&admin.store, &form.actor(), &id, replay_step(&step)?).await?;
         Ok(page(&id))
     })
     .await

@@ -17,8 +17,8 @@ use crate::admin::auth::Visitor;
 use crate::admin::input::{EventQuery, read};
 use crate::admin::problem::Problem;
 use crate::admin::state::Admin;
+use crate::bulk::expect_unfinished;
 use crate::format::{counted, time};
-use crate::redrive::expect_unfinished;
 
 /// Reading an outcome costs more for a larger action. So its page waits a second longer for each this many events.
 const EVENTS_PER_REFRESH_SECOND: i64 = 10_000;

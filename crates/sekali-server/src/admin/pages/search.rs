@@ -103,8 +103,7 @@ fn other_rows(admin: &Admin, wanted: &str, found: &IdMatches) -> Vec<Vec<Markup>
             )
         });
     let destinations = admin
-        .config
-        .destination
+        .destinations
         .iter()
         .filter(|to| to.id.to_lowercase().contains(&part))
         .map(|to| {

@@ -1,22 +1,19 @@
 //! `sekali events redrive`, `accept` and `erase`.
 
 use std::io::{IsTerminal as _, stdin, stdout};
-use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use sekali::identify::restore;
-use sekali::store::{AcceptVariant, Erase, EventFilter, Redrive, ShowEvent};
+use sekali::store::{Erase, EventFilter, Redrive, ShowEvent};
 use sekali::{Error, Store};
 use serde_json::json;
 
 use super::EventArgs;
 use super::filter::FilterArgs;
-use crate::cli::audit::Audited;
-use crate::cli::{ConfigArgs, DONE, output};
+use crate::bulk::{self, Selection, expect_unfinished};
+use crate::cli::{ConfigArgs, DONE, audit, output};
 use crate::format::counted;
-use crate::redrive::{expect_unfinished, redrive_all};
-use crate::run;
+use crate::{actions, run};
 
 #[derive(Debug, Args)]
 pub(crate) struct RedriveArgs {
@@ -58,26 +55,39 @@ impl RedriveArgs {
             seqs.len()
         } else {
             let numbers: Vec<String> = seqs.iter().map(|seq| format!("#{seq}")).collect();
-            let change = Audited::new("event.redrive", &numbers.join(", "), redrive(seqs));
-            store.write(change).await?
+            let change = Redrive {
+                seqs,
+                force: false,
+                note: None,
+            };
+            audit::actor()
+                .commit(&store, "event.redrive", &numbers.join(", "), change)
+                .await?
         };
         self.print(count)
     }
 
     async fn redrive_many(self, store: &Store) -> anyhow::Result<u8> {
-        let mut page = self.filter.page(None, 1)?;
-        let is_unconfirmed = page.filter == EventFilter::default() && !self.all && !self.dry_run;
-        expect_unfinished(&mut page.filter).map_err(anyhow::Error::msg)?;
+        let mut filter = self.filter.to_filter()?;
+        let is_unconfirmed = filter == EventFilter::default() && !self.all && !self.dry_run;
+        expect_unfinished(&mut filter).map_err(anyhow::Error::msg)?;
         let must_stop = is_unconfirmed && stdin().is_terminal() && stdout().is_terminal();
         if is_unconfirmed && !must_stop {
             output::note(
                 "warning: without ids or a filter, all dead letters are retried; add --all to confirm that",
             );
         }
-        let subject = serde_json::to_string(&page.filter)?;
-        let change = |seqs| Audited::new("events.redrive", &subject, redrive(seqs));
-        let only_counts = self.dry_run || must_stop;
-        let count = redrive_all(store, page, (!only_counts).then_some(change)).await?;
+        let selection = Selection::Events {
+            filter,
+            before: None,
+        };
+        let count = if self.dry_run || must_stop {
+            bulk::count(store, selection).await?
+        } else {
+            bulk::redrive(store, &audit::actor(), selection, None)
+                .await?
+                .unless_all_refused()?
+        };
         if must_stop && count > 0 {
             bail!(
                 "this would retry {} of all sources; add --all to do that, or a filter such as --source",
@@ -95,14 +105,6 @@ impl RedriveArgs {
             output::line(&format!("{count} events {verb} be retried"));
         }
         Ok(DONE)
-    }
-}
-
-fn redrive(seqs: Vec<i64>) -> Redrive {
-    Redrive {
-        seqs,
-        force: false,
-        note: None,
     }
 }
 
@@ -131,20 +133,12 @@ impl Accept {
         let source = sources
             .get(&story.event.source)
             .with_context(|| format!("source {} is not configured", story.event.source))?;
-        let delivery = restore(&Arc::clone(source), variant, &sekali::Clock::System)?;
-        let subject = format!("variant {} of {}", variant.id, story.event.event_id);
-        let event_id = delivery.event.event_id.clone();
-        store
-            .write(Audited::new(
-                "variant.accept",
-                &subject,
-                AcceptVariant {
-                    id: variant.id,
-                    event: Box::new(delivery),
-                },
-            ))
-            .await?;
-        output::line(&format!("the variant was accepted as event {event_id}"));
+        let accepted =
+            actions::accept_variant(&store, &audit::actor(), source, &story.event, variant).await?;
+        output::line(&format!(
+            "the variant was accepted as event {}",
+            accepted.event_id
+        ));
         Ok(DONE)
     }
 }
@@ -167,8 +161,8 @@ impl EraseArgs {
         let event = &story.event;
         let subject = format!("#{} {} of {}", event.seq, event.event_id, event.source);
         let erase = Erase { seq: event.seq };
-        store
-            .write(Audited::new("event.erase", &subject, erase))
+        audit::actor()
+            .commit(&store, "event.erase", &subject, erase)
             .await?;
         output::line(&format!(
             "erased the content of {}; its id and hashes remain",

@@ -3,14 +3,13 @@
 use anyhow::bail;
 use clap::Args;
 use sekali::Error;
-use sekali::store::{Redrive, ShowEvent, StartReplay};
+use sekali::store::{ShowEvent, StartReplay};
 
 use super::scan::EventSelection;
 use super::wait;
-use crate::cli::audit::{Audited, operator};
-use crate::cli::{ConfigArgs, DONE, output};
+use crate::cli::{ConfigArgs, DONE, audit, output};
 use crate::config::Config;
-use crate::run;
+use crate::{actions, run};
 
 #[derive(Debug, Args)]
 pub(crate) struct Replay {
@@ -48,28 +47,15 @@ impl Replay {
             .config
             .load_for_source(self.chosen.filter.source.as_deref())?;
         let store = run::open_store(&config).await?;
+        let actor = audit::actor().with_reason(self.because.clone());
         if let Some(id) = &self.event {
             let show = ShowEvent {
                 id: id.clone(),
                 source: self.chosen.filter.source.clone(),
             };
             let event = store.read(show).await?.event;
-            let why = self
-                .because
-                .as_deref()
-                .map_or(String::new(), |why| format!(": {why}"));
-            let redrive = Redrive {
-                seqs: vec![event.seq],
-                force: self.force,
-                note: Some(format!("replayed by {}{why}", operator())),
-            };
-            let action = if self.force {
-                "event.replay"
-            } else {
-                "event.redrive"
-            };
-            let change = Audited::new(action, &format!("#{}", event.seq), redrive);
-            store.write(change.because(self.because.clone())).await?;
+            let note = actor.note("replayed");
+            actions::redrive_event(&store, &actor, event.seq, self.force, note).await?;
             if self.wait {
                 return wait::for_event(&store, event.seq).await;
             }
@@ -96,7 +82,7 @@ impl Replay {
             destination: self.to.clone(),
             force: self.force,
             per_second: self.per_second,
-            started_by: operator(),
+            started_by: actor.person.name.clone(),
             reason: self.because.clone().unwrap_or_default(),
         };
         let mut subject = serde_json::to_value(&replay.filter)?;
@@ -104,8 +90,9 @@ impl Replay {
         subject["force"] = self.force.into();
         // The jq filter itself may hold private values.
         subject["filtered_by_body"] = replay.payload_filter.is_some().into();
-        let change = Audited::new("replay.start", &subject.to_string(), replay);
-        let id = store.write(change.because(self.because.clone())).await?;
+        let id = actor
+            .commit(&store, "replay.start", &subject.to_string(), replay)
+            .await?;
         if self.wait {
             output::note(&format!(
                 "the replay {id} of {count} events has started; it continues if you stop waiting"

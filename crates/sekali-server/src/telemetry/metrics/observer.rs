@@ -3,7 +3,7 @@
 use std::sync::{Arc, PoisonError};
 
 use sekali::observer::{DeliveryAttempt, Observer, Received, Settled};
-use sekali::{Clock, Outcome, Status};
+use sekali::{Outcome, Status};
 
 use super::{LabelSet, Metrics};
 use crate::telemetry::logs::{log_attempt, log_delivery, log_message};
@@ -41,7 +41,6 @@ impl Observer for Metrics {
                 .get_or_create(&LabelSet([("source", source), ("type", event_type)]))
                 .inc();
         }
-        self.recent.count(&received, &Clock::System);
         log_delivery(&received);
     }
 

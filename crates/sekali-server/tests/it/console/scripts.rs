@@ -1,9 +1,9 @@
-//! API features for scripts: idempotent requests, body search and test deliveries.
+//! API features for scripts: idempotent requests, body search, test deliveries and the overview.
 
 use serde_json::{Value, json};
 
 use super::{Console, form_key, orders, some_events};
-use crate::support::Application;
+use crate::support::{Application, hook, order};
 
 const SECRET: &str = "whsec_bm90LWEtcmVhbC1zZWNyZXQtZm9yLXRlc3Rz";
 
@@ -190,4 +190,27 @@ fn a_test_delivery_bypasses_pending_messages() {
             .count("select count(*) from webhook_outbox", &[]),
         0
     );
+}
+
+#[test]
+fn the_overview_counts_each_delivery_at_once() {
+    let console = Console::start(&orders());
+    let paid = || hook("e", order("o-1", 1, "paid"));
+    let forged = paid().secret("not-ours-and-not-for-production");
+    for (hook, status) in [(paid(), 202), (paid(), 200), (paid(), 200), (forged, 401)] {
+        assert_eq!(hook.send(&console.server).status, status);
+    }
+    let token = console.token("eve", "viewer");
+    let overview = console
+        .api("GET /api/v1/overview", &token, &Value::Null)
+        .json();
+    let tally =
+        json!({ "accepted": 1, "duplicates": 2, "forged": 1, "refused": 0, "unavailable": 0 });
+    assert_eq!(overview["sources"], json!({ "orders": tally }));
+    let minutes = overview["minutes"].as_array().unwrap();
+    assert_eq!(minutes.len(), 60);
+    for (name, count) in tally.as_object().unwrap() {
+        let counts = minutes.iter().map(|minute| minute[name].as_u64().unwrap());
+        assert_eq!(counts.sum::<u64>(), count.as_u64().unwrap(), "{name}");
+    }
 }
