@@ -1,7 +1,6 @@
 //! Access tokens, console sessions and the audit log.
 //!
-//! Only hashes of token and session secrets are stored. A change and its audit entry commit in one transaction
-//! ([`Recorded`]).
+//! Only hashes of token and session secrets are stored. Audit entries are written through [`crate::actor`].
 
 use std::time::Duration;
 
@@ -293,30 +292,6 @@ impl AuditEntry {
             conn.roll_back_to_savepoint().await.step(Self::STEP)?;
         }
         Ok(false)
-    }
-}
-
-/// Runs a change and writes its audit entry in one transaction.
-#[derive(Clone, Debug)]
-pub struct Recorded<T> {
-    /// The audit entry.
-    pub act: AuditEntry,
-    /// The change itself.
-    pub change: T,
-}
-
-impl<T: Transaction> Transaction for Recorded<T> {
-    type Output = T::Output;
-    const STEP: &'static str = T::STEP;
-
-    fn within(&self) -> Duration {
-        self.change.within()
-    }
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<T::Output> {
-        let done = self.change.run(conn).await?;
-        self.act.run(conn).await?;
-        Ok(done)
     }
 }
 

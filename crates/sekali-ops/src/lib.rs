@@ -4,14 +4,22 @@
 //! Programs depend on `sekali`.
 
 pub mod access;
+pub mod actions;
+pub mod actor;
+pub mod bulk;
 pub mod corrections;
+pub mod display;
 pub mod fields;
+pub mod health;
 pub mod idempotency;
 pub mod import;
+pub mod last_hour;
 pub mod messages;
 pub mod prune;
 pub mod rebuild;
 #[cfg(feature = "axum")]
 pub mod reconcile;
 pub mod reports;
+pub mod test_delivery;
+pub mod tokens;
 pub mod traffic;

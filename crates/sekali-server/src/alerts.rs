@@ -14,10 +14,10 @@ use sekali::clock::millis;
 use sekali::engine::AlertEmitter;
 use sekali::store::{Latest, ReadLatest};
 use sekali::{Outcome, Store, chain};
+use sekali_ops::health::{ALERTS, Health, HealthProblem, ProblemKind};
 use serde::{Deserialize, Serialize};
 
-use crate::config::{ALERTS, AlertsConfig, Config};
-use crate::health::{Health, HealthProblem, ProblemKind};
+use crate::config::{AlertsConfig, Config};
 
 /// The change in a condition that an alert reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,6 +13,7 @@ use sekali::lock::Lock;
 use sekali::receive::{KeyOptions, PublicUrl, ReceiverOptions};
 use sekali::source::{Addresses, RateLimit, Span};
 use sekali::{Error, Limits, Source, SourceSettings, Sources};
+use sekali_ops::health::ALERTS;
 use sekali_verify::Pointer;
 use serde::Deserialize;
 
@@ -35,7 +36,7 @@ mod units;
 mod warnings;
 
 pub(crate) use admin::AdminConfig;
-pub(crate) use alerts::{ALERTS, AlertsConfig};
+pub(crate) use alerts::AlertsConfig;
 pub(crate) use destination::DestinationConfig;
 use explain::explain;
 pub(crate) use keys::KeysConfig;

@@ -14,7 +14,6 @@ mod rabbitmq;
 mod redis;
 #[cfg(feature = "sqs")]
 mod sqs;
-mod test_delivery;
 
 pub(crate) use json::{MessageJson, embed};
 pub(crate) use lines::JsonLines;
@@ -23,7 +22,6 @@ pub(crate) use rabbitmq::RabbitMq;
 pub(crate) use redis::Redis;
 #[cfg(feature = "sqs")]
 pub(crate) use sqs::Sqs;
-pub(crate) use test_delivery::TestDelivery;
 
 /// The certificates of a private authority. Some clients take the path, others the content.
 pub(crate) struct CaFile {

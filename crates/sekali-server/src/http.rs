@@ -3,15 +3,13 @@
 //! A listener limits the number of connections, and the time that a request's head may take.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, Bytes, to_bytes};
 use axum::routing::get;
 use sekali::Engine;
 use sekali::receive::Receiver;
+use sekali_ops::health::HealthSettings;
 
-use crate::health::HealthSettings;
 use crate::telemetry::Metrics;
 
 mod descriptors;
@@ -25,9 +23,6 @@ pub(crate) use descriptors::ConnectionLimits;
 pub(crate) use listener::{Listener, Routes};
 pub(crate) use pull::PullApi;
 pub(crate) use tls::Tls;
-
-/// The time limit for reading the body of a console, API or pull request.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state shared by all requests.
 pub(crate) struct ServerState {
@@ -83,12 +78,4 @@ pub(crate) fn internal(app: Arc<ServerState>) -> Router {
         .route("/readyz", get(health::ready))
         .merge(pull::routes())
         .with_state(app)
-}
-
-/// Reads a small body, with limits on size and time.
-pub(crate) async fn read_body(body: Body, max_bytes: usize) -> Result<Bytes, String> {
-    match tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, max_bytes)).await {
-        Ok(read) => read.map_err(|error| error.to_string()),
-        Err(_) => Err("timed out reading the request body".to_owned()),
-    }
 }

@@ -1,7 +1,9 @@
 //! Storage for the inbox and its queue, the outbox, entities, and the history of deliveries and attempts.
 
+mod recorded;
 pub mod traffic;
 
+pub use recorded::Recorded;
 pub use sekali_engine::store::{
     ChangeReplay, EventFilter, FindRedrivable, FindRejected, FindSpan, HandshakeOutcome,
     HandshakeRow, KeepRejected, ListHandshakes, ListRejected, ListReplays, ListReplaysAfter,
@@ -11,7 +13,7 @@ pub use sekali_engine::store::{
 };
 pub use sekali_ops::access::{
     ActRow, AddToken, AuditEntry, CloseSession, FindPerson, ListActs, ListTokens, OpenSession,
-    Person, Proves, Recorded, RevokeToken, SecretHash, TokenRow,
+    Person, Proves, RevokeToken, SecretHash, TokenRow,
 };
 pub use sekali_ops::corrections::{AcceptVariant, DismissVariant, Erase, ResetEntity};
 pub use sekali_ops::fields::{ReadVanishedFields, VanishedField};

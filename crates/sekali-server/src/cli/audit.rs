@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use sekali::Store;
+use sekali_ops::actor::Actor;
 
 use super::output;
-use crate::actor::Actor;
 use crate::config::environment;
 
 /// Whether the database role was refused an entry. A command may write many, and says so once.

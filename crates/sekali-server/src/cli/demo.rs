@@ -12,15 +12,14 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use sekali::store::ReadDepth;
 use sekali::{Store, reason};
+use sekali_ops::tokens::new_token;
 use tokio::sync::oneshot;
 
-use super::output;
 use super::traffic::{SendRate, SendTarget, progress, send};
-use super::{DONE, FAILED};
+use super::{DONE, FAILED, output};
 use crate::config::Config;
 use crate::role::Role;
 use crate::run;
-use crate::tokens::new_token;
 
 mod check;
 mod requests;

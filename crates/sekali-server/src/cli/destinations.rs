@@ -9,14 +9,14 @@ use sekali::forward::Forwarder;
 use sekali::receive::Applications;
 use sekali::store::{PausedDestinations, ReadDepth};
 use sekali::{Clock, Error};
+use sekali_ops::actions;
+use sekali_ops::test_delivery::TestDelivery;
 use serde::Serialize;
 
-use super::audit;
 use super::output::{self, or_dash, time};
-use super::{ConfigArgs, DONE, FAILED};
+use super::{ConfigArgs, DONE, FAILED, audit};
 use crate::config::Config;
-use crate::destination::TestDelivery;
-use crate::{actions, run};
+use crate::run;
 
 /// How long `test` waits for the database, which it needs only for the audit log.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(3);

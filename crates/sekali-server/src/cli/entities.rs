@@ -8,11 +8,10 @@ use sekali::store::{
     EntityHistory, EntityRow, EntityTypes, FindEntity, ListEntities, ListGaps, ResetEntity,
     ShowEntity, WaitingEntity,
 };
+use sekali_ops::display::redact::redact_rows;
 
-use super::audit;
 use super::output::{self, or_dash, time, time_ns};
-use super::{ConfigArgs, DONE};
-use crate::hidden::redact_rows;
+use super::{ConfigArgs, DONE, audit};
 use crate::run;
 
 #[derive(Debug, Subcommand)]

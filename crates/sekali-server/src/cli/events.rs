@@ -3,10 +3,10 @@
 use clap::{Args, Subcommand};
 use sekali::Store;
 use sekali::store::{CountStatuses, EventPage, EventRow, ShowEvent, StatusCounts, Story};
+use sekali_ops::display::redact::redact_rows;
 
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE};
-use crate::hidden::redact_rows;
 use crate::run;
 
 mod actions;

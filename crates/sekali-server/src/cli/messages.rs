@@ -7,12 +7,11 @@ use sekali::store::{
     SendRow,
 };
 use sekali::{Error, Reason, Store};
+use sekali_ops::bulk::{self, Selection};
 use serde_json::json;
 
-use super::audit;
 use super::output::{self, or_dash, time};
-use super::{ConfigArgs, DONE};
-use crate::bulk::{self, Selection};
+use super::{ConfigArgs, DONE, audit};
 use crate::config::Config;
 use crate::run;
 

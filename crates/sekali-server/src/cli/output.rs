@@ -12,8 +12,8 @@ use tokio::io::Interest;
 use tokio::net::unix::pipe;
 
 use crate::config::environment;
-pub(super) use crate::format::{or_dash, origin_mark, time, time_ns};
-use crate::unsafe_text::{escape, escape_json};
+pub(super) use sekali_ops::display::format::{or_dash, origin_mark, time, time_ns};
+use sekali_ops::display::unsafe_text::{escape, escape_json};
 
 mod layout;
 

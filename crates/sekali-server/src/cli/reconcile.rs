@@ -8,10 +8,10 @@ use clap::Args;
 use indicatif::ProgressBar;
 use sekali::Clock;
 use sekali::reconcile::{MissingEvent, Obstacle, Progress, Recovery, Report, RunOptions};
+use sekali_ops::display::format::parse_time;
 
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE, audit};
-use crate::format::parse_time;
 use crate::run;
 
 #[derive(Debug, Args)]

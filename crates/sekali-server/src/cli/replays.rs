@@ -3,11 +3,11 @@
 use clap::{Args, Subcommand};
 use sekali::reason::ReplayStatus;
 use sekali::store::{ListReplays, ReplayRow};
+use sekali_ops::actions;
 
-use super::audit;
 use super::output::{self, time};
-use super::{ConfigArgs, DONE};
-use crate::{actions, run};
+use super::{ConfigArgs, DONE, audit};
+use crate::run;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Replays {

@@ -1,9 +1,9 @@
 //! `sekali status`: prints the verdict.
 
 use clap::Args;
+use sekali_ops::health::Health;
 
 use super::{ConfigArgs, DONE, FAILED, output};
-use crate::health::Health;
 use crate::run;
 
 #[derive(Debug, Args)]

@@ -4,12 +4,11 @@ use clap::{Args, Subcommand};
 use sekali::reason::Role;
 use sekali::source::Span;
 use sekali::store::{ListTokens, RevokeToken, TokenRow};
+use sekali_ops::tokens::new_token;
 
-use super::audit;
 use super::output::{self, or_dash, time};
-use super::{ConfigArgs, DONE};
+use super::{ConfigArgs, DONE, audit};
 use crate::run;
-use crate::tokens::new_token;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {

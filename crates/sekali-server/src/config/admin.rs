@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 
+use sekali_console::ConsoleSettings;
 use sekali_verify::Pointer;
 use serde::Deserialize;
 
 use super::Config;
-use crate::admin::ConsoleSettings;
 
 /// The settings of the console and the API.
 #[derive(Clone, Debug, Deserialize)]

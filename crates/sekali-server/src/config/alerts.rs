@@ -5,14 +5,11 @@ use std::time::Duration;
 use sekali::effect::EffectSettings;
 use sekali::source::Span;
 use sekali::{Error, Result, Source, SourceSettings};
+use sekali_ops::health::{ALERTS, HealthSettings};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::Config;
-use crate::health::HealthSettings;
-
-/// The id of the built-in source whose events are alerts.
-pub(crate) const ALERTS: &str = "sekali";
 
 /// The thresholds and effects of alerts.
 #[derive(Clone, Debug, Deserialize)]

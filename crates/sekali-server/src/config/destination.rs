@@ -10,10 +10,10 @@ use sekali::outbox::Edit;
 use sekali::retry::Retry;
 use sekali::source::{RetryConfig, Span};
 use sekali::{Destination, Error, Result};
+use sekali_ops::display::body::without_private;
 use serde::Deserialize;
 
 use super::Config;
-use crate::body::without_private;
 
 mod target;
 

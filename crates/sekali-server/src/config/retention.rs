@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use anyhow::bail;
 use sekali::store::Retention;
+use sekali_ops::health::ALERTS;
 use serde::Deserialize;
 
-use super::{ALERTS, Config, Keep};
+use super::{Config, Keep};
 
 /// How long stored data is kept. `"forever"` disables pruning.
 #[derive(Clone, Debug, Deserialize)]

@@ -7,11 +7,11 @@ use sekali::forward::IdempotencyKey;
 use sekali::machine::Machine;
 use sekali::order::EffectOrder;
 use sekali::{Source, Sources, Warning, WarningCode};
+use sekali_ops::health::ALERTS;
 use sekali_verify::Preset;
 use serde::Deserialize;
 
 use super::Config;
-use super::alerts::ALERTS;
 use super::explain::pasted;
 
 /// The `[check]` table.

@@ -7,9 +7,9 @@ use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 use sekali::error::{DbErrorKind, Error};
 use sekali::store::{ReadDepth, read_stalls};
+use sekali_ops::health::Health;
 
 use super::ServerState;
-use crate::health::Health;
 
 /// Reports that the process is running.
 pub(crate) async fn live() -> &'static str {

@@ -22,9 +22,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::{BODY_TIMEOUT, ServerState};
+use super::ServerState;
 use crate::destination::MessageJson;
 
+/// The time limit for reading a request's body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest request body. Its only long field is a failure reason.
 const MAX_BODY_BYTES: usize = 64 << 10;
 /// The most messages that one request leases.

@@ -14,14 +14,14 @@ use sekali::lock::Lock;
 use sekali::observer::Observer;
 use sekali::receive::{Applications, Receiver};
 use sekali::{Clock, Destination, Engine, EngineOptions, Sources, Store, chain};
+use sekali_ops::health::ALERTS;
+use sekali_ops::last_hour::LastHour;
 use tokio::task::JoinHandle;
 
 use super::{history, prune};
-use crate::admin;
 use crate::alerts;
-use crate::config::{ALERTS, Config, LockConfig};
+use crate::config::{Config, LockConfig};
 use crate::http::{self, PullApi, Routes, ServerState};
-use crate::last_hour::LastHour;
 use crate::role::Role;
 use crate::telemetry::{Metrics, Traces};
 
@@ -122,7 +122,7 @@ impl Serving {
         );
         let app = Arc::new(app);
         let admin = config.console().map_or_else(Router::new, |settings| {
-            admin::router(
+            sekali_console::router(
                 &engine,
                 destinations.clone(),
                 process.last_hour.clone(),

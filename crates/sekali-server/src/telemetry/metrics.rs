@@ -11,13 +11,13 @@ use prometheus_client::registry::Registry;
 use sekali::lock::Lock;
 use sekali::store::Depth;
 use sekali::{Outcome, Sources};
+use sekali_ops::health::HealthProblem;
+use sekali_ops::last_hour::DeliveryTotals;
 
 use super::labels::{LabelSet, TypeLabels};
 use super::lock::LockCollector;
 use super::missing::MissingGauges;
 use super::queues::QueueGauges;
-use crate::health::HealthProblem;
-use crate::last_hour::DeliveryTotals;
 
 mod observer;
 

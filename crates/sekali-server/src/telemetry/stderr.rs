@@ -1,12 +1,14 @@
 //! Writes the log on its own thread. If standard error fails or blocks, lines are dropped and the server carries on.
 
 use std::io::{self, IsTerminal as _, Write};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use sekali_ops::display::unsafe_text::escape_json;
+
 use crate::config::LogFormat;
-use crate::unsafe_text::escape_json;
 
 /// How many bytes of lines may wait.
 const MAX_QUEUED: usize = 4 << 20;

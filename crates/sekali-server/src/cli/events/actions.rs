@@ -6,14 +6,15 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use sekali::store::{Erase, EventFilter, Redrive, ShowEvent};
 use sekali::{Error, Store};
+use sekali_ops::actions;
+use sekali_ops::bulk::{self, Selection, expect_unfinished};
+use sekali_ops::display::format::counted;
 use serde_json::json;
 
 use super::EventArgs;
 use super::filter::FilterArgs;
-use crate::bulk::{self, Selection, expect_unfinished};
 use crate::cli::{ConfigArgs, DONE, audit, output};
-use crate::format::counted;
-use crate::{actions, run};
+use crate::run;
 
 #[derive(Debug, Args)]
 pub(crate) struct RedriveArgs {

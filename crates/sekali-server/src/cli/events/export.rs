@@ -7,16 +7,16 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
 use sekali::store::{EventRow, StoredEvent};
+use sekali_ops::display::body::without_private;
+use sekali_ops::display::unsafe_text::escape_json;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::scan::EventSelection;
-use crate::body::without_private;
-use crate::cli::output::{time, time_ns};
-use crate::cli::{ConfigArgs, DONE, output};
+use crate::cli::output::{self, time, time_ns};
+use crate::cli::{ConfigArgs, DONE};
 use crate::destination::embed;
 use crate::run;
-use crate::unsafe_text::escape_json;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum Format {

@@ -4,8 +4,7 @@ use anyhow::bail;
 use clap::Args;
 use sekali::store::{EventFilter, ListEvents};
 use sekali::{Reason, Status};
-
-use crate::format::parse_time;
+use sekali_ops::display::format::parse_time;
 
 #[derive(Debug, Args)]
 pub(super) struct FilterArgs {

@@ -4,12 +4,13 @@ use anyhow::bail;
 use clap::Args;
 use sekali::Error;
 use sekali::store::{ShowEvent, StartReplay};
+use sekali_ops::actions;
 
 use super::scan::EventSelection;
 use super::wait;
 use crate::cli::{ConfigArgs, DONE, audit, output};
 use crate::config::Config;
-use crate::{actions, run};
+use crate::run;
 
 #[derive(Debug, Args)]
 pub(crate) struct Replay {

@@ -3,14 +3,13 @@
 use clap::Args;
 use sekali::Reason;
 use sekali::store::{EventRow, Story, VariantRow};
+use sekali_ops::display::body::without_private;
+use sekali_ops::display::format::{columns_note, signature};
+use sekali_ops::display::redact::redact_story;
 
 use super::EventArgs;
-use crate::body::without_private;
-use crate::cli::output::{or_dash, time, time_ns};
-use crate::cli::{DONE, entities, messages, output};
-use crate::decision::columns_note;
-use crate::format::signature;
-use crate::hidden::redact_story;
+use crate::cli::output::{self, or_dash, time, time_ns};
+use crate::cli::{DONE, entities, messages};
 
 #[derive(Debug, Args)]
 pub(crate) struct ShowEventArgs {

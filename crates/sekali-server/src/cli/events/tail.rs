@@ -6,12 +6,12 @@ use std::time::Duration;
 use clap::Args;
 use sekali::Store;
 use sekali::store::EventRow;
+use sekali_ops::display::redact::redact_rows;
 
 use super::filter::FilterArgs;
 use crate::cli::output::{self, or_dash, time};
 use crate::cli::{ConfigArgs, DONE};
 use crate::config::Config;
-use crate::hidden::redact_rows;
 use crate::run;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,0 +1,210 @@
+//! The actions of console and API users. Each change commits together with its audit log entry.
+
+use std::sync::PoisonError;
+
+use sekali_engine::sources::outbox::Destination;
+use sekali_engine::store::{EventFilter, VariantRow};
+use sekali_ops::actions;
+use sekali_ops::actor::Actor;
+use sekali_ops::corrections::DismissVariant;
+use sekali_ops::display::body::without_private;
+use sekali_ops::display::redact::redact_story;
+use sekali_ops::idempotency::{Finished, IdempotentChange, RequestKey};
+use sekali_ops::reports::{ColumnChange, EntityHistory, ShowEvent, Story};
+use sekali_ops::test_delivery::TestDelivery;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::problem::Problem;
+use super::state::Admin;
+
+/// Runs a closure when dropped.
+struct OnDrop<F: FnMut()>(F);
+
+impl<F: FnMut()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        self.0();
+    }
+}
+
+impl Admin {
+    /// Runs work that takes several transactions, and stores its result. If it is interrupted, a retry does the rest.
+    pub(super) async fn in_steps<T>(
+        &self,
+        actor: &Actor,
+        work: impl Future<Output = Result<T, Problem>>,
+    ) -> Result<T, Problem>
+    where
+        T: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
+    {
+        let Some(request) = &actor.request else {
+            return work.await;
+        };
+        let _guard = self.begin(request)?;
+        if let Some(known) = actor.stored_result(&self.store).await? {
+            return Ok(known);
+        }
+        let end = IdempotentChange {
+            request: actor.request.clone(),
+            change: Finished(work.await?),
+        };
+        Ok(self.store.write(end).await?)
+    }
+
+    /// Marks a request as in flight until the guard is dropped. Fails if it is already in flight.
+    fn begin(&self, request: &RequestKey) -> Result<impl Drop + use<'_>, Problem> {
+        let key = format!("{} {}", request.token_id, request.key);
+        let in_flight = || {
+            self.in_flight
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        if !in_flight().insert(key.clone()) {
+            let problem =
+                "a request with this idempotency key is still running; try again later".into();
+            return Err(sekali_db::error::Error::Conflict { problem }.into());
+        }
+        Ok(OnDrop(move || {
+            in_flight().remove(&key);
+        }))
+    }
+
+    /// Reads an event's history. `id` is the event id, or `#` and the sequence number.
+    pub(super) async fn story(&self, id: &str, source: Option<&str>) -> Result<Story, Problem> {
+        let show = ShowEvent {
+            id: id.to_owned(),
+            source: source.map(str::to_owned),
+        };
+        let mut story = self.store.read(show).await?;
+        redact_story(&mut story, &self.store, &self.settings.private).await?;
+        Ok(story)
+    }
+
+    /// Records in the audit log that a user viewed an event's body.
+    pub(super) async fn audit_body_view(
+        &self,
+        actor: &Actor,
+        story: &Story,
+    ) -> Result<(), Problem> {
+        let event = &story.event;
+        let subject = format!("#{} {} of {}", event.seq, event.event_id, event.source);
+        Ok(actor.record(&self.store, "event.look", &subject).await?)
+    }
+
+    /// Records a body search in the audit log. The search text is omitted, because the log outlives the bodies.
+    pub(super) async fn audit_search(
+        &self,
+        actor: &Actor,
+        filter: &EventFilter,
+    ) -> Result<(), Problem> {
+        let filter = serde_json::to_string(filter).unwrap_or_default();
+        Ok(actor.record(&self.store, "events.search", &filter).await?)
+    }
+
+    /// Returns the columns that each event of an entity changed, and records the access in the audit log.
+    pub(super) async fn changes(
+        &self,
+        actor: &Actor,
+        entity: &EntityHistory,
+    ) -> Result<Vec<ColumnChange>, Problem> {
+        let source = self
+            .sources
+            .get(&entity.source)
+            .ok_or_else(|| Problem::not_found("source", &entity.source))?;
+        let subject = format!(
+            "{} {} of {}",
+            entity.entity_type, entity.entity_id, entity.source
+        );
+        actor.record(&self.store, "entity.look", &subject).await?;
+        let seqs = entity.events.iter().rev().map(|event| event.seq).collect();
+        let open = |body: &[u8]| without_private(body, &self.settings.private).into_owned();
+        Ok(sekali_ops::reports::changes(&self.store, source, seqs, open).await?)
+    }
+
+    /// Retries one event. With `force`, a finished event is applied again.
+    pub(super) async fn redrive_one(
+        &self,
+        actor: &Actor,
+        seq: i64,
+        force: bool,
+    ) -> Result<(), Problem> {
+        let note = actor.note(if force { "replayed" } else { "redriven" });
+        Ok(actions::redrive_event(&self.store, actor, seq, force, note).await?)
+    }
+
+    /// Stores a variant as a separate event, and returns its sequence number.
+    pub(super) async fn accept(
+        &self,
+        actor: &Actor,
+        story: &Story,
+        variant: i64,
+    ) -> Result<i64, Problem> {
+        let variant = find_variant(story, variant)?;
+        let source = self
+            .sources
+            .get(&story.event.source)
+            .ok_or_else(|| Problem::not_found("source", &story.event.source))?;
+        let accepted =
+            actions::accept_variant(&self.store, actor, source, &story.event, variant).await?;
+        Ok(accepted.seq)
+    }
+
+    /// Marks a variant as needing no action.
+    pub(super) async fn dismiss(
+        &self,
+        actor: &Actor,
+        story: &Story,
+        variant: i64,
+    ) -> Result<(), Problem> {
+        let id = find_variant(story, variant)?.id;
+        let subject = format!("variant {id} of {}", story.event.event_id);
+        Ok(actor
+            .commit(
+                &self.store,
+                "variant.dismiss",
+                &subject,
+                DismissVariant { id },
+            )
+            .await?)
+    }
+
+    /// Returns the destination with this id, or fails if it is not configured.
+    pub(super) fn expect_destination(&self, id: &str) -> Result<&Destination, Problem> {
+        self.destinations
+            .iter()
+            .find(|known| *known.id == *id)
+            .ok_or_else(|| Problem::not_found("destination", id))
+    }
+
+    /// Pauses delivery to a destination.
+    pub(super) async fn pause(&self, actor: &Actor, id: &str) -> Result<(), Problem> {
+        self.expect_destination(id)?;
+        Ok(actions::pause_destination(&self.store, actor, id).await?)
+    }
+
+    /// Resumes delivery to a destination.
+    pub(super) async fn resume(&self, actor: &Actor, id: &str) -> Result<(), Problem> {
+        self.expect_destination(id)?;
+        Ok(actions::resume_destination(&self.store, actor, id).await?)
+    }
+
+    /// Sends a test message to a destination, bypassing its queue.
+    pub(super) async fn send_test(&self, actor: &Actor, id: &str) -> Result<TestDelivery, Problem> {
+        let destination = self.expect_destination(id)?;
+        let send = async {
+            actor.record(&self.store, "destination.test", id).await?;
+            TestDelivery::send(destination)
+                .await
+                .map_err(|error| Problem::invalid(error.to_string()))
+        };
+        self.in_steps(actor, send).await
+    }
+}
+
+fn find_variant(story: &Story, id: i64) -> Result<&VariantRow, Problem> {
+    story
+        .variants
+        .iter()
+        .find(|variant| variant.id == id)
+        .ok_or_else(|| Problem::not_found("variant", &id.to_string()))
+}

@@ -1,0 +1,342 @@
+//! The API under `/api/v1`. It requires a token, and returns the same rows that commands print with `--json`.
+//!
+//! To add an endpoint, register it in [`routes`] and give it an entry in `api/examples.json`. A list returns a
+//! [`Page`]. The doc comments of its input and output types become the OpenAPI descriptions. Generated clients use the
+//! operation ids and the names of output types, so neither may change.
+
+use std::str::FromStr;
+use std::sync::Arc;
+
+use axum::Router;
+use schemars::JsonSchema;
+use sekali_engine::store::{ListReplaysAfter, ReplayRow};
+use sekali_ops::access::{ActRow, ListActs};
+use sekali_ops::actions;
+use sekali_ops::health::{Health, Verdict};
+use sekali_ops::reports::{ListVariants, OpenVariant};
+use sekali_ops::test_delivery::TestDelivery;
+use serde::{Deserialize, Serialize};
+
+use super::input::{EventQuery, rows};
+use super::problem::Problem;
+use super::queries::{DestinationView, Overview, SourceView};
+use super::replays::{ReplayTarget, replay_step};
+use super::state::Admin;
+
+mod endpoint;
+mod entities;
+mod events;
+mod examples;
+mod numbers;
+mod openapi;
+mod output;
+
+use endpoint::{ApiCall, ApiResult, Changed, Endpoints};
+use output::Page;
+
+/// Returns the routes of the API.
+pub(super) fn routes() -> Router<Arc<Admin>> {
+    let api = Endpoints::new()
+        .get(
+            "/status",
+            "getStatus",
+            "Get the problems that need an operator",
+            status,
+        )
+        .get(
+            "/overview",
+            "getOverview",
+            "Get a summary of health and traffic",
+            overview,
+        )
+        .get("/sources", "listSources", "List sources", sources);
+    entities::add(events::add(api))
+        .get(
+            "/destinations",
+            "listDestinations",
+            "List destinations",
+            destinations,
+        )
+        .post(
+            "/destinations/{id}/pause",
+            "pauseDestination",
+            "Pause a destination",
+            pause,
+        )
+        .post(
+            "/destinations/{id}/resume",
+            "resumeDestination",
+            "Resume a destination",
+            resume,
+        )
+        .post(
+            "/destinations/{id}/redrive",
+            "redriveDestination",
+            "Retry a destination's dead letters",
+            redrive_messages,
+        )
+        .post(
+            "/destinations/{id}/test",
+            "testDestination",
+            "Send a test message to a destination",
+            test_destination,
+        )
+        .get(
+            "/replays",
+            "listReplays",
+            "List replays, newest first",
+            replays,
+        )
+        .get(
+            "/replays/preview",
+            "previewReplay",
+            "Count the events that a replay would cover",
+            preview,
+        )
+        .post(
+            "/replays",
+            "startReplay",
+            "Start a replay, which applies or delivers events again",
+            replay,
+        )
+        .post(
+            "/replays/{id}/{step}",
+            "changeReplay",
+            "Pause, resume or cancel a replay",
+            change_replay,
+        )
+        .get(
+            "/variants",
+            "listVariants",
+            "List unreviewed variants (known event ids with different content)",
+            variants,
+        )
+        .get(
+            "/audit",
+            "listAuditEntries",
+            "List audit log entries, newest first",
+            audit,
+        )
+        .routes()
+}
+
+/// No parameters.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct NoInput {}
+
+async fn status(call: ApiCall<NoInput>) -> ApiResult<Verdict> {
+    let health = Health::read_all(&call.admin.store, &call.admin.settings.health).await?;
+    Ok(health.verdict())
+}
+
+async fn overview(call: ApiCall<NoInput>) -> ApiResult<Overview> {
+    call.admin.overview().await
+}
+
+/// The paging parameters of a list from the configuration.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ConfiguredQuery {
+    /// The id of the last row on the previous page.
+    after: Option<String>,
+    /// The maximum number of rows, 1 to 500. Default: all rows.
+    #[schemars(range(min = 1, max = 500))]
+    limit: Option<i64>,
+}
+
+impl ConfiguredQuery {
+    fn page<T>(&self, mut all: Vec<T>, id: fn(&T) -> &String) -> ApiResult<Page<Vec<T>>> {
+        if let Some(after) = &self.after {
+            let last = all
+                .iter()
+                .position(|row| id(row) == after)
+                .ok_or_else(|| Problem::invalid(format!("after: {after} is not configured")))?;
+            all.drain(..=last);
+        }
+        let limit = if self.limit.is_some() {
+            rows(self.limit)?
+        } else {
+            i64::MAX
+        };
+        Ok(Page::first(all, limit, |last| {
+            vec![("after", id(last).clone())]
+        }))
+    }
+}
+
+async fn sources(call: ApiCall<ConfiguredQuery>) -> ApiResult<Page<Vec<SourceView>>> {
+    call.input.page(call.admin.sources(), |source| &source.id)
+}
+
+async fn destinations(call: ApiCall<ConfiguredQuery>) -> ApiResult<Page<Vec<DestinationView>>> {
+    let all = call.admin.destinations().await?;
+    call.input.page(all, |destination| &destination.id)
+}
+
+/// An action on one destination.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct DestinationAction {
+    /// The destination's id.
+    id: String,
+    /// The reason, for the audit log.
+    why: Option<String>,
+}
+
+async fn pause(call: ApiCall<DestinationAction>) -> ApiResult<Changed> {
+    let DestinationAction { id, why } = call.input;
+    call.admin.pause(&call.actor.with_reason(why), &id).await?;
+    Ok(Changed { count: 1 })
+}
+
+async fn resume(call: ApiCall<DestinationAction>) -> ApiResult<Changed> {
+    let DestinationAction { id, why } = call.input;
+    call.admin.resume(&call.actor.with_reason(why), &id).await?;
+    Ok(Changed { count: 1 })
+}
+
+async fn redrive_messages(call: ApiCall<DestinationAction>) -> ApiResult<Changed> {
+    let DestinationAction { id, why } = call.input;
+    let actor = call.actor.with_reason(why);
+    let count = call.admin.redrive_messages(&actor, &id).await?;
+    Ok(Changed { count })
+}
+
+async fn test_destination(call: ApiCall<DestinationAction>) -> ApiResult<TestDelivery> {
+    let DestinationAction { id, why } = call.input;
+    call.admin
+        .send_test(&call.actor.with_reason(why), &id)
+        .await
+}
+
+/// The paging parameters of the list of replays.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ReplaysQuery {
+    /// Where to continue. The link to the next page contains it.
+    cursor: Option<String>,
+    /// The maximum number of rows, 1 to 500. Default: 100.
+    #[schemars(range(min = 1, max = 500))]
+    limit: Option<i64>,
+}
+
+/// Parses the cursor of a list that is ordered by time: the time, a dot, and an id that breaks ties.
+fn parse_cursor<T: FromStr>(cursor: &str) -> ApiResult<(i64, T)> {
+    cursor
+        .split_once('.')
+        .filter(|(_, id)| id.bytes().all(|byte| byte.is_ascii_graphic()))
+        .and_then(|(at, id)| at.parse().ok().zip(id.parse().ok()))
+        .ok_or_else(|| Problem::invalid("cursor: must come from the link to the next page"))
+}
+
+async fn replays(call: ApiCall<ReplaysQuery>) -> ApiResult<Page<Vec<ReplayRow>>> {
+    let limit = rows(call.input.limit.or(Some(100)))?;
+    let after = call.input.cursor.as_deref().map(parse_cursor).transpose()?;
+    let list = ListReplaysAfter::new(after, limit + 1);
+    let found = call.admin.store.read(list).await?;
+    Ok(Page::first(found, limit, |last| {
+        vec![("cursor", format!("{}.{}", last.started_at, last.id))]
+    }))
+}
+
+async fn preview(call: ApiCall<EventQuery>) -> ApiResult<Changed> {
+    let count = call.admin.count(&call.input).await?;
+    Ok(Changed { count })
+}
+
+/// A request to start a replay.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct NewReplay {
+    /// The events to replay.
+    which: EventQuery,
+    /// The reason, for the audit log.
+    why: String,
+    /// The destination that gets the events again. If omitted, the events are applied again.
+    destination: Option<String>,
+    /// Whether finished events are applied again, too.
+    #[serde(default)]
+    force: bool,
+    /// The maximum number of events per second. Default: 200.
+    per_second: Option<i64>,
+}
+
+/// The id of the new replay.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Called")]
+struct ReplayId {
+    id: String,
+}
+
+async fn replay(call: ApiCall<NewReplay>) -> ApiResult<ReplayId> {
+    let NewReplay {
+        which,
+        why,
+        destination,
+        force,
+        per_second,
+    } = call.input;
+    let actor = call.actor.with_reason(Some(why));
+    let target = ReplayTarget {
+        destination,
+        force,
+        per_second: per_second.unwrap_or(200),
+    };
+    let id = call.admin.replay(&actor, &which, target).await?;
+    Ok(ReplayId { id })
+}
+
+/// A request to pause, resume or cancel a replay.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ReplayStep {
+    /// The replay's id.
+    id: String,
+    /// `pause`, `resume` or `cancel`.
+    step: String,
+    /// The reason, for the audit log.
+    why: Option<String>,
+}
+
+async fn change_replay(call: ApiCall<ReplayStep>) -> ApiResult<Changed> {
+    let ReplayStep { id, step, why } = call.input;
+    let (actor, to) = (call.actor.with_reason(why), replay_step(&step)?);
+    actions::change_replay(&call.admin.store, &actor, &id, to).await?;
+    Ok(Changed { count: 1 })
+}
+
+/// The paging parameters of a list.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct PageQuery {
+    /// Only rows with an id below this one. Use it to get the next page.
+    before: Option<i64>,
+    /// The maximum number of rows, 1 to 500.
+    #[schemars(range(min = 1, max = 500))]
+    limit: Option<i64>,
+}
+
+async fn variants(call: ApiCall<PageQuery>) -> ApiResult<Page<Vec<OpenVariant>>> {
+    let limit = rows(call.input.limit)?;
+    let list = ListVariants {
+        before: call.input.before,
+        limit: limit + 1,
+    };
+    let found = call.admin.store.read(list).await?;
+    Ok(Page::first(found, limit, |last| {
+        vec![("before", last.id.to_string())]
+    }))
+}
+
+async fn audit(call: ApiCall<PageQuery>) -> ApiResult<Page<Vec<ActRow>>> {
+    let limit = rows(call.input.limit)?;
+    let list = ListActs {
+        before: call.input.before,
+        limit: limit + 1,
+    };
+    let found = call.admin.store.read(list).await?;
+    Ok(Page::first(found, limit, |last| {
+        vec![("before", last.id.to_string())]
+    }))
+}

@@ -1,0 +1,194 @@
+//! The API endpoints that list, show and retry events, and accept or dismiss their variants.
+
+use schemars::JsonSchema;
+use sekali_ops::display::body;
+use sekali_ops::reports::{EventRow, Story};
+use serde::{Deserialize, Serialize};
+
+use super::endpoint::{ApiCall, ApiResult, Changed, Endpoints};
+use super::output::{List, Page};
+use crate::input::EventQuery;
+use crate::problem::Problem;
+use crate::state::Admin;
+
+/// Registers the event endpoints.
+pub(super) fn add(api: Endpoints) -> Endpoints {
+    const ACCEPT: &str = "/events/{id}/variants/{variant}/accept";
+    const DISMISS: &str = "/events/{id}/variants/{variant}/dismiss";
+    api.get("/events", "listEvents", "List events, newest first", events)
+        .get(
+            "/events/{id}",
+            "getEvent",
+            "Get an event and its history",
+            event,
+        )
+        .post(
+            "/events/redrive",
+            "redriveEvents",
+            "Retry dead letters",
+            redrive,
+        )
+        .post(
+            "/events/{id}/redrive",
+            "redriveEvent",
+            "Retry one event, or apply it again",
+            redrive_one,
+        )
+        .post(
+            ACCEPT,
+            "acceptVariant",
+            "Accept a variant as a separate event",
+            accept,
+        )
+        .post(DISMISS, "dismissVariant", "Dismiss a variant", dismiss)
+}
+
+/// A page of events.
+#[derive(Serialize, JsonSchema)]
+struct Events {
+    events: Vec<EventRow>,
+    /// The value of `before` for the next page. Null if no more events can match.
+    next: Option<i64>,
+}
+
+impl List for Events {
+    type Item = EventRow;
+
+    fn items(&self) -> &[EventRow] {
+        &self.events
+    }
+}
+
+async fn events(call: ApiCall<EventQuery>) -> ApiResult<Page<Events>> {
+    let page = call.admin.events(&call.actor, &call.input).await?;
+    Ok(Page {
+        next: page.next.map(|seq| vec![("before", seq.to_string())]),
+        list: Events {
+            events: page.events,
+            next: page.next,
+        },
+    })
+}
+
+/// A request for one event.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct EventLookup {
+    /// The event's id, or `#` and its number.
+    id: String,
+    /// The source, if the id is ambiguous.
+    source: Option<String>,
+    /// Whether to include the body. Private values stay hidden, and the access is recorded in the audit log.
+    #[serde(default)]
+    body: bool,
+}
+
+/// An event and its history.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Told")]
+struct EventDetails {
+    #[serde(flatten)]
+    story: Story,
+    /// The body, if it was requested and is still stored.
+    body: Option<String>,
+}
+
+async fn event(call: ApiCall<EventLookup>) -> ApiResult<EventDetails> {
+    let ApiCall {
+        admin,
+        actor,
+        input,
+    } = call;
+    let story = admin.story(&input.id, input.source.as_deref()).await?;
+    let mut shown = None;
+    if input.body {
+        admin.audit_body_view(&actor, &story).await?;
+        let private = &admin.settings.private;
+        shown = story
+            .body
+            .as_deref()
+            .map(|body| body::pretty(body, private));
+    }
+    Ok(EventDetails { story, body: shown })
+}
+
+/// A request to retry all matching events.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct RedriveAll {
+    /// The events to retry. The status defaults to `dead_letter`.
+    #[serde(default)]
+    which: EventQuery,
+    /// The reason, for the audit log.
+    why: Option<String>,
+}
+
+async fn redrive(call: ApiCall<RedriveAll>) -> ApiResult<Changed> {
+    let RedriveAll { which, why } = call.input;
+    let actor = call.actor.with_reason(why);
+    let count = call.admin.redrive_events(&actor, &which).await?;
+    Ok(Changed { count })
+}
+
+/// A request to retry one event.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct RedriveOne {
+    /// The event's id, or `#` and its number.
+    id: String,
+    /// The source, if the id is ambiguous.
+    source: Option<String>,
+    /// Whether to apply the event again even if it is finished.
+    #[serde(default)]
+    force: bool,
+    /// The reason, for the audit log.
+    why: Option<String>,
+}
+
+async fn redrive_one(call: ApiCall<RedriveOne>) -> ApiResult<Changed> {
+    let (admin, input) = (call.admin, call.input);
+    let story = admin.story(&input.id, input.source.as_deref()).await?;
+    let actor = call.actor.with_reason(input.why);
+    admin
+        .redrive_one(&actor, story.event.seq, input.force)
+        .await?;
+    Ok(Changed { count: 1 })
+}
+
+/// A request to accept or dismiss a variant, which is different content under a known event id.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct VariantAction {
+    /// The event's id, or `#` and its number.
+    id: String,
+    /// The number of the variant.
+    variant: String,
+    /// The source, if the id is ambiguous.
+    source: Option<String>,
+    /// The reason, for the audit log.
+    why: Option<String>,
+}
+
+impl VariantAction {
+    async fn story(&self, admin: &Admin) -> ApiResult<(Story, i64)> {
+        let number = self
+            .variant
+            .parse()
+            .map_err(|_| Problem::not_found("variant", &self.variant))?;
+        Ok((admin.story(&self.id, self.source.as_deref()).await?, number))
+    }
+}
+
+async fn accept(call: ApiCall<VariantAction>) -> ApiResult<Changed> {
+    let (story, variant) = call.input.story(&call.admin).await?;
+    let actor = call.actor.with_reason(call.input.why);
+    call.admin.accept(&actor, &story, variant).await?;
+    Ok(Changed { count: 1 })
+}
+
+async fn dismiss(call: ApiCall<VariantAction>) -> ApiResult<Changed> {
+    let (story, variant) = call.input.story(&call.admin).await?;
+    let actor = call.actor.with_reason(call.input.why);
+    call.admin.dismiss(&actor, &story, variant).await?;
+    Ok(Changed { count: 1 })
+}

@@ -1,0 +1,73 @@
+//! The console and the API under `/api/v1`, served on their own listener.
+//!
+//! Both read the store through `queries` and change it through `actions`. A script sends its token with every
+//! request (`api`). A user enters it once and gets a session cookie (`pages`). The API ignores cookies, so another
+//! site cannot make a browser call it.
+//!
+//! The server builds one [`router`] for each configuration, and passes the console's part of it as [`ConsoleSettings`].
+//!
+//! This crate is an implementation detail of `sekali-server` and **outside of semver**: any release may change any item.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::middleware::map_response;
+use axum::response::Response;
+use http::{HeaderName, HeaderValue, header};
+use sekali_engine::engine::Engine;
+use sekali_engine::sources::outbox::Destination;
+
+mod actions;
+mod api;
+mod auth;
+mod input;
+mod pages;
+mod problem;
+mod queries;
+mod replays;
+mod retries;
+mod search;
+mod state;
+
+use state::Admin;
+pub use state::ConsoleSettings;
+
+use sekali_ops::last_hour::LastHour;
+
+/// Returns the routes of the console and the API. `destinations` are the configured ones, in the order to list them.
+pub fn router(
+    engine: &Engine,
+    destinations: Vec<Destination>,
+    last_hour: Arc<LastHour>,
+    settings: ConsoleSettings,
+) -> Router {
+    let admin = Admin::new(engine, destinations, last_hour, settings);
+    pages::routes()
+        .merge(api::routes())
+        .layer(map_response(add_security_headers))
+        .with_state(Arc::new(admin))
+}
+
+/// Adds headers that forbid resources from other origins, framing and, by default, caching.
+async fn add_security_headers(mut response: Response) -> Response {
+    const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
+        form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
+    let headers = response.headers_mut();
+    let fixed = [
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::X_FRAME_OPTIONS, "DENY"),
+        (header::REFERRER_POLICY, "same-origin"),
+        (
+            HeaderName::from_static("cross-origin-opener-policy"),
+            "same-origin",
+        ),
+    ];
+    for (name, value) in fixed {
+        headers.insert(name, HeaderValue::from_static(value));
+    }
+    headers
+        .entry(header::CACHE_CONTROL)
+        .or_insert(HeaderValue::from_static("no-store"));
+    response
+}

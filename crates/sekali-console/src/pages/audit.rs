@@ -1,0 +1,254 @@
+//! The audit log: who changed or viewed what, in the console, the API or the command line.
+//!
+//! The table has no index but its key. Entries are filtered here, so that a search matches the words that are shown.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::Response;
+use http::request::Parts;
+use maud::{Markup, html};
+use sekali_db::Store;
+use sekali_ops::access::{ActRow, ListActs};
+use sekali_ops::display::format::{or_dash, parse_time, time};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::components::{at, table, text, url};
+use super::handler::{PageError, query, render_page};
+use crate::input::read;
+use crate::state::Admin;
+
+const PAGE_LEN: usize = 100;
+/// The entries in one read.
+const BATCH_LEN: usize = 1000;
+/// The most reads for one page.
+const MAX_BATCHES: usize = 10;
+/// How far times may be out of order: an entry gets its time before it gets its id.
+const MAX_DISORDER_MS: i64 = 120_000;
+
+/// The plain words for each action code.
+const ACTIONS: &[(&str, &str)] = &[
+    ("event.redrive", "Retried an event"),
+    ("events.redrive", "Retried events"),
+    ("event.replay", "Applied an event again"),
+    ("event.erase", "Erased an event"),
+    ("variant.accept", "Accepted a variant"),
+    ("variant.dismiss", "Dismissed a variant"),
+    ("replay.start", "Started a replay"),
+    ("replay.pause", "Paused a replay"),
+    ("replay.resume", "Resumed a replay"),
+    ("replay.cancel", "Cancelled a replay"),
+    ("entity.reset", "Reset an entity"),
+    ("destination.pause", "Paused a destination"),
+    ("destination.resume", "Resumed a destination"),
+    ("destination.test", "Sent a test message"),
+    ("messages.redrive", "Retried messages"),
+    ("messages.discard", "Discarded messages"),
+    ("token.create", "Created a token"),
+    ("token.revoke", "Revoked a token"),
+    ("table.rebuild", "Started rebuilding a table"),
+    ("table.swap", "Replaced a table"),
+    ("store.prune", "Started deleting old data"),
+    ("source.reconcile", "Started filling in missing events"),
+    ("keys.import", "Imported event ids"),
+    ("event.look", "Viewed an event's body"),
+    ("entity.look", "Viewed an entity's values"),
+    ("events.search", "Searched in bodies"),
+];
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct AuditQuery {
+    user: String,
+    action: String,
+    subject: String,
+    since: String,
+    until: String,
+    changes: bool,
+    before: Option<i64>,
+}
+
+impl AuditQuery {
+    fn times(&self) -> Result<(Option<i64>, Option<i64>), String> {
+        let parse = |label: &str, value: &str| match value.trim() {
+            "" => Ok(None),
+            value => parse_time(value)
+                .map(Some)
+                .map_err(|problem| format!("{label}: {problem}.")),
+        };
+        match (parse("Since", &self.since)?, parse("Until", &self.until)?) {
+            (Some(since), Some(until)) if since >= until => {
+                Err("Since must be earlier than Until.".to_owned())
+            }
+            times => Ok(times),
+        }
+    }
+
+    fn matches(&self, act: &ActRow) -> bool {
+        let has =
+            |whole: &str, part: &str| whole.to_lowercase().contains(&part.trim().to_lowercase());
+        let is_change = !matches!(act.action.rsplit('.').next(), Some("look" | "search"));
+        (is_change || !self.changes)
+            && (self.action.is_empty() || self.action == act.action)
+            && has(&act.who, &self.user)
+            && has(&readable(&act.subject), &self.subject)
+    }
+}
+
+pub(super) async fn audit(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+    render_page(&admin, &request, "Audit log", async |_| {
+        let fields = query(&request);
+        let which: AuditQuery = read(fields.clone())?;
+        let top = html! { h1 { "Audit log" } (filters(&which)) };
+        let (since, until) = which.times().map_err(|problem| {
+            PageError::Input(html! { (top) p.problem role="alert" { (problem) } })
+        })?;
+        let (acts, next) = search(&admin.store, &which, since, until).await?;
+        let rows: Vec<_> = acts.iter().map(row).collect();
+        Ok(html! {
+            (top)
+            (table("Newest first", &["Time", "User", "Action", "Subject", "Reason"], &rows))
+            @if let Some(next) = next {
+                @if rows.len() < PAGE_LEN { p.about { "Older entries have not been searched yet." } }
+                p { a.button rel="next" href=(next_url(&fields, &next.to_string())) { "Older entries" } }
+            }
+        })
+    })
+    .await
+}
+
+fn next_url(fields: &[(String, String)], before: &str) -> String {
+    let kept = fields
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()))
+        .filter(|(name, _)| *name != "before");
+    url("/audit", kept.chain([("before", before)]))
+}
+
+/// Returns a page of matching entries, and the id below which the search continues.
+async fn search(
+    store: &Store,
+    which: &AuditQuery,
+    since: Option<i64>,
+    until: Option<i64>,
+) -> sekali_db::error::Result<(Vec<ActRow>, Option<i64>)> {
+    let mut before = which.before;
+    if let (None, Some(until)) = (before, until) {
+        before = Some(first_id_since(store, until.saturating_add(MAX_DISORDER_MS)).await?);
+    }
+    let times = since.unwrap_or(i64::MIN)..until.unwrap_or(i64::MAX);
+    let mut found = Vec::new();
+    for _ in 0..MAX_BATCHES {
+        let batch = store
+            .read(ListActs {
+                before,
+                limit: BATCH_LEN as i64,
+            })
+            .await?;
+        let is_last = batch.len() < BATCH_LEN
+            || batch
+                .last()
+                .is_some_and(|act| act.at < times.start.saturating_sub(MAX_DISORDER_MS));
+        for act in batch {
+            let id = act.id;
+            if times.contains(&act.at) && which.matches(&act) {
+                if found.len() == PAGE_LEN {
+                    return Ok((found, before));
+                }
+                found.push(act);
+            }
+            before = Some(id);
+        }
+        if is_last {
+            return Ok((found, None));
+        }
+    }
+    Ok((found, before))
+}
+
+/// Bisects the log for the id at which the entries from `at_ms` on begin.
+async fn first_id_since(store: &Store, at_ms: i64) -> sekali_db::error::Result<i64> {
+    let (mut low, mut high) = (0, i64::MAX);
+    let mut probe = high;
+    while low < high {
+        match store
+            .read(ListActs {
+                before: Some(probe),
+                limit: 1,
+            })
+            .await?
+            .pop()
+        {
+            Some(act) if act.at >= at_ms => high = act.id,
+            _ => low = probe,
+        }
+        probe = high - (high - low) / 2;
+    }
+    Ok(high)
+}
+
+fn row(act: &ActRow) -> Vec<Markup> {
+    let known = ACTIONS.iter().find(|(code, _)| *code == act.action);
+    vec![
+        at(act.at),
+        html! { (act.who) " " span.about { (act.role) } },
+        html! { @if let Some((_, words)) = known { (words) " " } code { (act.action) } },
+        text(readable(&act.subject)),
+        text(or_dash(act.why.as_deref())),
+    ]
+}
+
+/// Puts a subject that is a JSON filter into words.
+fn readable(subject: &str) -> String {
+    let Ok(Value::Object(fields)) = serde_json::from_str::<Value>(subject) else {
+        return subject.to_owned();
+    };
+    let parts: Vec<String> = fields
+        .iter()
+        .filter_map(|(name, value)| {
+            let label = name.trim_end_matches("_ms").replace('_', " ");
+            match value {
+                Value::Null | Value::Bool(false) => None,
+                Value::Bool(true) => Some(label),
+                Value::String(value) => Some(format!("{label}: {value}")),
+                Value::Number(at_ms) if name.ends_with("_ms") => {
+                    Some(format!("{label}: {}", time(at_ms.as_i64()?)))
+                }
+                _ => Some(format!("{label}: {value}")),
+            }
+        })
+        .collect();
+    if parts.is_empty() {
+        "all events".to_owned()
+    } else {
+        parts.join(", ")
+    }
+}
+
+fn filters(which: &AuditQuery) -> Markup {
+    let fields = [
+        ("user", "User", &which.user),
+        ("subject", "Subject contains", &which.subject),
+        ("since", "Since (2h, or a time)", &which.since),
+        ("until", "Until", &which.until),
+    ];
+    html! {
+        form.filters method="get" action="/audit" {
+            span {
+                label for="action" { "Action" }
+                select id="action" name="action" {
+                    option value="" { "all" }
+                    @for (code, words) in ACTIONS {
+                        option value=(code) selected[which.action == *code] { (words) }
+                    }
+                }
+            }
+            @for (name, label, value) in fields {
+                span { label for=(name) { (label) } input id=(name) name=(name) value=(value); }
+            }
+            label { input type="checkbox" name="changes" value="true" checked[which.changes]; " Changes only" }
+            button.primary { "Show" }
+        }
+    }
+}

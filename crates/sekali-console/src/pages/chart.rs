@@ -1,0 +1,191 @@
+//! Bar charts over time. The bars are SVG that stretches, and the labels are HTML, which stays readable at any width.
+
+use jiff::Timestamp;
+use maud::{Markup, html};
+use sekali_ops::display::format::time;
+use sekali_ops::traffic::{Bucket, HOUR_MS, MINUTE_MS};
+use serde::Deserialize;
+
+use super::components::url;
+
+/// The size of a bar's slot, in SVG units.
+const WIDTH: usize = 10;
+const HEIGHT: i64 = 100;
+
+/// The time that a chart covers.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Period {
+    Hour,
+    #[default]
+    Day,
+    Week,
+}
+
+impl Period {
+    /// Returns the time that one bar covers.
+    pub(super) fn bar_ms(self) -> i64 {
+        if self == Self::Hour {
+            MINUTE_MS
+        } else {
+            HOUR_MS
+        }
+    }
+
+    fn bars(self) -> usize {
+        match self {
+            Self::Hour => 60,
+            Self::Day => 24,
+            Self::Week => 7 * 24,
+        }
+    }
+
+    /// Renders links that set the `period` of a page, and keep its other parameters.
+    pub(super) fn tabs(self, path: &str, kept: &[(&str, &str)]) -> Markup {
+        html! {
+            nav.tabs aria-label="Period" {
+                @for (period, name) in [(Self::Hour, "hour"), (Self::Day, "day"), (Self::Week, "week")] {
+                    a href=(url(path, kept.iter().copied().chain([("period", name)]))) aria-current=[(period == self).then_some("true")] { "1 " (name) }
+                }
+            }
+        }
+    }
+}
+
+/// Counts over a period that ends now, in stacked layers.
+pub(super) struct Chart {
+    period: Period,
+    start_ms: i64,
+    layers: Vec<Layer>,
+}
+
+struct Layer {
+    name: &'static str,
+    class: &'static str,
+    counts: Vec<i64>,
+}
+
+impl Chart {
+    pub(super) fn new(period: Period, now_ms: i64) -> Self {
+        let start_ms = (now_ms / period.bar_ms() + 1 - period.bars() as i64) * period.bar_ms();
+        Self {
+            period,
+            start_ms,
+            layers: Vec::new(),
+        }
+    }
+
+    /// Adds a layer on top. `class` is its colour: `accent`, `quiet`, `odd` or `bad`.
+    pub(super) fn layer(
+        mut self,
+        name: &'static str,
+        class: &'static str,
+        buckets: impl Iterator<Item = Bucket>,
+    ) -> Self {
+        let mut counts = vec![0; self.period.bars()];
+        for bucket in buckets {
+            let bar = (bucket.first_at - self.start_ms).div_euclid(self.period.bar_ms());
+            if let Some(count) = usize::try_from(bar)
+                .ok()
+                .and_then(|bar| counts.get_mut(bar))
+            {
+                *count += bucket.count;
+            }
+        }
+        self.layers.push(Layer {
+            name,
+            class,
+            counts,
+        });
+        self
+    }
+
+    /// Returns the sum of all bars.
+    pub(super) fn total(&self) -> i64 {
+        self.layers.iter().flat_map(|layer| &layer.counts).sum()
+    }
+
+    /// Renders a chart for a table cell.
+    pub(super) fn small(&self, label: &str) -> Markup {
+        let top = self.highest();
+        html! {
+            svg.spark viewBox=(self.view_box()) preserveAspectRatio="none" role="img" aria-label=(label) {
+                @for bar in 0..self.period.bars() { (self.stack(bar, top)) }
+            }
+        }
+    }
+
+    /// Renders a chart with axes. `link` returns the page for a bar's start and end, if it has one.
+    pub(super) fn large(
+        &self,
+        caption: &str,
+        link: impl Fn(&str, &str) -> Option<String>,
+    ) -> Markup {
+        let (top, bars) = (round_up(self.highest()), self.period.bars());
+        let format = if self.period == Period::Week {
+            "%a %H:%M"
+        } else {
+            "%H:%M"
+        };
+        let clock = |bar| {
+            Timestamp::from_millisecond(self.start_of(bar))
+                .unwrap_or_default()
+                .strftime(format)
+        };
+        html! {
+            figure.chart {
+                div.values { span { (top) } span { (top / 2) } span { "0" } }
+                svg viewBox=(self.view_box()) preserveAspectRatio="none" role="group" aria-label=(caption) {
+                    @for bar in (0..bars).filter(|bar| self.height_of(*bar) > 0) {
+                        a href=[link(&time(self.start_of(bar)), &time(self.start_of(bar + 1)))] {
+                            title { (clock(bar)) " UTC" @for layer in &self.layers { ", " (layer.counts[bar]) " " (layer.name) } }
+                            rect.slot x=(bar * WIDTH) width=(WIDTH) height=(HEIGHT) {}
+                            (self.stack(bar, top))
+                        }
+                    }
+                }
+                div.times {
+                    @for bar in (0..bars).step_by(bars / 4) {
+                        time.clock.weekday[self.period == Period::Week] datetime=(time(self.start_of(bar))) title=(time(self.start_of(bar))) { (clock(bar)) " UTC" }
+                    }
+                }
+                figcaption { (caption) @for layer in &self.layers { span class={ "key " (layer.class) } { (layer.name) } } }
+            }
+        }
+    }
+
+    fn stack(&self, bar: usize, top: i64) -> Markup {
+        let mut y = HEIGHT;
+        let parts = self.layers.iter().filter(|layer| layer.counts[bar] > 0).map(|layer| {
+            // One error among thousands must still show.
+            let height = (layer.counts[bar] * HEIGHT / top).max(2);
+            y = (y - height).max(0);
+            html! { rect class=(layer.class) x=(bar * WIDTH + 1) y=(y) width=(WIDTH - 2) height=(height) {} }
+        });
+        html! { @for part in parts { (part) } }
+    }
+
+    fn start_of(&self, bar: usize) -> i64 {
+        self.start_ms + bar as i64 * self.period.bar_ms()
+    }
+
+    fn height_of(&self, bar: usize) -> i64 {
+        self.layers.iter().map(|layer| layer.counts[bar]).sum()
+    }
+
+    fn highest(&self) -> i64 {
+        (0..self.period.bars())
+            .map(|bar| self.height_of(bar))
+            .fold(1, i64::max)
+    }
+
+    fn view_box(&self) -> String {
+        format!("0 0 {} {HEIGHT}", self.period.bars() * WIDTH)
+    }
+}
+
+/// Returns a round number for the top of an axis, whose half is also whole.
+fn round_up(highest: i64) -> i64 {
+    let step = 10_i64.pow(highest.ilog10()).max(2);
+    (highest + step - 1) / step * step
+}

@@ -1,0 +1,192 @@
+//! The HTML components that pages share.
+
+use maud::{Markup, html};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use sekali_model::clock::Clock;
+use sekali_model::reason::Reason;
+use sekali_ops::display::format::{duration, or_dash, origin_mark, time};
+use sekali_ops::reports::EventRow;
+
+use crate::auth::Visitor;
+
+/// All characters except the unreserved ones of RFC 3986.
+const URL_ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
+
+/// Percent-encodes a path segment or query value.
+pub(super) fn url_encode(text: &str) -> String {
+    utf8_percent_encode(text, URL_ENCODED).to_string()
+}
+
+/// Renders the hidden fields of every form: the session's key and an idempotency key.
+pub(super) fn form_key(visitor: &Visitor) -> Markup {
+    html! {
+        input type="hidden" name="form" value=(visitor.form_key());
+        input type="hidden" name="once" value=(format!("{:016x}", fastrand::u64(..)));
+    }
+}
+
+/// Renders the input for the reason that goes into the audit log.
+pub(super) fn why(id: &str, is_required: bool) -> Markup {
+    html! {
+        label for=(id) { "Reason" }
+        input id=(id) name="why" maxlength="500" required[is_required];
+    }
+}
+
+/// Renders a button in its own form. Only operators see it.
+pub(super) fn button(visitor: &Visitor, action: &str, text: &str) -> Markup {
+    html! {
+        @if visitor.is_operator() {
+            form.inline method="post" action=(action) { (form_key(visitor)) button { (text) } }
+        }
+    }
+}
+
+/// Renders a table, with a placeholder row if it is empty.
+pub(super) fn table(caption: &str, head: &[&str], rows: &[Vec<Markup>]) -> Markup {
+    html! {
+        div.scroll tabindex="0" role="region" aria-label=(caption) {
+            table {
+                caption { (caption) }
+                thead { tr { @for name in head { th scope="col" { (name) } } } }
+                tbody {
+                    @for row in rows { tr { @for (name, cell) in head.iter().zip(row) { td data-label=(name) { div { (cell) } } } } }
+                    @if rows.is_empty() { tr { td.about colspan=(head.len()) { "No entries." } } }
+                }
+            }
+        }
+    }
+}
+
+/// Renders a definition list, omitting empty values.
+pub(super) fn facts(facts: &[(&str, Markup)]) -> Markup {
+    let known = facts
+        .iter()
+        .filter(|(_, value)| !matches!(value.0.trim(), "" | "-"));
+    html! { dl { @for (name, value) in known { dt { (name) } dd { (value) } } } }
+}
+
+/// Renders a value to which the script adds a copy button. It does that for any element with `data-copy`.
+pub(super) fn copyable(value: &str) -> Markup {
+    html! { code data-copy=(value) { (value) } }
+}
+
+/// Builds a URL, leaving out empty parameters.
+pub(super) fn url<'v>(
+    path: &str,
+    parameters: impl IntoIterator<Item = (&'v str, &'v str)>,
+) -> String {
+    let query: Vec<String> = parameters
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| format!("{}={}", url_encode(name), url_encode(value)))
+        .collect();
+    if query.is_empty() {
+        path.to_owned()
+    } else {
+        format!("{path}?{}", query.join("&"))
+    }
+}
+
+/// Renders escaped text.
+pub(super) fn text(text: impl ToString) -> Markup {
+    html! { (text.to_string()) }
+}
+
+/// Renders Unix milliseconds as a relative time, with UTC on hover. The script keeps it current and adds local time.
+pub(super) fn at(at_ms: i64) -> Markup {
+    let (utc, age_ms) = (time(at_ms), Clock::System.now_ms().saturating_sub(at_ms));
+    html! {
+        time datetime=(utc) title=(utc) {
+            @match age_ms {
+                1000.. => { (duration(age_ms)) " ago" }
+                ..=-1000 => { "in " (duration(age_ms.saturating_neg())) }
+                _ => "now",
+            }
+        }
+    }
+}
+
+/// Renders the time of a next attempt, which has passed if the attempt waits for its turn.
+pub(super) fn due_at(at_ms: i64) -> Markup {
+    if at_ms > Clock::System.now_ms() {
+        at(at_ms)
+    } else {
+        text("due now")
+    }
+}
+
+/// Renders a time, or a dash.
+pub(super) fn at_or_dash(at_ms: Option<i64>) -> Markup {
+    at_ms.map_or_else(|| text("-"), at)
+}
+
+/// Renders a status or outcome in plain words, coloured by severity. Its code is shown on hover.
+pub(super) fn status(code: &str) -> Markup {
+    let class = match code {
+        "processed" | "accepted" | "running" | "done" | "reachable" | "delivered" | "ok" => "good",
+        "dead_letter" | "unavailable" | "unreachable" | "silent" | "stalled" => "bad",
+        "failed" | "paused" | "needs_attention" => "odd",
+        _ if code.starts_with("rejected_") => "odd",
+        _ => "quiet",
+    };
+    html! { span class={ "status " (class) } title=(code) { (status_label(code)) } }
+}
+
+/// Returns the plain words for a status or outcome.
+pub(super) fn status_label(code: &str) -> String {
+    match code {
+        "processed" => "applied",
+        "received" => "waiting",
+        "failed" => "will retry",
+        "ignored_out_of_order" => "outdated",
+        "ignored_unmatched" => "no effect",
+        "ignored_transition" => "step not allowed",
+        "rejected_inconsistent_duplicate" => "different content",
+        other => other,
+    }
+    .replace('_', " ")
+}
+
+/// Renders a reason code in plain words, with its explanation on hover.
+pub(super) fn reason(code: &str) -> Markup {
+    html! { span.about title=[Reason::from_code(code).map(Reason::sentence)] { (code.replace('_', " ")) } }
+}
+
+pub(super) const EVENT_HEAD: [&str; 7] = [
+    "Status", "Event", "Source", "Type", "Entity", "Version", "Received",
+];
+
+/// Returns the path of an entity's page.
+pub(super) fn entity_page(source: &str, scope: &str, entity_type: &str, id: &str) -> String {
+    format!(
+        "/entity?source={}&scope={}&type={}&id={}",
+        url_encode(source),
+        url_encode(scope),
+        url_encode(entity_type),
+        url_encode(id)
+    )
+}
+
+/// Renders an event as a table row.
+pub(super) fn event_row(event: &EventRow) -> Vec<Markup> {
+    let entity = entity_page(
+        &event.source,
+        &event.scope,
+        &event.entity_type,
+        &event.entity_id,
+    );
+    vec![
+        html! { (status(&event.status)) (origin_mark(event)) @if let Some(code) = &event.reason { " " (reason(code)) } },
+        html! { a.id href={ "/events/" (event.seq) } data-seq=(event.seq) { (event.event_id) } },
+        text(&event.source),
+        text(&event.event_type),
+        html! { @if !event.entity_id.is_empty() { a.id href=(entity) { (event.entity_id) } } },
+        text(or_dash(event.source_version)),
+        at(event.received_at),
+    ]
+}

@@ -1,0 +1,243 @@
+//! The destinations and their messages.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, Request, State};
+use axum::response::Response;
+use http::request::Parts;
+use maud::{Markup, html};
+use sekali_engine::store::PausedRow;
+use sekali_model::reason::Status;
+use sekali_ops::display::format::{duration, or_dash};
+use sekali_ops::display::redact::redact_errors;
+use sekali_ops::health::{Health, unreachable_since};
+use sekali_ops::reports::{
+    DestinationAttempts, QueueDepth, ReadDestinationAttempts, RetryBounds, Retryable,
+};
+use sekali_ops::traffic::Series;
+use serde::Deserialize;
+
+use super::chart::{Chart, Period};
+use super::components::{at, at_or_dash, button, facts, status, table, text, url_encode};
+use super::handler::{query, render_with_health, submit_and_redirect, submit_and_render};
+use super::retry::outcome_page;
+use crate::auth::Visitor;
+use crate::input::read;
+use crate::problem::Problem;
+use crate::state::Admin;
+
+mod messages;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct DestinationQuery {
+    period: Period,
+    status: Option<Status>,
+    cursor: Option<i64>,
+}
+
+/// What the list and a destination's own page both show.
+struct DestinationSummary<'s> {
+    id: &'s str,
+    health: &'s Health,
+    depth: QueueDepth,
+    paused: Option<&'s PausedRow>,
+    attempts: DestinationAttempts,
+}
+
+impl<'s> DestinationSummary<'s> {
+    async fn read(admin: &Admin, health: &'s Health, id: &'s str) -> Result<Self, Problem> {
+        let mut attempts = admin.store.read(ReadDestinationAttempts::new(id)).await?;
+        let errors = vec![(attempts.error_event_seq, &mut attempts.error)];
+        redact_errors(errors, &admin.store, &admin.settings.private).await?;
+        Ok(Self {
+            id,
+            health,
+            depth: health
+                .depth
+                .destinations
+                .get(id)
+                .cloned()
+                .unwrap_or_default(),
+            paused: health.paused.iter().find(|row| row.id == id),
+            attempts,
+        })
+    }
+
+    fn state(&self) -> Markup {
+        let traffic = &self.health.traffic;
+        html! {
+            @if let Some(paused) = self.paused { (status("paused")) " " span.about { (at(paused.paused_at)) } }
+            @else if let Some(since) = unreachable_since(traffic, self.id) { (status("unreachable")) " " span.about.nowrap { "for " (duration(traffic.now_ms - since)) } }
+            @else if traffic.last_at(Series::Reached, self.id).is_some() { (status("reachable")) }
+            @else { (status("nothing_sent_yet")) }
+        }
+    }
+
+    fn last_error(&self) -> Markup {
+        html! { @if let Some(error) = &self.attempts.error { (error) " " span.about { (at(self.attempts.error_at)) } } }
+    }
+
+    fn next_try(&self) -> Markup {
+        let traffic = &self.health.traffic;
+        match self.attempts.next_at {
+            None => text("-"),
+            Some(_) if self.paused.is_some() => text("when resumed"),
+            Some(due_at) if due_at > traffic.now_ms => at(due_at),
+            // Each node has its own circuit breaker, whose longest pause is a minute.
+            Some(_) if unreachable_since(traffic, self.id).is_some() => text("within a minute"),
+            Some(_) => text("now"),
+        }
+    }
+
+    fn backlog(&self, period: Period) -> Chart {
+        let traffic = &self.health.traffic;
+        Chart::new(period, traffic.now_ms).layer(
+            "waiting",
+            "accent",
+            traffic.buckets(Series::Backlog, self.id, period.bar_ms()),
+        )
+    }
+
+    fn buttons(&self, visitor: &Visitor) -> Markup {
+        let (act, verb) = if self.paused.is_some() {
+            ("resume", "Resume")
+        } else {
+            ("pause", "Pause")
+        };
+        html! {
+            (button(visitor, &format!("{}/{act}", page(self.id)), verb))
+            (button(visitor, &format!("{}/test", page(self.id)), "Send a test"))
+        }
+    }
+
+    fn row(&self, visitor: &Visitor) -> Vec<Markup> {
+        let dead = self.depth.dead_letters;
+        vec![
+            self.state(),
+            html! { a href=(page(self.id)) { strong { (self.id) } } },
+            html! { span.nowrap { (self.backlog(Period::Day).small("Backlog in the last day")) (self.depth.pending) } },
+            html! { @if dead > 0 { a.problem href={ (page(self.id)) "?status=dead_letter" } { strong { (dead) } } } @else { "0" } },
+            self.last_error(),
+            self.next_try(),
+            self.buttons(visitor),
+        ]
+    }
+}
+
+fn page(id: &str) -> String {
+    format!("/destinations/{}", url_encode(id))
+}
+
+pub(super) async fn destinations(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+    render_with_health(&admin, &request, "Destinations", async |visitor, health| {
+        let mut rows = Vec::new();
+        for destination in &admin.destinations {
+            rows.push(
+                DestinationSummary::read(&admin, health, &destination.id)
+                    .await?
+                    .row(visitor),
+            );
+        }
+        let mut head = vec![
+            "Status",
+            "Destination",
+            "Waiting",
+            "Dead letters",
+            "Last error",
+            "Next try",
+        ];
+        head.extend(visitor.is_operator().then_some("Actions"));
+        Ok(html! {
+            h1 { "Destinations" }
+            div data-refresh="5" { (table("Configured destinations", &head, &rows)) }
+        })
+    })
+    .await
+}
+
+pub(super) async fn show(
+    State(admin): State<Arc<Admin>>,
+    Path(id): Path<String>,
+    request: Parts,
+) -> Response {
+    render_with_health(&admin, &request, "Destinations", async |visitor, health| {
+        // A destination that is no longer configured keeps its page while it has messages.
+        let is_retired = admin.expect_destination(&id).is_err();
+        if is_retired && !health.depth.destinations.contains_key(&id) {
+            return Err(Problem::not_found("destination", &id).into());
+        }
+        let which: DestinationQuery = read(query(&request))?;
+        let summary = DestinationSummary::read(&admin, health, &id).await?;
+        let messages = messages::list(&admin, visitor, &id, &summary.depth, &which).await?;
+        let known = [
+            ("Status", summary.state()),
+            ("Paused because", text(or_dash(summary.paused.and_then(|row| row.reason.as_deref())))),
+            ("Waiting", text(summary.depth.pending)),
+            ("Dead letters", text(summary.depth.dead_letters)),
+            ("Last answer", at_or_dash(health.traffic.last_at(Series::Reached, &id))),
+            ("Last error", summary.last_error()),
+            ("Next try", summary.next_try()),
+        ];
+        Ok(html! {
+            div.heading { h1 { (id) } @if !is_retired { (summary.buttons(visitor)) } }
+            @if is_retired { p.problem { "This destination is no longer configured. Configure it again before you retry its messages." } }
+            div.columns data-refresh="5" {
+                section.card { (facts(&known)) }
+                section.card {
+                    div.heading { h2 { "Backlog" } (which.period.tabs(&page(&id), &[("status", which.status.map_or("", Status::code))])) }
+                    (summary.backlog(which.period).large("Most messages at once", |_, _| None))
+                }
+            }
+            (messages)
+        })
+    })
+    .await
+}
+
+pub(super) async fn test_destination(
+    State(admin): State<Arc<Admin>>,
+    Path(id): Path<String>,
+    request: Request,
+) -> Response {
+    submit_and_render(&admin, request, "Destinations", async |form| {
+        // Reloading the page should send another test, not repeat the stored result.
+        let actor = form.actor().with_request(None);
+        let result = admin.send_test(&actor, &id).await?;
+        Ok(html! {
+            h1 { "Destinations" }
+            p role="status" { (result.sentence(&id)) }
+            p { a href="/destinations" { "Back to destinations" } }
+        })
+    })
+    .await
+}
+
+pub(super) async fn change_destination(
+    State(admin): State<Arc<Admin>>,
+    Path((id, act)): Path<(String, String)>,
+    request: Request,
+) -> Response {
+    submit_and_redirect(&admin, request, async |form| {
+        let actor = form.actor();
+        match act.as_str() {
+            "pause" => admin.pause(&actor, &id).await?,
+            "resume" => admin.resume(&actor, &id).await?,
+            "redrive" | "try" => {
+                let state = if act == "try" {
+                    Status::Failed
+                } else {
+                    Status::DeadLetter
+                };
+                let bounds: RetryBounds = read(form.fields.clone())?;
+                let receipt = admin
+                    .retry_matching(&actor, Retryable::Messages(id.clone(), state), bounds)
+                    .await?;
+                return Ok(outcome_page(&receipt));
+            }
+            _ => return Err(Problem::not_found("action", &act)),
+        }
+        Ok(page(&id))
+    })
+    .await
+}

@@ -1,0 +1,215 @@
+//! The page of one event, and its forms.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, Request, State};
+use axum::response::Response;
+use http::request::Parts;
+use maud::{Markup, html};
+use sekali_engine::store::VariantRow;
+use sekali_model::reason::{Reason, Status};
+use sekali_ops::display::body;
+use sekali_ops::display::format::{or_dash, signature};
+use sekali_ops::reports::Story;
+
+use super::components::{
+    at, at_or_dash, copyable, entity_page, facts, form_key, reason, status, table, text, why,
+};
+use super::handler::{query, render_page, submit_and_redirect};
+use crate::auth::Visitor;
+use crate::problem::Problem;
+use crate::state::Admin;
+
+mod timeline;
+
+use timeline::{is_pending, micros, timeline};
+
+/// The most differences that are shown between two bodies.
+const MAX_DIFFERENCES: usize = 200;
+
+/// Redrives or replays an event, or accepts or dismisses one of its variants.
+pub(super) async fn act(
+    State(admin): State<Arc<Admin>>,
+    Path((seq, act)): Path<(i64, String)>,
+    request: Request,
+) -> Response {
+    submit_and_redirect(&admin, request, async |form| {
+        let actor = form.actor();
+        let variant = form.get("variant").and_then(|number| number.parse().ok());
+        let story = admin.story(&format!("#{seq}"), None).await?;
+        match (act.as_str(), variant) {
+            ("redrive", _) => admin.redrive_one(&actor, seq, false).await?,
+            ("replay", _) => admin.redrive_one(&actor, seq, true).await?,
+            ("accept", Some(variant)) => {
+                let accepted = admin.accept(&actor, &story, variant).await?;
+                return Ok(format!("/events/{accepted}"));
+            }
+            ("dismiss", Some(variant)) => admin.dismiss(&actor, &story, variant).await?,
+            _ => return Err(Problem::not_found("action", &act)),
+        }
+        Ok(format!("/events/{seq}"))
+    })
+    .await
+}
+
+pub(super) async fn show(
+    State(admin): State<Arc<Admin>>,
+    Path(seq): Path<String>,
+    request: Parts,
+) -> Response {
+    render_page(&admin, &request, "Events", async |visitor| {
+        let story = admin.story(&format!("#{seq}"), None).await?;
+        let is_open = query(&request).iter().any(|(name, _)| name == "body");
+        if is_open {
+            let actor = visitor.actor();
+            admin.audit_body_view(&actor, &story).await?;
+        }
+        let event = &story.event;
+        let is_changing = is_pending(&event.status) || story.messages.iter().any(|message| is_pending(&message.status));
+        let explanation = event.reason.as_deref().and_then(Reason::from_code).map_or("", Reason::sentence);
+        Ok(html! {
+            // Each refresh of an open body would add to the audit log.
+            div data-refresh=[(is_changing && !is_open).then_some(2)] {
+                div.heading {
+                    h1 { "Event " (event.event_id) }
+                    @if visitor.is_operator() { (retry_form(visitor, &story)) }
+                }
+                p { (status(&event.status)) " " (explanation) }
+                @if let Some(error) = &event.error_message { pre tabindex="0" { (error) } }
+                div.columns {
+                    section.card { h2 { "Timeline" } (timeline(&story)) }
+                    section.card { h2 { "Details" } (details(&story)) }
+                }
+                (variants(&admin, visitor, &story, is_open))
+                section #body .card { (body_section(&admin, &story, is_open)) }
+                (table("Deliveries", &["Outcome", "Received", "Reason", "HTTP status", "From", "Duration"], &deliveries(&story)))
+            }
+        })
+    })
+    .await
+}
+
+fn details(story: &Story) -> Markup {
+    let event = &story.event;
+    let page = entity_page(
+        &event.source,
+        &event.scope,
+        &event.entity_type,
+        &event.entity_id,
+    );
+    let entity = html! {
+        @if !event.entity_id.is_empty() {
+            (event.entity_type) " " a.id href=(page) data-copy=(event.entity_id) { (event.entity_id) }
+        }
+    };
+    facts(&[
+        ("Id", copyable(&event.event_id)),
+        ("Number", html! { "#" (event.seq) }),
+        ("Source", text(&event.source)),
+        ("Tenant", text(&event.scope)),
+        ("Type", text(&event.event_type)),
+        ("Entity", entity),
+        ("Version", text(or_dash(event.source_version))),
+        (
+            "Occurred",
+            at_or_dash(event.occurred_at.map(|ns| ns.div_euclid(1_000_000))),
+        ),
+        ("Signature", text(signature(event))),
+        (
+            "Body hash",
+            html! { @if !event.payload_hash.is_empty() { code { "sha256:" (event.payload_hash) } } },
+        ),
+    ])
+}
+
+fn deliveries(story: &Story) -> Vec<Vec<Markup>> {
+    let rows = story.deliveries.iter().map(|delivery| {
+        vec![
+            status(&delivery.outcome),
+            at(delivery.received_at),
+            delivery.reason.as_deref().map_or_else(|| text("-"), reason),
+            text(delivery.http_status),
+            text(or_dash(delivery.remote_address.as_deref())),
+            text(micros(delivery.duration_us)),
+        ]
+    });
+    rows.collect()
+}
+
+/// Renders the body if the user asked for it, and a link to it otherwise.
+fn body_section(admin: &Admin, story: &Story, is_open: bool) -> Markup {
+    let private = &admin.settings.private;
+    html! {
+        h2 { "Body" }
+        @match (&story.body, is_open) {
+            (None, _) => p { "The body is no longer stored." },
+            (Some(_), false) => p { a href="?body#body" { "Show body" } " (access is recorded in the audit log)" },
+            (Some(body), true) => pre tabindex="0" data-copy="" { (body::pretty(body, private)) },
+        }
+    }
+}
+
+/// Lists the event's variants, and how each differs from the event.
+fn variants(admin: &Admin, visitor: &Visitor, story: &Story, is_open: bool) -> Markup {
+    let differences = |variant: &VariantRow| {
+        let (Some(one), Some(other)) = (&story.body, &variant.body) else {
+            return Vec::new();
+        };
+        // Comparing large bodies is slow, and must not block deliveries on this thread.
+        tokio::task::block_in_place(|| {
+            body::differences(one, other, &admin.settings.private, MAX_DIFFERENCES)
+        })
+        .into_iter()
+        .map(|row| row.map(text).to_vec())
+        .collect()
+    };
+    let action = |act: &str| format!("/events/{}/{act}", story.event.seq);
+    html! {
+        @for variant in &story.variants {
+            section.card {
+                h2 { "Variant: same id, different content" }
+                p {
+                    "Times received: " (variant.seen) ", last " (at(variant.last_at)) "; "
+                    (variant.decision.as_deref().unwrap_or("not reviewed yet"))
+                }
+                @if is_open {
+                    (table("Differences", &["Path", "Original", "Variant"], &differences(variant)))
+                } @else {
+                    p { a href="?body" { "Show the differences" } " (access is recorded in the audit log)" }
+                }
+                @if variant.decision.is_none() && visitor.is_operator() {
+                    @for (act, verb) in [("accept", "Accept as a separate event"), ("dismiss", "Dismiss")] {
+                        form.inline method="post" action=(action(act)) {
+                            (form_key(visitor))
+                            input type="hidden" name="variant" value=(variant.id);
+                            button { (verb) }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Renders the form that retries or replays an event, if its status allows that.
+fn retry_form(visitor: &Visitor, story: &Story) -> Markup {
+    let status = Status::from_code(&story.event.status);
+    let (act, verb) = match status {
+        Some(Status::DeadLetter | Status::Failed) => ("redrive", "Retry"),
+        Some(Status::Received | Status::Processing | Status::Erased) | None => return html! {},
+        Some(_)
+            if story.event.reason.as_deref()
+                == Some(sekali_model::reason::Reason::MessageRefused.code()) =>
+        {
+            ("redrive", "Forward to the application again")
+        }
+        Some(_) => ("replay", "Replay this finished event"),
+    };
+    html! {
+        form.inline method="post" action={ "/events/" (story.event.seq) "/" (act) } {
+            (form_key(visitor))
+            (why("why", act == "replay"))
+            button.primary[act == "redrive"] { (verb) }
+        }
+    }
+}

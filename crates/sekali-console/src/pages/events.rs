@@ -1,0 +1,89 @@
+//! The list of events. Its rows never move: the script only announces new ones.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::Response;
+use http::StatusCode;
+use http::request::Parts;
+use maud::{Markup, html};
+use sekali_model::reason::Status;
+
+use super::components::{EVENT_HEAD, event_row, status_label, table, url};
+use super::handler::{PageError, query, render_page};
+use super::retry;
+use crate::input::{EventQuery, read};
+use crate::state::Admin;
+
+pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+    render_page(&admin, &request, "Events", async |visitor| {
+        let fields = query(&request);
+        let which: EventQuery = read(fields.clone())?;
+        let top = html! { h1 { "Events" } (filters(&admin, &which)) };
+        let page = match admin.events(&visitor.actor(), &which).await {
+            Err(problem) if problem.status == StatusCode::BAD_REQUEST => {
+                return Err(PageError::Input(html! { (top) p.problem role="alert" { (problem.detail) } }));
+            }
+            page => page?,
+        };
+        let rows: Vec<_> = page.events.iter().map(event_row).collect();
+        let kept = || fields.iter().map(|(name, value)| (&**name, &**value)).filter(|(name, _)| *name != "before");
+        let retry = retry::form_for_list(&admin, visitor, &which).await?;
+        Ok(html! {
+            (top)
+            (retry)
+            // A search in bodies is audited, so it is not repeated.
+            @if which.before.is_none() && which.text.is_none() {
+                div.notice aria-live="polite" { a #new-events .button.primary href=(url("/events", kept())) hidden {} }
+            }
+            (table("Newest first", &EVENT_HEAD, &rows))
+            @if let Some(next) = page.next {
+                p { a.button rel="next" href=(url("/events", kept().chain([("before", &*next.to_string())]))) { "Older events" } }
+            }
+        })
+    })
+    .await
+}
+
+fn filters(admin: &Admin, which: &EventQuery) -> Markup {
+    let fields = [
+        ("id", "Id starts with", &which.id),
+        ("entity", "Entity", &which.entity),
+        ("type", "Type", &which.event_type),
+        ("reason", "Reason", &which.reason),
+        ("since", "Since (2h, or a time)", &which.since),
+        ("until", "Until", &which.until),
+        ("text", "Text in the body", &which.text),
+    ];
+    html! {
+        form.filters method="get" action="/events" {
+            span {
+                label for="source" { "Source" }
+                select #source name="source" {
+                    option value="" { "all" }
+                    @for source in admin.sources.iter() {
+                        option value=(source.id) selected[which.source.as_deref() == Some(&source.id)] { (source.id) }
+                    }
+                }
+            }
+            span {
+                label for="status" { "Status" }
+                select #status name="status" {
+                    option value="" { "all" }
+                    @for status in Status::ALL {
+                        option value=(status.code()) selected[which.status.as_deref() == Some(status.code())] { (status_label(status.code())) }
+                    }
+                }
+            }
+            button.primary { "Show" }
+            details open[fields.iter().any(|(.., value)| value.is_some())] {
+                summary { "More filters" }
+                div.filters {
+                    @for (name, label, value) in fields {
+                        span { label for=(name) { (label) } input id=(name) name=(name) value=[value.as_deref()]; }
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! The steps that page handlers share: checking the session, reading a form, and building the response.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use axum::extract::Request;
+use axum::response::{IntoResponse, Redirect, Response};
+use http::request::Parts;
+use http::{StatusCode, header};
+use maud::{Markup, html};
+use sekali_ops::actor::Actor;
+use sekali_ops::display::unsafe_text::escape;
+use sekali_ops::health::Health;
+use sekali_ops::idempotency::RequestKey;
+use sha2::{Digest as _, Sha256};
+use subtle::ConstantTimeEq as _;
+
+use super::components::url;
+use super::layout::{bare_page, console_page};
+use crate::auth::Visitor;
+use crate::input::{fields, read_body};
+use crate::problem::Problem;
+use crate::state::Admin;
+
+/// The largest form.
+const MAX_FORM_BYTES: usize = 64 << 10;
+
+/// A page is shown without its verdict rather than later than this.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A page's main content, or the reason it cannot be shown.
+pub(super) type PageResult = Result<Markup, PageError>;
+
+/// The reason a page cannot be shown.
+pub(super) enum PageError {
+    /// The request has no session, and is redirected to the login page.
+    LogIn,
+    Problem(Problem),
+    /// The input is wrong. The page says why, and keeps what the user typed.
+    Input(Markup),
+}
+
+impl<T: Into<Problem>> From<T> for PageError {
+    fn from(problem: T) -> Self {
+        Self::Problem(problem.into())
+    }
+}
+
+impl IntoResponse for PageError {
+    fn into_response(self) -> Response {
+        match self {
+            Self::LogIn => Redirect::to("/login").into_response(),
+            Self::Input(main) => (
+                StatusCode::BAD_REQUEST,
+                html_response(&bare_page("Problem", main)),
+            )
+                .into_response(),
+            Self::Problem(problem) => (
+                problem.status,
+                html_response(&bare_page("Problem", explain(&problem))),
+            )
+                .into_response(),
+        }
+    }
+}
+
+fn explain(problem: &Problem) -> Markup {
+    html! {
+        h1 { (problem.status.canonical_reason().unwrap_or("Problem")) }
+        p { (problem.detail) }
+        p { a href="/" { "Back to the overview" } }
+    }
+}
+
+pub(super) fn html_response(page: &Markup) -> Response {
+    let headers = [(header::CONTENT_TYPE, "text/html; charset=utf-8")];
+    (headers, escape_text(page)).into_response()
+}
+
+/// Escapes unsafe characters between a page's tags. Attributes stay as they are, so that forms send back the real values.
+fn escape_text(page: &Markup) -> String {
+    let mut html = String::with_capacity(page.0.len());
+    // maud writes angle brackets only around tags.
+    for piece in page.0.split_inclusive('>') {
+        let (text, tag) = piece.split_at(piece.find('<').unwrap_or(piece.len()));
+        html.push_str(&escape(&text.replace("\r\n", "\n")));
+        html.push_str(tag);
+    }
+    html
+}
+
+/// Renders a page if the request has a session.
+pub(super) async fn render_page(
+    admin: &Admin,
+    request: &Parts,
+    title: &str,
+    render: impl AsyncFnOnce(&Visitor) -> PageResult,
+) -> Response {
+    let visitor = match visitor(admin, request).await {
+        Ok(visitor) => visitor,
+        Err(response) => return response,
+    };
+    let (health, main) = tokio::join!(health(admin), render(&visitor));
+    respond(&visitor, health.as_ref(), title, main)
+}
+
+/// Like [`render_page`], for a page that shows the facts behind the verdict.
+pub(super) async fn render_with_health(
+    admin: &Admin,
+    request: &Parts,
+    title: &str,
+    render: impl AsyncFnOnce(&Visitor, &Health) -> PageResult,
+) -> Response {
+    let visitor = match visitor(admin, request).await {
+        Ok(visitor) => visitor,
+        Err(response) => return response,
+    };
+    match Health::read_all(&admin.store, &admin.settings.health).await {
+        Ok(health) => respond(
+            &visitor,
+            Some(&health),
+            title,
+            render(&visitor, &health).await,
+        ),
+        Err(error) => respond(&visitor, None, title, Err(error.into())),
+    }
+}
+
+/// Returns the user, or else a redirect to a login that leads back to this page.
+async fn visitor(admin: &Admin, request: &Parts) -> Result<Visitor, Response> {
+    let found = admin.visitor(&request.headers).await;
+    found
+        .map_err(|problem| PageError::from(problem).into_response())?
+        .ok_or_else(|| {
+            let next = request
+                .uri
+                .path_and_query()
+                .map(|path| ("next", path.as_str()))
+                .filter(|(_, path)| *path != "/");
+            Redirect::to(&url("/login", next)).into_response()
+        })
+}
+
+async fn health(admin: &Admin) -> Option<Health> {
+    tokio::time::timeout(
+        HEALTH_TIMEOUT,
+        Health::read_all(&admin.store, &admin.settings.health),
+    )
+    .await
+    .ok()?
+    .ok()
+}
+
+fn respond(visitor: &Visitor, health: Option<&Health>, title: &str, main: PageResult) -> Response {
+    let (status, main) = match main {
+        Ok(main) => (StatusCode::OK, main),
+        Err(PageError::Input(main)) => (StatusCode::BAD_REQUEST, main),
+        Err(PageError::Problem(problem)) => (problem.status, explain(&problem)),
+        Err(error @ PageError::LogIn) => return error.into_response(),
+    };
+    (
+        status,
+        html_response(&console_page(visitor, health, title, main)),
+    )
+        .into_response()
+}
+
+/// Reads the query of a request.
+pub(super) fn query(request: &Parts) -> Vec<(String, String)> {
+    fields(request.uri.query().unwrap_or_default().as_bytes())
+}
+
+/// A form that an operator sent.
+pub(super) struct Form {
+    visitor: Visitor,
+    pub(super) fields: HashMap<String, String>,
+    /// The form's idempotency key, which makes a double click harmless.
+    request: Option<RequestKey>,
+}
+
+impl Form {
+    /// Returns a field's trimmed value, unless it is blank.
+    pub(super) fn get(&self, name: &str) -> Option<String> {
+        let value = self.fields.get(name).map(|value| value.trim());
+        value.filter(|value| !value.is_empty()).map(str::to_owned)
+    }
+
+    pub(super) fn actor(&self) -> Actor {
+        self.visitor
+            .actor()
+            .with_reason(self.get("why"))
+            .with_request(self.request.clone())
+    }
+}
+
+/// Runs a form's action, and redirects to the path that it returns.
+pub(super) async fn submit_and_redirect(
+    admin: &Admin,
+    request: Request,
+    act: impl AsyncFnOnce(&Form) -> Result<String, Problem>,
+) -> Response {
+    match form(admin, request).await {
+        Ok(form) => match act(&form).await {
+            Ok(to) => Redirect::to(&to).into_response(),
+            Err(problem) => respond(
+                &form.visitor,
+                health(admin).await.as_ref(),
+                "Problem",
+                Err(problem.into()),
+            ),
+        },
+        Err(error) => error.into_response(),
+    }
+}
+
+/// Runs a form's action, and renders its result.
+pub(super) async fn submit_and_render(
+    admin: &Admin,
+    request: Request,
+    title: &str,
+    act: impl AsyncFnOnce(&Form) -> PageResult,
+) -> Response {
+    match form(admin, request).await {
+        Ok(form) => {
+            let main = act(&form).await;
+            respond(&form.visitor, health(admin).await.as_ref(), title, main)
+        }
+        Err(error) => error.into_response(),
+    }
+}
+
+async fn form(admin: &Admin, request: Request) -> Result<Form, PageError> {
+    let visitor = admin
+        .visitor(request.headers())
+        .await?
+        .ok_or(PageError::LogIn)?;
+    let path = request.uri().path().to_owned();
+    let mut fields: HashMap<_, _> = read_form(request).await?.into_iter().collect();
+    let key = fields.remove("form").unwrap_or_default();
+    if !bool::from(key.as_bytes().ct_eq(visitor.form_key().as_bytes())) {
+        let detail = "This form belongs to another session. Reload the page and try again.";
+        return Err(Problem::new(StatusCode::FORBIDDEN, "form_foreign", detail).into());
+    }
+    if !visitor.is_operator() {
+        return Err(Problem::not_allowed().into());
+    }
+    let once = fields.remove("once").filter(|once| !once.is_empty());
+    let request = once.map(|once| RequestKey {
+        token_id: visitor.person.token_id.clone(),
+        key: format!("form {once}"),
+        request_hash: hash(&path, &fields),
+    });
+    Ok(Form {
+        visitor,
+        fields,
+        request,
+    })
+}
+
+/// Hashes a form's path and fields.
+fn hash(path: &str, fields: &HashMap<String, String>) -> [u8; 32] {
+    let mut query = form_urlencoded::Serializer::new(path.to_owned());
+    query.extend_pairs(fields.iter().collect::<BTreeMap<_, _>>());
+    Sha256::digest(query.finish()).into()
+}
+
+pub(super) async fn read_form(request: Request) -> Result<Vec<(String, String)>, Problem> {
+    let body = read_body(request.into_body(), MAX_FORM_BYTES)
+        .await
+        .map_err(Problem::invalid)?;
+    Ok(fields(&body))
+}

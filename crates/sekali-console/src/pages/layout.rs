@@ -1,0 +1,123 @@
+//! The frame of every page: navigation, search and the verdict.
+
+use maud::{DOCTYPE, Markup, html};
+use sekali_model::clock::Clock;
+use sekali_ops::display::format::time;
+use sekali_ops::health::{Health, HealthProblem, ProblemKind};
+
+use super::components::{url, url_encode};
+use crate::auth::Visitor;
+
+const PAGES: [(&str, &str); 9] = [
+    ("/", "Overview"),
+    ("/events", "Events"),
+    ("/failures", "Failures"),
+    ("/entities", "Entities"),
+    ("/destinations", "Destinations"),
+    ("/replays", "Replays"),
+    ("/variants", "Variants"),
+    ("/sources", "Sources"),
+    ("/audit", "Audit log"),
+];
+/// The most problems that the verdict names. The overview lists all.
+const MAX_NAMED: usize = 3;
+
+/// Renders a page for a user who is logged in. `health` is `None` if it could not be read.
+pub(super) fn console_page(
+    visitor: &Visitor,
+    health: Option<&Health>,
+    title: &str,
+    main: Markup,
+) -> Markup {
+    let header = html! {
+        a.skip href="#main" { "Skip to the content" }
+        header {
+            div.bar {
+                a.brand href="/" { "Sekali" }
+                form.search role="search" action="/search" {
+                    input #search type="search" name="q" aria-label="Search" aria-keyshortcuts="/" placeholder="Search any id  ( / )" maxlength="255" required;
+                }
+                form method="post" action="/logout" {
+                    input type="hidden" name="origin_key" value=(visitor.form_key());
+                    span.about.user { (visitor.person.name) " (" (visitor.person.role) ") " }
+                    button.plain { "Log out" }
+                }
+            }
+            nav aria-label="Pages" {
+                @for (path, name) in PAGES {
+                    a href=(path) aria-current=[(name == title).then_some("page")] { (name) }
+                }
+            }
+            (verdict(health))
+        }
+    };
+    document(title, header, main)
+}
+
+/// Renders a page without navigation.
+pub(super) fn bare_page(title: &str, main: Markup) -> Markup {
+    document(title, html! {}, main)
+}
+
+fn document(title: &str, header: Markup, main: Markup) -> Markup {
+    html! {
+        (DOCTYPE)
+        html lang="en" data-now=(Clock::System.now_ms()) {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta name="color-scheme" content="light dark";
+                title { (title) " · Sekali" }
+                link rel="icon" href="/icon.svg";
+                link rel="stylesheet" href="/style.css";
+                script src="/script.js" type="module" {}
+            }
+            body { (header) main #main { (main) } }
+        }
+    }
+}
+
+fn verdict(health: Option<&Health>) -> Markup {
+    let verdict = health.map(Health::verdict);
+    let tone = verdict
+        .as_ref()
+        .map_or("odd", |verdict| if verdict.ok { "good" } else { "bad" });
+    html! {
+        div #verdict class=(tone) {
+            p {
+                @if let Some(verdict) = &verdict {
+                    strong { (verdict.headline()) }
+                    @for (index, problem) in verdict.problems.iter().take(MAX_NAMED).enumerate() {
+                        (if index == 0 { ": " } else { "; " }) a href=(problem_page(problem)) { (problem.text) }
+                    }
+                    @if verdict.problems.len() > MAX_NAMED {
+                        "; " a href="/#problems" { (verdict.problems.len() - MAX_NAMED) " more" }
+                    }
+                } @else {
+                    strong { "Health unknown" } ": the database did not answer. Run " code { "sekali doctor" } "."
+                }
+            }
+            span #updated { "updated " (time(Clock::System.now_ms() / 1000 * 1000)) }
+        }
+    }
+}
+
+/// Returns the page that explains a problem.
+pub(super) fn problem_page(problem: &HealthProblem) -> String {
+    use ProblemKind as Kind;
+    let source = ("source", &*problem.subject);
+    match problem.kind {
+        Kind::DestinationUnavailable | Kind::MessageBacklog | Kind::MessageDeadLetter => {
+            format!("/destinations/{}", url_encode(&problem.subject))
+        }
+        Kind::EventDeadLetter => url("/failures", [source]),
+        Kind::EventBacklog | Kind::FieldMissing => url("/events", [source]),
+        Kind::InconsistentDuplicate => "/variants".to_owned(),
+        Kind::SecretEnded | Kind::SecretEnding => "/sources".to_owned(),
+        Kind::SourceSilent
+        | Kind::Stalled
+        | Kind::WrongSignatures
+        | Kind::EventsMissing
+        | Kind::ReconcileFailed => url("/", [source]),
+    }
+}

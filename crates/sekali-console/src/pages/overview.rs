@@ -1,0 +1,159 @@
+//! The overview: what is wrong, how each source is doing, and the traffic of all nodes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::Response;
+use http::request::Parts;
+use maud::{Markup, html};
+use sekali_ops::health::{Health, ProblemKind};
+use sekali_ops::reports::{AnswerLatency, ReadLatency};
+use sekali_ops::traffic::Series;
+use serde::Deserialize;
+
+use super::chart::{Chart, Period};
+use super::components::{at, status, table, text, url};
+use super::handler::{query, render_page, render_with_health};
+use super::layout::problem_page;
+use crate::input::read;
+use crate::state::Admin;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ChartQuery {
+    /// Empty for all sources.
+    source: String,
+    period: Period,
+}
+
+pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+    render_with_health(&admin, &request, "Overview", async |_, health| {
+        let chosen: ChartQuery = read(query(&request))?;
+        let latency = admin.store.read(ReadLatency).await?;
+        let sources: Vec<&str> = admin.settings.sources.iter().map(|source| &*source.id).collect();
+        let rows: Vec<_> = sources.iter().map(|id| source_row(health, &latency, id)).collect();
+        let head = ["Status", "Source", "Events in 24 h", "Last event", "Last hour", "Refused in 24 h", "Waiting", "Dead letters", "Answers (p99)"];
+        Ok(html! {
+            h1 { "Overview" }
+            div data-refresh="5" {
+                (table("Sources", &head, &rows))
+                @for (source, state) in &health.completeness {
+                    @if let Some(compared_at) = state.compared_at {
+                        p { (source) ": " strong { "events missing: " (state.missing) } ", compared with the provider " (at(compared_at)) }
+                    }
+                }
+                (deliveries(health, &sources, &chosen))
+                (problems(health))
+            }
+        })
+    })
+    .await
+}
+
+/// A page with nothing but the verdict. The script polls it on pages that do not refresh themselves.
+pub(super) async fn verdict(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+    render_page(&admin, &request, "Verdict", async |_| Ok(html! {})).await
+}
+
+fn problems(health: &Health) -> Markup {
+    let verdict = health.verdict();
+    html! {
+        @if !verdict.ok {
+            section #problems .card {
+                h2 { "Problems" }
+                ul {
+                    @for problem in &verdict.problems {
+                        li {
+                            a href=(problem_page(problem)) { (problem.text) }
+                            @if let Some(detail) = &problem.detail { span.about { " – " (detail) } }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn source_row(health: &Health, latency: &BTreeMap<String, AnswerLatency>, id: &str) -> Vec<Markup> {
+    let traffic = &health.traffic;
+    let chart = |period: Period, series| {
+        Chart::new(period, traffic.now_ms).layer(
+            "",
+            "accent",
+            traffic.buckets(series, id, period.bar_ms()),
+        )
+    };
+    let day = chart(Period::Day, Series::New);
+    let depth = health.depth.sources.get(id).cloned().unwrap_or_default();
+    let last_at = traffic.last_at(Series::New, id);
+    let state = if health.has(ProblemKind::Stalled, id) {
+        "stalled"
+    } else if health.has(ProblemKind::SourceSilent, id) {
+        "silent"
+    } else if health
+        .problems
+        .iter()
+        .any(|problem| problem.kind.is_about_source() && problem.subject == id)
+    {
+        "needs_attention"
+    } else {
+        last_at.map_or("no_events_yet", |_| "ok")
+    };
+    let page = |path| url(path, [("source", id)]);
+    vec![
+        status(state),
+        html! { a href=(page("/events")) { strong { (id) } } },
+        html! { a.nowrap href=(page("/")) { (day.small(&format!("Chart of {id}"))) (day.total()) } },
+        last_at.map_or_else(|| text("never"), at),
+        text(format!(
+            "{:.1} / min",
+            chart(Period::Hour, Series::New).total() as f64 / 60.0
+        )),
+        text(chart(Period::Day, Series::Refused).total()),
+        text(depth.pending),
+        html! { @if depth.dead_letters > 0 { a.problem href=(page("/failures")) { strong { (depth.dead_letters) } } } @else { "0" } },
+        latency.get(id).map_or_else(
+            || text("-"),
+            |answers| text(format!("{:.1} ms", answers.p99_within_us as f64 / 1000.0)),
+        ),
+    ]
+}
+
+fn deliveries(health: &Health, sources: &[&str], chosen: &ChartQuery) -> Markup {
+    let ChartQuery { source, period } = chosen;
+    let buckets = |series| {
+        sources
+            .iter()
+            .filter(|id| source.is_empty() || *id == source)
+            .flat_map(move |id| health.traffic.buckets(series, id, period.bar_ms()))
+    };
+    let chart = Chart::new(*period, health.traffic.now_ms)
+        .layer("new", "accent", buckets(Series::New))
+        .layer("duplicate", "quiet", buckets(Series::Duplicate))
+        .layer("refused", "bad", buckets(Series::Refused));
+    let caption = if *period == Period::Hour {
+        "Deliveries per minute"
+    } else {
+        "Deliveries per hour"
+    };
+    let events = |since: &str, until: &str| {
+        Some(url(
+            "/events",
+            [("source", &**source), ("since", since), ("until", until)],
+        ))
+    };
+    html! {
+        section.card {
+            div.heading {
+                h2 { "Deliveries from " @if source.is_empty() { "all sources" } @else { (source) } }
+                @if !source.is_empty() { a href="/" { "All sources" } }
+                (period.tabs("/", &[("source", source)]))
+            }
+            (chart.large(caption, events))
+            @if health.traffic.now_ms - health.traffic.complete_until > period.bar_ms() {
+                p.about { "Deliveries since " (at(health.traffic.complete_until)) " are still being counted." }
+            }
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! The forms that retry many events, and the page that follows a retry to its outcome.
+//!
+//! That page's address holds the retry's receipt, so any node can show it.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::response::Response;
+use http::request::Parts;
+use maud::{Markup, html};
+use sekali_model::reason::Status;
+use sekali_ops::bulk::expect_unfinished;
+use sekali_ops::display::format::{counted, time};
+use sekali_ops::reports::{BulkOutcome, CountRetryable, RetryBounds, RetryReceipt, Retryable};
+
+use super::components::{at, form_key, url, url_encode, why};
+use super::handler::{query, render_page, submit_and_redirect};
+use crate::auth::Visitor;
+use crate::input::{EventQuery, read};
+use crate::problem::Problem;
+use crate::state::Admin;
+
+/// Reading an outcome costs more for a larger action. So its page waits a second longer for each this many events.
+const EVENTS_PER_REFRESH_SECOND: i64 = 10_000;
+
+/// Renders the form that retries all events of a list, if the visitor may and the events can be retried.
+pub(super) async fn form_for_list(
+    admin: &Admin,
+    visitor: &Visitor,
+    which: &EventQuery,
+) -> Result<Markup, Problem> {
+    let status = which.status.as_deref().and_then(Status::from_code);
+    if !visitor.is_operator() || !matches!(status, Some(Status::DeadLetter | Status::Failed)) {
+        return Ok(html! {});
+    }
+    if which.text.is_some() {
+        return Ok(
+            html! { p.about { "To retry many events at once, clear the search in the body." } },
+        );
+    }
+    let filter = which.filter()?;
+    // An age such as "2h" would select other events by the time the form is sent.
+    let (since, until) = (filter.since_ms.map(time), filter.until_ms.map(time));
+    let (count, bounds) = admin
+        .store
+        .read(CountRetryable::new(Retryable::Events(filter)))
+        .await?;
+    let kept = [
+        ("source", &which.source),
+        ("status", &which.status),
+        ("id", &which.id),
+        ("entity", &which.entity),
+        ("type", &which.event_type),
+        ("reason", &which.reason),
+        ("since", &since),
+        ("until", &until),
+    ];
+    Ok(html! {
+        @if count > 0 {
+            div.card {
+                form.inline method="post" action="/events/redrive" {
+                    strong { (counted(count, "matching event")) " can be retried." }
+                    (form_key(visitor)) (hidden_fields(&kept)) (bounds_fields(bounds))
+                    (why("why", false))
+                    button.primary { "Retry " (count) }
+                }
+            }
+        }
+    })
+}
+
+/// Renders the form that retries exactly these events.
+pub(super) fn form_for_events(visitor: &Visitor, seqs: &[i64]) -> Markup {
+    // A dot needs no escaping, so the largest group fits into a form.
+    let listed = seqs
+        .iter()
+        .map(i64::to_string)
+        .collect::<Vec<_>>()
+        .join(".");
+    html! {
+        @if let (true, Some(first)) = (visitor.is_operator(), seqs.first()) {
+            form.inline method="post" action="/events/redrive" {
+                (form_key(visitor))
+                input type="hidden" name="seqs" value=(listed);
+                (why(&format!("why-{first}"), false))
+                button.primary { "Retry " (seqs.len()) }
+            }
+        }
+    }
+}
+
+pub(super) fn hidden_fields(fields: &[(&str, &Option<String>)]) -> Markup {
+    html! {
+        @for (name, value) in fields {
+            @if let Some(value) = value { input type="hidden" name=(name) value=(value); }
+        }
+    }
+}
+
+pub(super) fn bounds_fields(bounds: RetryBounds) -> Markup {
+    html! {
+        input type="hidden" name="after" value=(bounds.after);
+        input type="hidden" name="before" value=(bounds.before);
+        input type="hidden" name="as_of" value=(bounds.as_of);
+    }
+}
+
+pub(super) async fn redrive(State(admin): State<Arc<Admin>>, request: Request) -> Response {
+    submit_and_redirect(&admin, request, async |form| {
+        let receipt = if let Some(listed) = form.fields.get("seqs") {
+            let seqs: Vec<i64> = listed
+                .split('.')
+                .map(str::parse)
+                .collect::<Result<_, _>>()
+                .map_err(|_| Problem::invalid("seqs: expected event numbers"))?;
+            admin.retry_listed(&form.actor(), &seqs).await?
+        } else {
+            let mut fields = form.fields.clone();
+            let bounds: RetryBounds = read(fields.clone())?;
+            fields.retain(|name, _| !["why", "after", "as_of"].contains(&name.as_str()));
+            let which: EventQuery = read(fields)?;
+            let mut filter = which.filter()?;
+            expect_unfinished(&mut filter).map_err(Problem::invalid)?;
+            admin
+                .retry_matching(&form.actor(), Retryable::Events(filter), bounds)
+                .await?
+        };
+        Ok(outcome_page(&receipt))
+    })
+    .await
+}
+
+/// Returns the path of a retry's page.
+pub(super) fn outcome_page(receipt: &RetryReceipt) -> String {
+    url(
+        "/retry",
+        [
+            ("id", &*receipt.id.to_string()),
+            ("count", &*receipt.count.to_string()),
+            ("since", &*receipt.since.to_string()),
+            ("until", &*receipt.until.to_string()),
+            (
+                "destination",
+                receipt.destination.as_deref().unwrap_or_default(),
+            ),
+        ],
+    )
+}
+
+pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+    render_page(&admin, &request, "Retry", async |_| {
+        let receipt: RetryReceipt = read(query(&request))?;
+        let outcome = admin.store.read(receipt.clone()).await?;
+        let destination = receipt.destination.as_deref();
+        Ok(html! {
+            h1 { "Retry of " (counted(receipt.count, destination.map_or("event", |_| "message"))) }
+            p.about {
+                "Started " (at(receipt.since)) "."
+                @if receipt.count == 0 { " Nothing was left to retry." }
+            }
+            div data-refresh=[refresh_seconds(&outcome)] { (progress(&outcome, Some(receipt.count.into()), destination)) }
+        })
+    })
+    .await
+}
+
+/// Returns how often the page of an outcome refreshes, unless it is final.
+pub(super) fn refresh_seconds(outcome: &BulkOutcome) -> Option<i64> {
+    (!outcome.is_finished())
+        .then(|| 1 + (outcome.settled() + outcome.pending) / EVENTS_PER_REFRESH_SECOND)
+}
+
+/// Renders the progress or outcome of a bulk action on `total` events or messages.
+pub(super) fn progress(
+    outcome: &BulkOutcome,
+    total: Option<i64>,
+    destination: Option<&str>,
+) -> Markup {
+    html! {
+        section.card {
+            div.heading role="status" {
+                h2 { (outcome.to_string()) }
+                @if !outcome.is_finished() { span.status.quiet { "in progress" } }
+                @else if outcome.failed > 0 { span.status.bad { "finished with failures" } }
+                @else { span.status.good { "finished" } }
+            }
+            @if !outcome.is_finished() {
+                progress aria-label="Progress" value=[total.map(|_| outcome.settled())] max=[total] {}
+                p { (outcome.pending) " waiting. " a href="" { "Refresh" } }
+                @if destination.is_some() {
+                    p.about { "A paused destination gets no messages. An unreachable one gets one at a time, and the others follow when it answers." }
+                }
+            }
+            @if outcome.ignored > 0 { p.about { "Without effect: outdated, matched by no effect, or discarded." } }
+            p {
+                @if let Some(id) = destination { a href={ "/destinations/" (url_encode(id)) } { "Show " (id) " and its messages" } }
+                @else { a href="/failures" { "Show the failures" } }
+            }
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The results of the search in the header.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::Response;
+use http::request::Parts;
+use maud::{Markup, html};
+use sekali_ops::reports::{IdMatches, SearchIds};
+
+use super::components::{EVENT_HEAD, entity_page, event_row, table, text, url, url_encode};
+use super::handler::{PageError, query, render_page};
+use crate::state::Admin;
+
+/// No id is longer.
+const MAX_CHARS: usize = 255;
+
+pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+    render_page(&admin, &request, "Search", async |_| {
+        let fields = query(&request);
+        let wanted = fields.iter().find(|(name, _)| name == "q").map_or("", |(_, value)| value.trim());
+        let top = html! {
+            h1 { "Search" }
+            form.filters action="/search" {
+                span { label for="q" { "Id, #number or name" } input #q name="q" value=(wanted) maxlength=(MAX_CHARS) required; }
+                button.primary { "Search" }
+            }
+        };
+        if wanted.is_empty() {
+            return Ok(html! { (top) (hint()) });
+        }
+        if wanted.contains('\0') || wanted.chars().count() > MAX_CHARS {
+            return Err(PageError::Input(html! {
+                (top)
+                p.problem role="alert" { "An id has at most " (MAX_CHARS) " characters, and no NUL." }
+            }));
+        }
+        let found = admin.store.read(SearchIds::new(wanted)).await?;
+        Ok(html! { (top) (results(&admin, wanted, &found)) (hint()) })
+    })
+    .await
+}
+
+fn hint() -> Markup {
+    html! {
+        p.about {
+            "The start of an id is found however old it is, if upper and lower case match. "
+            "Among the newest " (SearchIds::RECENT_EVENTS) " events, any part of an event id or entity id is found, ignoring case. "
+            "A message id needs its whole number, as in " code { "msg_42" } "."
+        }
+    }
+}
+
+fn results(admin: &Admin, wanted: &str, found: &IdMatches) -> Markup {
+    let entities: Vec<_> = found
+        .entities
+        .iter()
+        .map(|entity| {
+            let page = entity_page(
+                &entity.source,
+                &entity.scope,
+                &entity.entity_type,
+                &entity.entity_id,
+            );
+            vec![
+                html! { a.id href=(page) { (entity.entity_id) } },
+                text(&entity.entity_type),
+                html! { (&*entity.source) " " span.about { (entity.scope) } },
+            ]
+        })
+        .collect();
+    let events: Vec<_> = found.events.iter().map(event_row).collect();
+    let others = other_rows(admin, wanted, found);
+    html! {
+        @if !entities.is_empty() { (table("Entities", &["Entity", "Type", "Source"], &entities)) }
+        @if !others.is_empty() { (table("Sources, destinations, messages and replays", &["Name", "Kind"], &others)) }
+        @if !events.is_empty() { (table("Events", &EVENT_HEAD, &events)) }
+        @if entities.is_empty() && events.is_empty() && others.is_empty() {
+            p.card { "Nothing matches " code { (wanted) } "." }
+        }
+        @if found.has_more { p { "These are the first matches. Type more of the id to find others." } }
+        @if found.skipped_tenants { p { "There are too many tenants to search all of their older event ids here." } }
+        @if found.has_more || found.skipped_tenants {
+            p { a href=(url("/events", [("id", wanted)])) { "List all events whose id starts with " (wanted) } }
+        }
+    }
+}
+
+fn other_rows(admin: &Admin, wanted: &str, found: &IdMatches) -> Vec<Vec<Markup>> {
+    let part = wanted.to_lowercase();
+    let row = |name: &str, page: String, kind: &str| {
+        vec![html! { a.id href=(page) { (name) } }, text(kind)]
+    };
+    let sources = admin
+        .sources
+        .iter()
+        .filter(|source| source.id.to_lowercase().contains(&part))
+        .map(|source| {
+            row(
+                &source.id,
+                url("/events", [("source", &*source.id)]),
+                "source",
+            )
+        });
+    let destinations = admin
+        .destinations
+        .iter()
+        .filter(|to| to.id.to_lowercase().contains(&part))
+        .map(|to| {
+            row(
+                &to.id,
+                format!("/destinations/{}", url_encode(&to.id)),
+                "destination",
+            )
+        });
+    let messages = found.messages.iter().map(|message| {
+        row(
+            &message.id,
+            format!("/events/{}#message-{}", message.event_seq, message.seq),
+            &format!("message to {}", message.destination),
+        )
+    });
+    let replays = found
+        .replays
+        .iter()
+        .map(|id| row(id, format!("/replays/{}", url_encode(id)), "replay"));
+    sources
+        .chain(destinations)
+        .chain(messages)
+        .chain(replays)
+        .collect()
+}

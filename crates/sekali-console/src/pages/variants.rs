@@ -1,0 +1,40 @@
+//! The variants that wait for a review.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::Response;
+use http::request::Parts;
+use maud::html;
+use sekali_ops::reports::ListVariants;
+
+use super::components::{at, table, text};
+use super::handler::render_page;
+use crate::state::Admin;
+
+const PAGE_LEN: i64 = 100;
+
+pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+    render_page(&admin, &request, "Variants", async |_| {
+        let list = ListVariants {
+            before: None,
+            limit: PAGE_LEN,
+        };
+        let open = admin.store.read(list).await?;
+        let rows = open.iter().map(|variant| {
+            vec![
+                html! { a href={ "/events/" (variant.event_seq) "?body" } { (variant.event_id) } },
+                text(&variant.source),
+                text(variant.seen),
+                at(variant.last_at),
+            ]
+        });
+        let rows: Vec<_> = rows.collect();
+        Ok(html! {
+            h1 { "Variants" }
+            p { "A variant has a known event id but different content. Only the original is applied. Open an event to see the differences and to accept or dismiss its variant." }
+            (table("Not reviewed yet", &["Event", "Source", "Times received", "Last received"], &rows))
+        })
+    })
+    .await
+}

@@ -1,0 +1,97 @@
+//! The bulk retries of the API and the console.
+//!
+//! The API returns a count. The console takes only what the operator saw counted, and returns a receipt for the outcome.
+
+use sekali_engine::store::FindRedrivable;
+use sekali_ops::actor::Actor;
+use sekali_ops::bulk::{self, Selection, expect_unfinished};
+use sekali_ops::reports::{ReadClock, RetryBounds, RetryReceipt, Retryable};
+
+use super::input::EventQuery;
+use super::problem::Problem;
+use super::state::Admin;
+
+impl Admin {
+    /// Retries all matching events, and returns their number.
+    pub(super) async fn redrive_events(
+        &self,
+        actor: &Actor,
+        which: &EventQuery,
+    ) -> Result<usize, Problem> {
+        let mut page = which.page()?;
+        expect_unfinished(&mut page.filter).map_err(Problem::invalid)?;
+        let selection = Selection::Events {
+            filter: page.filter,
+            before: page.before_seq,
+        };
+        self.redrive(actor, selection, Some(&actor.note("redriven")))
+            .await
+    }
+
+    /// Retries a destination's dead letters, and returns their number.
+    pub(super) async fn redrive_messages(&self, actor: &Actor, id: &str) -> Result<usize, Problem> {
+        self.expect_destination(id)?;
+        self.redrive(actor, Selection::dead_messages(id), None)
+            .await
+    }
+
+    async fn redrive(
+        &self,
+        actor: &Actor,
+        selection: Selection,
+        note: Option<&str>,
+    ) -> Result<usize, Problem> {
+        let redrive = async move {
+            let result = bulk::redrive(&self.store, actor, selection, note).await?;
+            Ok(result.unless_all_refused()?)
+        };
+        self.in_steps(actor, redrive).await
+    }
+
+    /// Retries the matching events or messages, oldest first.
+    pub(super) async fn retry_matching(
+        &self,
+        actor: &Actor,
+        which: Retryable,
+        bounds: RetryBounds,
+    ) -> Result<RetryReceipt, Problem> {
+        let selection = Selection::Counted(which, bounds);
+        if let Some(id) = selection.destination() {
+            self.expect_destination(id)?;
+        }
+        self.in_steps(actor, self.retry(actor, selection)).await
+    }
+
+    /// Retries these events, unless they have stopped failing since they were listed.
+    pub(super) async fn retry_listed(
+        &self,
+        actor: &Actor,
+        seqs: &[i64],
+    ) -> Result<RetryReceipt, Problem> {
+        let retry = async move {
+            let seqs = self.store.read(FindRedrivable::new(seqs, false)).await?;
+            let (Some(first), Some(last)) = (seqs.first(), seqs.last()) else {
+                return Ok(RetryReceipt::new(None, self.store.read(ReadClock).await?));
+            };
+            let sample = self.story(&format!("#{first}"), None).await?.event;
+            let (source, reason) = (sample.source, sample.reason.unwrap_or_default());
+            let subject = format!(
+                "a group of {} of {source} ({reason}), from #{first} to #{last}",
+                seqs.len()
+            );
+            self.retry(actor, Selection::Listed { seqs, subject }).await
+        };
+        self.in_steps(actor, retry).await
+    }
+
+    /// Redrives a selection with a note by which its outcome can be found.
+    async fn retry(&self, actor: &Actor, selection: Selection) -> Result<RetryReceipt, Problem> {
+        let destination = selection.destination().map(str::to_owned);
+        let mut receipt = RetryReceipt::new(destination, self.store.read(ReadClock).await?);
+        let note = actor.note(&receipt.label());
+        let result = bulk::redrive(&self.store, actor, selection, Some(&note)).await?;
+        receipt.count = result.count as u32;
+        receipt.until = self.store.read(ReadClock).await?;
+        Ok(receipt)
+    }
+}

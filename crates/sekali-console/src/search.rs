@@ -1,0 +1,87 @@
+//! Lists events, and searches their bodies for text.
+//!
+//! Bodies have no index. A search reads the newest events that match the other filters, in batches and up to a limit,
+//! and returns a cursor for the next page. It searches the redacted bodies, so it cannot be used to guess private
+//! values.
+
+use sekali_ops::actor::Actor;
+use sekali_ops::display::body::pretty;
+use sekali_ops::display::redact::redact_rows;
+use sekali_ops::reports::{EventPage, ReadEvents, StoredEvent};
+
+use super::input::EventQuery;
+use super::problem::Problem;
+use super::state::Admin;
+
+/// The most events that are searched for one page.
+const MAX_SCANNED: usize = 1_000;
+/// The number of events read at once.
+const BATCH_LEN: i64 = 200;
+const MAX_TEXT_BYTES: usize = 200;
+
+impl Admin {
+    /// Lists events, newest first. A text search reads bodies, so it is recorded in the audit log.
+    pub(super) async fn events(
+        &self,
+        actor: &Actor,
+        query: &EventQuery,
+    ) -> Result<EventPage, Problem> {
+        let private = &self.settings.private;
+        let Some(text) = &query.text else {
+            let mut page = self.store.read(query.page()?).await?;
+            redact_rows(&mut page.events, &self.store, private).await?;
+            return Ok(page);
+        };
+        let others = EventQuery {
+            text: None,
+            ..query.clone()
+        };
+        let mut list = others.page()?;
+        if text.len() > MAX_TEXT_BYTES {
+            return Err(Problem::invalid(format!(
+                "text: must be at most {MAX_TEXT_BYTES} bytes"
+            )));
+        }
+        self.audit_search(actor, &list.filter).await?;
+        let (wanted, text) = (list.limit as usize, text.to_lowercase());
+        let (mut found, mut scanned) = (EventPage::default(), 0);
+        list.limit = BATCH_LEN;
+        while scanned < MAX_SCANNED {
+            let batch = self.store.read(list.clone()).await?;
+            let seqs = batch.events.iter().map(|event| event.seq).collect();
+            let (events, read) = self.store.read(ReadEvents { seqs }).await?;
+            scanned += BATCH_LEN as usize;
+            // If the bodies are large, the store returns only some of them.
+            let is_whole = read == batch.events.len();
+            found.next = match batch.events.get(read.saturating_sub(1)) {
+                Some(last) if !is_whole => Some(last.seq),
+                _ => batch.next,
+            };
+            let matches = |event: &StoredEvent| {
+                let body = event.body.as_deref().unwrap_or_default();
+                let body = pretty(body, private);
+                body.to_lowercase().contains(&text)
+            };
+            // Searching large bodies is slow, and must not block deliveries on this thread.
+            let rows = tokio::task::block_in_place(|| {
+                events
+                    .into_iter()
+                    .filter(matches)
+                    .map(|event| event.row)
+                    .collect::<Vec<_>>()
+            });
+            found.events.extend(rows);
+            if found.events.len() >= wanted {
+                found.events.truncate(wanted);
+                found.next = found.events.last().map(|row| row.seq);
+                break;
+            }
+            if found.next.is_none() {
+                break;
+            }
+            list.before_seq = found.next;
+        }
+        redact_rows(&mut found.events, &self.store, private).await?;
+        Ok(found)
+    }
+}

@@ -1,0 +1,61 @@
+//! The state behind every console and API request. Other modules add its methods, by subject.
+
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex};
+
+use sekali_db::Store;
+use sekali_engine::engine::Engine;
+use sekali_engine::sources::outbox::Destination;
+use sekali_engine::sources::source::{SourceSettings, Sources};
+use sekali_ops::health::HealthSettings;
+use sekali_ops::last_hour::LastHour;
+use sekali_verify::Pointer;
+use tokio::sync::Semaphore;
+
+/// The most failed logins that are answered at once. Each takes a second.
+const MAX_FAILED_LOGINS: usize = 4;
+
+/// What the console and the API need from the configuration.
+#[derive(Clone, Debug)]
+pub struct ConsoleSettings {
+    /// The configured sources. The engine also has the built-in source of alerts.
+    pub sources: Vec<SourceSettings>,
+    /// What counts as a problem.
+    pub health: HealthSettings,
+    /// The paths of the body values to hide.
+    pub private: Vec<Pointer>,
+    /// Whether browsers reach the console over HTTPS. If so, cookies are marked `Secure`.
+    pub is_https: bool,
+}
+
+/// The state shared by the console and the API.
+pub(super) struct Admin {
+    pub(super) store: Store,
+    pub(super) sources: Sources,
+    pub(super) destinations: Vec<Destination>,
+    pub(super) last_hour: Arc<LastHour>,
+    pub(super) settings: ConsoleSettings,
+    pub(super) failed_logins: Semaphore,
+    /// The idempotency keys of multi-transaction requests that are running.
+    pub(super) in_flight: Mutex<HashSet<String>>,
+}
+
+impl Admin {
+    /// Creates the state for one configuration.
+    pub(super) fn new(
+        engine: &Engine,
+        destinations: Vec<Destination>,
+        last_hour: Arc<LastHour>,
+        settings: ConsoleSettings,
+    ) -> Self {
+        Self {
+            store: engine.store().clone(),
+            sources: engine.sources().clone(),
+            destinations,
+            last_hour,
+            settings,
+            failed_logins: Semaphore::new(MAX_FAILED_LOGINS),
+            in_flight: Mutex::default(),
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The actions on one event, destination or replay that both the console and the commands offer.
+//!
+//! Each pairs a change with its action code and subject, so that the audit log reads the same for both. An action that
+//! only one of them offers calls [`Actor::commit`] itself.
+
+use std::sync::Arc;
+
+use sekali_db::Store;
+use sekali_db::error::Result;
+use sekali_engine::admit::identify::restore;
+use sekali_engine::sources::source::Source;
+use sekali_engine::store::{
+    ChangeReplay, PauseDestination, Redrive, ResumeDestination, VariantRow,
+};
+use sekali_model::clock::Clock;
+use sekali_model::reason::ReplayStatus;
+
+use crate::actor::Actor;
+use crate::corrections::AcceptVariant;
+use crate::reports::EventRow;
+
+/// Retries one event, and adds the note to its history. With `force`, a finished event is applied again.
+pub async fn redrive_event(
+    store: &Store,
+    actor: &Actor,
+    seq: i64,
+    force: bool,
+    note: String,
+) -> Result<()> {
+    let action = if force {
+        "event.replay"
+    } else {
+        "event.redrive"
+    };
+    let change = Redrive {
+        seqs: vec![seq],
+        force,
+        note: Some(note),
+    };
+    actor
+        .commit(store, action, &format!("#{seq}"), change)
+        .await?;
+    Ok(())
+}
+
+/// The event that a variant has become.
+#[derive(Debug)]
+pub struct AcceptedVariant {
+    /// Its sequence number.
+    pub seq: i64,
+    /// Its event id.
+    pub event_id: String,
+}
+
+/// Stores a variant of an event as a separate event.
+pub async fn accept_variant(
+    store: &Store,
+    actor: &Actor,
+    source: &Arc<Source>,
+    event: &EventRow,
+    variant: &VariantRow,
+) -> Result<AcceptedVariant> {
+    let delivery = restore(source, variant, &Clock::System)?;
+    let event_id = delivery.event.event_id.clone();
+    let subject = format!("variant {} of {}", variant.id, event.event_id);
+    let change = AcceptVariant {
+        id: variant.id,
+        event: Box::new(delivery),
+    };
+    let seq = actor
+        .commit(store, "variant.accept", &subject, change)
+        .await?;
+    Ok(AcceptedVariant { seq, event_id })
+}
+
+/// Pauses delivery to a destination.
+pub async fn pause_destination(store: &Store, actor: &Actor, id: &str) -> Result<()> {
+    let change = PauseDestination {
+        id: id.to_owned(),
+        reason: actor.why.clone(),
+    };
+    actor.commit(store, "destination.pause", id, change).await
+}
+
+/// Resumes delivery to a destination.
+pub async fn resume_destination(store: &Store, actor: &Actor, id: &str) -> Result<()> {
+    let change = ResumeDestination { id: id.to_owned() };
+    actor.commit(store, "destination.resume", id, change).await
+}
+
+/// Pauses, resumes or cancels a replay.
+pub async fn change_replay(store: &Store, actor: &Actor, id: &str, to: ReplayStatus) -> Result<()> {
+    let action = match to {
+        ReplayStatus::Paused => "replay.pause",
+        ReplayStatus::Running => "replay.resume",
+        ReplayStatus::Cancelled | ReplayStatus::Done => "replay.cancel",
+    };
+    let change = ChangeReplay {
+        id: id.to_owned(),
+        to,
+    };
+    actor.commit(store, action, id, change).await
+}

@@ -1,0 +1,238 @@
+//! Redrives or discards many events or messages, for the commands, the API and the console.
+//!
+//! They differ only in their [`Selection`] and their note. Each batch is one transaction with its own audit entry, so
+//! no delivery waits long for a bulk action. The price is that an interrupted action is partly done. Running it again
+//! does the rest.
+
+use sekali_db::Store;
+use sekali_db::error::{Error, Result};
+use sekali_engine::store::{EventFilter, FindRedrivable, Redrive};
+use sekali_model::reason::{Reason, Status};
+
+use crate::actor::Actor;
+use crate::messages::{ChangeMessages, ListMessages, MessageAct, RetryMessages};
+use crate::reports::{ListEvents, NextRetryable, RetryBounds, Retryable};
+
+/// The most events or messages that one transaction changes.
+const BATCH_LEN: usize = 200;
+
+/// The events or messages that a bulk action takes.
+///
+/// Each is read page by page in the order of its numbers, so a row that fails again meanwhile is not taken twice.
+#[derive(Clone, Debug)]
+pub enum Selection {
+    /// The events that match a filter, newest first. See [`expect_unfinished`].
+    Events {
+        /// Selects the events.
+        filter: EventFilter,
+        /// Only events below this sequence number.
+        before: Option<i64>,
+    },
+    /// A destination's dead letters, oldest first.
+    DeadMessages {
+        /// The destination's id.
+        destination: String,
+        /// Only messages above this sequence number.
+        after: i64,
+    },
+    /// The events or messages that a page has counted, oldest first. The bounds keep later failures out.
+    Counted(Retryable, RetryBounds),
+    /// The events that a page has listed.
+    Listed {
+        /// Their sequence numbers.
+        seqs: Vec<i64>,
+        /// Describes them in the audit log.
+        subject: String,
+    },
+}
+
+impl Selection {
+    /// Selects all dead letters of a destination.
+    pub fn dead_messages(destination: &str) -> Self {
+        Self::DeadMessages {
+            destination: destination.to_owned(),
+            after: 0,
+        }
+    }
+
+    /// Returns the destination if messages are selected, and `None` if events are.
+    pub fn destination(&self) -> Option<&str> {
+        match self {
+            Self::DeadMessages { destination, .. }
+            | Self::Counted(Retryable::Messages(destination, _), _) => Some(destination),
+            Self::Events { .. } | Self::Counted(Retryable::Events(_), _) | Self::Listed { .. } => {
+                None
+            }
+        }
+    }
+
+    /// Describes the selection for the audit log.
+    fn subject(&self) -> String {
+        match self {
+            Self::Events { filter, .. } | Self::Counted(Retryable::Events(filter), _) => {
+                // Serializing a filter cannot fail.
+                serde_json::to_string(filter).unwrap_or_default()
+            }
+            Self::Listed { subject, .. } => subject.clone(),
+            Self::DeadMessages { destination, .. }
+            | Self::Counted(Retryable::Messages(destination, _), _) => destination.clone(),
+        }
+    }
+
+    /// Returns the first sequence numbers, and the selection that remains. A page may be empty without being the last.
+    async fn split_first(self, store: &Store) -> Result<(Vec<i64>, Option<Self>)> {
+        let limit = BATCH_LEN as i64;
+        match self {
+            Self::Events { filter, before } => {
+                let list = ListEvents {
+                    filter: filter.clone(),
+                    before_seq: before,
+                    limit,
+                };
+                let page = store.read(list).await?;
+                let rest = page.next.map(|seq| Self::Events {
+                    filter,
+                    before: Some(seq),
+                });
+                Ok((page.events.iter().map(|event| event.seq).collect(), rest))
+            }
+            Self::DeadMessages { destination, after } => {
+                let list = ListMessages {
+                    destination: destination.clone(),
+                    dead: true,
+                    after,
+                    limit,
+                };
+                let page = store.read(list).await?;
+                let rest = page.last().map(|last| Self::DeadMessages {
+                    destination,
+                    after: last.seq,
+                });
+                Ok((page.iter().map(|message| message.seq).collect(), rest))
+            }
+            Self::Counted(which, mut bounds) => {
+                let seqs = store
+                    .read(NextRetryable::new(which.clone(), bounds))
+                    .await?;
+                let rest = seqs.last().map(|last| {
+                    bounds.after = *last;
+                    Self::Counted(which, bounds)
+                });
+                Ok((seqs, rest))
+            }
+            Self::Listed { seqs, .. } => Ok((seqs, None)),
+        }
+    }
+}
+
+/// The result of a bulk action.
+#[derive(Debug, Default)]
+pub struct BulkResult {
+    /// The number of events or messages that were changed.
+    pub count: usize,
+    /// Why the first batch that changed nothing was refused.
+    refusal: Option<Error>,
+}
+
+impl BulkResult {
+    /// Returns the count. Fails with the reason if rows were selected, but all of them were refused.
+    pub fn unless_all_refused(self) -> Result<usize> {
+        match self.refusal {
+            Some(error) if self.count == 0 => Err(error),
+            _ => Ok(self.count),
+        }
+    }
+}
+
+/// Defaults the filter's status to `dead_letter`. Fails if it selects a status that cannot be redriven.
+pub fn expect_unfinished(filter: &mut EventFilter) -> Result<(), String> {
+    if filter.reason == Some(Reason::MessageRefused) {
+        // An application's final refusal leaves its event `processed`.
+        return Ok(());
+    }
+    match *filter.status.get_or_insert(Status::DeadLetter) {
+        Status::DeadLetter | Status::Failed => Ok(()),
+        status => Err(format!(
+            "events with status {status} cannot be redriven; use `sekali events replay` to apply an event again"
+        )),
+    }
+}
+
+/// Retries the selected events or messages, and adds the note to the history of each.
+pub async fn redrive(
+    store: &Store,
+    actor: &Actor,
+    selection: Selection,
+    note: Option<&str>,
+) -> Result<BulkResult> {
+    let (subject, has_messages) = (&selection.subject(), selection.destination().is_some());
+    in_batches(store, selection, |seqs| async move {
+        if !has_messages {
+            let change = Redrive {
+                seqs,
+                force: false,
+                note: note.map(str::to_owned),
+            };
+            return store
+                .write(actor.audited("events.redrive", subject, change))
+                .await;
+        }
+        let action = "messages.redrive";
+        if let Some(note) = note {
+            let change = RetryMessages::new(seqs, note);
+            store.write(actor.audited(action, subject, change)).await
+        } else {
+            let act = MessageAct::Redrive;
+            let change = ChangeMessages { seqs, act };
+            store.write(actor.audited(action, subject, change)).await
+        }
+    })
+    .await
+}
+
+/// Discards all dead letters of a destination.
+pub async fn discard(store: &Store, actor: &Actor, destination: &str) -> Result<BulkResult> {
+    in_batches(store, Selection::dead_messages(destination), |seqs| {
+        let act = MessageAct::Discard;
+        let change = ChangeMessages { seqs, act };
+        store.write(actor.audited("messages.discard", destination, change))
+    })
+    .await
+}
+
+/// Counts the selected messages, or the selected events that can be redriven. Changes nothing.
+pub async fn count(store: &Store, selection: Selection) -> Result<usize> {
+    let has_messages = selection.destination().is_some();
+    let counted = in_batches(store, selection, |seqs| async move {
+        if has_messages {
+            Ok(seqs.len())
+        } else {
+            Ok(store.read(FindRedrivable::new(&seqs, false)).await?.len())
+        }
+    });
+    Ok(counted.await?.count)
+}
+
+/// Calls `change` for each batch of a selection, and sums up the counts that it returns.
+async fn in_batches<F: Future<Output = Result<usize>>>(
+    store: &Store,
+    selection: Selection,
+    change: impl Fn(Vec<i64>) -> F,
+) -> Result<BulkResult> {
+    let (mut result, mut rest) = (BulkResult::default(), Some(selection));
+    while let Some(selection) = rest {
+        let seqs;
+        (seqs, rest) = selection.split_first(store).await?;
+        for batch in seqs.chunks(BATCH_LEN) {
+            match change(batch.to_vec()).await {
+                Ok(count) => result.count += count,
+                // No row of this batch is eligible, or a worker or another operator took them first. Later ones may be.
+                Err(error @ Error::Conflict { .. }) => {
+                    result.refusal.get_or_insert(error);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(result)
+}

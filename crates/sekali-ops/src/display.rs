@@ -1,0 +1,6 @@
+//! Prepares stored data for display, so that the console and the commands show and hide the same things.
+
+pub mod body;
+pub mod format;
+pub mod redact;
+pub mod unsafe_text;

@@ -1,0 +1,104 @@
+//! Parses and formats values for both the command line and the console.
+
+use sekali_engine::sources::source::Span;
+use sekali_model::clock::Clock;
+use sekali_model::event::EventOrigin;
+use serde_json::Value;
+
+use crate::reports::EventRow;
+
+/// Parses a timestamp, or a duration before now, into Unix milliseconds.
+pub fn parse_time(text: &str) -> Result<i64, String> {
+    if let Some(at_ns) = sekali_verify::parse_time(text) {
+        return Ok(at_ns.div_euclid(1_000_000));
+    }
+    let back = text.parse::<Span>().map_err(|_| {
+        "expected a time with an offset, such as 2026-12-01T08:00:00Z, or an age, such as 30m, 2h or 7d"
+    })?;
+    let back_ms = i64::try_from(back.0.as_millis()).unwrap_or(i64::MAX);
+    Ok(Clock::System.now_ms().saturating_sub(back_ms))
+}
+
+/// Formats Unix milliseconds as a UTC timestamp.
+pub fn time(at_ms: i64) -> String {
+    jiff::Timestamp::from_millisecond(at_ms).map_or_else(|_| at_ms.to_string(), |at| at.to_string())
+}
+
+/// Formats Unix nanoseconds as a UTC timestamp.
+pub fn time_ns(at_ns: i64) -> String {
+    jiff::Timestamp::from_nanosecond(i128::from(at_ns))
+        .map_or_else(|_| at_ns.to_string(), |at| at.to_string())
+}
+
+/// Returns a mark to put after the status of an event that was not delivered.
+pub fn origin_mark(event: &EventRow) -> &'static str {
+    match event.origin() {
+        EventOrigin::Reconciled => " (reconciled)",
+        EventOrigin::Imported => " (imported)",
+        _ => "",
+    }
+}
+
+/// Says whether an event was signed, or else why it is trusted.
+pub fn signature(event: &EventRow) -> &'static str {
+    match (event.origin(), event.signature_valid) {
+        (EventOrigin::Reconciled, _) => {
+            "none; origin = reconciled: read from the provider's API, and trusted because of TLS and the API key"
+        }
+        (EventOrigin::Imported, _) => {
+            "none; origin = imported: only its id is known, from an earlier handler"
+        }
+        (_, Some(_)) => "valid",
+        (_, None) => "unsigned source",
+    }
+}
+
+/// Formats milliseconds in the largest unit that is precise enough to read at a glance.
+pub fn duration(ms: i64) -> String {
+    match ms.max(0) / 1000 {
+        0 => format!("{} ms", ms.max(0)),
+        seconds @ ..60 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// Formats a count with its noun, which gets an "s" unless there is one.
+pub fn counted(count: impl ToString, noun: &str) -> String {
+    let count = count.to_string();
+    let plural = if count == "1" { "" } else { "s" };
+    format!("{count} {noun}{plural}")
+}
+
+/// Formats a value, or returns a dash for `None`.
+pub fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// Names the columns that a late event wrote, from an effect's decision. Empty if it wrote all of its columns or none.
+pub fn columns_note(decision: &Value) -> String {
+    decision["columns"]
+        .as_array()
+        .map_or_else(String::new, |columns| {
+            let names: Vec<&str> = columns.iter().filter_map(Value::as_str).collect();
+            format!(" (only {})", names.join(", "))
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_absolute_and_relative_times() {
+        assert_eq!(parse_time("1970-01-01T00:00:01.5Z"), Ok(1500));
+        assert_eq!(parse_time("1970-01-01T02:00:00+02:00"), Ok(0));
+        let then = parse_time("1h").unwrap();
+        let hour = Clock::System.now_ms() - then;
+        assert!((3_600_000..3_660_000).contains(&hour), "{hour}");
+        for text in ["", "yesterday", "2026-12-01", "2026-12-01T08:00:00", "-1h"] {
+            assert!(parse_time(text).unwrap_err().contains("2h"), "{text}");
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Redacts stored rows before users see them.
+//!
+//! Errors and topics may quote a private value. Hashes are hidden too, because a short value can be guessed from a
+//! body's hash and the rest of the body.
+
+use sekali_db::Store;
+use sekali_model::private::{HIDDEN, Private};
+use sekali_verify::Pointer;
+
+use crate::reports::{EventRow, ReadEvents, Story};
+
+/// Removes private values and hashes from an event's history.
+pub async fn redact_story(
+    story: &mut Story,
+    store: &Store,
+    paths: &[Pointer],
+) -> sekali_db::error::Result<()> {
+    if paths.is_empty() {
+        return Ok(());
+    }
+    let private = private(story.body.as_deref(), paths);
+    let hidden = |text: &mut Option<String>| {
+        *text = text.as_deref().map(|text| private.left_out_of(text));
+    };
+    hidden(&mut story.event.error_message);
+    for message in &mut story.messages {
+        hidden(&mut message.topic);
+        hidden(&mut message.message);
+    }
+    let attempts = story.attempts.iter_mut().map(|row| &mut row.message);
+    let sends = story.sends.iter_mut().map(|row| &mut row.message);
+    attempts.chain(sends).for_each(hidden);
+    let deliveries = story.deliveries.iter_mut().map(|row| &mut row.payload_hash);
+    let variants = story.variants.iter_mut().map(|row| &mut row.payload_hash);
+    for hash in deliveries.chain(variants) {
+        HIDDEN.clone_into(hash);
+    }
+    hide_hashes(&mut story.event);
+    match &mut story.entity {
+        Some(entity) => redact_rows(&mut entity.events, store, paths).await,
+        None => Ok(()),
+    }
+}
+
+/// Removes private values and hashes from a list of events.
+pub async fn redact_rows(
+    rows: &mut [EventRow],
+    store: &Store,
+    paths: &[Pointer],
+) -> sekali_db::error::Result<()> {
+    if paths.is_empty() {
+        return Ok(());
+    }
+    rows.iter_mut().for_each(hide_hashes);
+    let errors = rows
+        .iter_mut()
+        .map(|row| (row.seq, &mut row.error_message))
+        .collect();
+    redact_errors(errors, store, paths).await
+}
+
+/// Removes private values from errors. Each comes with the sequence number of the event that it may quote.
+pub async fn redact_errors(
+    mut errors: Vec<(i64, &mut Option<String>)>,
+    store: &Store,
+    paths: &[Pointer],
+) -> sekali_db::error::Result<()> {
+    if paths.is_empty() {
+        return Ok(());
+    }
+    let mut seqs: Vec<i64> = errors
+        .iter()
+        .filter(|(_, error)| error.is_some())
+        .map(|(seq, _)| *seq)
+        .collect();
+    seqs.sort_unstable();
+    seqs.dedup();
+    while !seqs.is_empty() {
+        // If the bodies are large, the store returns only some of them.
+        let batch = ReadEvents { seqs: seqs.clone() };
+        let (events, read_len) = store.read(batch).await?;
+        seqs.drain(..read_len);
+        for event in events {
+            let private = private(event.body.as_deref(), paths);
+            for (_, error) in errors.iter_mut().filter(|(seq, _)| *seq == event.row.seq) {
+                **error = error.as_deref().map(|text| private.left_out_of(text));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Collects a body's private values. If the body was pruned, only the redaction done when the text was stored applies.
+fn private(body: Option<&[u8]>, paths: &[Pointer]) -> Private {
+    body.map(|body| Private::of(body, paths))
+        .unwrap_or_default()
+}
+
+fn hide_hashes(row: &mut EventRow) {
+    // An imported key has no hash, which is how its origin is known.
+    if !row.payload_hash.is_empty() {
+        HIDDEN.clone_into(&mut row.payload_hash);
+    }
+    row.content_hash = row.content_hash.take().map(|_| HIDDEN.to_owned());
+}

@@ -1,0 +1,87 @@
+//! Tests a destination with a message that belongs to no event and bypasses the queue.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, header};
+use sekali_engine::sources::outbox::{Destination, Message};
+use sekali_model::clock::Clock;
+use serde::{Deserialize, Serialize};
+
+use crate::health::ALERTS;
+
+const EVENT_TYPE: &str = "sekali.test";
+
+/// The result of a test delivery.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "Trial"))]
+pub struct TestDelivery {
+    /// Whether the destination accepted the message.
+    pub taken: bool,
+    /// The HTTP status, if the destination returned one.
+    pub http_status: Option<u16>,
+    /// The error, if the delivery failed.
+    pub problem: Option<String>,
+    /// The duration of the attempt, in milliseconds.
+    pub took_ms: u64,
+}
+
+/// The destination has no publisher to test.
+#[derive(Debug, thiserror::Error)]
+#[error("a pull destination cannot be tested, because workers fetch its messages")]
+pub struct NotTestable;
+
+impl TestDelivery {
+    /// Sends a test message to a destination, and returns the result.
+    pub async fn send(destination: &Destination) -> Result<Self, NotTestable> {
+        let publisher = destination.outlet.as_ref().ok_or(NotTestable)?;
+        let (began, message) = (Instant::now(), message());
+        let answer = publisher.send(&message).await;
+        Ok(Self {
+            taken: answer.failure.is_none(),
+            http_status: answer.http_status,
+            problem: answer.failure.map(|failure| failure.message),
+            took_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
+        })
+    }
+
+    /// Describes the result in one line.
+    pub fn sentence(&self, id: &str) -> String {
+        let status = self
+            .http_status
+            .map_or_else(String::new, |status| format!(" ({status})"));
+        let took = self.took_ms;
+        match &self.problem {
+            None => {
+                format!("{id} accepted a message of type {EVENT_TYPE}{status} in {took} ms")
+            }
+            Some(problem) => {
+                format!("{id} did not accept the test message{status} after {took} ms: {problem}")
+            }
+        }
+    }
+}
+
+fn message() -> Message {
+    let id = format!("test_{:016x}", fastrand::u64(..));
+    let json = HeaderValue::from_static("application/json");
+    let body =
+        serde_json::json!({ "id": id, "type": EVENT_TYPE, "text": "test message from Sekali" });
+    Message {
+        source: ALERTS.to_owned(),
+        scope: String::new(),
+        event_id: id.clone(),
+        event_type: EVENT_TYPE.to_owned(),
+        entity_type: String::new(),
+        entity_id: String::new(),
+        topic: None,
+        headers: HeaderMap::from_iter([(header::CONTENT_TYPE, json)]),
+        body: Bytes::from(body.to_string()),
+        is_stale: false,
+        attempt: 1,
+        received_at: Clock::System.now_ms(),
+        traceparent: None,
+        id,
+    }
+}

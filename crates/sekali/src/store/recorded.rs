@@ -1,0 +1,32 @@
+//! The released way to audit a change. Sekali itself uses `sekali_ops::actor`.
+
+use std::time::Duration;
+
+use sekali_db::error::Result;
+use sekali_db::{Conn, Transaction};
+
+use super::AuditEntry;
+
+/// Runs a change and writes its audit entry in one transaction.
+#[derive(Clone, Debug)]
+pub struct Recorded<T> {
+    /// The audit entry.
+    pub act: AuditEntry,
+    /// The change itself.
+    pub change: T,
+}
+
+impl<T: Transaction> Transaction for Recorded<T> {
+    type Output = T::Output;
+    const STEP: &'static str = T::STEP;
+
+    fn within(&self) -> Duration {
+        self.change.within()
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<T::Output> {
+        let done = self.change.run(conn).await?;
+        self.act.run(conn).await?;
+        Ok(done)
+    }
+}
