@@ -2,6 +2,7 @@
 
 use std::sync::PoisonError;
 
+use sekali_db::error::Error;
 use sekali_engine::sources::outbox::Destination;
 use sekali_engine::store::{EventFilter, VariantRow};
 use sekali_ops::actions;
@@ -62,7 +63,7 @@ impl Admin {
         if !in_flight().insert(key.clone()) {
             let problem =
                 "a request with this idempotency key is still running; try again later".into();
-            return Err(sekali_db::error::Error::Conflict { problem }.into());
+            return Err(Error::Conflict { problem }.into());
         }
         Ok(OnDrop(move || {
             in_flight().remove(&key);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::SecretRef;
+use sekali_engine::sources::source::Source;
 use sekali_engine::store::{
     PausedDestinations, ReadWrongSignatures, Stall, WrongSignatures, read_stalls,
 };
@@ -91,7 +92,7 @@ impl Admin {
             Some(until) => format!("{} until {until}", secret.from),
             None => secret.from.clone(),
         };
-        let view = |source: &Arc<sekali_engine::sources::source::Source>| SourceView {
+        let view = |source: &Arc<Source>| SourceView {
             id: source.id.to_string(),
             path: source.hook().map(|path| format!("/hooks/{path}")),
             preset: find(&source.id).and_then(|source| source.preset.clone()),

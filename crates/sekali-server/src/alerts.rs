@@ -10,11 +10,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use sekali::clock::millis;
-use sekali::engine::AlertEmitter;
-use sekali::store::{Latest, ReadLatest};
-use sekali::{Outcome, Store, chain};
+use sekali_db::Store;
+use sekali_db::error::Result;
+use sekali_engine::engine::AlertEmitter;
+use sekali_model::clock::millis;
+use sekali_model::error::chain;
+use sekali_model::reason::Outcome;
 use sekali_ops::health::{ALERTS, Health, HealthProblem, ProblemKind};
+use sekali_ops::reports::{Latest, ReadLatest};
 use serde::{Deserialize, Serialize};
 
 use crate::config::{AlertsConfig, Config};
@@ -91,7 +94,7 @@ async fn check(
     emitter: &AlertEmitter,
     config: &Config,
     settings: &AlertsConfig,
-) -> sekali::Result<()> {
+) -> Result<()> {
     let source = ALERTS.to_owned();
     let sent = parse_sent(store.read(ReadLatest { source }).await?);
     let is_alerted = |kind, subject: &str| is_active(&sent, &(kind, subject.to_owned()));

@@ -288,9 +288,9 @@ fn report_error(error: &anyhow::Error) -> ExitCode {
             "  hint: the database role in store.url lacks a privilege; use the role that owns the tables",
         );
     }
-    let code = match error.downcast_ref::<sekali::Error>() {
-        Some(sekali::Error::NotFound { .. }) => 3,
-        Some(sekali::Error::Conflict { .. }) => 4,
+    let code = match error.downcast_ref::<sekali_db::error::Error>() {
+        Some(sekali_db::error::Error::NotFound { .. }) => 3,
+        Some(sekali_db::error::Error::Conflict { .. }) => 4,
         _ => FAILED,
     };
     ExitCode::from(code)
@@ -298,7 +298,7 @@ fn report_error(error: &anyhow::Error) -> ExitCode {
 
 /// Returns whether an event matches `--where`. Prints a note if the filter does not finish.
 fn matches_where(
-    filter: Option<&sekali::effect::Filter>,
+    filter: Option<&sekali_engine::sources::effect::Filter>,
     event_id: &str,
     body: Option<&[u8]>,
 ) -> bool {

@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use sekali::effect::FilterSandbox;
-use sekali::lock::Lock;
-use sekali::receive::{KeyOptions, PublicUrl, ReceiverOptions};
-use sekali::source::{Addresses, RateLimit, Span};
-use sekali::{Error, Limits, Source, SourceSettings, Sources};
+use sekali_db::error::Error;
+use sekali_engine::queue::lock::Lock;
+use sekali_engine::receive::{KeyOptions, PublicUrl, ReceiverOptions};
+use sekali_engine::sources::effect::FilterSandbox;
+use sekali_engine::sources::source::{Addresses, RateLimit, Source, SourceSettings, Sources, Span};
+use sekali_model::limits::Limits;
 use sekali_ops::health::ALERTS;
 use sekali_verify::Pointer;
 use serde::Deserialize;
@@ -420,8 +421,11 @@ mod tests {
     fn inline_secrets_are_rejected() {
         let config = "[[source]]\nid = \"a\"\nscheme = \"timestamped\"\nsecrets = [\"not-a-real-secret\"]\n[source.map]\nevent_id = \"/id\"\n";
         let error = Config::parse(config, "x").unwrap().sources().unwrap_err();
-        assert!(sekali::chain(&*error).contains("env:NAME"), "{error}");
-        assert!(!sekali::chain(&*error).contains("not-a-real-secret"));
+        assert!(
+            sekali_model::error::chain(&*error).contains("env:NAME"),
+            "{error}"
+        );
+        assert!(!sekali_model::error::chain(&*error).contains("not-a-real-secret"));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The HTTP listeners, and the routes that the server adds to those of [`sekali::receive`].
+//! The HTTP listeners, and the routes that the server adds to those of [`sekali_engine::receive`].
 //!
 //! A listener limits the number of connections, and the time that a request's head may take.
 
@@ -6,8 +6,11 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::get;
-use sekali::Engine;
-use sekali::receive::Receiver;
+use sekali_db::Store;
+use sekali_engine::engine::Engine;
+use sekali_engine::receive::Receiver;
+use sekali_engine::sources::source::Sources;
+use sekali_model::clock::Clock;
 use sekali_ops::health::HealthSettings;
 
 use crate::telemetry::Metrics;
@@ -27,10 +30,10 @@ pub(crate) use tls::Tls;
 /// The state shared by all requests.
 pub(crate) struct ServerState {
     pub(crate) receiver: Receiver,
-    pub(crate) sources: sekali::Sources,
-    pub(crate) store: sekali::Store,
+    pub(crate) sources: Sources,
+    pub(crate) store: Store,
     pub(crate) health: HealthSettings,
-    pub(crate) clock: sekali::Clock,
+    pub(crate) clock: Clock,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) pull_api: PullApi,
 }

@@ -17,6 +17,6 @@ mod telemetry;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    sekali::effect::FilterSandbox::default().enable();
+    sekali_engine::sources::effect::FilterSandbox::default().enable();
     cli::main()
 }

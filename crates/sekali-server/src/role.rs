@@ -2,7 +2,7 @@
 
 use anyhow::bail;
 use clap::ValueEnum;
-use sekali::Database;
+use sekali_db::Database;
 
 use crate::config::Config;
 

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use sekali::db::Setup;
-use sekali::error::DbErrorKind;
-use sekali::{Database, Schema, Store, StoreSettings, chain};
+use sekali_db::error::DbErrorKind;
+use sekali_db::error::Error;
+use sekali_db::{Database, Schema, Setup, Store, StoreSettings};
+use sekali_model::error::chain;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -105,7 +106,7 @@ pub(crate) async fn open_store(config: &Config) -> anyhow::Result<Store> {
         && !path.exists()
     {
         let (what, name) = ("database", path.display().to_string());
-        let missing = anyhow::Error::new(sekali::Error::NotFound { what, name });
+        let missing = anyhow::Error::new(Error::NotFound { what, name });
         return Err(
             missing.context("run `sekali serve` or `sekali migrate` to create the database")
         );
@@ -143,13 +144,13 @@ pub(crate) async fn migrate_store(config: &Config, exclusive: bool) -> anyhow::R
 }
 
 /// Returns whether the database role lacks a privilege.
-pub(crate) fn is_forbidden(error: &sekali::Error) -> bool {
-    matches!(error, sekali::Error::Store { source, .. } if source.kind() == DbErrorKind::Forbidden)
+pub(crate) fn is_forbidden(error: &Error) -> bool {
+    matches!(error, Error::Store { source, .. } if source.kind() == DbErrorKind::Forbidden)
 }
 
 /// Returns whether a statement was interrupted at its time limit.
-pub(crate) fn is_interrupted(error: &sekali::Error) -> bool {
-    matches!(error, sekali::Error::Store { source, .. } if source.kind() == DbErrorKind::Interrupted)
+pub(crate) fn is_interrupted(error: &Error) -> bool {
+    matches!(error, Error::Store { source, .. } if source.kind() == DbErrorKind::Interrupted)
 }
 
 /// The signals that control a running server.

@@ -9,6 +9,7 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_db::Store;
+use sekali_db::error::Result;
 use sekali_ops::access::{ActRow, ListActs};
 use sekali_ops::display::format::{or_dash, parse_time, time};
 use serde::Deserialize;
@@ -132,7 +133,7 @@ async fn search(
     which: &AuditQuery,
     since: Option<i64>,
     until: Option<i64>,
-) -> sekali_db::error::Result<(Vec<ActRow>, Option<i64>)> {
+) -> Result<(Vec<ActRow>, Option<i64>)> {
     let mut before = which.before;
     if let (None, Some(until)) = (before, until) {
         before = Some(first_id_since(store, until.saturating_add(MAX_DISORDER_MS)).await?);
@@ -168,7 +169,7 @@ async fn search(
 }
 
 /// Bisects the log for the id at which the entries from `at_ms` on begin.
-async fn first_id_since(store: &Store, at_ms: i64) -> sekali_db::error::Result<i64> {
+async fn first_id_since(store: &Store, at_ms: i64) -> Result<i64> {
     let (mut low, mut high) = (0, i64::MAX);
     let mut probe = high;
     while low < high {

@@ -4,17 +4,14 @@
 //! body's hash and the rest of the body.
 
 use sekali_db::Store;
+use sekali_db::error::Result;
 use sekali_model::private::{HIDDEN, Private};
 use sekali_verify::Pointer;
 
 use crate::reports::{EventRow, ReadEvents, Story};
 
 /// Removes private values and hashes from an event's history.
-pub async fn redact_story(
-    story: &mut Story,
-    store: &Store,
-    paths: &[Pointer],
-) -> sekali_db::error::Result<()> {
+pub async fn redact_story(story: &mut Story, store: &Store, paths: &[Pointer]) -> Result<()> {
     if paths.is_empty() {
         return Ok(());
     }
@@ -43,11 +40,7 @@ pub async fn redact_story(
 }
 
 /// Removes private values and hashes from a list of events.
-pub async fn redact_rows(
-    rows: &mut [EventRow],
-    store: &Store,
-    paths: &[Pointer],
-) -> sekali_db::error::Result<()> {
+pub async fn redact_rows(rows: &mut [EventRow], store: &Store, paths: &[Pointer]) -> Result<()> {
     if paths.is_empty() {
         return Ok(());
     }
@@ -64,7 +57,7 @@ pub async fn redact_errors(
     mut errors: Vec<(i64, &mut Option<String>)>,
     store: &Store,
     paths: &[Pointer],
-) -> sekali_db::error::Result<()> {
+) -> Result<()> {
     if paths.is_empty() {
         return Ok(());
     }

@@ -9,6 +9,7 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::routing::post;
 use http::{HeaderMap, StatusCode};
+use sekali_model::clock::Clock;
 use sekali_verify::{
     NoDocuments, Request, Scheme, Secret, Settings, Verifier, Verify as _, Window,
 };
@@ -82,7 +83,7 @@ async fn answer(
     headers: HeaderMap,
     body: Bytes,
 ) -> StatusCode {
-    let now_ms = sekali::Clock::System.now_ms();
+    let now_ms = Clock::System.now_ms();
     match verifier.verify(&Request::post(&headers, &body), now_ms, &NoDocuments) {
         Ok(_) => StatusCode::ACCEPTED,
         Err(_) => StatusCode::UNAUTHORIZED,

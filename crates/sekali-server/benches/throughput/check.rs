@@ -1,6 +1,6 @@
 //! Checks a contender's correctness before it is measured, with new, repeated, concurrent, forged and late deliveries.
 
-use sekali::Clock;
+use sekali_model::clock::Clock;
 
 use crate::contender::{Contender, ContenderKind};
 use crate::error::Result;

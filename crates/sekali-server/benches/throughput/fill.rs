@@ -18,7 +18,10 @@ pub(crate) fn sqlite(path: &std::path::Path, keys: u64) -> Result<()> {
             'research.document.updated', 'research_document', printf('doc_%06d', i % 10000), -i, 1756116930000000000, 0,
             randomblob(32), randomblob(36), 1, ?2, ?2, 'processed', 1 from n";
     // Use the current time, or retention would prune the rows during the run.
-    db.execute(sql, [keys as i64, sekali::Clock::System.now_ms()])?;
+    db.execute(
+        sql,
+        [keys as i64, sekali_model::clock::Clock::System.now_ms()],
+    )?;
     db.execute_batch(
         "insert into webhook_positions (entity_id, entity_type, source, scope, source_version, seq)
             select entity_id, entity_type, source, scope, source_version, seq from webhook_inbox order by 1, 2, 3, 4, 5, 6;
@@ -30,7 +33,7 @@ pub(crate) fn sqlite(path: &std::path::Path, keys: u64) -> Result<()> {
 }
 
 pub(crate) fn postgres(db: &BenchDatabase, keys: u64) {
-    let now = sekali::Clock::System.now_ms();
+    let now = sekali_model::clock::Clock::System.now_ms();
     let (digest, longer) = (
         "decode(md5(i::text) || md5((-i)::text), 'hex')",
         "'\\x00000000'::bytea",
@@ -53,7 +56,7 @@ pub(crate) fn postgres(db: &BenchDatabase, keys: u64) {
 /// Fills a MariaDB inbox. The "random" ids are spread evenly over the key space but inserted in order, because random
 /// inserts are slow once an index outgrows the server's memory.
 pub(crate) fn mariadb(db: &BenchDatabase, keys: u64) {
-    let now = sekali::Clock::System.now_ms();
+    let now = sekali_model::clock::Clock::System.now_ms();
     let step = u64::MAX / (keys + 1);
     let digest = "unhex(concat(md5(seq), md5(concat('-', seq))))";
     // At this isolation level, `insert … select` does not lock the rows that it reads.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use sekali::Clock;
+use sekali_model::clock::Clock;
 
 use crate::error::Result;
 use crate::latencies::Latencies;

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use sekali::Store;
+use sekali_db::Store;
+use sekali_model::error::chain;
 use sekali_ops::actor::Actor;
 
 use super::output;
@@ -24,7 +25,7 @@ pub(super) fn actor() -> Actor {
 /// Records work that has no single transaction. A failure is only a note: a full disk must not keep `prune` from running.
 pub(super) async fn record(store: &Store, action: &'static str, subject: &str) {
     if let Err(error) = actor().record(store, action, subject).await {
-        note_missing(&sekali::chain(&error));
+        note_missing(&chain(&error));
     }
 }
 

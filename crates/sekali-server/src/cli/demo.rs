@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use sekali::store::ReadDepth;
-use sekali::{Store, reason};
+use sekali_db::Store;
+use sekali_model::reason;
+use sekali_ops::reports::ReadDepth;
 use sekali_ops::tokens::new_token;
 use tokio::sync::oneshot;
 

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use sekali::forward::Forwarder;
-use sekali::receive::Applications;
-use sekali::store::{PausedDestinations, ReadDepth};
-use sekali::{Clock, Error};
+use sekali_db::error::Error;
+use sekali_engine::receive::Applications;
+use sekali_engine::sources::forward::Forwarder;
+use sekali_engine::store::PausedDestinations;
+use sekali_model::clock::Clock;
 use sekali_ops::actions;
+use sekali_ops::reports::ReadDepth;
 use sekali_ops::test_delivery::TestDelivery;
 use serde::Serialize;
 

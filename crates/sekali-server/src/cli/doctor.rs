@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};
-use sekali::store::{
-    DatabaseWarning, Ping, ReadClock, ReadDatabaseWarnings, ReadWrongSignatures, WrongSignatures,
-    read_stalls,
-};
-use sekali::{Clock, Database, Source, Sources, Store, WarningCode, chain, null_columns};
+use sekali_db::{Database, Store};
+use sekali_engine::sources::source::{Source, Sources};
+use sekali_engine::store::{Ping, ReadWrongSignatures, WrongSignatures, read_stalls};
+use sekali_model::clock::Clock;
+use sekali_model::error::chain;
+use sekali_model::warning::WarningCode;
+use sekali_ops::reports::{DatabaseWarning, ReadClock, ReadDatabaseWarnings, null_columns};
 use sekali_verify::NoDocuments;
 use serde_json::json;
 

@@ -2,13 +2,15 @@
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use sekali::Store;
-use sekali::event::EntityKey;
-use sekali::store::{
-    EntityHistory, EntityRow, EntityTypes, FindEntity, ListEntities, ListGaps, ResetEntity,
-    ShowEntity, WaitingEntity,
-};
+use sekali_db::Store;
+use sekali_db::error::Error;
+use sekali_model::event::EntityKey;
+use sekali_ops::corrections::ResetEntity;
 use sekali_ops::display::redact::redact_rows;
+use sekali_ops::reports::{
+    EntityHistory, EntityRow, EntityTypes, FindEntity, ListEntities, ListGaps, ShowEntity,
+    WaitingEntity,
+};
 
 use super::output::{self, or_dash, time, time_ns};
 use super::{ConfigArgs, DONE, audit};
@@ -94,7 +96,7 @@ impl EntityArgs {
 
 /// Builds a "not found" error with a hint about the entities that do exist.
 fn not_found(id: &str, types: &EntityTypes) -> anyhow::Error {
-    anyhow::Error::new(sekali::Error::NotFound {
+    anyhow::Error::new(Error::NotFound {
         what: "entity",
         name: id.to_owned(),
     })
@@ -214,7 +216,7 @@ impl ShowEntityArgs {
         let key = self.one.key(&store).await?;
         let shown = store.read(ShowEntity { entity: key }).await;
         let mut entity = match shown {
-            Err(sekali::Error::NotFound { .. }) => {
+            Err(Error::NotFound { .. }) => {
                 let types = self.one.types(&store).await?;
                 return Err(not_found(self.one.id(), &types));
             }

@@ -1,9 +1,9 @@
 //! `sekali events`: lists, shows, retries, replays, exports and erases events.
 
 use clap::{Args, Subcommand};
-use sekali::Store;
-use sekali::store::{CountStatuses, EventPage, EventRow, ShowEvent, StatusCounts, Story};
+use sekali_db::Store;
 use sekali_ops::display::redact::redact_rows;
+use sekali_ops::reports::{CountStatuses, EventPage, EventRow, ShowEvent, StatusCounts, Story};
 
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE};

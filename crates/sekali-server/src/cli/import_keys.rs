@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use indicatif::ProgressBar;
-use sekali::db::{TextRow, query_foreign};
-use sekali::store::ImportKeys;
-use sekali::{Database, Error, SourceSettings, Store};
+use sekali_db::error::Error;
+use sekali_db::{Database, Store, TextRow, query_foreign};
+use sekali_engine::sources::source::Mode;
+use sekali_engine::sources::source::SourceSettings;
+use sekali_ops::import::ImportKeys;
 use sekali_verify::Preset;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use super::audit;
-use super::{ConfigArgs, DONE, output};
+use super::{ConfigArgs, DONE, audit, output};
 use crate::config::parse_database;
 use crate::run;
 
@@ -194,7 +195,7 @@ impl ImportKeysArgs {
                 "warning: these keys have no tenant, so they match no event that has one (an account, installation or shop); if yours do, import again with --tenant or a tenant column",
             );
         }
-        if summary.has_answers && source.mode != sekali::source::Mode::Sync {
+        if summary.has_answers && source.mode != Mode::Sync {
             output::note("warning: duplicates only get their stored answers with mode = \"sync\"");
         }
         for (cause, count) in unusable.iter().take(20) {

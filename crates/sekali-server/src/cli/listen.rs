@@ -13,11 +13,11 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::Args;
 use http::{HeaderMap, HeaderValue, header};
-use sekali::Clock;
-use sekali::effect::{Filter, matches_pattern};
-use sekali::event::StoredAnswer;
-use sekali::forward::{Call, Forwarder as _};
-use sekali::receive::Applications;
+use sekali_engine::receive::Applications;
+use sekali_engine::sources::effect::{Filter, matches_pattern};
+use sekali_engine::sources::forward::{Call, Forwarder as _};
+use sekali_model::clock::Clock;
+use sekali_model::event::StoredAnswer;
 use sekali_verify::{Outgoing, Verifier};
 use serde::Deserialize;
 

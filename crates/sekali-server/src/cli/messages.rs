@@ -2,12 +2,15 @@
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use sekali::store::{
-    ChangeMessages, ListMessages, MessageAct, MessageRow, ReadDepth, ReadMessageDestination,
-    SendRow,
-};
-use sekali::{Error, Reason, Store};
+use sekali_db::Store;
+use sekali_db::error::Error;
+use sekali_db::error::Result;
+use sekali_model::reason::Reason;
 use sekali_ops::bulk::{self, Selection};
+use sekali_ops::messages::{
+    ChangeMessages, ListMessages, MessageAct, MessageRow, ReadMessageDestination, SendRow,
+};
+use sekali_ops::reports::ReadDepth;
 use serde_json::json;
 
 use super::output::{self, or_dash, time};
@@ -244,7 +247,7 @@ impl ChangeMessagesArgs {
         store: &Store,
         destination: &str,
         act: MessageAct,
-    ) -> sekali::Result<usize> {
+    ) -> Result<usize> {
         let (actor, selection) = (audit::actor(), Selection::dead_messages(destination));
         if self.dry_run {
             return bulk::count(store, selection).await;

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use clap::Args;
+use sekali_db::error::Error;
 use sekali_verify::api::Api;
 use sekali_verify::{EventIds, Preset, Sequence, ValueSource, ValueSources};
 use serde_json::{Value, json};
@@ -24,10 +25,12 @@ pub(crate) struct Providers {
 impl Providers {
     pub(crate) fn run(self) -> anyhow::Result<u8> {
         let presets = match &self.name {
-            Some(name) => vec![Preset::find(name).ok_or_else(|| sekali::Error::NotFound {
-                what: "provider",
-                name: name.clone(),
-            })?],
+            Some(name) => {
+                vec![Preset::find(name).ok_or_else(|| Error::NotFound {
+                    what: "provider",
+                    name: name.clone(),
+                })?]
+            }
             None => Preset::all().collect(),
         };
         if self.json {

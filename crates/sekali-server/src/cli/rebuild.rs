@@ -3,8 +3,9 @@
 use anyhow::bail;
 use clap::Args;
 use indicatif::ProgressBar;
-use sekali::store::SwapTables;
-use sekali::{Rebuild, Rebuilt, Sources, Store};
+use sekali_db::Store;
+use sekali_engine::sources::source::Sources;
+use sekali_ops::rebuild::{Rebuild, Rebuilt, SwapTables};
 
 use super::{ConfigArgs, DONE, audit, output};
 use crate::run;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::ensure;
 use clap::Args;
 use indicatif::ProgressBar;
-use sekali::Clock;
-use sekali::reconcile::{MissingEvent, Obstacle, Progress, Recovery, Report, RunOptions};
+use sekali_model::clock::Clock;
 use sekali_ops::display::format::parse_time;
+use sekali_ops::reconcile::{MissingEvent, Obstacle, Progress, Recovery, Report, RunOptions};
 
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE, audit};

@@ -1,8 +1,8 @@
 //! `sekali replays`: lists, pauses, resumes and cancels background replays.
 
 use clap::{Args, Subcommand};
-use sekali::reason::ReplayStatus;
-use sekali::store::{ListReplays, ReplayRow};
+use sekali_engine::store::{ListReplays, ReplayRow};
+use sekali_model::reason::ReplayStatus;
 use sekali_ops::actions;
 
 use super::output::{self, time};

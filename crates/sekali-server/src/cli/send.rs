@@ -9,14 +9,14 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
-use sekali::Clock;
+use sekali_db::error::Error;
+use sekali_model::clock::Clock;
 use sekali_verify::{
     Outgoing as Request, Pointer, Preset, Scheme, Secret, Settings, Verifier, Window,
 };
 
-use super::output;
 use super::traffic::{SendRate, SendStats, SendTarget, SignedRequest, progress, send};
-use super::{ConfigArgs, DONE, FAILED};
+use super::{ConfigArgs, DONE, FAILED, output};
 use crate::config::{files, resolve_secret};
 
 mod ids;
@@ -191,7 +191,7 @@ impl Send {
         let config = self.config.load()?;
         let sources = config.sources()?;
         let name = id.clone();
-        let source = sources.get(id).ok_or(sekali::Error::NotFound {
+        let source = sources.get(id).ok_or(Error::NotFound {
             what: "source",
             name,
         })?;

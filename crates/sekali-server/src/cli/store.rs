@@ -5,12 +5,15 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use clap::Args;
-use sekali::db::{CheckAll, Setup, Transaction as _};
-use sekali::engine::check_retired;
-use sekali::forward::Forwarder;
-use sekali::receive::Applications;
-use sekali::store::Cursor;
-use sekali::{Database, Destination, Error, Source, Sources, Store, Warning, WarningCode};
+use sekali_db::error::Error;
+use sekali_db::{CheckAll, Database, Setup, Store, Transaction as _};
+use sekali_engine::engine::check_retired;
+use sekali_engine::receive::Applications;
+use sekali_engine::sources::forward::Forwarder;
+use sekali_engine::sources::outbox::Destination;
+use sekali_engine::sources::source::{Source, Sources};
+use sekali_model::warning::{Warning, WarningCode};
+use sekali_ops::prune::Cursor;
 use serde_json::{Value, json};
 
 use super::{ConfigArgs, DONE, audit, output};

@@ -1,9 +1,9 @@
 //! `sekali token`: manages access tokens for the console and the API.
 
 use clap::{Args, Subcommand};
-use sekali::reason::Role;
-use sekali::source::Span;
-use sekali::store::{ListTokens, RevokeToken, TokenRow};
+use sekali_engine::sources::source::Span;
+use sekali_model::reason::Role;
+use sekali_ops::access::{ListTokens, RevokeToken, TokenRow};
 use sekali_ops::tokens::new_token;
 
 use super::output::{self, or_dash, time};

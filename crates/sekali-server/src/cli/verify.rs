@@ -6,8 +6,9 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use clap::Args;
 use http::Method;
-use sekali::Clock;
-use sekali::store::{FindRejected, ListRejected, RejectedRow};
+use sekali_db::error::Error;
+use sekali_engine::store::{FindRejected, ListRejected, RejectedRow};
+use sekali_model::clock::Clock;
 use sekali_verify::{
     Diagnosis, KeyDocument, KeyDocuments, Preset, Request, Scheme, Secret, Settings, Suspect,
     Window, diagnose,
@@ -208,7 +209,7 @@ impl Verify {
         };
         let name = self.rejected.unwrap_or_default().to_string();
         let what = "rejected request (only sources with keep_rejected store them)";
-        found.ok_or_else(|| sekali::Error::NotFound { what, name }.into())
+        found.ok_or_else(|| Error::NotFound { what, name }.into())
     }
 
     async fn list_rejected(&self) -> anyhow::Result<u8> {
@@ -269,7 +270,7 @@ impl Verify {
 fn source_setup(config: &Config, id: &str) -> anyhow::Result<VerificationSetup> {
     let sources = config.sources()?;
     let name = id.to_owned();
-    let source = sources.get(id).ok_or(sekali::Error::NotFound {
+    let source = sources.get(id).ok_or(Error::NotFound {
         what: "source",
         name,
     })?;

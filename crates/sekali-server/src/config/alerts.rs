@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use sekali::effect::EffectSettings;
-use sekali::source::Span;
-use sekali::{Error, Result, Source, SourceSettings};
+use sekali_db::error::{Error, Result};
+use sekali_engine::sources::effect::EffectSettings;
+use sekali_engine::sources::source::{Source, SourceSettings, Span};
 use sekali_ops::health::{ALERTS, HealthSettings};
 use serde::Deserialize;
 use serde_json::json;

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sekali::forward::{Forwarder, HeaderEncoding};
-use sekali::outbox::Edit;
-use sekali::retry::Retry;
-use sekali::source::{RetryConfig, Span};
-use sekali::{Destination, Error, Result};
+use sekali_db::error::{Error, Result};
+use sekali_engine::sources::forward::{Forwarder, HeaderEncoding};
+use sekali_engine::sources::outbox::{Destination, Edit};
+use sekali_engine::sources::source::{RetryConfig, Span};
+use sekali_model::retry::Retry;
 use sekali_ops::display::body::without_private;
 use serde::Deserialize;
 

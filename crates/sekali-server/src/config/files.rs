@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
-use sekali::{Warning, WarningCode};
+use sekali_model::warning::{Warning, WarningCode};
 use toml::Value;
 
 use super::Config;

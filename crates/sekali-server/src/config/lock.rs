@@ -1,7 +1,7 @@
 //! The `[lock]` table.
 
-use sekali::lock::{Lock, LockOptions};
-use sekali::source::Span;
+use sekali_engine::queue::lock::{Lock, LockOptions};
+use sekali_engine::sources::source::Span;
 use serde::Deserialize;
 
 use super::environment;

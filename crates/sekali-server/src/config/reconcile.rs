@@ -1,7 +1,8 @@
 //! Builds reconcilers from the sources' `api` and `reconcile` tables.
 
-use sekali::reconcile::Reconciler;
-use sekali::{Error, Result, Sources};
+use sekali_db::error::{Error, Result};
+use sekali_engine::sources::source::Sources;
+use sekali_ops::reconcile::Reconciler;
 
 use super::{Config, resolve_secret};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::bail;
-use sekali::store::Retention;
 use sekali_ops::health::ALERTS;
+use sekali_ops::prune::Retention;
 use serde::Deserialize;
 
 use super::{Config, Keep};

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow};
-use sekali::db::{Pooler, Safeguard};
-use sekali::source::Span;
-use sekali::{Database, Error, StoreSettings};
+use sekali_db::error::Error;
+use sekali_db::{Database, Pooler, Safeguard, StoreSettings};
+use sekali_engine::sources::source::Span;
 use serde::Deserialize;
 
 use super::{Config, environment, files};

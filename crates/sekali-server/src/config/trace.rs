@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sekali::{Error, Result};
+use sekali_db::error::{Error, Result};
 use serde::Deserialize;
 
 use super::{Config, resolve_secret};

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use sekali::effect::{Effect, EffectKind};
-use sekali::forward::IdempotencyKey;
-use sekali::machine::Machine;
-use sekali::order::EffectOrder;
-use sekali::{Source, Sources, Warning, WarningCode};
+use sekali_engine::sources::effect::{Effect, EffectKind};
+use sekali_engine::sources::forward::IdempotencyKey;
+use sekali_engine::sources::source::{Source, Sources};
+use sekali_model::machine::Machine;
+use sekali_model::order::EffectOrder;
+use sekali_model::warning::{Warning, WarningCode};
 use sekali_ops::health::ALERTS;
 use sekali_verify::Preset;
 use serde::Deserialize;

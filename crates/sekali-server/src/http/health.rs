@@ -5,9 +5,10 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
-use sekali::error::{DbErrorKind, Error};
-use sekali::store::{ReadDepth, read_stalls};
+use sekali_db::error::{DbErrorKind, Error};
+use sekali_engine::store::read_stalls;
 use sekali_ops::health::Health;
+use sekali_ops::reports::ReadDepth;
 
 use super::ServerState;
 

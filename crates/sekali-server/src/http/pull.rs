@@ -15,9 +15,11 @@ use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts as _, Path, 
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use http::{HeaderMap, StatusCode, header};
-use sekali::outbox::Answer;
-use sekali::source::Span;
-use sekali::{Ask, Error, Lent, Pull, chain};
+use sekali_db::error::Error;
+use sekali_engine::deliver::{Ask, Lent, Pull};
+use sekali_engine::sources::outbox::Answer;
+use sekali_engine::sources::source::Span;
+use sekali_model::error::chain;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use sekali::store::traffic::TrafficRecorder;
-use sekali::{Sources, Store, chain};
+use sekali_db::Store;
+use sekali_engine::sources::source::Sources;
+use sekali_model::error::chain;
+use sekali_ops::fields::watch_fields;
+use sekali_ops::traffic::TrafficRecorder;
 
 use super::is_forbidden;
 use crate::config::Config;
@@ -26,7 +29,7 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config) {
                 recorder.record_backlog(&store).await?;
             }
             let left = recorder.record(&store).await?;
-            sekali::watch_fields(&store, &sources).await.map(|()| left)
+            watch_fields(&store, &sources).await.map(|()| left)
         };
         let pause = match round.await {
             Ok(BUSY_ROWS..) => interval.min(TrafficRecorder::SETTLE_TIME),

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sekali::store::{Cursor, Prune, Pruned};
-use sekali::{Store, chain};
+use sekali_db::Store;
+use sekali_db::error::Result;
+use sekali_model::error::chain;
+use sekali_ops::prune::{Cursor, Prune, Pruned};
 use tokio::time::Instant;
 
 use super::is_forbidden;
@@ -61,7 +63,7 @@ pub(crate) async fn prune_all(
     store: &Store,
     config: &Config,
     mut from: Cursor,
-) -> sekali::Result<(Pruned, Cursor)> {
+) -> Result<(Pruned, Cursor)> {
     let mut all = Pruned::default();
     let of_sources = config
         .retention
@@ -86,7 +88,7 @@ pub(crate) async fn prune_all(
 
 #[cfg(test)]
 mod tests {
-    use sekali::{Database, StoreOptions};
+    use sekali_db::{Database, StoreOptions};
     use sekali_testkit::mysql::{self, Flavor};
     use sekali_testkit::postgres;
 

@@ -4,7 +4,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use sekali::lock::Lock;
+use sekali_engine::queue::lock::Lock;
 
 /// Reads the lock's own counters at each scrape.
 #[derive(Debug)]

@@ -7,8 +7,8 @@ use std::backtrace::Backtrace;
 use std::io::IsTerminal as _;
 
 use anyhow::Context as _;
-use sekali::observer::{DeliveryAttempt, Received, Settled};
-use sekali::{Outcome, Status};
+use sekali_model::observer::{DeliveryAttempt, Received, Settled};
+use sekali_model::reason::{Outcome, Status};
 use tracing_subscriber::EnvFilter;
 
 use super::floods::should_log;

@@ -8,11 +8,12 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-use sekali::lock::Lock;
-use sekali::store::Depth;
-use sekali::{Outcome, Sources};
+use sekali_engine::queue::lock::Lock;
+use sekali_engine::sources::source::Sources;
+use sekali_model::reason::Outcome;
 use sekali_ops::health::HealthProblem;
 use sekali_ops::last_hour::DeliveryTotals;
+use sekali_ops::reports::Depth;
 
 use super::labels::{LabelSet, TypeLabels};
 use super::lock::LockCollector;

@@ -20,10 +20,11 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{
     BatchSpanProcessor, SpanData, SpanEvents, SpanLinks, SpanProcessor as _,
 };
-use sekali::forward::{Call, Forwarder as _};
-use sekali::observer::{DeliveryAttempt, Observer, Received, Settled};
-use sekali::receive::Applications;
-use sekali::{Clock, Status};
+use sekali_engine::receive::Applications;
+use sekali_engine::sources::forward::{Call, Forwarder as _};
+use sekali_model::clock::Clock;
+use sekali_model::observer::{DeliveryAttempt, Observer, Received, Settled};
+use sekali_model::reason::Status;
 use tokio::runtime::Handle;
 
 use super::floods::should_log;

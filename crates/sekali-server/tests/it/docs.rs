@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use sekali::Reason;
+use sekali_model::reason::Reason;
 
 use crate::forwarded::APPLICATION_SECRET;
 use crate::released::receiver_with_a_history;

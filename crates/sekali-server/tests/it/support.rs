@@ -37,7 +37,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(28);
 
 /// Returns the present time in milliseconds UTC.
 pub(crate) fn now_ms() -> i64 {
-    sekali::Clock::System.now_ms()
+    sekali_model::clock::Clock::System.now_ms()
 }
 
 /// Returns the present time in seconds UTC.

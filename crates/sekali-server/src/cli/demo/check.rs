@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use sekali::db::{Conn, Row, Transaction};
-use sekali::error::DbError;
-use sekali::{Error, Store};
+use sekali_db::error::Result;
+use sekali_db::error::{DbError, Error};
+use sekali_db::{Conn, Row, Store, Transaction};
 
 use super::requests::KINDS;
 use super::{EVENTS, EXPECTED};
@@ -96,7 +96,7 @@ impl Transaction for Query {
     type Output = Vec<Vec<String>>;
     const STEP: &'static str = "read the result";
 
-    async fn run(&self, conn: &mut Conn<'_>) -> sekali::Result<Self::Output> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let columns = self
             .0
             .split(" from ")

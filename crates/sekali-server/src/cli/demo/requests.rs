@@ -3,11 +3,10 @@
 use anyhow::Context as _;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
-use sekali::Clock;
+use sekali_model::clock::Clock;
 use sekali_verify::{Pointer, Verifier};
 
-use super::super::send::event_id;
-use super::super::send::standard_verifier;
+use super::super::send::{event_id, standard_verifier};
 use super::super::traffic::SignedRequest;
 
 /// A dummy secret. The demo listens only on loopback.

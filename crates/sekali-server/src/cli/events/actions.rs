@@ -4,11 +4,14 @@ use std::io::{IsTerminal as _, stdin, stdout};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use sekali::store::{Erase, EventFilter, Redrive, ShowEvent};
-use sekali::{Error, Store};
+use sekali_db::Store;
+use sekali_db::error::Error;
+use sekali_engine::store::{EventFilter, Redrive};
 use sekali_ops::actions;
 use sekali_ops::bulk::{self, Selection, expect_unfinished};
+use sekali_ops::corrections::Erase;
 use sekali_ops::display::format::counted;
+use sekali_ops::reports::ShowEvent;
 use serde_json::json;
 
 use super::EventArgs;

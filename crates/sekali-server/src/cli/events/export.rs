@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
-use sekali::store::{EventRow, StoredEvent};
 use sekali_ops::display::body::without_private;
 use sekali_ops::display::unsafe_text::escape_json;
+use sekali_ops::reports::{EventRow, StoredEvent};
 use serde::Serialize;
 use serde_json::value::RawValue;
 

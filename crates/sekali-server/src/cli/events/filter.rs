@@ -2,9 +2,10 @@
 
 use anyhow::bail;
 use clap::Args;
-use sekali::store::{EventFilter, ListEvents};
-use sekali::{Reason, Status};
+use sekali_engine::store::EventFilter;
+use sekali_model::reason::{Reason, Status};
 use sekali_ops::display::format::parse_time;
+use sekali_ops::reports::ListEvents;
 
 #[derive(Debug, Args)]
 pub(super) struct FilterArgs {

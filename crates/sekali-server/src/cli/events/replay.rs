@@ -2,9 +2,10 @@
 
 use anyhow::bail;
 use clap::Args;
-use sekali::Error;
-use sekali::store::{ShowEvent, StartReplay};
+use sekali_db::error::Error;
+use sekali_engine::store::StartReplay;
 use sekali_ops::actions;
+use sekali_ops::reports::ShowEvent;
 
 use super::scan::EventSelection;
 use super::wait;

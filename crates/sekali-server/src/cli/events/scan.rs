@@ -3,9 +3,10 @@
 use anyhow::anyhow;
 use clap::Args;
 use indicatif::ProgressBar;
-use sekali::Store;
-use sekali::effect::Filter as PayloadFilter;
-use sekali::store::{EventFilter, FindSpan, NextEvents, ReadEvents, StoredEvent};
+use sekali_db::Store;
+use sekali_engine::sources::effect::Filter as PayloadFilter;
+use sekali_engine::store::{EventFilter, FindSpan, NextEvents};
+use sekali_ops::reports::{ReadEvents, StoredEvent};
 
 use super::filter::FilterArgs;
 use crate::cli::matches_where;

@@ -1,11 +1,12 @@
 //! `sekali events show`: prints an event with its deliveries, attempts, messages, variants and entity.
 
 use clap::Args;
-use sekali::Reason;
-use sekali::store::{EventRow, Story, VariantRow};
+use sekali_engine::store::VariantRow;
+use sekali_model::reason::Reason;
 use sekali_ops::display::body::without_private;
 use sekali_ops::display::format::{columns_note, signature};
 use sekali_ops::display::redact::redact_story;
+use sekali_ops::reports::{EventRow, Story};
 
 use super::EventArgs;
 use crate::cli::output::{self, or_dash, time, time_ns};

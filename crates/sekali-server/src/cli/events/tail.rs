@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use sekali::Store;
-use sekali::store::EventRow;
+use sekali_db::Store;
 use sekali_ops::display::redact::redact_rows;
+use sekali_ops::reports::EventRow;
 
 use super::filter::FilterArgs;
 use crate::cli::output::{self, or_dash, time};

@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use sekali::reason::ReplayStatus;
-use sekali::store::{ListReplays, ReadReplayOutcome, ShowEvent};
-use sekali::{Status, Store};
+use sekali_db::Store;
+use sekali_engine::store::ListReplays;
+use sekali_model::reason::{ReplayStatus, Status};
+use sekali_ops::reports::{ReadReplayOutcome, ShowEvent};
 
 use crate::cli::{DONE, FAILED, output};
 

@@ -4,10 +4,10 @@
 //! reported, and never guessed.
 
 use anyhow::ensure;
-use sekali::db::TextRow;
-use sekali::event::StoredAnswer;
-use sekali::limits::MAX_KEY_BYTES;
-use sekali::store::ImportedKey;
+use sekali_db::TextRow;
+use sekali_model::event::StoredAnswer;
+use sekali_model::limits::MAX_KEY_BYTES;
+use sekali_ops::import::ImportedKey;
 use serde::de::IgnoredAny;
 
 const ID: &[&str] = &["event_id", "idempotency_key"];

@@ -4,8 +4,8 @@
 //! assumed to belong to the application, since writing it would destroy data.
 
 use anyhow::Context as _;
-use sekali::db::{Table, TableColumn};
-use sekali::effect::check_name;
+use sekali_db::{Table, TableColumn};
+use sekali_engine::sources::effect::check_name;
 use sekali_verify::FieldKind;
 
 use super::object::{Field, Object, normalize};

@@ -2,9 +2,8 @@
 
 use std::fmt::Write as _;
 
-use sekali::Database;
-use sekali::db::Table;
-use sekali::effect::check_name;
+use sekali_db::{Database, Table};
+use sekali_engine::sources::effect::check_name;
 use sekali_verify::FieldKind;
 
 use super::columns::{ENTITY_ID, MappedColumn, RowMap};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sekali::effect::matches_pattern;
+use sekali_engine::sources::effect::matches_pattern;
 use sekali_verify::{FieldKind, Missing, PayloadObject, Preset, ValueSource, ValueSources};
 
 use super::columns::ENTITY_ID;

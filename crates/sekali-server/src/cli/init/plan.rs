@@ -3,9 +3,8 @@
 use std::fmt::Write as _;
 
 use anyhow::Context as _;
-use sekali::Database;
-use sekali::db::{ListTables, ReadTable, Table};
-use sekali::effect::check_name;
+use sekali_db::{Database, ListTables, ReadTable, Table};
+use sekali_engine::sources::effect::check_name;
 use sekali_verify::{Preset, singular};
 
 use super::Init;

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use sekali::db::Table;
+use sekali_db::Table;
 use sekali_verify::{FieldKind, Json, JsonError, Missing, Preset, elements, parse_time};
 
 use super::object::{Field, Object, id_paths, normalize};

@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sekali::forward::{ForwardConfig, Forwarder, HeaderEncoding};
-use sekali::outbox::{Endpoint, Publisher};
-use sekali::receive::Applications;
-use sekali::source::Span;
-use sekali::{Clock, Destination, Error};
+use sekali_db::error::Error;
+use sekali_engine::receive::Applications;
+use sekali_engine::sources::forward::{ForwardConfig, Forwarder, HeaderEncoding};
+use sekali_engine::sources::outbox::{Destination, Endpoint, Publisher};
+use sekali_engine::sources::source::Span;
+use sekali_model::clock::Clock;
 use serde::Deserialize;
 
 use super::DestinationConfig;

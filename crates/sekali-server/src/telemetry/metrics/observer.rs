@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, PoisonError};
 
-use sekali::observer::{DeliveryAttempt, Observer, Received, Settled};
-use sekali::{Outcome, Status};
+use sekali_model::observer::{DeliveryAttempt, Observer, Received, Settled};
+use sekali_model::reason::{Outcome, Status};
 
 use super::{LabelSet, Metrics};
 use crate::telemetry::logs::{log_attempt, log_delivery, log_message};
