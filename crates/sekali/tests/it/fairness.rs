@@ -154,9 +154,16 @@ async fn a_failing_event_is_rolled_back_without_splitting_its_batch() {
     let rig = outbox::rig(&source, vec![destination("there", publisher.clone())]).await;
     warm_up(&rig).await;
     rig.script(REFUSES_POISON).await.unwrap();
+    // A worker reports a batch only after its commit.
+    let reported = async |events| {
+        let has_all = async || rig.batches.applied().iter().sum::<usize>() >= events;
+        rig.until("the batches are reported", has_all).await;
+    };
+    reported(5 * 50).await;
     let before = rig.batches.applied().len();
     send(&rig, "docs", last("poison")).await;
     sent(&rig).await;
+    reported(5 * 50 + 39).await;
     assert_eq!(rig.status_and_reason("last20").await.0, "dead_letter");
     let rollbacks = rig.batches.rolled_back();
     assert!(rollbacks.len() <= 1, "rolled back: {rollbacks:?}");
