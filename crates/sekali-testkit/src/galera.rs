@@ -47,7 +47,7 @@ impl Galera {
         // A new member gets its first copy of the data through rsync.
         crate::program("rsync", "rsync", &[]);
         let member = |_| Member {
-            ports: std::array::from_fn(|_| low_port()),
+            ports: std::array::from_fn(|_| crate::free_port()),
             state: State::Between,
         };
         let mut cluster = Self {
@@ -147,12 +147,4 @@ impl Galera {
         self.members[member].state =
             State::Up(MySql::resume(Flavor::MariaDb, folder, port, &arguments));
     }
-}
-
-/// Finds a free port below the ephemeral range, so that no outgoing connection takes it.
-fn low_port() -> u16 {
-    let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    std::iter::repeat_with(|| fastrand::u16(15_000..32_000))
-        .find(is_free)
-        .unwrap()
 }

@@ -6,9 +6,10 @@
 #![expect(clippy::unwrap_used, reason = "a panic is how a helper fails the test")]
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 pub mod galera;
 pub mod mysql;
@@ -20,20 +21,44 @@ pub mod proxy;
 pub mod python;
 pub mod rabbitmq;
 pub mod redis;
+mod server;
 pub mod sqs;
 
 pub use process::{Process, signal};
+pub use server::Server;
+
+/// Declares that the test uses a package.
+///
+/// `./test` lists the packages of the running part in `SEKALI_TEST_PACKAGES`. A test that is in the wrong part thus
+/// fails on every machine, and not only on those that lack the package.
+///
+/// # Panics
+///
+/// Panics if the running part does not install the package.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the part is chosen for a whole run"
+)]
+pub fn require(package: &str) {
+    if let Ok(packages) = std::env::var("SEKALI_TEST_PACKAGES") {
+        assert!(
+            packages.split(' ').any(|listed| listed == package),
+            "this test needs {package}, but its name puts it in a part without that package: see scripts/parts.sh"
+        );
+    }
+}
 
 /// Finds an installed program in `folders`, the `PATH` or the `sbin` folders.
 ///
 /// # Panics
 ///
-/// Panics with the name of the package if the program is missing.
+/// Panics with the name of the package if the program is missing, or if [`require`] does.
 #[expect(
     clippy::disallowed_methods,
     reason = "that is where programs are found"
 )]
 pub fn program(name: &str, package: &str, folders: &[&Path]) -> PathBuf {
+    require(package);
     let path = std::env::var_os("PATH").unwrap_or_default();
     let usual = ["/usr/sbin", "/usr/local/sbin"].map(PathBuf::from);
     folders
@@ -59,6 +84,19 @@ pub fn free_port() -> u16 {
     let mut ports = (0..TRIES).map(|_| 12_000 + (random() % 20_000) as u16);
     let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
     ports.find(is_free).expect("a free port")
+}
+
+/// Returns whether a local port accepts connections. That is far cheaper to ask than a server's own client.
+pub(crate) fn listens(port: u16) -> bool {
+    TcpStream::connect(("127.0.0.1", port)).is_ok()
+}
+
+/// Returns how long to pause before checking a condition again, after having `waited` for it.
+///
+/// A check may run a query or start a process, and takes processor time from the work that it waits for. With pauses
+/// that grow, a wait ends at most a quarter late, and a long one checks ten times a second.
+pub fn pause_after(waited: Duration) -> Duration {
+    (waited / 4).clamp(Duration::from_millis(2), Duration::from_millis(100))
 }
 
 /// Runs a command and returns its standard output.

@@ -1,24 +1,24 @@
 //! A private MySQL or MariaDB server. MariaDB's command-line client talks to both.
 
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use tempfile::TempDir;
 
 use crate::process::Process;
+use crate::server::{Server, database_name};
 
 mod flavor;
 
 pub use flavor::Flavor;
 
 /// A MySQL or MariaDB server with databases for tests.
-pub struct MySql {
-    process: Process,
-    port: u16,
-    databases_created: AtomicU32,
-}
+pub type MySql = Server<Program>;
+
+/// Marks a [`Server`] as MySQL or MariaDB.
+pub enum Program {}
 
 /// Returns the server that the tests of this process share. The first call starts it.
 ///
@@ -66,13 +66,12 @@ impl MySql {
         all.extend(arguments.map(|argument| (*argument).to_owned()));
         // A cluster member accepts connections before it has caught up, but cannot read tables until then.
         let probe = "select count(*) from mysql.user";
-        let is_ready = || client(Path::new(&socket), "", probe).status.success();
-        let process = Process::start(folder, flavor.user(), &flavor.program(), &all, is_ready);
-        let server = Self {
-            process,
-            port,
-            databases_created: AtomicU32::new(0),
+        let is_ready = || {
+            UnixStream::connect(&socket).is_ok()
+                && client(Path::new(&socket), "", probe).status.success()
         };
+        let process = Process::start(folder, flavor.user(), &flavor.program(), &all, is_ready);
+        let server = Self::new(process, port);
         server.sql(
             "",
             "create user if not exists 'sekali'@'127.0.0.1' identified by 'fake-password'; \
@@ -87,8 +86,7 @@ impl MySql {
     ///
     /// Panics if the database cannot be created.
     pub fn database(&self) -> String {
-        let number = self.databases_created.fetch_add(1, Ordering::Relaxed);
-        let name = format!("t{}_{number}", std::process::id());
+        let name = database_name();
         self.sql("", &format!("create database {name}"));
         self.url(&name)
     }
@@ -97,7 +95,7 @@ impl MySql {
     pub fn url(&self, name: &str) -> String {
         format!(
             "mysql://sekali:fake-password@127.0.0.1:{}/{name}?ssl-mode=disabled",
-            self.port
+            self.port()
         )
     }
 
@@ -107,38 +105,10 @@ impl MySql {
     ///
     /// Panics if a statement fails.
     pub fn sql(&self, database: &str, sql: &str) -> String {
-        let output = client(&self.process.folder().join("sock"), database, sql);
+        let output = client(&self.process().folder().join("sock"), database, sql);
         let [out, err] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
         assert!(output.status.success(), "{sql}: {out}{err}");
         out.into_owned()
-    }
-
-    /// Returns the server's process.
-    pub fn process(&self) -> &Process {
-        &self.process
-    }
-
-    /// Returns the server's port.
-    pub fn port(&self) -> u16 {
-        self.port
-    }
-
-    /// Stops the server with a signal, such as `TERM`. Returns its folder and port for [`Self::resume`].
-    ///
-    /// # Panics
-    ///
-    /// Panics if the process does not exit.
-    pub fn stop(self, signal: &str) -> (TempDir, u16) {
-        (self.process.stop(signal), self.port)
-    }
-
-    /// Kills the server. Returns its folder and port for [`Self::resume`].
-    ///
-    /// # Panics
-    ///
-    /// Panics if [`Process::kill`] does.
-    pub fn kill(self) -> (TempDir, u16) {
-        (self.process.kill(), self.port)
     }
 }
 
@@ -164,19 +134,26 @@ pub fn client_of(url: &str) -> Command {
     let location = location.split('?').next().unwrap_or_default();
     let (address, name) = location.split_once('/').unwrap_or((location, ""));
     let port = address.rsplit(':').next().unwrap_or_default();
-    let mut command = Command::new(crate::program("mariadb", "mariadb-client", &[]));
-    command.args(["--no-defaults", "-N", "-B", "-h", "127.0.0.1", "-P", port]);
+    let mut command = plain_client();
+    command.args(["-h", "127.0.0.1", "-P", port]);
     command.args([format!("-u{user}"), format!("-p{password}")]);
     command.args(["-D", name]);
     command
 }
 
 fn client(socket: &Path, database: &str, sql: &str) -> std::process::Output {
-    let mut command = Command::new(crate::program("mariadb", "mariadb-client", &[]));
-    command.args(["--no-defaults", "-uroot", "-N", "-B"]);
+    let mut command = plain_client();
+    command.arg("-uroot");
     command.arg(format!("--socket={}", socket.display()));
     command
         .args(["-e", sql])
         .args((!database.is_empty()).then_some(database));
     command.output().unwrap()
+}
+
+/// Returns a client that prints only values. It uses no TLS, whose set-up would take most of its time.
+fn plain_client() -> Command {
+    let mut command = Command::new(crate::program("mariadb", "mariadb-server", &[]));
+    command.args(["--no-defaults", "--skip-ssl", "-N", "-B"]);
+    command
 }

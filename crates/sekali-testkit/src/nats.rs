@@ -1,18 +1,17 @@
 //! A private NATS server with JetStream.
 
-use std::net::TcpStream;
-
 use tempfile::TempDir;
 
 use crate::process::{Process, folder};
+use crate::server::Server;
 
 const USER: &str = "daemon";
 
 /// A NATS server.
-pub struct Nats {
-    process: Process,
-    port: u16,
-}
+pub type Nats = Server<Program>;
+
+/// Marks a [`Server`] as NATS.
+pub enum Program {}
 
 impl Nats {
     /// Starts a server.
@@ -51,27 +50,13 @@ impl Nats {
             .map(|text| (*text).to_owned())
             .collect();
         let program = crate::program("nats-server", "nats-server", &[]);
-        let is_ready = || TcpStream::connect(("127.0.0.1", port)).is_ok();
+        let is_ready = || crate::listens(port);
         let process = Process::start(folder, USER, &program, &arguments, is_ready);
-        Self { process, port }
-    }
-
-    /// Returns the port that it listens on.
-    pub fn port(&self) -> u16 {
-        self.port
+        Self::new(process, port)
     }
 
     /// Returns the URL of the server.
     pub fn url(&self) -> String {
-        format!("nats://127.0.0.1:{}", self.port)
-    }
-
-    /// Kills the server. Returns its folder and port for [`Self::resume`].
-    ///
-    /// # Panics
-    ///
-    /// Panics if [`Process::kill`] does.
-    pub fn kill(self) -> (TempDir, u16) {
-        (self.process.kill(), self.port)
+        format!("nats://127.0.0.1:{}", self.port())
     }
 }

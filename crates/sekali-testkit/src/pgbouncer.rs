@@ -1,7 +1,5 @@
 //! A private PgBouncer in front of a PostgreSQL server, with its default settings.
 
-use std::net::TcpStream;
-
 use crate::postgres::Postgres;
 use crate::process::{Process, folder};
 
@@ -30,7 +28,7 @@ impl PgBouncer {
         );
         std::fs::write(&file, config).unwrap();
         let program = crate::program("pgbouncer", "pgbouncer", &[]);
-        let is_ready = || TcpStream::connect(("127.0.0.1", port)).is_ok();
+        let is_ready = || crate::listens(port);
         Self {
             _process: Process::start(
                 folder,

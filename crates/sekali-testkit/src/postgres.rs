@@ -3,22 +3,21 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use tempfile::TempDir;
 
 use crate::process::{Process, as_user, copy_of, folder};
+use crate::server::{Server, database_name};
 
 mod standby;
 
 const USER: &str = "postgres";
 
 /// A PostgreSQL server with databases for tests.
-pub struct Postgres {
-    process: Process,
-    port: u16,
-    databases_created: AtomicU32,
-}
+pub type Postgres = Server<Program>;
+
+/// Marks a [`Server`] as PostgreSQL.
+pub enum Program {}
 
 /// Returns the server that the tests of this process share. The first call starts it.
 ///
@@ -83,17 +82,14 @@ impl Postgres {
         }
         let (ready, port_text) = (program("pg_isready"), port.to_string());
         let is_ready = || {
-            Command::new(&ready)
-                .args(["-q", "-h", "127.0.0.1", "-p", &port_text, "-U", USER])
-                .status()
-                .is_ok_and(|status| status.success())
+            crate::listens(port)
+                && Command::new(&ready)
+                    .args(["-q", "-h", "127.0.0.1", "-p", &port_text, "-U", USER])
+                    .status()
+                    .is_ok_and(|status| status.success())
         };
         let process = Process::start(folder, USER, &program("postgres"), &arguments, is_ready);
-        Self {
-            process,
-            port,
-            databases_created: AtomicU32::new(0),
-        }
+        Self::new(process, port)
     }
 
     /// Creates an empty database and returns its URL.
@@ -102,8 +98,7 @@ impl Postgres {
     ///
     /// Panics if the database cannot be created.
     pub fn database(&self) -> String {
-        let number = self.databases_created.fetch_add(1, Ordering::Relaxed);
-        let name = format!("t{}_{number}", std::process::id());
+        let name = database_name();
         self.sql("postgres", &format!("create database {name}"));
         self.url(&name)
     }
@@ -112,7 +107,7 @@ impl Postgres {
     pub fn url(&self, name: &str) -> String {
         format!(
             "postgres://{USER}@127.0.0.1:{}/{name}?sslmode=disable",
-            self.port
+            self.port()
         )
     }
 
@@ -122,50 +117,7 @@ impl Postgres {
     ///
     /// Panics if a statement fails.
     pub fn sql(&self, database: &str, sql: &str) -> String {
-        let mut command = Command::new(program("psql"));
-        command.args([
-            "-X",
-            "-q",
-            "-A",
-            "-t",
-            "-v",
-            "ON_ERROR_STOP=1",
-            "-h",
-            "127.0.0.1",
-            "-U",
-            USER,
-        ]);
-        command.args(["-p", &self.port.to_string(), "-d", database, "-c", sql]);
-        crate::run(&mut command)
-    }
-
-    /// Returns the server's process.
-    pub fn process(&self) -> &Process {
-        &self.process
-    }
-
-    /// Returns the server's port.
-    pub fn port(&self) -> u16 {
-        self.port
-    }
-
-    /// Stops the server with a signal. Returns its folder and port for [`Self::resume`]. After `QUIT`, the server exits
-    /// immediately and runs crash recovery at the next start.
-    ///
-    /// # Panics
-    ///
-    /// Panics if the process does not exit.
-    pub fn stop(self, signal: &str) -> (TempDir, u16) {
-        (self.process.stop(signal), self.port)
-    }
-
-    /// Kills the server. Returns its folder and port for [`Self::resume`].
-    ///
-    /// # Panics
-    ///
-    /// Panics if [`Process::kill`] does.
-    pub fn kill(self) -> (TempDir, u16) {
-        (self.process.kill(), self.port)
+        query(&self.url(database), sql)
     }
 }
 

@@ -91,8 +91,7 @@ pub(crate) fn copy_of(template: &TempDir, user: &str) -> TempDir {
 /// Creates a command that runs as `user` if the tests run as root. The servers refuse to run as root.
 pub(crate) fn as_user(user: &str, program: &Path) -> Command {
     let mut command = if is_root() {
-        let setpriv = crate::program("setpriv", "util-linux", &[]);
-        let mut command = Command::new(setpriv);
+        let mut command = Command::new(setpriv());
         let ids = ["--reuid", user, "--regid", user, "--clear-groups", "--"];
         command.args(ids).arg(program);
         command
@@ -103,8 +102,14 @@ pub(crate) fn as_user(user: &str, program: &Path) -> Command {
     command
 }
 
+fn setpriv() -> PathBuf {
+    crate::program("setpriv", "util-linux", &[])
+}
+
 fn is_root() -> bool {
-    crate::run(Command::new("id").arg("-u")).trim() == "0"
+    static IS_ROOT: LazyLock<bool> =
+        LazyLock::new(|| crate::run(Command::new("id").arg("-u")).trim() == "0");
+    *IS_ROOT
 }
 
 impl Process {
@@ -127,8 +132,7 @@ impl Process {
         // `--pdeathsig` kills the server when the spawning thread ends, so that thread must live as long as the
         // process.
         thread::spawn(move || {
-            let setpriv = crate::program("setpriv", "util-linux", &[]);
-            let mut command = Command::new(setpriv);
+            let mut command = Command::new(setpriv());
             if is_root() {
                 command.args(["--reuid", user, "--regid", user, "--clear-groups"]);
             }

@@ -11,6 +11,7 @@ const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/python
 ///
 /// Panics with installation instructions if the environment is missing.
 pub fn programs() -> &'static Path {
+    crate::require("python-clients");
     let path = Path::new(PROGRAMS);
     let how = "python3 -m venv target/python && target/python/bin/pip install -r crates/sekali-testkit/python.txt";
     assert!(

@@ -61,15 +61,16 @@ impl RabbitMq {
         let server = format!("{PROGRAMS}/rabbitmq-server");
         crate::program("rabbitmq-server", "rabbitmq-server", &[Path::new(PROGRAMS)]);
         let arguments: Vec<String> = environment.iter().cloned().chain([server]).collect();
-        let env = crate::program("env", "coreutils", &[]);
-        let is_ready = || {
-            let mut check = as_user(USER, &env);
+        let env = Path::new("env");
+        let is_booted = || {
+            let mut check = as_user(USER, env);
             check.args(&environment[..4]);
             check.arg(format!("{PROGRAMS}/rabbitmq-diagnostics"));
             let checked = check.args(["-q", "check_port_connectivity"]).output();
             checked.is_ok_and(|checked| checked.status.success())
         };
-        let process = Process::start(folder, USER, &env, &arguments, is_ready);
+        let is_ready = || crate::listens(port) && is_booted();
+        let process = Process::start(folder, USER, env, &arguments, is_ready);
         Self {
             process,
             _epmd: epmd,
@@ -85,7 +86,7 @@ impl RabbitMq {
     /// Panics if an expression fails.
     pub fn eval(&self, expressions: &str) {
         crate::run(
-            as_user(USER, &crate::program("env", "coreutils", &[]))
+            as_user(USER, Path::new("env"))
                 .args(&self.environment)
                 .args([&format!("{PROGRAMS}/rabbitmqctl"), "eval", expressions]),
         );
@@ -113,7 +114,7 @@ impl RabbitMq {
 
 /// Starts the Erlang port mapper.
 fn start_epmd(port: u16) -> Process {
-    let program = crate::program("epmd", "erlang-base", &[]);
+    let program = crate::program("epmd", "rabbitmq-server", &[]);
     let port_text = port.to_string();
     let arguments = ["-port", &port_text, "-address", "127.0.0.1"].map(str::to_owned);
     let is_ready = || {

@@ -5,14 +5,15 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use crate::process::{Process, folder};
+use crate::server::Server;
 
 const USER: &str = "redis";
 
 /// A Redis server.
-pub struct Redis {
-    process: Process,
-    port: u16,
-}
+pub type Redis = Server<Program>;
+
+/// Marks a [`Server`] as Redis.
+pub enum Program {}
 
 impl Redis {
     /// Starts a server with extra arguments, such as `--maxmemory`.
@@ -55,17 +56,12 @@ impl Redis {
         };
         let program = crate::program("redis-server", "redis-server", &[]);
         let process = Process::start(folder, USER, &program, &arguments, is_ready);
-        Self { process, port }
-    }
-
-    /// Returns the port that it listens on.
-    pub fn port(&self) -> u16 {
-        self.port
+        Self::new(process, port)
     }
 
     /// Returns the URL of the server.
     pub fn url(&self) -> String {
-        format!("redis://127.0.0.1:{}", self.port)
+        format!("redis://127.0.0.1:{}", self.port())
     }
 
     /// Runs a command and returns what it prints.
@@ -74,28 +70,14 @@ impl Redis {
     ///
     /// A server that cannot be reached fails the test.
     pub fn run(&self, arguments: &[&str]) -> String {
-        crate::run(client(self.port).args(arguments))
+        crate::run(client(self.port()).args(arguments))
             .trim()
             .to_owned()
-    }
-
-    /// Returns the server's process.
-    pub fn process(&self) -> &Process {
-        &self.process
-    }
-
-    /// Kills the server. Returns its folder and port for [`Self::resume`].
-    ///
-    /// # Panics
-    ///
-    /// Panics if [`Process::kill`] does.
-    pub fn kill(self) -> (TempDir, u16) {
-        (self.process.kill(), self.port)
     }
 }
 
 fn client(port: u16) -> Command {
-    let mut command = Command::new(crate::program("redis-cli", "redis-tools", &[]));
+    let mut command = Command::new(crate::program("redis-cli", "redis-server", &[]));
     command.args(["-h", "127.0.0.1", "-p", &port.to_string()]);
     command
 }

@@ -1,6 +1,5 @@
 //! A private mock of Amazon SQS: `moto`, from PyPI.
 
-use std::net::TcpStream;
 use std::process::Command;
 
 use crate::process::{Process, folder};
@@ -39,7 +38,7 @@ impl Sqs {
     pub fn start() -> Self {
         let port = crate::free_port();
         let arguments = ["--host", "127.0.0.1", "--port", &port.to_string()].map(str::to_owned);
-        let is_ready = || TcpStream::connect(("127.0.0.1", port)).is_ok();
+        let is_ready = || crate::listens(port);
         let program = program("moto_server");
         let process = Process::start(folder(USER), USER, &program, &arguments, is_ready);
         Self {

@@ -213,7 +213,7 @@ async fn a_route_that_finishes_during_shutdown_stores_its_answer() {
 }
 
 #[tokio::test]
-async fn the_example_ships_an_order_once() {
+async fn the_example_ships_an_order_once_on_postgres() {
     assert_ships_once(async |database, secret| {
         example::start(database, secret.into()).await.unwrap()
     })
@@ -221,7 +221,7 @@ async fn the_example_ships_an_order_once() {
 }
 
 #[tokio::test]
-async fn the_example_of_0_1_0_ships_an_order_once() {
+async fn the_example_of_0_1_0_ships_an_order_once_on_postgres() {
     assert_ships_once(async |database, secret| {
         example_of_0_1_0::start(database, secret.into())
             .await
@@ -231,7 +231,7 @@ async fn the_example_of_0_1_0_ships_an_order_once() {
 }
 
 #[tokio::test]
-async fn the_example_of_0_1_1_ships_an_order_once() {
+async fn the_example_of_0_1_1_ships_an_order_once_on_postgres() {
     assert_ships_once(async |database, secret| {
         example_of_0_1_1::start(database, secret.into())
             .await

@@ -44,33 +44,33 @@ async fn refused(options: StoreOptions) -> String {
     }
 }
 
+async fn assert_refused_unless_allowed(url: &str, setting: &str) {
+    let text = refused(durable(url)).await;
+    assert!(
+        text.starts_with("store.allow_unsafe_durability: "),
+        "{text}"
+    );
+    assert!(
+        text.contains(setting) && text.contains("may lose"),
+        "{text}"
+    );
+    Store::open(options(url)).await.unwrap();
+}
+
 #[tokio::test]
-async fn unsafe_durability_is_refused_unless_allowed() {
-    // Test servers do not sync to disk.
-    for (url, setting) in [
-        (postgres::server().database(), "f"),
-        (
-            mysql::server(Flavor::MariaDb).database(),
-            "innodb_flush_log_at_trx_commit",
-        ),
-    ] {
-        let text = refused(durable(&url)).await;
-        assert!(
-            text.starts_with("store.allow_unsafe_durability: "),
-            "{text}"
-        );
-        assert!(
-            text.contains(setting) && text.contains("may lose"),
-            "{text}"
-        );
-        Store::open(options(&url)).await.unwrap();
-    }
-    let binary_log = MySql::start(Flavor::MariaDb, &["--log-bin=log", "--sync-binlog=0"]);
-    let text = refused(durable(&binary_log.database())).await;
-    assert!(text.contains("sync_binlog = 0"), "{text}");
+async fn unsafe_durability_is_refused_unless_allowed_on_postgres() {
+    // The shared server does not sync to disk.
+    assert_refused_unless_allowed(&postgres::server().database(), "fsync").await;
     let pages = Postgres::start(&["full_page_writes=off"]);
-    let text = refused(durable(&pages.database())).await;
-    assert!(text.contains("full_page_writes"), "{text}");
+    assert_refused_unless_allowed(&pages.database(), "full_page_writes").await;
+}
+
+#[tokio::test]
+async fn unsafe_durability_is_refused_unless_allowed_on_mariadb() {
+    let shared = mysql::server(Flavor::MariaDb).database();
+    assert_refused_unless_allowed(&shared, "innodb_flush_log_at_trx_commit").await;
+    let binary_log = MySql::start(Flavor::MariaDb, &["--log-bin=log", "--sync-binlog=0"]);
+    assert_refused_unless_allowed(&binary_log.database(), "sync_binlog = 0").await;
 }
 
 struct QueryText(&'static str);
@@ -92,7 +92,7 @@ impl Transaction for QueryText {
 }
 
 #[tokio::test]
-async fn commits_are_durable_whatever_the_role_says() {
+async fn commits_are_durable_whatever_the_role_says_on_postgres() {
     let server = Postgres::start(&["synchronous_commit=off"]);
     for (role, setting) in [("a", "off"), ("b", "local"), ("c", "remote_apply")] {
         let sql = format!(
@@ -110,28 +110,31 @@ async fn commits_are_durable_whatever_the_role_says() {
     }
 }
 
+async fn assert_fails_at_once(url: &str) {
+    let began = Instant::now();
+    let text = refused(options(url)).await;
+    assert!(began.elapsed() < options(url).connect_within / 2, "{text}");
+    assert!(
+        text.contains("not_there") || text.contains("denied"),
+        "{text}"
+    );
+    assert!(
+        !text.contains("password)") && !text.contains("wrong-password"),
+        "{text}"
+    );
+}
+
 #[tokio::test]
-async fn permanent_connection_errors_fail_at_once_and_hide_the_password() {
-    let (postgres, mariadb) = (postgres::server(), mysql::server(Flavor::MariaDb));
-    for url in [
-        postgres.url("not_there"),
-        mariadb.url("not_there"),
-        mariadb
-            .url("mysql")
-            .replace("fake-password", "wrong-password"),
-    ] {
-        let began = Instant::now();
-        let text = refused(options(&url)).await;
-        assert!(began.elapsed() < options(&url).connect_within / 2, "{text}");
-        assert!(
-            text.contains("not_there") || text.contains("denied"),
-            "{text}"
-        );
-        assert!(
-            !text.contains("password)") && !text.contains("wrong-password"),
-            "{text}"
-        );
-    }
+async fn permanent_connection_errors_fail_at_once_on_postgres() {
+    assert_fails_at_once(&postgres::server().url("not_there")).await;
+}
+
+#[tokio::test]
+async fn permanent_connection_errors_fail_at_once_and_hide_the_password_on_mariadb() {
+    let server = mysql::server(Flavor::MariaDb);
+    assert_fails_at_once(&server.url("not_there")).await;
+    let url = server.url("mysql");
+    assert_fails_at_once(&url.replace("fake-password", "wrong-password")).await;
 }
 
 #[tokio::test]
@@ -162,7 +165,7 @@ async fn waiting_for_an_unreachable_database_times_out() {
 }
 
 #[tokio::test]
-async fn a_database_that_starts_during_the_wait_is_used() {
+async fn a_database_that_starts_during_the_wait_is_used_on_postgres() {
     let server = Postgres::start(&[]);
     let url = server.database();
     let (folder, port) = server.kill();
@@ -198,36 +201,38 @@ impl Transaction for Sleep {
 }
 
 #[tokio::test]
-async fn hanging_transactions_are_killed_and_leak_no_connections() {
-    for (url, sleep, running) in [
-        (
-            postgres::server().database(),
-            "select pg_sleep(600)",
-            "select count(*) from pg_stat_activity where query like '%pg_sleep%' and pid <> pg_backend_pid()",
-        ),
-        (
-            mysql::server(Flavor::MariaDb).database(),
-            "select sleep(600)",
-            "select count(*) from information_schema.processlist where info like 'select sleep%'",
-        ),
-    ] {
-        let store = Store::open(options(&url)).await.unwrap();
-        let sleeps = (0..30).map(|_| {
-            let store = store.clone();
-            tokio::spawn(async move { store.write(Sleep(sleep)).await })
-        });
-        for slept in sleeps.collect::<Vec<_>>() {
-            assert!(slept.await.unwrap().is_err());
-        }
-        let end = Instant::now() + TIMEOUT;
-        // The ping queues behind the requests that kill the statements.
-        while let Err(error) = store.read(Ping).await {
-            assert!(Instant::now() < end, "{}", chain(&error));
-        }
-        while query(&url, running) != "0" {
-            assert!(Instant::now() < end, "statements still run at the server");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+async fn hanging_transactions_are_killed_and_leak_no_connections_on_postgres() {
+    let running = "select count(*) from pg_stat_activity where query like '%pg_sleep%' and pid <> pg_backend_pid()";
+    let url = postgres::server().database();
+    assert_sleeps_are_killed(&url, "select pg_sleep(600)", running).await;
+}
+
+#[tokio::test]
+async fn hanging_transactions_are_killed_and_leak_no_connections_on_mariadb() {
+    let running =
+        "select count(*) from information_schema.processlist where info like 'select sleep%'";
+    let url = mysql::server(Flavor::MariaDb).database();
+    assert_sleeps_are_killed(&url, "select sleep(600)", running).await;
+}
+
+/// Runs `sleep` in many transactions, and waits until the query `running` counts none of them.
+async fn assert_sleeps_are_killed(url: &str, sleep: &'static str, running: &str) {
+    let store = Store::open(options(url)).await.unwrap();
+    let sleeps = (0..30).map(|_| {
+        let store = store.clone();
+        tokio::spawn(async move { store.write(Sleep(sleep)).await })
+    });
+    for slept in sleeps.collect::<Vec<_>>() {
+        assert!(slept.await.unwrap().is_err());
+    }
+    let end = Instant::now() + TIMEOUT;
+    // The ping queues behind the requests that kill the statements.
+    while let Err(error) = store.read(Ping).await {
+        assert!(Instant::now() < end, "{}", chain(&error));
+    }
+    while query(url, running) != "0" {
+        assert!(Instant::now() < end, "statements still run at the server");
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -256,7 +261,7 @@ impl Transaction for WriteTwoRows {
 }
 
 #[tokio::test]
-async fn a_transaction_that_the_server_aborts_midway_is_not_partly_committed() {
+async fn a_transaction_that_the_server_aborts_midway_is_not_partly_committed_on_mariadb() {
     let url = mysql::server(Flavor::MariaDb).database();
     let store = Store::open(options(&url)).await.unwrap();
     let sql = "create table pairs (name varchar(9) primary key)".into();
@@ -342,7 +347,7 @@ async fn admit(node: &Engine, id: &str) {
 }
 
 #[tokio::test]
-async fn a_node_that_stored_an_event_wakes_the_workers_of_another() {
+async fn a_node_that_stored_an_event_wakes_the_workers_of_another_on_postgres() {
     let server = postgres::server();
     let url = server.database();
     let name = url.rsplit('/').next().unwrap().split('?').next().unwrap();
@@ -370,7 +375,7 @@ async fn a_node_that_stored_an_event_wakes_the_workers_of_another() {
 }
 
 #[tokio::test]
-async fn an_effect_that_commits_fails_its_event_and_no_other() {
+async fn an_effect_that_commits_fails_its_event_and_no_other_on_mariadb() {
     let url = mysql::server(Flavor::MariaDb).database();
     let store = Store::open(options(&url)).await.unwrap();
     for sql in [

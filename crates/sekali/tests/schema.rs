@@ -33,28 +33,53 @@ fn newest_version() -> usize {
     std::fs::read_dir(folder).unwrap().count()
 }
 
-fn databases() -> [TestDatabase; 3] {
-    let dir = TempDir::new().unwrap();
-    [
-        TestDatabase {
-            kind: "sqlite",
-            url: format!("sqlite:{}", dir.path().join("test.db").display()),
-            _dir: Some(dir),
-        },
-        TestDatabase {
-            kind: "postgres",
-            url: postgres::server().database(),
-            _dir: None,
-        },
-        TestDatabase {
-            kind: "mariadb",
-            url: mysql::server(Flavor::MariaDb).database(),
-            _dir: None,
-        },
-    ]
+/// Generates a test for each function on each database.
+macro_rules! on_each_database {
+    ($($name:ident;)*) => {
+        $(mod $name {
+            use super::TestDatabase;
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn on_sqlite() { super::$name(TestDatabase::sqlite()).await; }
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn on_postgres() { super::$name(TestDatabase::postgres()).await; }
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn on_mariadb() { super::$name(TestDatabase::mariadb()).await; }
+        })*
+    };
+}
+
+on_each_database! {
+    nodes_that_start_at_once_create_the_schema_once;
+    a_schema_of_a_later_version_is_refused;
+    views_show_readable_times;
 }
 
 impl TestDatabase {
+    fn sqlite() -> Self {
+        let dir = TempDir::new().unwrap();
+        Self {
+            kind: "sqlite",
+            url: format!("sqlite:{}", dir.path().join("test.db").display()),
+            _dir: Some(dir),
+        }
+    }
+
+    fn postgres() -> Self {
+        Self {
+            kind: "postgres",
+            url: postgres::server().database(),
+            _dir: None,
+        }
+    }
+
+    fn mariadb() -> Self {
+        Self {
+            kind: "mariadb",
+            url: mysql::server(Flavor::MariaDb).database(),
+            _dir: None,
+        }
+    }
+
     async fn open(&self, schema: Schema) -> Result<Store> {
         let options = StoreOptions {
             schema,
@@ -174,32 +199,42 @@ impl TestDatabase {
     }
 }
 
-#[tokio::test]
-async fn the_schemas_agree() {
-    let all = databases();
-    for test_db in &all {
+/// Checks that a database gets the same columns and indexes as SQLite. `translate` maps its indexes to SQLite's.
+async fn assert_schema_of_sqlite(test_db: TestDatabase, translate: fn(String) -> String) {
+    let sqlite = TestDatabase::sqlite();
+    for test_db in [&sqlite, &test_db] {
         test_db.open(Schema::Make).await.unwrap();
     }
-    let [sqlite, postgres, mariadb] = &all;
     let columns = sqlite.columns();
     assert!(columns.len() >= 12, "{columns:?}");
-    assert_eq!(columns, postgres.columns());
-    assert_eq!(columns, mariadb.columns());
+    assert_eq!(columns, test_db.columns());
     let indexes = sqlite.indexes();
     assert!(indexes.len() >= 12, "{indexes:?}");
+    assert_eq!(
+        indexes,
+        test_db.indexes().into_iter().map(translate).collect()
+    );
+}
+
+#[tokio::test]
+async fn the_schema_agrees_with_sqlite_on_postgres() {
     // On PostgreSQL, the chunk tables' key is the queue order, and `id` has only a hash index.
     let own = |index: String| match index.split_once("parcels ") {
         Some((table, "id")) => format!("{table}parcels unique id"),
         Some((table, line)) => format!("{table}parcels {}", line.trim_start_matches("unique ")),
         None => index,
     };
-    assert_eq!(indexes, postgres.indexes().into_iter().map(own).collect());
-    assert_eq!(indexes, mariadb.indexes());
+    assert_schema_of_sqlite(TestDatabase::postgres(), own).await;
 }
 
 #[tokio::test]
-async fn no_name_is_a_reserved_word_of_mysql() {
-    let [_, _, mariadb] = &databases();
+async fn the_schema_agrees_with_sqlite_on_mariadb() {
+    assert_schema_of_sqlite(TestDatabase::mariadb(), std::convert::identity).await;
+}
+
+#[tokio::test]
+async fn no_name_on_mariadb_is_a_reserved_word_of_mysql() {
+    let mariadb = TestDatabase::mariadb();
     mariadb.open(Schema::Make).await.unwrap();
     let is_reserved = |name: &&str| RESERVED.split(' ').any(|word| word == *name);
     for (table, columns) in mariadb.columns() {
@@ -209,64 +244,50 @@ async fn no_name_is_a_reserved_word_of_mysql() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_start_at_once_create_the_schema_once() {
-    for test_db in databases() {
-        let test_db = std::sync::Arc::new(test_db);
-        let starts = (0..NODES).map(|_| {
-            let test_db = test_db.clone();
-            tokio::spawn(async move { test_db.open(Schema::Make).await.map(drop) })
-        });
-        for start in starts.collect::<Vec<_>>() {
-            if let Err(error) = start.await.unwrap() {
-                panic!("{}: {}", test_db.kind, chain(&error));
-            }
+async fn nodes_that_start_at_once_create_the_schema_once(test_db: TestDatabase) {
+    let test_db = std::sync::Arc::new(test_db);
+    let starts = (0..NODES).map(|_| {
+        let test_db = test_db.clone();
+        tokio::spawn(async move { test_db.open(Schema::Make).await.map(drop) })
+    });
+    for start in starts.collect::<Vec<_>>() {
+        if let Err(error) = start.await.unwrap() {
+            panic!("{}: {}", test_db.kind, chain(&error));
         }
-        if test_db.kind != "sqlite" {
-            let versions = test_db.rows("select count(*), max(version) from webhook_schema");
-            let newest = newest_version().to_string();
-            assert_eq!(versions, [[&*newest, &*newest]], "{}", test_db.kind);
-        }
+    }
+    if test_db.kind != "sqlite" {
+        let versions = test_db.rows("select count(*), max(version) from webhook_schema");
+        let newest = newest_version().to_string();
+        assert_eq!(versions, [[&*newest, &*newest]], "{}", test_db.kind);
+    }
+}
+
+async fn a_schema_of_a_later_version_is_refused(test_db: TestDatabase) {
+    test_db.open(Schema::Make).await.unwrap();
+    test_db.run(match test_db.kind {
+        "sqlite" => "pragma user_version = 99",
+        _ => "insert into webhook_schema (version) values (99)",
+    });
+    for schema in [Schema::Make, Schema::Expect, Schema::Any] {
+        let Err(Error::Conflict { problem }) = test_db.open(schema).await.map(drop) else {
+            panic!("{} took {schema:?} of a later version", test_db.kind);
+        };
+        assert!(problem.contains("99"), "{problem}");
     }
 }
 
 #[tokio::test]
-async fn a_schema_of_a_later_version_is_refused() {
-    for test_db in databases() {
-        test_db.open(Schema::Make).await.unwrap();
-        test_db.run(match test_db.kind {
-            "sqlite" => "pragma user_version = 99",
-            _ => "insert into webhook_schema (version) values (99)",
-        });
-        for schema in [Schema::Make, Schema::Expect, Schema::Any] {
-            let Err(Error::Conflict { problem }) = test_db.open(schema).await.map(drop) else {
-                panic!("{} took {schema:?} of a later version", test_db.kind);
-            };
-            assert!(problem.contains("99"), "{problem}");
-        }
-    }
-}
-
-#[tokio::test]
-async fn an_interrupted_migration_is_finished_by_the_next_start() {
+async fn an_interrupted_migration_is_finished_by_the_next_start_on_mariadb() {
     // MySQL commits each DDL statement separately.
     let statements: Vec<&str> = MYSQL
         .split(";\n")
         .filter(|sql| !sql.trim().is_empty())
         .collect();
     assert!(statements.len() >= 12, "{}", statements.len());
-    let whole = TestDatabase {
-        kind: "mariadb",
-        url: mysql::server(Flavor::MariaDb).database(),
-        _dir: None,
-    };
+    let whole = TestDatabase::mariadb();
     whole.open(Schema::Make).await.unwrap();
     for done in 0..=statements.len() {
-        let test_db = TestDatabase {
-            kind: "mariadb",
-            url: mysql::server(Flavor::MariaDb).database(),
-            _dir: None,
-        };
+        let test_db = TestDatabase::mariadb();
         if done > 0 {
             test_db.run(&(statements[..done].join(";\n") + ";"));
         }
@@ -286,58 +307,55 @@ async fn an_interrupted_migration_is_finished_by_the_next_start() {
     }
 }
 
-#[tokio::test]
-async fn views_show_readable_times() {
-    for test_db in databases() {
-        test_db.open(Schema::Make).await.unwrap();
-        let hash = match test_db.kind {
-            "postgres" => "'\\x00ff'",
-            _ => "x'00ff'",
-        };
-        for (id, occurred_at) in [
-            ("late", "1796083200123456789"),
-            ("early", "-1500000000"),
-            ("full", "1796083200999999999"),
-            ("never", "null"),
-        ] {
-            test_db.run(&format!(
+async fn views_show_readable_times(test_db: TestDatabase) {
+    test_db.open(Schema::Make).await.unwrap();
+    let hash = match test_db.kind {
+        "postgres" => "'\\x00ff'",
+        _ => "x'00ff'",
+    };
+    for (id, occurred_at) in [
+        ("late", "1796083200123456789"),
+        ("early", "-1500000000"),
+        ("full", "1796083200999999999"),
+        ("never", "null"),
+    ] {
+        test_db.run(&format!(
                 "insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, type_rank, \
                  payload_hash, fingerprint, received_at, processing_status, occurred_at) values \
                  ('s', '', '{id}', 't', '', '', 0, {hash}, {hash}, 1796083200007, 'received', {occurred_at})"
             ));
-        }
-        test_db.run(&format!(
+    }
+    test_db.run(&format!(
             "insert into webhook_deliveries (received_at, source, outcome, http_status, payload_hash, duration_us) \
              values (1796083200007, 's', 'accepted', 202, {hash}, 1)"
         ));
-        let events = "select event_id, received_at, occurred_at, processed_at, payload_hash from sekali_events order by seq";
-        let received = "2026-12-01T00:00:00.007Z";
-        let expected = [
-            [
-                "late",
-                received,
-                "2026-12-01T00:00:00.123456789Z",
-                "",
-                "00ff",
-            ],
-            [
-                "early",
-                received,
-                "1969-12-31T23:59:58.500000000Z",
-                "",
-                "00ff",
-            ],
-            [
-                "full",
-                received,
-                "2026-12-01T00:00:00.999999999Z",
-                "",
-                "00ff",
-            ],
-            ["never", received, "", "", "00ff"],
-        ];
-        assert_eq!(test_db.rows(events), expected, "{}", test_db.kind);
-        let deliveries = "select received_at, outcome, payload_hash from sekali_deliveries";
-        assert_eq!(test_db.rows(deliveries), [[received, "accepted", "00ff"]]);
-    }
+    let events = "select event_id, received_at, occurred_at, processed_at, payload_hash from sekali_events order by seq";
+    let received = "2026-12-01T00:00:00.007Z";
+    let expected = [
+        [
+            "late",
+            received,
+            "2026-12-01T00:00:00.123456789Z",
+            "",
+            "00ff",
+        ],
+        [
+            "early",
+            received,
+            "1969-12-31T23:59:58.500000000Z",
+            "",
+            "00ff",
+        ],
+        [
+            "full",
+            received,
+            "2026-12-01T00:00:00.999999999Z",
+            "",
+            "00ff",
+        ],
+        ["never", received, "", "", "00ff"],
+    ];
+    assert_eq!(test_db.rows(events), expected, "{}", test_db.kind);
+    let deliveries = "select received_at, outcome, payload_hash from sekali_deliveries";
+    assert_eq!(test_db.rows(deliveries), [[received, "accepted", "00ff"]]);
 }

@@ -18,20 +18,6 @@ use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
 const BODY: &str = "{}";
-const FIRST_SCHEMAS: [(&str, &str); 3] = [
-    (
-        "sqlite",
-        include_str!("../../sekali-db/migrations/sqlite/0001_inbox.sql"),
-    ),
-    (
-        "postgres",
-        include_str!("../../sekali-db/migrations/postgres/0001_inbox.sql"),
-    ),
-    (
-        "mysql",
-        include_str!("../../sekali-db/migrations/mysql/0001_inbox.sql"),
-    ),
-];
 
 /// Gets a row each time an event is applied.
 const APPLIED: &str = "create table applied (id varchar(100) not null);";
@@ -203,40 +189,64 @@ async fn wait_until_done(store: &Store, kind: &str, events: usize) {
 }
 
 #[tokio::test]
-async fn events_of_the_first_schema_continue_after_an_upgrade() {
-    for (kind, schema) in FIRST_SCHEMAS {
-        let old = OldDatabase::new(kind, schema);
-        let (mut per_state, mut events) = (per_state(), per_state() * OLD_STATES.len());
-        old.write(0..events, 1);
-        let engine = start(&old.url).await;
-        let store = engine.store().clone();
-        wait_until_done(&store, kind, events).await;
-        // A node of the first version may still be running, except on SQLite.
-        if kind != "sqlite" {
-            let more = OLD_STATES.len() * 10;
-            // A running node never schedules an event in the past.
-            old.write(events..events + more, Clock::System.now_ms() + 1000);
-            (per_state, events) = (per_state + 10, events + more);
-            engine.wake();
-            wait_until_done(&store, kind, more).await;
-        }
-        let count_with_status = |status: &str| {
-            old.count(&format!(
-                "webhook_inbox where processing_status = '{status}'"
-            ))
-        };
-        // Received, failed and leased events have joined those that were processed already.
-        assert_eq!(count_with_status("processed"), 4 * per_state, "{kind}");
-        assert_eq!(
-            count_with_status("ignored_out_of_order"),
-            per_state,
-            "{kind}"
-        );
-        assert_eq!(count_with_status("dead_letter"), per_state, "{kind}");
-        assert_eq!(old.count("webhook_inbox"), events, "{kind}");
-        let ids = "(select distinct id from applied) ids";
-        assert_eq!(old.count(ids), 3 * per_state, "{kind}");
-        assert_eq!(old.count("applied"), 3 * per_state, "{kind}: applied twice");
-        engine.stop(Duration::from_secs(10)).await;
+async fn events_of_the_first_schema_continue_on_sqlite() {
+    assert_events_continue(
+        "sqlite",
+        include_str!("../../sekali-db/migrations/sqlite/0001_inbox.sql"),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn events_of_the_first_schema_continue_on_postgres() {
+    assert_events_continue(
+        "postgres",
+        include_str!("../../sekali-db/migrations/postgres/0001_inbox.sql"),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn events_of_the_first_schema_continue_on_mariadb() {
+    assert_events_continue(
+        "mysql",
+        include_str!("../../sekali-db/migrations/mysql/0001_inbox.sql"),
+    )
+    .await;
+}
+
+async fn assert_events_continue(kind: &'static str, schema: &str) {
+    let old = OldDatabase::new(kind, schema);
+    let (mut per_state, mut events) = (per_state(), per_state() * OLD_STATES.len());
+    old.write(0..events, 1);
+    let engine = start(&old.url).await;
+    let store = engine.store().clone();
+    wait_until_done(&store, kind, events).await;
+    // A node of the first version may still be running, except on SQLite.
+    if kind != "sqlite" {
+        let more = OLD_STATES.len() * 10;
+        // A running node never schedules an event in the past.
+        old.write(events..events + more, Clock::System.now_ms() + 1000);
+        (per_state, events) = (per_state + 10, events + more);
+        engine.wake();
+        wait_until_done(&store, kind, more).await;
     }
+    let count_with_status = |status: &str| {
+        old.count(&format!(
+            "webhook_inbox where processing_status = '{status}'"
+        ))
+    };
+    // Received, failed and leased events have joined those that were processed already.
+    assert_eq!(count_with_status("processed"), 4 * per_state, "{kind}");
+    assert_eq!(
+        count_with_status("ignored_out_of_order"),
+        per_state,
+        "{kind}"
+    );
+    assert_eq!(count_with_status("dead_letter"), per_state, "{kind}");
+    assert_eq!(old.count("webhook_inbox"), events, "{kind}");
+    let ids = "(select distinct id from applied) ids";
+    assert_eq!(old.count(ids), 3 * per_state, "{kind}");
+    assert_eq!(old.count("applied"), 3 * per_state, "{kind}: applied twice");
+    engine.stop(Duration::from_secs(10)).await;
 }

@@ -103,30 +103,30 @@ mod tests {
         .unwrap()
     }
 
+    async fn assert_tries_once(url: &str) {
+        let config = Config::parse("", "empty").unwrap();
+        let pruning = prune(open(url).await, config, Duration::ZERO);
+        let ended = tokio::time::timeout(Duration::from_secs(20), pruning).await;
+        assert!(ended.is_ok(), "it goes on trying");
+    }
+
     #[tokio::test]
-    async fn a_role_that_may_not_remove_rows_tries_once_on_postgres_and_on_mariadb() {
-        let (postgres, mariadb) = (
-            postgres::server().database(),
-            mysql::server(Flavor::MariaDb).database(),
-        );
-        for url in [&postgres, &mariadb] {
-            open(url).await;
-        }
-        postgres::query(
-            &postgres,
-            "create role looker login; grant select on all tables in schema public to looker",
-        );
+    async fn a_role_that_may_not_remove_rows_tries_once_on_postgres() {
+        let url = postgres::server().database();
+        open(&url).await;
+        let grants =
+            "create role looker login; grant select on all tables in schema public to looker";
+        postgres::query(&url, grants);
+        assert_tries_once(&url.replace("postgres@", "looker@")).await;
+    }
+
+    #[tokio::test]
+    async fn a_role_that_may_not_remove_rows_tries_once_on_mariadb() {
+        let url = mysql::server(Flavor::MariaDb).database();
+        open(&url).await;
         let grants =
             "create user looker identified by 'fake-password'; grant select on * to looker";
-        mysql::query(&mariadb, grants);
-        for url in [
-            postgres.replace("postgres@", "looker@"),
-            mariadb.replace("sekali:", "looker:"),
-        ] {
-            let config = Config::parse("", "empty").unwrap();
-            let pruning = prune(open(&url).await, config, Duration::ZERO);
-            let ended = tokio::time::timeout(Duration::from_secs(20), pruning).await;
-            assert!(ended.is_ok(), "it goes on trying: {url}");
-        }
+        mysql::query(&url, grants);
+        assert_tries_once(&url.replace("sekali:", "looker:")).await;
     }
 }

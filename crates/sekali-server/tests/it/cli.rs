@@ -57,6 +57,17 @@ fn beside(server: &Server, arguments: &[&str]) -> Ran {
     server.run(arguments).into()
 }
 
+/// Runs a command line beside a server, at a terminal with 80 columns.
+fn at_terminal(server: &Server, arguments: &str) -> Ran {
+    let line = format!("'{}' {arguments}", env!("CARGO_BIN_EXE_sekali"));
+    let mut script = Command::new("script");
+    script
+        .args(["--quiet", "--return", "--command", &line, "/dev/null"])
+        .envs([("COLUMNS", "80"), ("SHELL", "/bin/sh")])
+        .current_dir(server.folder());
+    script.output().unwrap().into()
+}
+
 /// Runs a command in a folder without a server.
 fn alone(start: &Start, arguments: &[&str]) -> Ran {
     start.command(arguments).output().unwrap().into()

@@ -202,7 +202,7 @@ fn messages_wait_for_rabbitmq_and_for_a_queue() {
 }
 
 #[test]
-fn silently_dropped_broker_connections_are_replaced() {
+fn silently_dropped_rabbitmq_connections_are_replaced() {
     let broker = RabbitMq::start();
     let proxy = Proxy::start(broker.port());
     let destination = format!(

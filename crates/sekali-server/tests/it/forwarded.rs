@@ -99,7 +99,7 @@ pub(crate) fn event(id: &str) -> String {
 }
 
 #[test]
-fn an_application_answers_each_event_once() {
+fn the_application_in_php_answers_each_event_once() {
     let mut application = Application::start();
     let server = start_before(application.port, "");
     let event = r#"{"id":"evt_1","event":"payment.succeeded","amount":150000}"#;

@@ -27,15 +27,25 @@ pub(crate) struct Page {
     pub(crate) folder: TempDir,
     pub(crate) places: Vec<(&'static str, String)>,
     pub(crate) env: Vec<(&'static str, String)>,
+    /// The folder of a Python that has the brokers' client libraries.
+    clients: Option<&'static Path>,
 }
 
 impl Page {
-    pub(crate) fn new(broker: &'static str, port: u16) -> Self {
+    pub(crate) fn new(address: &'static str, port: u16) -> Self {
         let at = |port| format!("127.0.0.1:{port}");
         Self {
             folder: tempfile::tempdir().unwrap(),
-            places: vec![(RECEIVER, at(free_port())), (broker, at(port))],
+            places: vec![(RECEIVER, at(free_port())), (address, at(port))],
             env: Vec::new(),
+            clients: None,
+        }
+    }
+
+    fn of_broker(address: &'static str, port: u16) -> Self {
+        Self {
+            clients: Some(python::programs()),
+            ..Self::new(address, port)
         }
     }
 
@@ -89,8 +99,9 @@ impl Page {
             .stderr(output);
         let mut shell = Group::start(&mut shell);
         let mut commands = shell.process().stdin.take().unwrap();
-        let python = python::programs().display();
-        writeln!(commands, "PATH={}:{python}:$PATH", programs.display()).unwrap();
+        let path = std::iter::once(programs.as_path()).chain(self.clients);
+        let path = std::env::join_paths(path).unwrap();
+        writeln!(commands, "PATH={}:$PATH", path.display()).unwrap();
         let mut wait = |what: &str, ends: &str| {
             let began = Instant::now();
             loop {
@@ -213,19 +224,19 @@ fn finding_webhooks_that_never_came() {
 #[test]
 fn rabbitmq() {
     let broker = RabbitMq::start();
-    Page::new("127.0.0.1:5672", broker.port()).play(page!("rabbitmq"));
+    Page::of_broker("127.0.0.1:5672", broker.port()).play(page!("rabbitmq"));
 }
 
 #[test]
 fn nats() {
     let broker = Nats::start();
-    Page::new("127.0.0.1:4222", broker.port()).play(page!("nats"));
+    Page::of_broker("127.0.0.1:4222", broker.port()).play(page!("nats"));
 }
 
 #[test]
 fn redis_streams() {
     let broker = Redis::start(&[]);
-    Page::new("127.0.0.1:6379", broker.port()).play(page!("redis-streams"));
+    Page::of_broker("127.0.0.1:6379", broker.port()).play(page!("redis-streams"));
 }
 
 #[test]
@@ -250,7 +261,7 @@ fn an_application() {
 #[test]
 fn sqs() {
     let sqs = sekali_testkit::sqs::Sqs::start();
-    let mut page = Page::new(APPLICATION, free_port());
+    let mut page = Page::of_broker(APPLICATION, free_port());
     let queue = "https://sqs.eu-west-1.amazonaws.com";
     let here = format!("http://127.0.0.1:{}", sqs.port());
     page.env.push(("AWS_ENDPOINT_URL", here.clone()));

@@ -45,7 +45,7 @@ fn a_redis_outage_is_reported_and_fails_no_delivery() {
 }
 
 #[test]
-fn an_unreachable_redis_does_not_delay_the_start() {
+fn an_unreachable_lock_does_not_delay_the_start() {
     let url = format!(
         "redis://:fake-password@127.0.0.1:{}",
         sekali_testkit::free_port()
@@ -88,7 +88,7 @@ fn a_lock_that_cannot_work_is_refused_at_the_start() {
 }
 
 #[test]
-fn concurrent_synchronous_duplicates_meet_at_the_lock() {
+fn concurrent_synchronous_duplicates_meet_at_the_redis_lock() {
     let redis = Redis::start(&[]);
     let synchronous =
         with_lock(&redis.url(), "").replace("id = \"orders\"", "id = \"orders\"\nmode = \"sync\"");

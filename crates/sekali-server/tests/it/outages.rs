@@ -32,7 +32,7 @@ on_each_server! {
 }
 
 fn a_database_that_stops_is_waited_for(kind: Kind) {
-    let mut harness = Harness::start(kind, &[]);
+    let mut harness = Harness::start(kind);
     for _ in 0..2 {
         harness.take_some();
         harness.database.crash();
@@ -54,7 +54,7 @@ fn a_database_without_a_free_connection_is_waited_for(kind: Kind) {
         Kind::Postgres => &["max_connections=16", "superuser_reserved_connections=3"][..],
         Kind::MySql(_) => &["--max-connections=16", "--connect-timeout=120"],
     };
-    let harness = Harness::start(kind, settings);
+    let harness = Harness::start_with(kind, settings);
     harness.take_some();
     let held = HeldConnections::take_all(&harness);
     harness.refuse_all("others have all connections");
@@ -64,7 +64,7 @@ fn a_database_without_a_free_connection_is_waited_for(kind: Kind) {
 }
 
 fn a_read_only_database_is_waited_for(kind: Kind) {
-    let harness = Harness::start(kind, &[]);
+    let harness = Harness::start(kind);
     harness.take_some();
     harness.set_read_only(true);
     harness.refuse_all("the database only reads");
@@ -85,7 +85,7 @@ fn a_full_disk_is_waited_for(kind: Kind) {
 }
 
 fn a_slow_or_silent_network_does_not_delay_answers_past_their_limit(kind: Kind) {
-    let harness = Harness::start(kind, &[]);
+    let harness = Harness::start(kind);
     harness.take_some();
     // Intercontinental latency slows everything down but fails nothing.
     harness.proxy.spoil(Fault::Delay(Duration::from_millis(40)));
@@ -102,7 +102,7 @@ fn a_slow_or_silent_network_does_not_delay_answers_past_their_limit(kind: Kind) 
 }
 
 fn cut_or_silently_dropped_connections_are_replaced(kind: Kind) {
-    let harness = Harness::start(kind, &[]);
+    let harness = Harness::start(kind);
     harness.take_some();
     harness.send_while(|harness| {
         for _ in 0..10 {
@@ -132,7 +132,7 @@ fn cut_or_silently_dropped_connections_are_replaced(kind: Kind) {
 }
 
 fn a_commit_whose_answer_is_lost_is_neither_acknowledged_nor_done_twice(kind: Kind) {
-    let harness = Harness::start(kind, &[]);
+    let harness = Harness::start(kind);
     harness.take_some();
     let lost = harness.proxy.lost();
     harness.proxy.spoil(Fault::LoseAnswer(COMMIT));

@@ -25,7 +25,7 @@ const GROWING: [&str; 7] = [
 ];
 
 #[test]
-fn a_new_table_is_never_scanned_in_full() {
+fn a_new_table_is_never_scanned_in_full_on_postgres() {
     let settings = [
         "autovacuum=off",
         "session_preload_libraries=auto_explain",
@@ -157,7 +157,7 @@ const ANOTHER: &str = "
     analyze;";
 
 #[test]
-fn the_backlog_of_one_source_costs_another_nothing() {
+fn the_backlog_of_one_source_costs_another_nothing_on_postgres() {
     let (database, server) = counting("async");
     let before = for_an_event(&server, &database, 0);
     database.sql(ANOTHER);

@@ -5,7 +5,7 @@ mod leases;
 use std::time::Duration;
 
 use crate::support::{
-    Connection, Kind, Pair, asked, at_once, counted, hook, on_each_server, order,
+    Connection, Database, Kind, Pair, asked, at_once, counted, hook, on_each_server, order,
 };
 
 on_each_server! {
@@ -259,7 +259,7 @@ fn a_row_that_is_not_visible_yet_is_read_again(kind: Kind) {
 fn adjacent_ids_and_shared_entities_cause_no_failures(kind: Kind) {
     const SENDERS: usize = 40;
     const EACH: usize = 25;
-    let pair = Pair::start_after(kind, |database| {
+    let serializable = |database: &Database| {
         // The role's session defaults must not matter.
         for user in Pair::USERS {
             database.sql(&match kind {
@@ -269,7 +269,9 @@ fn adjacent_ids_and_shared_entities_cause_no_failures(kind: Kind) {
                 Kind::MySql(_) => "set global transaction isolation level serializable".to_owned(),
             });
         }
-    });
+    };
+    let database = Database::start(kind, &Pair::USERS, &[]);
+    let pair = Pair::on(database, serializable, str::to_owned);
     let refused = at_once(SENDERS, |sender| {
         let mut connection = Connection::open(pair.nodes[sender % 2].address());
         let mut refused = Vec::new();

@@ -75,20 +75,12 @@ fn keys_that_live_shorter_than_two_windows_are_refused_at_start() {
             let said = start.refusal();
             assert!(said.contains("twice the tolerance"), "{said}");
         } else {
-            start.serve();
+            let server = start.serve();
+            let ahead = hook("e", order("o-1", 1, "paid")).timestamp(now() + 290);
+            assert_eq!(ahead.send(&server).says(), "202 accepted");
+            assert_eq!(ahead.send(&server).says(), "200 duplicate");
         }
     }
-}
-
-#[test]
-fn key_retention_shorter_than_the_window_is_refused_at_start() {
-    let short = "[retention]\npayloads = \"1m\"\naudit = \"1m\"\nkeys = \"9m\"\n";
-    let said = Start::new(&format!("{short}{ORDERS}")).refusal();
-    assert!(said.contains("twice the tolerance"), "{said}");
-    let server = Server::start(ORDERS);
-    let ahead = hook("e", order("o-1", 1, "paid")).timestamp(now() + 290);
-    assert_eq!(ahead.send(&server).says(), "202 accepted");
-    assert_eq!(ahead.send(&server).says(), "200 duplicate");
 }
 
 #[test]

@@ -241,30 +241,28 @@ fn the_keeper_removes_and_the_reader_looks_on_mariadb() {
 }
 
 #[test]
-fn a_receiver_without_tables_says_how_to_create_them() {
-    let name = format!("test{}", fastrand::u32(..));
-    let (postgres, mariadb) = (
-        postgres::server().database(),
-        mysql::server(Flavor::MariaDb).database(),
+fn a_receiver_without_tables_says_how_to_create_them_on_postgres() {
+    let url = postgres::server().database();
+    let role = "create role tableless login; revoke create on schema public from public";
+    postgres::query(&url, role);
+    assert_asks_for_migrate(&url.replace("postgres@", "tableless@"));
+}
+
+#[test]
+fn a_receiver_without_tables_says_how_to_create_them_on_mariadb() {
+    let url = mysql::server(Flavor::MariaDb).database();
+    let user =
+        "create user tableless identified by 'fake-password'; grant select on * to tableless";
+    mysql::query(&url, user);
+    assert_asks_for_migrate(&url.replace("sekali:", "tableless:"));
+}
+
+fn assert_asks_for_migrate(url: &str) {
+    let said = configured(url, "").refusal();
+    assert!(
+        said.contains("run `sekali migrate` with a role that may") && said.contains("denied"),
+        "{said}"
     );
-    postgres::query(
-        &postgres,
-        &format!("create role {name} login; revoke create on schema public from public"),
-    );
-    mysql::query(
-        &mariadb,
-        &format!("create user {name} identified by 'fake-password'; grant select on * to {name}"),
-    );
-    for url in [
-        postgres.replace("postgres@", &format!("{name}@")),
-        mariadb.replace("sekali:", &format!("{name}:")),
-    ] {
-        let said = configured(&url, "").refusal();
-        assert!(
-            said.contains("run `sekali migrate` with a role that may") && said.contains("denied"),
-            "{said}"
-        );
-    }
 }
 
 #[test]

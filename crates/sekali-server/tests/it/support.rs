@@ -68,7 +68,7 @@ pub(crate) fn within(limit: Duration, what: &str, mut holds: impl FnMut() -> boo
     let began = Instant::now();
     while !holds() {
         assert!(began.elapsed() < limit, "not true in {limit:?}: {what}");
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep(sekali_testkit::pause_after(began.elapsed()));
     }
     began.elapsed()
 }

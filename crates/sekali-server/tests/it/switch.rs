@@ -4,7 +4,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use sekali_testkit::{free_port, run};
+use sekali_testkit::{free_port, program, require, run};
 use tempfile::TempDir;
 
 use crate::guide::Page;
@@ -67,8 +67,8 @@ impl<'a> Example<'a> {
 
     fn interpreter(&self) -> Command {
         let mut command = match self.language {
-            Language::Node => Command::new("node"),
-            Language::Php => Command::new("php"),
+            Language::Node => Command::new(program("node", "nodejs", &[])),
+            Language::Php => Command::new(program("php", "php-cli", &[])),
             Language::Python => Command::new(installed("python/bin/python")),
         };
         command
@@ -96,6 +96,7 @@ fn pdo_dsn(database: &TestStore) -> String {
 }
 
 fn installed(name: &str) -> PathBuf {
+    require("script-tools");
     let path = Path::new(ROOT).join("target/lint").join(name);
     assert!(path.exists(), "run `scripts/lint.sh install` first");
     path

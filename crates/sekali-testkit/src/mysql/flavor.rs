@@ -13,7 +13,7 @@ use crate::process::{as_user, copy_of, folder};
 pub enum Flavor {
     /// MariaDB, from the system's packages.
     MariaDb,
-    /// MySQL. A test that needs it has `on_mysql` in its name, so that `./test` can leave it out if there is no `mysqld`.
+    /// MySQL. Debian has no package of it.
     MySql,
 }
 
@@ -117,6 +117,7 @@ impl Flavor {
 )]
 fn find_mysqld() -> Option<PathBuf> {
     const INSTALLED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/mysql/bin");
+    crate::require("mysql-server");
     let folders: Vec<PathBuf> = match std::env::var_os("SEKALI_MYSQL_BIN") {
         Some(folder) => vec![folder.into()],
         None => std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())

@@ -19,7 +19,7 @@ impl Postgres {
         let folder = folder(USER);
         let mut copy = as_user(USER, &program("pg_basebackup"));
         copy.args(["-h", "127.0.0.1", "-U", USER, "-R", "-X", "stream"])
-            .args(["--checkpoint=fast", "-p", &self.port.to_string(), "-D"])
+            .args(["--checkpoint=fast", "-p", &self.port().to_string(), "-D"])
             .arg(folder.path().join("data"));
         crate::run(&mut copy);
         let standby = Self::resume(folder, crate::free_port(), settings);
@@ -48,6 +48,6 @@ impl Postgres {
     pub fn promote(&self) {
         let mut promote: Command = as_user(USER, &program("pg_ctl"));
         promote.args(["promote", "-w", "-D"]);
-        crate::run(promote.arg(self.process.folder().join("data")));
+        crate::run(promote.arg(self.process().folder().join("data")));
     }
 }

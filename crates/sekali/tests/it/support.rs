@@ -246,7 +246,7 @@ impl Rig {
                     self.query(sql).await
                 );
             }
-            tokio::time::sleep(Duration::from_millis(2)).await;
+            tokio::time::sleep(sekali_testkit::pause_after(started.elapsed())).await;
         }
     }
 

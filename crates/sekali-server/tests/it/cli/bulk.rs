@@ -1,8 +1,6 @@
 //! Bulk commands say how many events they affect, and how they ended.
 
-use std::process::Command;
-
-use super::{Ran, beside};
+use super::{at_terminal, beside};
 use crate::support::{Server, hook, order, orders_with};
 
 fn with_dead_letters() -> Server {
@@ -19,28 +17,10 @@ fn with_dead_letters() -> Server {
 
 #[test]
 fn an_unfiltered_redrive_stops_only_at_a_terminal() {
-    const AT_TERMINAL: &str = "import os, subprocess, sys; _, tty = os.openpty(); sys.exit(subprocess.call(sys.argv[1:], stdin=tty, stdout=tty))";
     let server = with_dead_letters();
-    let at_terminal = |more: &[&str]| {
-        let mut command = Command::new("python3");
-        command.args([
-            "-c",
-            AT_TERMINAL,
-            env!("CARGO_BIN_EXE_sekali"),
-            "events",
-            "redrive",
-        ]);
-        Ran::from(
-            command
-                .args(more)
-                .current_dir(server.folder())
-                .output()
-                .unwrap(),
-        )
-    };
-    at_terminal(&[]).assert(1, "2 dead letters of all sources; add --all");
+    at_terminal(&server, "events redrive").assert(1, "2 dead letters of all sources; add --all");
     assert_eq!(server.count("select count(*) from webhook_audit", &[]), 0);
-    at_terminal(&["--all"]).assert(0, "");
+    at_terminal(&server, "events redrive --all").assert(0, "");
     server.wait_applied();
     let ran = beside(&server, &["events", "redrive", "--json"]);
     ran.assert(0, "add --all");

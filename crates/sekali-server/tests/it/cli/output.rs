@@ -75,18 +75,7 @@ fn a_table_fits_columns_and_is_unlimited_in_a_pipe() {
         ended(spawn(piped.env("COLUMNS", "80"))).out.lines().count(),
         2
     );
-    let at_terminal = std::process::Command::new("python3")
-        .args([
-            "-c",
-            "import pty, sys; pty.spawn(sys.argv[1:])",
-            env!("CARGO_BIN_EXE_sekali"),
-            "events",
-            "list",
-        ])
-        .env("COLUMNS", "80")
-        .current_dir(server.folder())
-        .output();
-    let ran = super::Ran::from(at_terminal.unwrap());
+    let ran = super::at_terminal(&server, "events list");
     ran.assert(0, &entity);
     assert!(ran.out.lines().all(|line| line.len() <= 80), "{}", ran.out);
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{Console, orders, some_events};
 use crate::alerts::{ALERTS, types};
 use crate::support::{
-    Application, Kind, ORDERS, Server, TestStore, assert_has, at_once, eventually, hook, order,
+    Application, ORDERS, Server, TestStore, assert_has, eventually, hook, on_each_store, order,
 };
 
 fn send(server: &Server, id: &str) {
@@ -227,26 +227,13 @@ async fn assert_exact_sums(database: &TestStore) {
     assert_counts(5).await;
 }
 
-/// `None` is SQLite.
-fn assert_exact_sums_on(kinds: &[Option<Kind>]) {
-    at_once(kinds.len(), |index| {
-        let database = kinds[index].map_or_else(TestStore::sqlite, TestStore::on);
-        tokio::runtime::Runtime::new()
-            .unwrap()
-            .block_on(assert_exact_sums(&database));
-    });
+on_each_store! {
+    racing_and_restarted_recorders_count_each_delivery_once;
 }
 
-#[test]
-fn racing_and_restarted_recorders_count_each_delivery_once() {
-    assert_exact_sums_on(&[None, Some(Kind::Postgres), Some(Kind::MARIADB)]);
-}
-
-mod racing_and_restarted_recorders_count_each_delivery_once {
-    #[test]
-    fn on_mysql() {
-        super::assert_exact_sums_on(&[Some(super::Kind::MYSQL)]);
-    }
+fn racing_and_restarted_recorders_count_each_delivery_once(database: &TestStore) {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    runtime.block_on(assert_exact_sums(database));
 }
 
 #[test]

@@ -38,7 +38,7 @@ fn the_default_login_works_with_and_without_tls_on_mysql() {
 }
 
 #[test]
-fn sslmode_behaves_as_in_libpq() {
+fn sslmode_behaves_as_in_libpq_on_postgres() {
     let server = Postgres::start(&[]);
     let url = server.database();
     let with = |mode: &str| receiver(&url.replace("disable", mode), "");
@@ -97,9 +97,13 @@ fn sslmode_behaves_as_in_libpq() {
 }
 
 #[test]
-fn a_server_that_is_durable_in_another_way_is_accepted() {
+fn a_server_that_is_durable_in_another_way_is_accepted_on_postgres() {
     let neon = Postgres::start(&["fsync=off", "neon.timeline_id=fake"]);
     receiver(&neon.database(), "").succeeds(&["check"]);
+}
+
+#[test]
+fn a_server_that_is_durable_in_another_way_is_accepted_on_mariadb() {
     let url = mysql::server(Flavor::MariaDb).database();
     let one = "durable_without = ['innodb_flush_log_at_trx_commit']";
     assert_has(

@@ -7,20 +7,15 @@ fn answer(server: &Server, id: &str) -> String {
 }
 
 #[test]
-fn a_delivery_without_an_id_is_refused() {
+fn deliveries_without_an_id_are_refused_and_share_no_key() {
+    const REFUSED: &str = "400 rejected_malformed event_id_missing";
     let server = Server::start(ORDERS);
-    for _ in 0..2 {
-        let missing = hook("e", order("o-1", 1, "paid")).without("X-Webhook-Id");
-        assert_eq!(
-            missing.send(&server).says(),
-            "400 rejected_malformed event_id_missing"
-        );
+    for entity in ["o-1", "o-1", "o-2"] {
+        let body = order(entity, 1, "paid");
+        let missing = hook("e", &body).without("X-Webhook-Id");
+        assert_eq!(missing.send(&server).says(), REFUSED);
         for id in ["", "   ", " \t "] {
-            assert_eq!(
-                answer(&server, id),
-                "400 rejected_malformed event_id_missing",
-                "{id:?}"
-            );
+            assert_eq!(hook(id, &body).send(&server).says(), REFUSED, "{id:?}");
         }
     }
     assert_eq!(server.count("select count(*) from webhook_inbox", &[]), 0);
@@ -47,17 +42,4 @@ fn ids_have_a_limit_and_are_never_truncated() {
         server.column("select event_id from webhook_inbox", &[]),
         [longest]
     );
-}
-
-#[test]
-fn deliveries_without_an_id_are_refused_and_share_no_key() {
-    let server = Server::start(ORDERS);
-    for number in 0..2 {
-        let body = order(&format!("o-{number}"), 1, "paid");
-        let reply = hook("", &body).send(&server);
-        assert_eq!(reply.says(), "400 rejected_malformed event_id_missing");
-        let reply = hook("x", &body).without("X-Webhook-Id").send(&server);
-        assert_eq!(reply.says(), "400 rejected_malformed event_id_missing");
-    }
-    assert_eq!(server.count("select count(*) from webhook_inbox", &[]), 0);
 }

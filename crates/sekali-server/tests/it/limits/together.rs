@@ -11,7 +11,7 @@ use crate::support::{Connection, ORDERS, PATIENCE, Start, asked, hook, order, wi
 const MAX_MEMORY: usize = 300 << 20;
 
 #[test]
-fn every_acknowledged_event_is_applied_once_within_bounded_memory() {
+fn every_acknowledged_event_is_applied_once_and_reaches_redis_within_bounded_memory() {
     let (folder, port) = Redis::start(&[]).kill();
     let config = format!(
         "[worker]\nlease = '3s'\n{FILTERED}{ORDERS}[[source.effect]]\nkind = 'message'\nto = 'bus'\ntopic = 'orders'\n\

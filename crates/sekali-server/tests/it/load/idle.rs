@@ -17,7 +17,7 @@ fn send(server: &Server, id: &str, version: i64) {
 }
 
 #[test]
-fn an_event_takes_two_transactions_and_an_idle_node_polls_less_and_less() {
+fn an_event_takes_two_transactions_and_an_idle_node_polls_less_and_less_on_postgres() {
     let postgres = Postgres::start(&["shared_preload_libraries=pg_stat_statements"]);
     let sql = |sql: &str| postgres.sql("postgres", sql).trim().to_owned();
     sql("create extension pg_stat_statements");

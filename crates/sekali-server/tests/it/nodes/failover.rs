@@ -11,7 +11,7 @@ use crate::support::{Database, Kind, Start, counted};
 
 #[test]
 #[ignore = "a long round, which ./soak runs"]
-fn a_standby_takes_the_place_of_a_killed_primary_and_nothing_is_lost() {
+fn a_standby_takes_the_place_of_a_killed_primary_and_nothing_is_lost_on_postgres() {
     let database = Database::start(Kind::Postgres, &Fleet::users(), &[]);
     let proxy = Proxy::start(database.port());
     let mut fleet = Fleet::on(database, |database, node| {
@@ -37,7 +37,7 @@ fn a_standby_takes_the_place_of_a_killed_primary_and_nothing_is_lost() {
 
 #[test]
 #[ignore = "a long round, which ./soak runs"]
-fn killing_a_cluster_member_loses_nothing() {
+fn killing_a_cluster_member_loses_nothing_on_mariadb() {
     let database = Database::start_cluster(NODES, &Fleet::users());
     // Migrate first, because the migration lock is local to each cluster member.
     let first = database.url_of(Fleet::user(0), 0);

@@ -21,19 +21,19 @@ const USERS: [(&str, &str); NODES] = [("node_a", "+0"), ("node_b", "+600"), ("no
 /// Where the nodes listen at present.
 pub(super) type Addresses = Arc<RwLock<Vec<String>>>;
 
-/// The nodes and their database.
+/// The nodes and their database. They end before another test can borrow its server.
 pub(super) struct Fleet {
+    nodes: Vec<Server>,
     pub(super) database: Database,
     /// `None` while Redis is down.
     pub(super) redis: Option<Redis>,
-    nodes: Vec<Server>,
     addresses: Addresses,
 }
 
 impl Fleet {
     /// Starts a database without tables of ours, and all nodes at once.
     pub(super) fn start(kind: Kind) -> Self {
-        let database = Database::start(kind, &Self::users(), &[]);
+        let database = Database::borrow(kind, &Self::users());
         Self::on(database, |database, node| database.url(Self::user(node)))
     }
 
@@ -180,6 +180,7 @@ fn node(url: &str, redis: &str, offset: &str) -> Server {
 
 /// Finds the library that moves a process's clock.
 fn faketime() -> PathBuf {
+    sekali_testkit::require("faketime");
     std::fs::read_dir("/usr/lib")
         .into_iter()
         .flatten()

@@ -78,7 +78,7 @@ fn a_synchronous_answer_reports_a_missing_parent(store: &TestStore) {
 }
 
 #[test]
-fn row_level_security_needs_a_policy_for_the_role() {
+fn row_level_security_needs_a_policy_for_the_role_on_postgres() {
     let mut store = TestStore::on(Kind::Postgres);
     store.run(&format!(
         "create table orders ({COLUMNS}, primary key (entity_id)); alter table orders enable row level security; \
@@ -91,7 +91,7 @@ fn row_level_security_needs_a_policy_for_the_role() {
 }
 
 #[test]
-fn a_body_has_to_fit_into_a_packet() {
+fn a_body_has_to_fit_into_a_packet_on_mariadb() {
     let store = TestStore::on(Kind::MARIADB);
     let github = |more| with_preset("github", more).store(&store.settings);
     assert_has(

@@ -41,8 +41,13 @@ pub(super) struct Harness {
 }
 
 impl Harness {
+    /// Starts a node on a database with the usual settings.
+    pub(super) fn start(kind: Kind) -> Self {
+        Self::on(Database::borrow(kind, &[USER]), None)
+    }
+
     /// Starts a database with settings of its own, and a node.
-    pub(super) fn start(kind: Kind, settings: &[&'static str]) -> Self {
+    pub(super) fn start_with(kind: Kind, settings: &[&'static str]) -> Self {
         Self::on(Database::start(kind, &[USER], settings), None)
     }
 

@@ -18,7 +18,7 @@ fn start(url: &str, connect_within: &str) -> Start {
 }
 
 fn a_start_waits_for_its_database_and_says_so(kind: Kind) {
-    let database = Database::start(kind, &[USER], &[]);
+    let database = Database::borrow(kind, &[USER]);
     database.sql(&counted::tables(kind));
     let proxy = Proxy::start(database.port());
     proxy.spoil(Fault::Refuse);
@@ -58,7 +58,7 @@ fn a_start_gives_up_in_time_and_says_why(kind: Kind) {
 }
 
 fn a_start_fails_at_once_on_a_permanent_error(kind: Kind) {
-    let database = Database::start(kind, &[USER], &[]);
+    let database = Database::borrow(kind, &[USER]);
     let said = start(&database.url("nobody"), "24h").refusal();
     assert!(said.contains("could not connect to the database"), "{said}");
     assert!(

@@ -139,13 +139,13 @@ fn ends_right(kind: Kind) {
 }
 
 #[test]
-fn postgres() {
+fn on_postgres() {
     ends_right(Kind::Postgres);
 }
 
 #[test]
 #[ignore = "./soak reconcile runs it"]
-fn mariadb() {
+fn on_mariadb() {
     ends_right(Kind::MARIADB);
 }
 

@@ -1,4 +1,4 @@
-//! A private database server that a test may stop, fill and lock.
+//! A database server that one test has to itself, and may stop, fill and lock.
 //!
 //! The server is durable, because tests kill it. A test's own statements run as the administrator, so limits on the
 //! nodes' users do not affect them.
@@ -6,9 +6,10 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 
 use sekali_testkit::galera::Galera;
-use sekali_testkit::mysql::{Flavor, MySql};
+use sekali_testkit::mysql::{self, Flavor, MySql};
 use sekali_testkit::postgres::Postgres;
 use sekali_testkit::program;
 
@@ -27,10 +28,10 @@ impl Kind {
 /// Generates a test for each function on each kind of database server.
 macro_rules! on_each_server {
     ($($name:ident;)*) => {
-        mod postgres {
+        mod on_postgres {
             $(#[test] fn $name() { super::$name($crate::support::Kind::Postgres); })*
         }
-        mod mariadb {
+        mod on_mariadb {
             $(#[test] fn $name() { super::$name($crate::support::Kind::MARIADB); })*
         }
         mod on_mysql {
@@ -47,7 +48,12 @@ pub(crate) struct Database {
     /// Extra server settings.
     settings: Vec<&'static str>,
     server: Running,
+    /// Whether a later test may have the server.
+    is_borrowed: bool,
 }
+
+/// The servers that tests have returned.
+static SPARE: Mutex<Vec<(Kind, Running)>> = Mutex::new(Vec::new());
 
 enum Running {
     Postgres(Postgres),
@@ -74,56 +80,101 @@ impl Database {
             Kind::Postgres => Running::Postgres(Postgres::start(settings)),
             Kind::MySql(flavor) => Running::MySql(MySql::start(flavor, settings)),
         };
-        let database = Self {
-            kind,
-            port: match &server {
-                Running::Postgres(server) => server.port(),
-                Running::MySql(server) => server.port(),
-                _ => unreachable!("it was started"),
-            },
-            settings: settings.to_vec(),
-            server,
-        };
+        let database = Self::on(kind, server, settings);
         database.make(users);
+        database
+    }
+
+    /// Like [`Self::start`], but takes over the server of a finished test if there is one. The test may crash the
+    /// server, but must leave its settings as they were.
+    pub(crate) fn borrow(kind: Kind, users: &[&str]) -> Self {
+        let spare = SPARE
+            .lock()
+            .unwrap()
+            .extract_if(.., |(of, _)| *of == kind)
+            .next();
+        let mut database = match spare {
+            Some((_, server)) => {
+                let database = Self::on(kind, server, &[]);
+                database.clear();
+                database.make(users);
+                database
+            }
+            None => Self::start(kind, users, &[]),
+        };
+        database.is_borrowed = true;
         database
     }
 
     /// Starts a cluster of MariaDB servers with an empty database.
     pub(crate) fn start_cluster(len: usize, users: &[&str]) -> Self {
-        let cluster = Galera::start(len);
-        let database = Self {
-            kind: Kind::MARIADB,
-            port: cluster.member(0).port(),
-            settings: Vec::new(),
-            server: Running::Cluster(cluster),
-        };
+        let database = Self::on(Kind::MARIADB, Running::Cluster(Galera::start(len)), &[]);
         database.make(users);
         database
     }
 
+    fn on(kind: Kind, server: Running, settings: &[&'static str]) -> Self {
+        Self {
+            kind,
+            port: match &server {
+                Running::Postgres(server) => server.port(),
+                Running::MySql(server) => server.port(),
+                Running::Cluster(cluster) => cluster.member(0).port(),
+                Running::Down(_) | Running::Between => unreachable!("it was started"),
+            },
+            settings: settings.to_vec(),
+            server,
+            is_borrowed: false,
+        }
+    }
+
+    /// Removes the sessions, the database and the users of an earlier test.
+    fn clear(&self) {
+        match self.kind {
+            Kind::Postgres => {
+                self.run("postgres", &format!("drop database {NAME} with (force)"));
+                let roles = "select string_agg(rolname, ', ') from pg_roles where rolname !~ '^(pg_|postgres$)'";
+                let roles = self.run("postgres", roles);
+                self.run("postgres", &format!("drop role {roles}"));
+            }
+            Kind::MySql(_) => {
+                let sessions =
+                    format!("select id from information_schema.processlist where db = '{NAME}'");
+                for id in self.run("", &sessions).lines() {
+                    // The session may have ended meanwhile.
+                    let _ = mysql::try_query(&self.url("sekali"), &format!("kill {id}"));
+                }
+                let users = format!(
+                    "select group_concat(quote(user), '@', quote(host)) from mysql.db where db = '{NAME}'"
+                );
+                let users = self.run("", &users);
+                self.run("", &format!("drop user {users}; drop database {NAME}"));
+            }
+        }
+    }
+
     /// Creates the database and its users.
     fn make(&self, users: &[&str]) {
-        let database = self;
         match self.kind {
             Kind::Postgres => {
                 // All users share ownership of the tables.
-                database.run("postgres", "create role owners");
-                database.run("postgres", &format!("create database {NAME} owner owners"));
+                self.run("postgres", "create role owners");
+                self.run("postgres", &format!("create database {NAME} owner owners"));
                 for user in users {
                     let sql = format!(
                         "create role {user} login in role owners; alter role {user} set role = 'owners'"
                     );
-                    database.run("postgres", &sql);
+                    self.run("postgres", &sql);
                 }
             }
             Kind::MySql(_) => {
-                database.run("", &format!("create database {NAME}"));
+                self.run("", &format!("create database {NAME}"));
                 for user in users {
                     let sql = format!(
                         "create user '{user}'@'127.0.0.1' identified by 'fake-password'; \
                          grant all on {NAME}.* to '{user}'@'127.0.0.1'"
                     );
-                    database.run("", &sql);
+                    self.run("", &sql);
                 }
             }
         }
@@ -304,13 +355,13 @@ impl Database {
         let port = self.port.to_string();
         let mut command = match self.kind {
             Kind::Postgres => {
-                let mut command = Command::new(program("psql", "postgresql-client", &[]));
+                let mut command = Command::new(program("psql", "postgresql", &[]));
                 command.args(["-X", "-q", "-A", "-t", "-h", "127.0.0.1", "-U", "postgres"]);
                 command.args(["-p", &port, "-d", NAME]);
                 command
             }
             Kind::MySql(_) => {
-                let mut command = Command::new(program("mariadb", "mariadb-client", &[]));
+                let mut command = Command::new(program("mariadb", "mariadb-server", &[]));
                 command.args(["--no-defaults", "-N", "-B", "-n", "-usekali"]);
                 command.args(["-pfake-password", "-h", "127.0.0.1", "-P", &port, NAME]);
                 command
@@ -363,6 +414,16 @@ impl Database {
              on p.id = t.trx_mysql_thread_id where p.command = 'Sleep' and p.user = ",
         );
         self.count(&format!("{sql}'{user}'"))
+    }
+}
+
+impl Drop for Database {
+    fn drop(&mut self) {
+        let is_up = matches!(self.server, Running::Postgres(_) | Running::MySql(_));
+        if self.is_borrowed && is_up && !std::thread::panicking() {
+            let server = std::mem::replace(&mut self.server, Running::Between);
+            SPARE.lock().unwrap().push((self.kind, server));
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use super::{Database, Kind, Server, Start, counted, hook, within};
 const PATIENCE: Duration = Duration::from_secs(60);
 const PENDING: &str = "select count(*) from webhook_inbox where processing_status in ('received', 'processing', 'failed')";
 
-/// Two nodes on one database.
+/// Two nodes on one database. They end before another test can borrow its server.
 pub(crate) struct Pair {
     pub(crate) nodes: [Server; 2],
     pub(crate) database: Database,
@@ -18,22 +18,25 @@ impl Pair {
     pub(crate) const USERS: [&str; 2] = ["node_a", "node_b"];
 
     pub(crate) fn start(kind: Kind) -> Self {
-        Self::start_after(kind, |_| {})
+        Self::configured(kind, |_| {}, str::to_owned)
     }
 
-    /// Starts the nodes after `prepare` has run.
-    pub(crate) fn start_after(kind: Kind, prepare: impl Fn(&Database)) -> Self {
-        Self::configured(kind, prepare, str::to_owned)
-    }
-
-    /// Starts the nodes with a configuration that was changed.
+    /// Starts the nodes after `prepare` has run, with a configuration that was changed.
     pub(crate) fn configured(
         kind: Kind,
         prepare: impl Fn(&Database),
         configure: impl Fn(&str) -> String,
     ) -> Self {
-        let database = Database::start(kind, &Self::USERS, &[]);
-        database.sql(&counted::tables(kind));
+        Self::on(Database::borrow(kind, &Self::USERS), prepare, configure)
+    }
+
+    /// Like [`Self::configured`], on a database that has [`Self::USERS`].
+    pub(crate) fn on(
+        database: Database,
+        prepare: impl Fn(&Database),
+        configure: impl Fn(&str) -> String,
+    ) -> Self {
+        database.sql(&counted::tables(database.kind()));
         prepare(&database);
         let node = |user| {
             let config = configure(&counted::config(&database.url(user)));

@@ -10,9 +10,9 @@ macro_rules! on_each_store {
     ($($name:ident;)*) => {
         $(mod $name {
             use $crate::support::{Kind, TestStore};
-            #[test] fn sqlite() { super::$name(&TestStore::sqlite()); }
-            #[test] fn postgres() { super::$name(&TestStore::on(Kind::Postgres)); }
-            #[test] fn mariadb() { super::$name(&TestStore::on(Kind::MARIADB)); }
+            #[test] fn on_sqlite() { super::$name(&TestStore::sqlite()); }
+            #[test] fn on_postgres() { super::$name(&TestStore::on(Kind::Postgres)); }
+            #[test] fn on_mariadb() { super::$name(&TestStore::on(Kind::MARIADB)); }
             #[test] fn on_mysql() { super::$name(&TestStore::on(Kind::MYSQL)); }
         })*
     };

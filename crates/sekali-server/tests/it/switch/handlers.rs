@@ -23,7 +23,7 @@ fn express_is_moved() {
 }
 
 #[test]
-fn php_is_moved() {
+fn php_is_moved_on_mariadb() {
     let database = TestStore::on(Kind::MARIADB);
     is_moved(
         Language::Php,

@@ -143,7 +143,7 @@ fn queries_only_read(store: &TestStore) {
 }
 
 #[test]
-fn the_laravel_query_skips_failed_calls() {
+fn the_laravel_query_skips_failed_calls_on_mariadb() {
     let database = TestStore::on(Kind::MARIADB);
     database.run(
         r#"create table webhook_calls (name varchar(255), payload json, exception text);

@@ -30,14 +30,14 @@ fn start_with(kind: Kind, more: &str) -> Pair {
 }
 
 fn the_shop_of_the_example_sells_each_book_once(kind: Kind) {
-    let database = Database::start(kind, &["shop"], &[]);
+    let database = Database::borrow(kind, &["shop"]);
     let functions = sells_each_book_once(&database);
     assert_eq!(functions > 0, kind == Kind::Postgres, "{functions}");
 }
 
 #[test]
-fn statements_run_without_the_temporary_privilege() {
-    let database = Database::start(Kind::Postgres, &["shop"], &[]);
+fn statements_run_without_the_temporary_privilege_on_postgres() {
+    let database = Database::borrow(Kind::Postgres, &["shop"]);
     database.sql(
         "do $$ begin execute format('revoke temporary on database %I from public, owners', current_database()); end $$",
     );
