@@ -3,16 +3,57 @@
 
 PATH=$PATH:/usr/sbin$(printf ':%s' /usr/lib/postgresql/*/bin)
 
-# package PROGRAM PACKAGE: installs a Debian package, or fails and names it.
+# package PROGRAM PACKAGE…: installs Debian packages, or fails and names them.
 package() {
-    echo "installing $2" >&2
-    apt-get install -y "$2" >/dev/null 2>&1 || { apt-get update && apt-get install -y "$2"; } ||
-        { echo "$1 is missing; install the package $2" >&2; exit 1; }
+    echo "installing ${*:2}" >&2
+    apt-get install -y "${@:2}" >/dev/null 2>&1 || { apt-get update && apt-get install -y "${@:2}"; } ||
+        { echo "$1 is missing; install ${*:2}" >&2; exit 1; }
 }
 
 # need PROGRAM PACKAGE: installs the package if the program is missing.
 need() {
     command -v "$1" >/dev/null || package "$1" "$2"
+}
+
+# has PACKAGE: succeeds if what a Debian package provides is there, however it was installed.
+has() {
+    case $1 in
+    postgresql) command -v postgres ;;
+    mariadb-server) command -v mariadbd ;;
+    rabbitmq-server) command -v rabbitmqctl ;;
+    util-linux) command -v setpriv ;;
+    nodejs) command -v node ;;
+    php-cli) command -v php ;;
+    php-codesniffer) command -v phpcs ;;
+    php-sqlite3) php --ri pdo_sqlite ;;
+    php-*) php --ri "pdo_${1#php-}" ;;
+    python3-venv) python3 -c 'import ensurepip' ;;
+    chromium-driver) command -v chromedriver ;;
+    dpkg-dev) command -v dpkg-shlibdeps ;;
+    *) command -v "$1" ;;
+    esac >/dev/null 2>&1
+}
+
+# need_packages PACKAGE…: installs those of scripts/parts.sh that are missing. See find_mysql for `mysql-server`.
+need_packages() {
+    local name missing=()
+    for name in $(printf '%s\n' "${@/#python-clients/python3-venv}" | sort -u); do
+        [[ $name == mysql-server || $name == script-tools ]] || has "$name" || missing+=("$name")
+    done
+    [ ${#missing[@]} = 0 ] || package "A program" "${missing[@]}"
+    [[ " $* " != *" script-tools "* ]] || scripts/lint.sh install
+    [[ " $* " != *" python-clients "* ]] || need_python_clients
+}
+
+need_python_clients() {
+    local pins
+    pins=$(cksum "$PWD/crates/sekali-testkit/python.txt") # with the path, because an environment cannot be moved
+    [ "$pins" != "$(cat target/python/pins 2>/dev/null)" ] || return 0
+    echo "installing crates/sekali-testkit/python.txt" >&2
+    rm -rf target/python
+    python3 -m venv target/python
+    target/python/bin/pip install --quiet --no-compile --disable-pip-version-check -r crates/sekali-testkit/python.txt
+    echo "$pins" >target/python/pins
 }
 
 # conda_package FOLDER PACKAGE: installs a package of conda-forge into a new folder.

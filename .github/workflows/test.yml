@@ -10,9 +10,21 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  test:
+  parts:
+    strategy:
+      fail-fast: false
+      matrix:
+        # Each part of scripts/parts.sh once, and `released` of .ci/run.
+        parts:
+          - lints sqlite
+          - postgres guides
+          - mariadb
+          - mysql
+          - poolers brokers browser
+          - packages docs scripts
+          - released
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
       - uses: actions/cache@v4
@@ -20,8 +32,16 @@ jobs:
           path: |
             ~/.cargo/registry
             target
-          key: test-${{ runner.os }}-${{ hashFiles('Cargo.lock') }}
-      # For MySQL.
-      - uses: mamba-org/setup-micromamba@v2
+          key: test-${{ runner.os }}-${{ matrix.parts }}-${{ hashFiles('Cargo.lock') }}
+      - if: matrix.parts == 'mysql'
+        uses: mamba-org/setup-micromamba@v2
       # It installs the databases and brokers that it tests with.
-      - run: sudo --preserve-env=HOME,PATH,CARGO_HOME,RUSTUP_HOME env "PATH=$PATH" .ci/run
+      - run: sudo --preserve-env=HOME,PATH,CARGO_HOME,RUSTUP_HOME env "PATH=$PATH" .ci/run ${{ matrix.parts }}
+
+  # The one check to require. A skipped job would count as passed, so it always runs.
+  test:
+    if: always()
+    needs: parts
+    runs-on: ubuntu-24.04
+    steps:
+      - run: test "${{ needs.parts.result }}" = success

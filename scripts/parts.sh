@@ -1,0 +1,53 @@
+# shellcheck shell=bash disable=SC2034 # ./test reads the variables
+# The parts of ./test: which tests belong to each, and what each installs.
+
+quick=(lints sqlite)
+usual=("${quick[@]}" postgres guides)
+all=("${usual[@]}" mariadb mysql poolers brokers browser packages docs scripts)
+
+# part_of TARGET::NAME: sets `part`. TARGET is `unit`, or the name of the file or folder in a crate's tests/.
+#
+# The first match decides, so every test is in exactly one part.
+part_of() {
+    case $1 in
+    # Each fills an inbox for a minute or more.
+    *_in_a_full_inbox) part=soak ;;
+    # Each starts its own MySQL server, which takes seconds.
+    it::alerts::on_mysql::* | it::queue::on_mysql::* | it::outages::*on_mysql::*) part=soak ;;
+    *::shared_database::on_mysql::* | *::mixed::on_mysql::*) part=soak ;;
+    it::nodes::on_mysql::kills_*) part=mysql ;;
+    it::nodes::on_mysql::*) part=soak ;;
+
+    *on_mysql*) part=mysql ;;
+    *on_mariadb*) part=mariadb ;;
+    unit::*on_postgres*) part=postgres ;;
+    unit::*) part=sqlite ;;
+
+    *::poolers::*) part=poolers ;;
+    *browser*) part=browser ;;
+    it::nodes::on_postgres::*) part=postgres ;;
+    lock::* | *redis* | *nats* | *rabbitmq* | *sqs*) part=brokers ;;
+    *in_php* | *in_python* | *in_node* | *the_guide*) part=guides ;;
+    it::guide::* | it::examples::* | it::released::*example* | it::switch::handlers::* | it::switch::once::*) part=guides ;;
+    *on_postgres*) part=postgres ;;
+    *) part=sqlite ;;
+    esac
+}
+
+# The scenarios that run on every database server use Redis as a lock, and move the clocks of nodes.
+scenarios="util-linux redis-server faketime"
+examples="php-cli python3 script-tools"
+
+# Debian's packages, and three that scripts/install.sh installs below target/. The tests of a part may use no others.
+declare -A packages_of=(
+    [postgres]="postgresql $scenarios"
+    [guides]="postgresql util-linux $examples php-sqlite3 php-pgsql nodejs nginx curl jq openssl"
+    [mariadb]="mariadb-server $scenarios $examples php-mysql nginx"
+    # MariaDB's client also talks to MySQL.
+    [mysql]="mysql-server mariadb-server $scenarios $examples php-mysql"
+    [poolers]="postgresql pgbouncer util-linux php-cli"
+    [brokers]="redis-server nats-server rabbitmq-server util-linux python-clients curl jq"
+    [browser]="chromium chromium-driver python-clients"
+    [packages]="python3-venv npm dpkg-dev"
+    [scripts]="shellcheck script-tools php-codesniffer phpmd"
+)
