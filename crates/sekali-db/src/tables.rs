@@ -44,6 +44,24 @@ pub enum WriteKind {
     Delete,
 }
 
+impl WriteKind {
+    /// Returns whether it creates a row that is absent.
+    pub fn inserts(self) -> bool {
+        match self {
+            Self::Upsert => true,
+            Self::Delete => false,
+        }
+    }
+
+    /// Returns whether it removes the row, instead of setting its columns.
+    pub fn deletes(self) -> bool {
+        match self {
+            Self::Delete => true,
+            Self::Upsert => false,
+        }
+    }
+}
+
 /// Whether a write touched its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
@@ -75,7 +93,7 @@ pub struct Columns {
     /// The column that holds the entity's version.
     pub version: Option<String>,
     /// The value source of each column, keys first.
-    pub places: Vec<String>,
+    pub value_sources: Vec<String>,
     /// The columns that an event need not have a value for.
     pub optional: Vec<String>,
 }
@@ -305,7 +323,7 @@ impl Check {
             .collect();
         warnings.extend(risks::row_security(conn, table).await?);
         if let Checked::Write(write, samples) = &self.checked {
-            if write.kind == WriteKind::Upsert {
+            if write.kind.inserts() {
                 warnings.extend(risks::of_upsert(conn, &write.columns).await?);
             }
             warnings.extend(write.type_mismatches(conn, samples).await?);

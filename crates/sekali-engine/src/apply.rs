@@ -5,23 +5,20 @@
 //! it costs the others one more round. Events taken over from a dead worker run alone from the start.
 //!
 //! Leases are renewed during the work, so a live worker keeps its events.
+//!
+//! Code that only asks what stored events would write, such as a rebuild, uses [`stored`].
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
-use sekali_model::clock::Clock;
 use sekali_model::event::ClaimedEvent;
 use sekali_model::limits::Limits;
-use sekali_model::observer::Settled;
-use sekali_model::reason::Status;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use crate::queue::claims::{ERROR_BACKOFF, Job, QueueConsumer, SourceQueue};
-use crate::queue::wake::Wake;
-use crate::sources::forward::Forwarder;
+use crate::queue::claims::{ERROR_BACKOFF, Job, SourceQueue};
 use crate::sources::source::{Sources, Work};
 use crate::store::{LeasedRows, Leases, ReadLeasedEvents};
 
@@ -33,37 +30,27 @@ mod fail;
 mod filtering;
 mod forward;
 mod gate;
-pub mod inherit;
+mod inherit;
 mod messages;
-pub mod prepare;
-pub mod replay;
+mod outcome;
+mod prepare;
+mod replay;
 mod rounds;
 mod schedule;
+pub mod stored;
 mod synchronous;
-pub mod tie;
+mod tie;
 mod transaction;
 mod transitions;
 mod watchdog;
+mod worker;
 mod writes;
 
 use filtering::{Filtering, PreparedEvents, WorkerTurn};
-use prepare::Prepared;
+use prepare::{Prepared, source_of};
 pub use synchronous::{Applier, Held};
 pub(crate) use watchdog::Watchdog;
-
-/// The state that all workers of a process share.
-#[derive(Clone)]
-pub(crate) struct Worker {
-    pub(crate) claims: QueueConsumer,
-    pub(crate) sources: Sources,
-    pub(crate) clock: Clock,
-    /// Sends events to applications.
-    pub(crate) forwarder: Option<Arc<dyn Forwarder>>,
-    /// The destinations that receive each entity's messages in order.
-    pub(crate) in_order: Arc<HashSet<Arc<str>>>,
-    /// Notified when there are new messages to deliver.
-    pub(crate) delivery_wakes: Arc<[Wake]>,
-}
+pub(crate) use worker::Worker;
 
 /// Returns a queue for each source, including retired ones.
 pub(crate) fn source_queues(sources: &Sources, retired: &[String]) -> Vec<SourceQueue> {
@@ -218,29 +205,5 @@ impl Worker {
         self.apply(&usable, leases).await;
         let sources = usable.iter().map(source_of);
         self.claims.scheduler.charge_time(sources, began.elapsed());
-    }
-}
-
-fn source_of(prepared: &Prepared) -> &str {
-    &prepared.event.source
-}
-
-fn settled(event: &ClaimedEvent) -> Settled<'_> {
-    Settled {
-        source: &event.source,
-        event_id: &event.position.event_id,
-        event_type: &event.event_type,
-        entity_id: &event.entity_id,
-        attempt: event.attempt,
-        status: Status::Processing,
-        reason: None,
-        message: None,
-        since_occurred_seconds: None,
-        has_version_conflict: false,
-        is_version_regressed: false,
-        tie: None,
-        waited_seconds: event.waited_ms as f64 / 1000.0,
-        seconds: 0.0,
-        traceparent: event.traceparent.as_deref(),
     }
 }

@@ -177,7 +177,7 @@ impl Rule {
 }
 
 /// Compares an event with the position of its entity. This is the only implementation of that comparison.
-pub fn stand(
+pub fn compare(
     rules: &[Rule],
     event: &Position,
     entity: Option<&Position>,
@@ -261,16 +261,16 @@ mod tests {
             (position(Some(3), Some(101), 0, "a"), None),
         ];
         for (event, expected) in cases {
-            let found = stand(RULES, &event, Some(&base), EqualVersion::TieBreak);
+            let found = compare(RULES, &event, Some(&base), EqualVersion::TieBreak);
             let expected = expected.map_or(Standing::Newer, Standing::Stale);
             assert_eq!(found, expected, "{event:?}");
         }
         assert_eq!(
-            stand(RULES, &base, None, EqualVersion::Ignore),
+            compare(RULES, &base, None, EqualVersion::Ignore),
             Standing::Newer
         );
         let (unordered, other) = (position(None, None, 1, "b"), position(None, None, 0, "a"));
-        let found = stand(RULES, &other, Some(&unordered), EqualVersion::Ignore);
+        let found = compare(RULES, &other, Some(&unordered), EqualVersion::Ignore);
         assert_eq!(found, Standing::Newer);
     }
 
@@ -281,11 +281,11 @@ mod tests {
             position(Some(3), Some(2), 0, "b"),
         );
         assert_eq!(
-            stand(RULES, &second, Some(&first), EqualVersion::Ignore),
+            compare(RULES, &second, Some(&first), EqualVersion::Ignore),
             Standing::Stale(Reason::EqualVersion)
         );
         assert_eq!(
-            stand(RULES, &second, Some(&first), EqualVersion::TieBreak),
+            compare(RULES, &second, Some(&first), EqualVersion::TieBreak),
             Standing::Newer
         );
     }
@@ -314,7 +314,7 @@ mod tests {
             for arrival in [events, rotated] {
                 let mut entity: Option<Position> = None;
                 for event in arrival {
-                    if stand(RULES, &event, entity.as_ref(), EqualVersion::TieBreak) == Standing::Newer {
+                    if compare(RULES, &event, entity.as_ref(), EqualVersion::TieBreak) == Standing::Newer {
                         entity = Some(event);
                     }
                 }

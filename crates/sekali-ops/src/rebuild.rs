@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Check, Checked, Conn, CopyRows, Store, TableCopy, Transaction, Write};
-use sekali_engine::sources::effect::{Effect, EffectAction, check_name};
+use sekali_engine::sources::effect::{Effect, check_name};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::order::EffectOrder;
 
@@ -212,13 +212,13 @@ impl Rebuild {
 
 impl SourceWriter {
     fn new(source: &Arc<Source>, table: &str, into: &str) -> Option<Self> {
-        let kept = source.kept_table(table)?;
-        let writes = kept.rows(&source.effects).map(|(index, row)| {
+        let ordered = source.ordered_table(table)?;
+        let writes = ordered.rows(&source.effects).map(|(index, row)| {
             (
                 index,
                 EffectWrites {
                     own: row.write.to(into),
-                    merged: kept.upsert_of_all(row, &source.effects).to(into),
+                    merged: ordered.upsert_of_all(row, &source.effects).to(into),
                 },
             )
         });
@@ -232,10 +232,7 @@ impl SourceWriter {
 
 /// Returns the table in which a state machine keeps its states.
 fn state_table(effect: &Effect) -> Option<&str> {
-    match effect.action() {
-        EffectAction::Step(transition) => transition.column.as_ref().map(|column| column.table()),
-        _ => None,
-    }
+    Some(effect.transition()?.column.as_ref()?.table())
 }
 
 /// Reads the database's clock.

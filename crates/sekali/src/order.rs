@@ -1,6 +1,17 @@
 //! The order of an entity's events, and the one comparison that every gate uses. Pure.
 
 pub use sekali_model::order::{
-    EffectOrder, EqualVersion, Position, RULES, Rule, Standing, Tie, TieRule, is_regressed,
-    is_tied, stand,
+    EffectOrder, EqualVersion, Position, RULES, Rule, Standing, Tie, TieRule, compare,
+    is_regressed, is_tied,
 };
+
+/// The former name of [`compare`].
+#[deprecated(note = "use `compare`")]
+pub fn stand(
+    rules: &[Rule],
+    event: &Position,
+    entity: Option<&Position>,
+    equal: EqualVersion,
+) -> Standing {
+    compare(rules, event, entity, equal)
+}

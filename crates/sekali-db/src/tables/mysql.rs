@@ -34,7 +34,7 @@ impl MySqlRowWriter {
         rows: &[ConvertedRow<'_>],
         uses_guard: bool,
     ) -> Result<WriteOutcome, DbError> {
-        let may_batch = write.kind == WriteKind::Upsert
+        let may_batch = write.kind.inserts()
             && !write.columns.others.is_empty()
             && !self.is_row_by_row.load(Ordering::Relaxed);
         let (batched, mut separate): (Vec<_>, Vec<_>) = rows

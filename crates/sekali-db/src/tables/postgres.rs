@@ -46,8 +46,8 @@ impl<'w> PostgresWrite<'w> {
             return Ok(WriteOutcome::Done);
         }
         // A delete may also have found no row.
-        let exists = self.write.kind == WriteKind::Upsert
-            || self.any_row_exists(db, &column_types, rows).await?;
+        let exists =
+            self.write.kind.inserts() || self.any_row_exists(db, &column_types, rows).await?;
         Ok(if exists {
             WriteOutcome::BlockedByGuard
         } else {
@@ -86,7 +86,7 @@ impl<'w> PostgresWrite<'w> {
             .as_ref()
             .filter(|_| self.uses_guard)
             .map(|name| quoted(name, '"'));
-        if self.write.kind == WriteKind::Delete {
+        if self.write.kind.deletes() {
             let guard = match (&version, names.last()) {
                 (Some(version), Some(name)) => {
                     let value = self.value(keys.len(), name, types)?;

@@ -74,7 +74,7 @@ impl SingleRow<'_> {
 
     /// `None` if the row is not to be inserted.
     pub(super) fn insert<'r>(self, row: &'r ConvertedRow<'_>) -> Option<BoundStatement<'r>> {
-        if row.is_late || self.write.kind == WriteKind::Delete {
+        if row.is_late || !self.write.kind.inserts() {
             return None;
         }
         let (names, values): (Vec<_>, Vec<_>) = self

@@ -47,7 +47,7 @@ impl SqliteWrites {
             uses_guard,
         };
         let changed = if row.is_whole() {
-            if write.kind == WriteKind::Delete && !uses_guard {
+            if write.kind.deletes() && !uses_guard {
                 values.truncate(write.key_len());
             }
             let sql = if uses_guard {

@@ -20,14 +20,19 @@ pub struct StateColumn {
 }
 
 impl StateColumn {
-    /// `places` has the value source of each key column, then that of the state.
-    pub fn new(table: String, keys: Vec<String>, column: String, places: Vec<String>) -> Self {
+    /// `value_sources` has the value source of each key column, then that of the state.
+    pub fn new(
+        table: String,
+        keys: Vec<String>,
+        column: String,
+        value_sources: Vec<String>,
+    ) -> Self {
         let columns = Columns {
             table,
             keys,
             others: vec![column],
             version: None,
-            places,
+            value_sources,
             optional: Vec::new(),
         };
         Self {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use sekali_model::warning::{Warning, WarningCode};
 
 use super::describe::{TableColumn, read_columns};
-use super::{Write, WriteKind, vendor};
+use super::{Write, vendor};
 use crate::convert::{Cell, ColumnType, Conversion, Converter, Vendor};
 use crate::error::DbError;
 use crate::{Conn, Value};
@@ -353,7 +353,7 @@ impl Write {
                 .find(|column| column.is_named(name, vendor))
                 .unwrap_or(&missing);
             let is_key = written.keys.contains(name);
-            let is_assigned = self.kind == WriteKind::Upsert && !is_key;
+            let is_assigned = !self.kind.deletes() && !is_key;
             TargetColumn {
                 name: name.clone(),
                 value_source: value_source.clone(),
@@ -378,10 +378,14 @@ impl Write {
             }
         };
         Ok(Targets {
-            columns: written.names().zip(&written.places).map(target).collect(),
+            columns: written
+                .names()
+                .zip(&written.value_sources)
+                .map(target)
+                .collect(),
             unfilled: existing
                 .iter()
-                .filter(|column| self.kind == WriteKind::Upsert && column.is_required(vendor))
+                .filter(|column| self.kind.inserts() && column.is_required(vendor))
                 .filter(|column| !written.names().any(|name| column.is_named(name, vendor)))
                 .map(|column| column.name.clone())
                 .collect(),

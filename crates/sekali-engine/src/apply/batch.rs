@@ -11,42 +11,47 @@ use sekali_model::order::TieRule;
 use sekali_model::reason::{Reason, Status};
 
 use super::columns::EntityUpdate;
-use super::decide::{Decision, attempt_rows, dead_letter, decide, settlement, waiting};
-use super::gate::{Gate, Verdict, gate};
+use super::decide::{
+    Decision, attempt_rows, dead_letter, decide, encode_answers, settlement, waiting,
+};
+use super::gate::{Comparison, Gate, LockedEntity, gate};
 use super::inherit::inherit;
 use super::messages::PendingMessage;
+use super::outcome::{EventOutcome, RolledBack};
 use super::prepare::Prepared;
 use super::tie::PositionedEvent;
-use super::transaction::{Apply, EventOutcome};
 use super::transitions::{Readiness, check_transitions};
 use super::writes::{EventEffect, Writes};
-use crate::sources::effect::{Effect, EffectAction, Plan};
+use crate::sources::effect::{Effect, PlannedStatements};
 use crate::sources::handler::Event;
 use crate::store::{
-    Attempt, EntityState, PositionRow, Settlement, conflicting, record_positions, settle,
-    wake_followers, wake_steps,
+    Attempt, PositionRow, Settlement, conflicting, record_positions, settle, wake_followers,
+    wake_steps,
 };
 
 mod answers;
 mod overtaken;
-mod rows;
+mod ready;
 mod savepoints;
 mod successors;
 
-pub(super) use answers::encode_answers;
-use rows::{EffectRows, convert_rows};
-pub(super) use savepoints::RolledBack;
+use ready::{ReadyPlan, ReadyPlans, ready_plans};
 
-/// An entity whose row this transaction has locked.
-pub(super) struct LockedEntity<'e, 's> {
-    pub(super) key: &'e EntityKey,
-    pub(super) state: &'s mut EntityState,
+/// How a batch runs its effects.
+#[derive(Clone, Copy)]
+pub(super) struct BatchOptions {
+    /// Whether each event runs in a savepoint.
+    pub(super) uses_savepoints: bool,
+    /// The default timeout for the statements of one event.
+    pub(super) effect_timeout: Duration,
+    /// After this time an effect is interrupted if deliveries are waiting.
+    pub(super) preempt_after: Duration,
 }
 
 /// The decisions about one event and its effects.
 struct EventDecision<'e> {
     settlement: Settlement,
-    verdict: Option<Verdict>,
+    comparison: Option<Comparison>,
     decisions: Vec<Decision<'e>>,
     /// Whether a state machine changed its state, which may unblock waiting events.
     took_transition: bool,
@@ -57,7 +62,7 @@ impl From<Settlement> for EventDecision<'_> {
     fn from(settlement: Settlement) -> Self {
         Self {
             settlement,
-            verdict: None,
+            comparison: None,
             decisions: Vec::new(),
             took_transition: false,
         }
@@ -96,14 +101,14 @@ pub(super) struct Batch<'e> {
 
 /// An attempt whose writes may still be buffered, so its outcome is not final.
 struct PendingAttempt<'e> {
-    verdict: Option<Verdict>,
+    comparison: Option<Comparison>,
     decisions: Vec<Decision<'e>>,
     took: Duration,
 }
 
 impl<'e> Batch<'e> {
     pub(super) async fn begin(
-        apply: &Apply,
+        options: BatchOptions,
         conn: &mut Conn<'_>,
         events: &'e [Prepared],
         keys: &'e [Option<EntityKey>],
@@ -132,13 +137,13 @@ impl<'e> Batch<'e> {
         Ok(Self {
             events,
             now,
-            flushes_each_event: conn.is_local() || apply.uses_savepoints,
-            uses_savepoints: apply.uses_savepoints,
+            flushes_each_event: conn.is_local() || options.uses_savepoints,
+            uses_savepoints: options.uses_savepoints,
             entity_events,
             conflicts,
             handler_answers: Vec::new(),
             positions_saved,
-            writes: Writes::new(apply.effect_timeout, apply.preempt_after),
+            writes: Writes::new(options.effect_timeout, options.preempt_after),
             done: Vec::with_capacity(events.len()),
             rolled_back: Vec::new(),
             pending_attempts: Vec::with_capacity(events.len()),
@@ -174,21 +179,23 @@ impl<'e> Batch<'e> {
         };
         let EventDecision {
             settlement,
-            verdict,
+            comparison,
             decisions,
             took_transition,
         } = decided;
         let is_finished = !settlement.status.is_pending();
         self.done.push(EventOutcome {
             index,
-            has_version_conflict: verdict.is_some_and(|verdict| verdict.has_version_conflict),
-            is_version_regressed: verdict.is_some_and(|verdict| verdict.is_version_regressed),
-            tie: verdict.and_then(|verdict| verdict.tie),
+            has_version_conflict: comparison
+                .is_some_and(|comparison| comparison.has_version_conflict),
+            is_version_regressed: comparison
+                .is_some_and(|comparison| comparison.is_version_regressed),
+            tie: comparison.and_then(|comparison| comparison.tie),
             settlement,
             took: Duration::ZERO,
         });
         self.pending_attempts.push(PendingAttempt {
-            verdict,
+            comparison,
             decisions,
             took: began.elapsed(),
         });
@@ -233,10 +240,10 @@ impl<'e> Batch<'e> {
                 .filter(|(_, (effect, _))| is_unchanged(&prepared.source.effects[*effect]))
                 .map(|(decision, _)| decision.mark_unchanged())
                 .count();
-            if let Some(verdict) = attempt.verdict
+            if let Some(comparison) = attempt.comparison
                 && unchanged_count > 0
             {
-                done.settlement = settlement(prepared, &decisions, verdict);
+                done.settlement = settlement(prepared, &decisions, comparison);
             }
             let decisions_json = serde_json::to_string(&decisions).unwrap_or_default();
             done.took = attempt.took + share;
@@ -290,8 +297,8 @@ impl<'e> Batch<'e> {
         }
         let locked = entity.as_ref();
         let has_conflict = self.has_conflict(prepared);
-        let verdict = match gate(conn, prepared, locked, has_conflict, self.now).await? {
-            Gate::Open(verdict) => verdict,
+        let comparison = match gate(conn, prepared, locked, has_conflict, self.now).await? {
+            Gate::Open(comparison) => comparison,
             Gate::WaitsUntil(until) => {
                 return Ok(waiting(prepared, Reason::WaitingForVersion, until).into());
             }
@@ -301,7 +308,7 @@ impl<'e> Batch<'e> {
         {
             return Ok(dead_letter(prepared, &failure).into());
         }
-        let mut decisions = decide(prepared, &verdict);
+        let mut decisions = decide(prepared, &comparison);
         let mut update = None;
         if let Some(LockedEntity { key, state }) = locked {
             let begun = EntityUpdate::begin(
@@ -309,16 +316,16 @@ impl<'e> Batch<'e> {
                 prepared,
                 &PositionedEvent::of(prepared, key),
                 state,
-                verdict.standing,
+                comparison.standing,
             )
             .await?;
             update.insert(begun).limit(&mut decisions);
         }
-        let rows = match convert_rows(conn, prepared, &decisions, update.as_ref()).await? {
-            Ok(rows) => rows,
+        let plans = match ready_plans(conn, prepared, &decisions, update.as_ref()).await? {
+            Ok(plans) => plans,
             Err(failure) => {
                 return Ok(EventDecision {
-                    verdict: Some(verdict),
+                    comparison: Some(comparison),
                     ..dead_letter(prepared, &failure).into()
                 });
             }
@@ -342,15 +349,15 @@ impl<'e> Batch<'e> {
             }
             Readiness::Fails(failure) => return Ok(dead_letter(prepared, &failure).into()),
         }
-        self.run_effects(conn, index, locked, &decisions, rows)
+        self.run_effects(conn, index, locked, &decisions, plans)
             .await?;
-        let mut settlement = settlement(prepared, &decisions, verdict);
+        let mut settlement = settlement(prepared, &decisions, comparison);
         if settlement.status == Status::Processed
             && let (Some(entity), Some(update)) = (&mut entity, update)
         {
             update.finish(&decisions, entity.state);
         }
-        if verdict.tie == Some(TieRule::Sequence)
+        if comparison.tie == Some(TieRule::Sequence)
             && let Some(LockedEntity { key, state }) = entity
         {
             let note = self.write_successors(conn, index, key, state).await?;
@@ -358,7 +365,7 @@ impl<'e> Batch<'e> {
         }
         Ok(EventDecision {
             settlement,
-            verdict: Some(verdict),
+            comparison: Some(comparison),
             took_transition: decisions
                 .iter()
                 .any(|decision| decision.new_state().is_some()),
@@ -373,24 +380,20 @@ impl<'e> Batch<'e> {
         index: usize,
         entity: Option<&LockedEntity<'e, '_>>,
         decisions: &[Decision<'_>],
-        rows: EffectRows<'e>,
+        plans: ReadyPlans<'e>,
     ) -> Result<()> {
         let prepared = &self.events[index];
         let is_guarded = !entity.is_some_and(|entity| entity.state.was_reset);
         self.writes
             .begin(conn, entity.map(|entity| entity.key))
             .await?;
-        for ((decision, (effect, plan)), row) in decisions.iter().zip(&prepared.plans).zip(rows) {
-            let owner = EventEffect {
-                index,
-                effect: &prepared.source.effects[*effect],
-            };
-            if let Some(row) = row {
-                self.writes.add_row(conn, owner, row, is_guarded).await?;
-            } else if decision.runs()
-                && let Ok(plan) = plan
-            {
-                self.run_plan(conn, owner, plan, decision).await?;
+        for ((decision, (effect, _)), plan) in decisions.iter().zip(&prepared.plans).zip(plans) {
+            // A transition can be ignored after its plan was made ready.
+            if let Some(plan) = plan.filter(|_| decision.runs()) {
+                let effect = &prepared.source.effects[*effect];
+                let owner = EventEffect { index, effect };
+                self.run_plan(conn, owner, plan, decision.is_stale(), is_guarded)
+                    .await?;
             }
         }
         if self.flushes_each_event {
@@ -399,48 +402,40 @@ impl<'e> Batch<'e> {
         Ok(())
     }
 
-    /// Runs or buffers an effect that is not a row write.
+    /// Runs or buffers one effect. `is_guarded` says whether a row's version column may block its write.
     async fn run_plan(
         &mut self,
         conn: &mut Conn<'_>,
         owner: EventEffect<'e>,
-        plan: &'e Plan,
-        decision: &Decision<'_>,
+        plan: ReadyPlan<'e>,
+        is_stale: bool,
+        is_guarded: bool,
     ) -> Result<()> {
-        let EventEffect { index, effect } = owner;
-        match (effect.action(), plan) {
-            (EffectAction::Statements(statements), Plan::Statements(cells)) => {
+        let (prepared, effect) = (&self.events[owner.index], owner.effect);
+        match plan {
+            ReadyPlan::Row(row) => self.writes.add_row(conn, owner, row, is_guarded).await?,
+            ReadyPlan::Statements(PlannedStatements { statements, cells }) => {
                 self.writes
                     .add_statements(conn, owner, &statements.statement_batch, cells)
                     .await?;
             }
-            (EffectAction::Step(transition), Plan::Step(step)) => {
+            ReadyPlan::Transition(transition) => {
                 let began = self.writes.begin_unbuffered(conn, effect).await?;
-                let time_offset = self.events[index].source.time_offset();
-                let result = transition.run(conn, step, time_offset).await;
+                let result = transition.run(conn, prepared.source.time_offset()).await;
                 self.writes.end_unbuffered(conn, owner, began, result)?;
             }
-            (EffectAction::Message(message), Plan::Message(planned)) => {
-                self.messages.push(PendingMessage {
-                    prepared: &self.events[index],
-                    effect: effect.name(),
-                    to: &message.to,
-                    planned,
-                    is_stale: decision.is_stale(),
-                })
-            }
-            (EffectAction::Handler(handler), Plan::Handler) => {
-                let prepared = &self.events[index];
+            ReadyPlan::Message(planned) => self.messages.push(PendingMessage {
+                prepared,
+                effect: effect.name(),
+                planned,
+                is_stale,
+            }),
+            ReadyPlan::Handler(handler) => {
                 let (headers, body) = prepared.payload.clone().unwrap_or_default();
-                let event = Event::of(&prepared.event, decision.is_stale(), headers, body);
-                let seq = prepared.event.seq;
-                let answer = self
-                    .writes
-                    .run_handler(conn, owner, &**handler, event)
-                    .await?;
-                self.handler_answers.push((seq, answer));
+                let event = Event::of(&prepared.event, is_stale, headers, body);
+                let answer = self.writes.run_handler(conn, owner, handler, event).await?;
+                self.handler_answers.push((prepared.event.seq, answer));
             }
-            _ => {}
         }
         Ok(())
     }

@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use sekali_model::error::{Failure, storable};
+use sekali_model::event::StoredAnswer;
 use sekali_model::order::origins::WriteExtent;
 use sekali_model::order::{EffectOrder, Standing, TieRule};
 use sekali_model::reason::{Outcome, Reason, Status};
 use serde::Serialize;
 
-use super::gate::Verdict;
+use super::gate::Comparison;
 use super::prepare::Prepared;
 use crate::sources::effect::Plan;
 use crate::sources::source::Source;
-use crate::store::{Attempt, DeliveryAnswer, Settlement};
+use crate::store::{Attempt, DeliveryAnswer, EncodedAnswer, Settlement};
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -48,8 +49,8 @@ pub(super) struct Decision<'a> {
 
 impl<'a> Decision<'a> {
     /// Decides an upsert or delete by the events that wrote its row, instead of by the entity's last event.
-    pub(super) fn limit(&mut self, reach: WriteExtent<'a>) {
-        (self.decision, self.columns) = match reach {
+    pub(super) fn limit(&mut self, extent: WriteExtent<'a>) {
+        (self.decision, self.columns) = match extent {
             WriteExtent::Row => (EffectDecision::Applied, None),
             WriteExtent::Columns(columns) if columns.is_empty() => (EffectDecision::Skipped, None),
             WriteExtent::Columns(columns) => (EffectDecision::Applied, Some(columns)),
@@ -96,10 +97,10 @@ impl<'a> Decision<'a> {
 }
 
 /// Decides which of the matching effects run, based only on the event's order.
-pub(super) fn decide<'p>(prepared: &'p Prepared, verdict: &Verdict) -> Vec<Decision<'p>> {
+pub(super) fn decide<'p>(prepared: &'p Prepared, comparison: &Comparison) -> Vec<Decision<'p>> {
     let decide = |(index, _): &(usize, Result<Plan, Failure>)| {
         let effect = &prepared.source.effects[*index];
-        let (reason, stale) = match verdict.standing {
+        let (reason, stale) = match comparison.standing {
             Standing::Stale(reason) => (Some(reason), true),
             Standing::Newer => (None, false),
         };
@@ -115,7 +116,7 @@ pub(super) fn decide<'p>(prepared: &'p Prepared, verdict: &Verdict) -> Vec<Decis
             },
             reason,
             stale,
-            tie: verdict.tie,
+            tie: comparison.tie,
             step: None,
             columns: None,
         }
@@ -127,7 +128,7 @@ pub(super) fn decide<'p>(prepared: &'p Prepared, verdict: &Verdict) -> Vec<Decis
 pub(super) fn settlement(
     prepared: &Prepared,
     decisions: &[Decision<'_>],
-    verdict: Verdict,
+    comparison: Comparison,
 ) -> Settlement {
     let find = |wanted| decisions.iter().find(|effect| effect.decision == wanted);
     let settle = |status, reason| Settlement {
@@ -141,9 +142,9 @@ pub(super) fn settlement(
             ..settle(Status::Processed, Some(Reason::MessageRefused))
         }
     } else if find(EffectDecision::Applied).is_some() || prepared.answer.is_some() {
-        settle(Status::Processed, verdict.reason())
+        settle(Status::Processed, comparison.reason())
     } else if find(EffectDecision::Unchanged).is_some() {
-        let reason = verdict.reason().unwrap_or(Reason::Unchanged);
+        let reason = comparison.reason().unwrap_or(Reason::Unchanged);
         settle(Status::Processed, Some(reason))
     } else if decisions.is_empty() {
         settle(Status::IgnoredUnmatched, Some(Reason::NoEffect))
@@ -156,10 +157,10 @@ pub(super) fn settlement(
             // The payload names no state of the machine.
             None => settle(Status::IgnoredUnmatched, ignored.reason),
         }
-    } else if verdict.standing == Standing::Stale(Reason::AlreadyApplied) {
+    } else if comparison.standing == Standing::Stale(Reason::AlreadyApplied) {
         settle(Status::Processed, Some(Reason::AlreadyApplied))
     } else {
-        settle(Status::IgnoredOutOfOrder, verdict.reason())
+        settle(Status::IgnoredOutOfOrder, comparison.reason())
     }
 }
 
@@ -169,7 +170,7 @@ fn refusal(prepared: &Prepared) -> Option<u16> {
     let has_handler = prepared
         .plans
         .iter()
-        .any(|(_, plan)| matches!(plan, Ok(Plan::Handler)));
+        .any(|(index, plan)| plan.is_ok() && prepared.source.effects[*index].is_handler());
     let answer = prepared.answer.as_ref()?;
     (!answer.is_success() && prepared.source.forward.is_some() && !has_handler)
         .then_some(answer.status)
@@ -226,6 +227,14 @@ pub(super) fn delivery_answer(
         reason: settlement.reason,
         http_status: source.http_status(outcome),
     }
+}
+
+/// Encodes answers for storage.
+pub(super) fn encode_answers(answers: &[(i64, StoredAnswer)]) -> Vec<EncodedAnswer> {
+    answers
+        .iter()
+        .map(|(seq, answer)| (*seq, answer.to_bytes(), answer.status))
+        .collect()
 }
 
 fn saturating_i64(number: u128) -> i64 {

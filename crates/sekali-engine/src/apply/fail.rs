@@ -11,7 +11,7 @@ use sekali_model::reason::{Reason, Status};
 use sekali_model::retry::Retry;
 
 use super::decide::delivery_answer;
-use super::{Worker, settled};
+use super::worker::{Worker, settled};
 use crate::queue::claims::held;
 use crate::store::{Attempt, Leases, ReadWaitingSince, RecordFailure, Settlement};
 

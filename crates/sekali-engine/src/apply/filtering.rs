@@ -12,8 +12,8 @@ use sekali_model::event::ClaimedEvent;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::Worker;
 use super::prepare::{Prepared, prepare};
+use super::worker::Worker;
 use crate::queue::claims::{FairScheduler, SlotGuard};
 use crate::sources::effect::Effect;
 use crate::sources::source::Sources;

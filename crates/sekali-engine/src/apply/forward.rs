@@ -10,8 +10,8 @@ use sekali_db::Transaction as _;
 use sekali_model::error::Failure;
 use sekali_model::event::ClaimedEvent;
 
-use super::Worker;
 use super::prepare::Prepared;
+use super::worker::Worker;
 use crate::sources::forward::judge;
 use crate::store::{Leases, StoreAnswers};
 

@@ -6,7 +6,6 @@ use sekali_model::event::EntityKey;
 use sekali_model::order::{Standing, TieRule, is_regressed};
 use sekali_model::reason::Reason;
 
-use super::batch::LockedEntity;
 use super::prepare::Prepared;
 use super::tie::PositionedEvent;
 use crate::sources::source::gap_wait_ms;
@@ -14,17 +13,23 @@ use crate::store::{
     EntityState, find_event, find_event_seq, is_any_waiting, missing_versions, waiting_since,
 };
 
+/// An entity whose row this transaction has locked.
+pub(super) struct LockedEntity<'e, 's> {
+    pub(super) key: &'e EntityKey,
+    pub(super) state: &'s mut EntityState,
+}
+
 /// The gate's decision about an event.
 pub(super) enum Gate {
     /// The event may be applied.
-    Open(Verdict),
+    Open(Comparison),
     /// The event waits for earlier versions until this time.
     WaitsUntil(i64),
 }
 
 /// The result of comparing an event with its entity, and any anomalies found.
 #[derive(Clone, Copy)]
-pub(super) struct Verdict {
+pub(super) struct Comparison {
     pub(super) standing: Standing,
     pub(super) has_version_conflict: bool,
     pub(super) is_version_regressed: bool,
@@ -41,30 +46,30 @@ pub(super) async fn gate(
     has_version_conflict: bool,
     now_ms: i64,
 ) -> Result<Gate> {
-    let mut verdict = Verdict::NEWER;
+    let mut comparison = Comparison::NEWER;
     let Some(LockedEntity { key, state }) = entity else {
-        return Ok(Gate::Open(verdict));
+        return Ok(Gate::Open(comparison));
     };
     let event = &prepared.event;
-    (verdict.standing, verdict.tie) = PositionedEvent::of(prepared, key)
+    (comparison.standing, comparison.tie) = PositionedEvent::of(prepared, key)
         .compare(conn, state.position.as_ref())
         .await?;
     if let Some(standing) = compare_with_untimed(conn, prepared, key, state).await? {
-        verdict.standing = standing;
+        comparison.standing = standing;
     }
-    verdict.is_version_regressed = state
+    comparison.is_version_regressed = state
         .position
         .as_ref()
         .is_some_and(|position| is_regressed(&event.position, position));
-    if verdict.standing == Standing::Newer {
+    if comparison.standing == Standing::Newer {
         match gap(conn, prepared, key, state, now_ms).await? {
             Gap::Closed => {}
             Gap::WaitsUntil(until) => return Ok(Gate::WaitsUntil(until)),
-            Gap::TimedOut => verdict.gap_timed_out = true,
+            Gap::TimedOut => comparison.gap_timed_out = true,
         }
     }
-    verdict.has_version_conflict = has_version_conflict;
-    Ok(Gate::Open(verdict))
+    comparison.has_version_conflict = has_version_conflict;
+    Ok(Gate::Open(comparison))
 }
 
 /// Overrides the comparison if the entity's last event has no time, because its position is then only a guess.
@@ -155,7 +160,7 @@ async fn gap(
     Ok(Gap::TimedOut)
 }
 
-impl Verdict {
+impl Comparison {
     pub(super) const NEWER: Self = Self {
         standing: Standing::Newer,
         has_version_conflict: false,

@@ -6,7 +6,7 @@
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::EntityKey;
-use sekali_model::order::{EqualVersion, Position, Standing, stand};
+use sekali_model::order::{EqualVersion, Position, Standing, compare};
 use sekali_model::reason::Status;
 
 use super::prepare::{Prepared, prepare_stored};
@@ -96,7 +96,7 @@ async fn is_about(
 }
 
 /// Returns whether a stored event was followed by a newer one under the entity that it would have today.
-pub async fn is_superseded(conn: &mut Conn<'_>, stored: &Prepared) -> Result<bool> {
+pub(super) async fn is_superseded(conn: &mut Conn<'_>, stored: &Prepared) -> Result<bool> {
     let Some(entity) = &stored.remapped.new_entity else {
         return Ok(false);
     };
@@ -105,5 +105,5 @@ pub async fn is_superseded(conn: &mut Conn<'_>, stored: &Prepared) -> Result<boo
 }
 
 fn is_newer(prepared: &Prepared, one: &Position, other: Option<&Position>) -> bool {
-    stand(prepared.source.rules, one, other, EqualVersion::TieBreak) == Standing::Newer
+    compare(prepared.source.rules, one, other, EqualVersion::TieBreak) == Standing::Newer
 }

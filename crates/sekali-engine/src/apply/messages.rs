@@ -14,7 +14,6 @@ use crate::store::NewMessage;
 pub(super) struct PendingMessage<'e> {
     pub(super) prepared: &'e Prepared,
     pub(super) effect: &'e str,
-    pub(super) to: &'e Arc<str>,
     pub(super) planned: &'e PlannedMessage,
     /// Whether a newer event of the entity was already applied.
     pub(super) is_stale: bool,
@@ -31,13 +30,13 @@ impl<'e> PendingMessage<'e> {
     /// Builds the outbox row. Messages for the destinations in `in_order` get a key that orders them per entity.
     pub(super) fn message(&self, in_order: &HashSet<Arc<str>>) -> NewMessage<'e> {
         let (event, planned) = (&self.prepared.event, self.planned);
-        let entity = event.entity().filter(|_| in_order.contains(self.to));
+        let entity = event.entity().filter(|_| in_order.contains(&planned.to));
         let len = planned.body.as_ref().map_or(self.prepared.len, Vec::len);
         NewMessage {
-            destination: self.to,
+            destination: &planned.to,
             inbox_seq: event.seq,
             effect: self.effect,
-            order_key: entity.map(|entity| order_key(self.to, &entity)),
+            order_key: entity.map(|entity| order_key(&planned.to, &entity)),
             topic: planned.topic.as_deref(),
             body: planned.body.as_deref(),
             bytes: i64::try_from(len).unwrap_or(i64::MAX),

@@ -15,7 +15,7 @@ use sekali_model::reason::Reason;
 use sekali_verify::Revision;
 use sha2::{Digest as _, Sha256};
 
-use crate::sources::effect::{Effect, EffectKind, Plan};
+use crate::sources::effect::{Effect, Plan};
 use crate::sources::mapping::RemappedEvent;
 use crate::sources::source::{Entrance, Source, Sources};
 use crate::store::find_event;
@@ -30,15 +30,15 @@ type WantedEffects = fn(&Effect) -> bool;
 const FILTER_ATTEMPTS: i64 = 3;
 
 /// An event with its source and the plans of the effects that match it.
-pub struct Prepared {
+pub(super) struct Prepared {
     /// The event as it is stored.
-    pub event: ClaimedEvent,
+    pub(super) event: ClaimedEvent,
     /// Its source.
-    pub source: Arc<Source>,
+    pub(super) source: Arc<Source>,
     /// The plans of the effects that apply to it.
-    pub plans: Plans,
+    pub(super) plans: Plans,
     /// What the source's current mapping reads from it.
-    pub remapped: RemappedEvent,
+    pub(super) remapped: RemappedEvent,
     /// The headers and body, if a forward or a handler needs them.
     pub(super) payload: Option<(HeaderMap, Bytes)>,
     /// The body's length in bytes.
@@ -49,8 +49,13 @@ pub struct Prepared {
     pub(super) took: Duration,
 }
 
+/// Returns the id of an event's source.
+pub(super) fn source_of(prepared: &Prepared) -> &str {
+    &prepared.event.source
+}
+
 /// Prepares a claimed event. The error returns the event along with its failure.
-pub fn prepare(
+pub(super) fn prepare(
     sources: &Sources,
     event: ClaimedEvent,
     is_answered: bool,
@@ -59,7 +64,7 @@ pub fn prepare(
 }
 
 /// Reads a stored event and prepares it, with the type and entity that it would get today. `None` if it or its body is gone.
-pub async fn prepare_stored(
+pub(super) async fn prepare_stored(
     conn: &mut Conn<'_>,
     source: &Arc<Source>,
     seq: i64,
@@ -146,11 +151,6 @@ fn prepare_for(
     })
 }
 
-fn is_repeatable(effect: &Effect) -> bool {
-    matches!(effect.kind(), EffectKind::Upsert | EffectKind::Delete)
-        && effect.order() == EffectOrder::LatestWins
-}
-
 fn is_temporary_failure(plan: &Result<Plan, Failure>) -> bool {
     plan.as_ref().is_err_and(|failure| !failure.is_permanent)
 }
@@ -159,8 +159,7 @@ fn is_temporary_failure(plan: &Result<Plan, Failure>) -> bool {
 fn redact(plan: &mut Result<Plan, Failure>, private: &Private) {
     let problem = match plan {
         Err(failure) => Some(&mut failure.message),
-        Ok(Plan::Message(planned)) => planned.problem.as_mut(),
-        Ok(_) => None,
+        Ok(plan) => plan.problem_mut(),
     };
     if let Some(problem) = problem {
         *problem = private.left_out_of(problem);
@@ -168,7 +167,7 @@ fn redact(plan: &mut Result<Plan, Failure>, private: &Private) {
 }
 
 /// Plans the effects that match an event. Stops after the first temporary failure.
-pub fn plans(
+pub(super) fn plans(
     source: &Source,
     event: &mut ClaimedEvent,
     headers: &HeaderMap,
@@ -189,7 +188,7 @@ pub fn plans(
             .iter()
             .enumerate()
             .filter(|(_, effect)| is_wanted(effect) && effect.matches(&event.event_type))
-            .filter(|(_, effect)| !event.is_rows_only() || is_repeatable(effect));
+            .filter(|(_, effect)| !event.is_rows_only() || effect.is_ordered_row());
         let plan = |(index, effect): (usize, &Effect)| match effect
             .matches_condition(lookup.view.document())
         {

@@ -13,11 +13,11 @@ use sekali_db::{Conn, Transaction};
 use sekali_model::error::chain;
 use sekali_model::reason::{ReplayStatus, Status};
 
-use super::Worker;
 use super::messages::PendingMessage;
 use super::prepare::{Prepared, prepare};
+use super::worker::Worker;
 use crate::queue::wake::Wake;
-use crate::sources::effect::{EffectAction, Filter, Plan};
+use crate::sources::effect::Filter;
 use crate::sources::source::Sources;
 use crate::store::{
     ChangeReplay, ListReplays, NextEvents, PastEvent, ReadPast, Redrive, ReplayProgress, ReplayRow,
@@ -42,10 +42,10 @@ impl Worker {
                 return;
             };
             tokio::select! {
-                            () = tokio::time::sleep(pause) => {}
-            () = due.wait() => {}
-                            _ = stop.changed() => {}
-                        }
+                () = tokio::time::sleep(pause) => {}
+                () = due.wait() => {}
+                _ = stop.changed() => {}
+            }
         }
     }
 
@@ -240,7 +240,7 @@ enum ReplayAction {
 }
 
 /// An event whose messages are delivered again.
-pub struct ReplayedMessages {
+pub(super) struct ReplayedMessages {
     prepared: Prepared,
     status: Status,
     is_superseded: bool,
@@ -262,24 +262,22 @@ fn messages_for<'e>(
 ) -> impl Iterator<Item = PendingMessage<'e>> {
     let prepared = &event.prepared;
     prepared.plans.iter().filter_map(move |(index, plan)| {
-        let effect = &prepared.source.effects[*index];
-        match (effect.action(), plan) {
-            (EffectAction::Message(message), Ok(Plan::Message(planned))) if message.to == *to => {
-                Some(PendingMessage {
-                    prepared,
-                    effect: effect.name(),
-                    to,
-                    planned,
-                    is_stale: event.is_superseded,
-                })
-            }
-            _ => None,
-        }
+        let planned = plan.as_ref().ok()?.message()?;
+        (planned.to == *to).then(|| PendingMessage {
+            prepared,
+            effect: prepared.source.effects[*index].name(),
+            planned,
+            is_stale: event.is_superseded,
+        })
     })
 }
 
 /// Plans an event's messages for a destination. Returns `None` if a replay skips the event.
-pub fn plan_delivery(sources: &Sources, past: PastEvent, to: &str) -> Option<ReplayedMessages> {
+pub(super) fn plan_delivery(
+    sources: &Sources,
+    past: PastEvent,
+    to: &str,
+) -> Option<ReplayedMessages> {
     // A pending event is delivered when it is applied. A dead letter is never delivered.
     if past.status.is_pending() || past.status == Status::DeadLetter {
         return None;

@@ -1,6 +1,7 @@
 //! Runs apply transactions until each leased event is applied, has failed or was taken over by another worker.
 //!
 //! [`Schedule`] chooses the events of each round. This module runs the round and handles its outcome.
+
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -11,12 +12,14 @@ use sekali_model::event::{Answered, ClaimedEvent};
 use sekali_model::observer::Settled;
 use sekali_model::reason::Reason;
 
+use super::batch::BatchOptions;
 use super::forward::MAX_CONCURRENT_FORWARDS;
-use super::prepare::Prepared;
+use super::outcome::EventOutcome;
+use super::prepare::{Prepared, source_of};
 use super::schedule::{Round, Schedule};
-use super::transaction::{Applied, Apply, EventOutcome};
+use super::transaction::{Applied, Apply};
+use super::worker::{Worker, settled};
 use super::writes::blame_deferred_constraint;
-use super::{Worker, settled, source_of};
 use crate::queue::claims::{ERROR_BACKOFF, held};
 use crate::queue::wake::Wake;
 use crate::sources::effect::Effect;
@@ -146,19 +149,9 @@ impl Worker {
         } else {
             self.claims.limits.lease / 3
         };
-        Apply {
-            events: events.clone(),
-            range,
-            leases,
+        let options = BatchOptions {
             uses_savepoints: round.has_savepoints,
-            budget,
-            effects_budget: self.claims.scheduler.claim_time_limit(),
-            lease_ms: self.claims.lease_ms(),
             effect_timeout: self.claims.limits.effect_timeout,
-            longest_effect: longest
-                .unwrap_or_default()
-                .max(self.claims.limits.effect_timeout),
-            in_order: self.in_order.clone(),
             preempt_after: if is_last_try {
                 // On the last attempt, deliveries wait longer. Otherwise a slow event could never be applied under
                 // steady load.
@@ -166,6 +159,19 @@ impl Worker {
             } else {
                 self.claims.limits.apply_budget
             },
+        };
+        Apply {
+            events: events.clone(),
+            range,
+            leases,
+            options,
+            budget,
+            effects_budget: self.claims.scheduler.claim_time_limit(),
+            lease_ms: self.claims.lease_ms(),
+            longest_effect: longest
+                .unwrap_or_default()
+                .max(self.claims.limits.effect_timeout),
+            in_order: self.in_order.clone(),
         }
     }
 

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use sekali_db::error::Error;
 
-use super::prepare::Prepared;
-use super::source_of;
+use super::prepare::{Prepared, source_of};
 use crate::queue::claims::{QueueConsumer, held};
 use crate::store::Leases;
 
@@ -110,7 +109,10 @@ impl<'e> Schedule<'e> {
 fn can_use_savepoints(events: &[Prepared], error: &Error) -> bool {
     let failure = match error {
         Error::Effect { failure, .. } => failure,
-        Error::Together { failure, places } if !places.is_empty() => failure,
+        Error::Together {
+            failure,
+            places: indexes,
+        } if !indexes.is_empty() => failure,
         _ => return false,
     };
     let mut sources = events.iter().map(|prepared| &prepared.source);
@@ -127,9 +129,9 @@ fn suspects(events: &[Prepared], range: Range<usize>, error: &Error) -> Vec<usiz
             let is_same_source = |index: &usize| events[*index].event.source == *source;
             (first..range.end).filter(is_same_source).collect()
         }
-        Error::Together { places, .. } if !places.is_empty() => {
-            places.iter().map(|index| range.start + index).collect()
-        }
+        Error::Together {
+            places: indexes, ..
+        } if !indexes.is_empty() => indexes.iter().map(|index| range.start + index).collect(),
         _ => range.collect(),
     }
 }

@@ -12,29 +12,29 @@ use sekali_db::error::Result;
 use sekali_model::event::EntityKey;
 use sekali_model::headers;
 use sekali_model::order::tick::SequenceValue;
-use sekali_model::order::{EqualVersion, Position, Standing, Tie, TieRule, is_tied, stand};
+use sekali_model::order::{EqualVersion, Position, Standing, Tie, TieRule, compare, is_tied};
 use sekali_model::reason::Reason;
-use sekali_verify::Sequence;
+use sekali_verify::{Sequence, ValueSource};
 
 use super::chain::chain;
 use super::prepare::Prepared;
 use crate::sources::source::Source;
-use crate::store::{find_event, find_event_seq};
+use crate::store::{EventSummary, find_event, find_event_seq};
 
 /// An event that is to be compared with its entity's position.
 pub struct PositionedEvent<'p> {
     /// The event's source.
-    pub source: &'p Source,
+    source: &'p Source,
     /// Its entity.
-    pub key: &'p EntityKey,
+    key: &'p EntityKey,
     /// Its number in the inbox.
-    pub seq: i64,
+    seq: i64,
     /// Its position among the entity's events.
-    pub position: &'p Position,
+    position: &'p Position,
     /// Whether it is a variant that an operator accepted. Such an event is never ignored for its equal version.
-    pub is_accepted_variant: bool,
+    is_accepted_variant: bool,
     /// Whether it has neither a version nor a time, and so is tied with every event.
-    pub is_untimed: bool,
+    is_untimed: bool,
 }
 
 impl<'p> PositionedEvent<'p> {
@@ -47,6 +47,18 @@ impl<'p> PositionedEvent<'p> {
             position: &event.position,
             is_accepted_variant: event.bypasses_equal_version,
             is_untimed: prepared.remapped.is_untimed,
+        }
+    }
+
+    /// Takes an event from its entity's history.
+    pub fn of_stored(source: &'p Source, key: &'p EntityKey, event: &'p EventSummary) -> Self {
+        Self {
+            source,
+            key,
+            seq: event.seq,
+            position: &event.position,
+            is_accepted_variant: event.is_accepted_variant,
+            is_untimed: !event.position.is_placed() && source.mapping.rules.have_untimed(),
         }
     }
 
@@ -74,7 +86,7 @@ impl<'p> PositionedEvent<'p> {
             Some(last) if last.event_id == self.position.event_id => {
                 Ok((Standing::Stale(Reason::AlreadyApplied), None))
             }
-            None => Ok((stand(rules, self.position, last, equal), None)),
+            None => Ok((compare(rules, self.position, last, equal), None)),
             Some(last) => {
                 let (standing, rule) = self.break_tie(conn, &last.event_id).await?;
                 Ok((standing, Some(rule)))
@@ -85,7 +97,7 @@ impl<'p> PositionedEvent<'p> {
     async fn break_tie(&self, conn: &mut Conn<'_>, last: &str) -> Result<(Standing, TieRule)> {
         let by_sequence = match &self.source.mapping.sequence {
             None => None,
-            Some(Sequence::Rises(places)) if self.is_id(&places.0) => {
+            Some(Sequence::Rises(rising)) if self.is_id(&rising.0) => {
                 let (event, last) = (
                     SequenceValue::read(&self.position.event_id),
                     SequenceValue::read(last),
@@ -134,11 +146,11 @@ impl<'p> PositionedEvent<'p> {
     }
 
     /// Returns whether the increasing value is the event id, which needs no read of the payload.
-    fn is_id(&self, places: &[sekali_verify::ValueSource]) -> bool {
+    fn is_id(&self, rising: &[ValueSource]) -> bool {
         let ids = self.source.mapping.id_places();
-        places
+        rising
             .first()
-            .is_some_and(|place| ids.first() == Some(place))
+            .is_some_and(|source| ids.first() == Some(source))
     }
 
     /// Reads the increasing value from a stored event.

@@ -14,14 +14,17 @@ use sekali_db::error::{DbErrorKind, Error, Result, StepContext as _};
 use sekali_db::{Conn, StatementBatch, Transaction};
 use sekali_model::error::{Failure, storable};
 use sekali_model::event::{EntityKey, StoredAnswer};
-use sekali_model::order::TieRule;
 use sekali_model::reason::Reason;
 
-use super::batch::{Batch, LockedEntity, RolledBack, encode_answers};
+use super::batch::{Batch, BatchOptions};
+use super::decide::encode_answers;
+use super::gate::LockedEntity;
 use super::messages::PendingMessage;
+use super::outcome::{EventOutcome, RolledBack};
 use super::prepare::Prepared;
+use super::writes::APPLY_STEP;
 use crate::sources::effect::Effect;
-use crate::store::{AttemptResults, Leases, Settlement, lock_entities, write_messages};
+use crate::store::{AttemptResults, Leases, lock_entities, write_messages};
 
 /// The time allowed for Sekali's own statements in one transaction, including lock waits.
 const OWN_STATEMENTS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,34 +35,17 @@ pub(super) struct Apply {
     pub(super) range: Range<usize>,
     /// All leases of the worker, including those on these events.
     pub(super) leases: Leases,
-    /// Whether each event runs in a savepoint.
-    pub(super) uses_savepoints: bool,
+    pub(super) options: BatchOptions,
     /// After this time the transaction starts no more events.
     pub(super) budget: Duration,
     /// Like `budget`, but counts only the time spent on effects.
     pub(super) effects_budget: Duration,
     /// The duration for which unfinished chunks stay leased.
     pub(super) lease_ms: i64,
-    /// The default timeout for the statements of one event.
-    pub(super) effect_timeout: Duration,
     /// The longest timeout of any effect, since effects can override the default.
     pub(super) longest_effect: Duration,
     /// The destinations that receive each entity's messages in order.
     pub(super) in_order: Arc<HashSet<Arc<str>>>,
-    /// After this time an effect is interrupted if deliveries are waiting.
-    pub(super) preempt_after: Duration,
-}
-
-/// The result for one event.
-pub(super) struct EventOutcome {
-    /// Its index in the batch.
-    pub(super) index: usize,
-    pub(super) settlement: Settlement,
-    pub(super) has_version_conflict: bool,
-    pub(super) is_version_regressed: bool,
-    pub(super) tie: Option<TieRule>,
-    /// How long the event took, including its share of grouped writes.
-    pub(super) took: Duration,
 }
 
 /// The result of a committed transaction.
@@ -82,7 +68,7 @@ pub(super) struct Applied {
 
 impl Transaction for Apply {
     type Output = Applied;
-    const STEP: &'static str = "apply events";
+    const STEP: &'static str = APPLY_STEP;
 
     fn within(&self) -> Duration {
         // The last event can start just before the budget ends.
@@ -115,7 +101,7 @@ impl Transaction for Apply {
             .map(|prepared| prepared.event.entity())
             .collect();
         let mut states = lock_entities(conn, keys.iter().flatten().cloned(), now).await?;
-        let mut batch = Batch::begin(self, conn, events, &keys, now).await?;
+        let mut batch = Batch::begin(self.options, conn, events, &keys, now).await?;
         for (index, key) in keys.iter().enumerate() {
             let is_full =
                 started.elapsed() >= self.budget || batch.writes.took() >= self.effects_budget;

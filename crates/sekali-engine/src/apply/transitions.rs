@@ -11,7 +11,7 @@ use sekali_model::reason::Reason;
 use super::decide::Decision;
 use super::prepare::Prepared;
 use super::writes::{EventEffect, Writes, refused};
-use crate::sources::effect::{Effect, EffectAction, Plan};
+use crate::sources::effect::{Effect, Plan};
 use crate::store::EntityState;
 
 /// How often a waiting event checks whether another program changed the state column.
@@ -39,13 +39,14 @@ pub(super) async fn check_transitions(
 ) -> Result<Readiness> {
     for (decision, (effect, plan)) in decisions.iter_mut().zip(&prepared.plans) {
         let effect = &prepared.source.effects[*effect];
-        let (EffectAction::Step(transition), Ok(Plan::Step(step))) = (effect.action(), plan) else {
+        let Some(planned) = plan.as_ref().ok().and_then(Plan::transition) else {
             continue;
         };
+        let transition = &planned.transition;
         if !decision.runs() {
             continue;
         }
-        let Some(to) = step.to.as_deref() else {
+        let Some(to) = planned.to.as_deref() else {
             decision.ignore(Reason::StateUnknown);
             continue;
         };
@@ -67,7 +68,7 @@ pub(super) async fn check_transitions(
                 .unwrap_or_else(|| transition.machine.initial().to_owned()),
             Some(column) => {
                 let row = column
-                    .row(conn, &step.key, to, prepared.source.time_offset())
+                    .row(conn, &planned.key, to, prepared.source.time_offset())
                     .await
                     .step("read the types of columns")?;
                 let row = match row {

@@ -3,7 +3,7 @@
 //! Writes for different entities and different rows have no guaranteed order, so they can be grouped. A second write
 //! for the same entity or row flushes the buffer first.
 //!
-//! The user's own statements may touch any row. They are grouped in event order, and no write overtakes them.
+//! The user's own statements may touch any row. They are grouped in event order, and no write is moved in front of them.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -11,18 +11,17 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt as _;
 use sekali_db::error::{DbError, DbErrorKind, Error, Result};
 use sekali_db::{
-    Cell, Conn, ConvertedRow, Interruption, StatementBatch, Transaction as _, Value, Write,
-    WriteOutcome,
+    Cell, Conn, ConvertedRow, Interruption, StatementBatch, Value, Write, WriteOutcome,
 };
 use sekali_model::error::Failure;
 use sekali_model::event::{EntityKey, StoredAnswer};
 use sekali_model::reason::Reason;
 
-use super::transaction::Apply;
 use crate::sources::effect::{Effect, values};
 use crate::sources::handler::{Event, HandlerOutcome, Run, run};
 
-const STEP: &str = Apply::STEP;
+/// The name of the apply transaction in errors.
+pub(super) const APPLY_STEP: &str = "apply events";
 
 /// One effect of one event. Identifies the owner of a write, so that a failure can be attributed.
 #[derive(Clone, Copy)]
@@ -426,7 +425,10 @@ fn failure(conn: &mut Conn<'_>, effect: &Effect, error: DbError) -> Result<Failu
 /// by one, so that only the faulty event fails. Checking before the commit would cost every transaction a round trip.
 pub(super) fn blame_deferred_constraint(error: Error) -> Error {
     match error {
-        Error::Store { step: STEP, source } if source.may_be_deferred_constraint() => {
+        Error::Store {
+            step: APPLY_STEP,
+            source,
+        } if source.may_be_deferred_constraint() => {
             match classify("a deferred constraint", source, None) {
                 Ok(failure) => Error::Together {
                     places: Vec::new(),
@@ -443,7 +445,7 @@ fn classify(culprit: &str, error: DbError, interruption: Option<Interruption>) -
     let (reason, is_permanent) = match (error.kind(), interruption) {
         (DbErrorKind::Contended, _) => {
             return Err(Error::Store {
-                step: STEP,
+                step: APPLY_STEP,
                 source: error,
             });
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use sekali_db::{Cell, Checked, StatementBatch, Value};
 use sekali_model::error::Failure;
 use sekali_model::event::ClaimedEvent;
+use sekali_model::machine::Machine;
 use sekali_model::order::EffectOrder;
 use sekali_model::pattern::patterns_overlap;
 use sekali_model::reason::Reason;
@@ -22,6 +23,7 @@ mod config;
 mod field;
 mod filter;
 mod message;
+mod plan;
 mod privacy;
 mod row;
 mod samples;
@@ -36,13 +38,15 @@ pub use field::{EventField, FieldRef, FieldRefs};
 use filter::FilterError;
 pub use filter::{Filter, FilterSandbox};
 pub(crate) use message::{MessageEffect, PlannedMessage};
-pub use row::RowEffect;
+pub(crate) use plan::Plan;
+pub use row::{PlannedRow, RowEffect};
 pub use sekali_db::ParameterKind;
 pub use sekali_model::pattern::matches_pattern;
 pub use sekali_verify::Missing;
-pub(crate) use statements::Statements;
-pub use tables::KeptTable;
-pub use transition::{PlannedStep, Transition};
+pub(crate) use statements::{PlannedStatements, Statements};
+pub use tables::OrderedTable;
+pub(crate) use transition::PlannedTransition;
+pub use transition::Transition;
 
 /// A validated effect with its SQL statements.
 #[derive(Clone, Debug)]
@@ -60,30 +64,15 @@ pub struct Effect {
 #[derive(Clone, Debug)]
 pub enum EffectAction {
     /// Upserts or deletes a row.
-    Row(Box<RowEffect>),
+    Row(Arc<RowEffect>),
     /// Runs the user's SQL.
-    Statements(Statements),
+    Statements(Arc<Statements>),
     /// Advances a state machine.
-    Step(Box<Transition>),
+    Transition(Arc<Transition>),
     /// Queues a message for a destination.
     Message(Box<MessageEffect>),
     /// Runs a Rust handler.
     Handler(Arc<dyn Run>),
-}
-
-/// An effect with its values, ready to run.
-#[derive(Clone, Debug)]
-pub enum Plan {
-    /// The values of a row.
-    Row(Vec<Cell>),
-    /// The values of the parameters.
-    Statements(Vec<Cell>),
-    /// The target state and its values.
-    Step(PlannedStep),
-    /// The topic and body of the message.
-    Message(PlannedMessage),
-    /// The handler reads the payload itself.
-    Handler,
 }
 
 /// Borrows cells as bind values.
@@ -104,7 +93,7 @@ impl Effect {
         }
         let act = match config.kind {
             EffectKind::Upsert | EffectKind::Delete => {
-                EffectAction::Row(Box::new(RowEffect::build(config)?))
+                EffectAction::Row(Arc::new(RowEffect::build(config)?))
             }
             EffectKind::Sql if config.statements.is_empty() => {
                 return Err("statements are missing".into());
@@ -114,9 +103,11 @@ impl Effect {
                 if let Some(name) = Statements::unused(&[&statements]) {
                     return Err(format!("parameters: no statement uses :{name}"));
                 }
-                EffectAction::Statements(statements)
+                EffectAction::Statements(Arc::new(statements))
             }
-            EffectKind::Transition => EffectAction::Step(Box::new(Transition::build(config)?)),
+            EffectKind::Transition => {
+                EffectAction::Transition(Arc::new(Transition::build(config)?))
+            }
             EffectKind::Message => EffectAction::Message(Box::new(MessageEffect::build(config)?)),
             EffectKind::Handler => {
                 return Err(
@@ -127,7 +118,7 @@ impl Effect {
         let order = config.order.unwrap_or(match act {
             EffectAction::Row(_) => EffectOrder::LatestWins,
             EffectAction::Statements(_)
-            | EffectAction::Step(_)
+            | EffectAction::Transition(_)
             | EffectAction::Message(_)
             | EffectAction::Handler(_) => EffectOrder::None,
         });
@@ -200,33 +191,36 @@ impl Effect {
     }
 
     /// Returns the state machine of a transition effect.
-    pub fn machine(&self) -> Option<&sekali_model::machine::Machine> {
-        match &self.act {
-            EffectAction::Step(transition) => Some(&transition.machine),
-            EffectAction::Row(_)
-            | EffectAction::Statements(_)
-            | EffectAction::Message(_)
-            | EffectAction::Handler(_) => None,
-        }
+    pub fn machine(&self) -> Option<&Machine> {
+        self.transition().map(|transition| &transition.machine)
     }
 
     /// Returns the destination of a message effect.
     pub fn destination(&self) -> Option<&str> {
-        match &self.act {
-            EffectAction::Message(message) => Some(&message.to),
-            _ => None,
-        }
+        self.message().map(|message| &*message.to)
     }
 
     /// Returns whether the effect copies payload values into a message's topic or transformed body.
     pub(crate) fn copies_payload(&self) -> bool {
-        matches!(&self.act, EffectAction::Message(message) if message.copies_payload())
+        self.message().is_some_and(MessageEffect::copies_payload)
     }
 
     /// Returns whether this is a transition that stores its state with the entity's position instead of in a user's
     /// column.
     pub(crate) fn keeps_state(&self) -> bool {
-        matches!(&self.act, EffectAction::Step(transition) if transition.column.is_none())
+        self.transition()
+            .is_some_and(|transition| transition.column.is_none())
+    }
+
+    /// Returns whether it is an upsert or delete that follows the order of events. Running one again is harmless.
+    pub(crate) fn is_ordered_row(&self) -> bool {
+        self.row().is_some() && self.order == EffectOrder::LatestWins
+    }
+
+    /// Returns the part of the effect that depends on its kind.
+    #[doc(hidden)]
+    pub fn action(&self) -> &EffectAction {
+        &self.act
     }
 
     /// Returns the row that it upserts or deletes.
@@ -234,20 +228,51 @@ impl Effect {
     pub fn row(&self) -> Option<&RowEffect> {
         match &self.act {
             EffectAction::Row(row) => Some(row),
-            _ => None,
+            EffectAction::Statements(_)
+            | EffectAction::Transition(_)
+            | EffectAction::Message(_)
+            | EffectAction::Handler(_) => None,
         }
     }
 
+    /// Returns the transition that it takes.
     #[doc(hidden)]
-    pub fn action(&self) -> &EffectAction {
-        &self.act
+    pub fn transition(&self) -> Option<&Transition> {
+        match &self.act {
+            EffectAction::Transition(transition) => Some(transition),
+            EffectAction::Row(_)
+            | EffectAction::Statements(_)
+            | EffectAction::Message(_)
+            | EffectAction::Handler(_) => None,
+        }
+    }
+
+    fn message(&self) -> Option<&MessageEffect> {
+        match &self.act {
+            EffectAction::Message(message) => Some(message),
+            EffectAction::Row(_)
+            | EffectAction::Statements(_)
+            | EffectAction::Transition(_)
+            | EffectAction::Handler(_) => None,
+        }
+    }
+
+    /// Returns whether it runs Rust code, which gets the raw payload and may write any table.
+    pub(crate) fn is_handler(&self) -> bool {
+        match &self.act {
+            EffectAction::Handler(_) => true,
+            EffectAction::Row(_)
+            | EffectAction::Statements(_)
+            | EffectAction::Transition(_)
+            | EffectAction::Message(_) => false,
+        }
     }
 
     /// Returns the user-written SQL that the effect runs.
     pub(crate) fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> {
         let (own, steps) = match &self.act {
             EffectAction::Statements(statements) => (Some(&statements.statement_batch), None),
-            EffectAction::Step(transition) => (None, Some(transition.statement_batches())),
+            EffectAction::Transition(transition) => (None, Some(transition.statement_batches())),
             EffectAction::Row(_) | EffectAction::Message(_) | EffectAction::Handler(_) => {
                 (None, None)
             }
@@ -269,7 +294,7 @@ impl Effect {
                 )]
             }
             EffectAction::Statements(statements) => statements.checks(),
-            EffectAction::Step(transition) => transition.checks(),
+            EffectAction::Transition(transition) => transition.checks(),
             EffectAction::Message(_) | EffectAction::Handler(_) => Vec::new(),
         }
     }
@@ -310,7 +335,9 @@ impl Effect {
     /// Returns whether planning the effect runs a jq filter.
     pub(crate) fn has_filter(&self) -> bool {
         self.condition.is_some()
-            || matches!(&self.act, EffectAction::Message(message) if message.transform.is_some())
+            || self
+                .message()
+                .is_some_and(|message| message.transform.is_some())
     }
 
     /// Returns whether a column would get text that cannot be stored, because it has an unpaired surrogate or a NUL.
@@ -319,7 +346,7 @@ impl Effect {
         match &self.act {
             EffectAction::Row(row) => row.columns().any(is_unwritable),
             EffectAction::Statements(statements) => statements.columns().any(is_unwritable),
-            EffectAction::Step(transition) => transition.columns().any(is_unwritable),
+            EffectAction::Transition(transition) => transition.columns().any(is_unwritable),
             EffectAction::Message(_) | EffectAction::Handler(_) => false,
         }
     }
@@ -330,13 +357,15 @@ impl Effect {
         let columns: Vec<_> = match &self.act {
             EffectAction::Row(row) => row.columns().collect(),
             EffectAction::Statements(statements) => statements.columns().collect(),
-            EffectAction::Step(step) => step.columns().chain([&step.state]).collect(),
+            EffectAction::Transition(transition) => {
+                transition.columns().chain([&transition.state]).collect()
+            }
             EffectAction::Message(_) | EffectAction::Handler(_) => Vec::new(),
         };
         columns
             .into_iter()
             .filter(|column| column.reads_body())
-            .map(|column| (value::places(column), column))
+            .map(|column| (value::describe_sources(column), column))
             .collect()
     }
 
@@ -356,12 +385,14 @@ impl Effect {
             EffectAction::Statements(statements) => {
                 statements.plan(event, lookup).map(Plan::Statements)
             }
-            EffectAction::Step(transition) => transition.plan(event, lookup).map(Plan::Step),
+            EffectAction::Transition(transition) => {
+                transition.plan(event, lookup).map(Plan::Transition)
+            }
             EffectAction::Message(message) => message
                 .plan(event, lookup)
                 .map(Plan::Message)
                 .map_err(|error| self.filter_failed(&error)),
-            EffectAction::Handler(_) => Ok(Plan::Handler),
+            EffectAction::Handler(handler) => Ok(Plan::Handler(handler.clone())),
         }
     }
 }

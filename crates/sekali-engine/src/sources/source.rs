@@ -20,7 +20,7 @@ use sekali_verify::{
     Verifier, Verify, Window, signs_places,
 };
 
-use crate::sources::effect::{Effect, EffectKind, EffectSettings, KeptTable};
+use crate::sources::effect::{Effect, EffectSettings, OrderedTable};
 use crate::sources::forward::Forward;
 use crate::sources::handler::Handler;
 use crate::sources::mapping::{Mapping, Rules};
@@ -117,7 +117,7 @@ pub struct Source {
     pub(crate) sync_lease: Option<Duration>,
     /// How long an event waits for a row that it needs.
     pub(crate) wait_for_row: Duration,
-    kept_tables: OnceLock<Vec<KeptTable>>,
+    ordered_tables: OnceLock<Vec<OrderedTable>>,
     max_body: Option<usize>,
     methods: Vec<Method>,
     is_signed: bool,
@@ -191,7 +191,7 @@ impl Source {
             wait_for_row: config
                 .wait_for_row
                 .map_or(Duration::from_hours(24), Into::into),
-            kept_tables: OnceLock::new(),
+            ordered_tables: OnceLock::new(),
             max_body: None,
             methods: config.methods(preset)?,
             is_signed: !schemes.is_empty(),
@@ -278,8 +278,7 @@ impl Source {
 
     /// Returns whether a forward or a handler needs the raw payload.
     pub(crate) fn needs_raw_payload(&self) -> bool {
-        let is_handler = |effect: &Effect| effect.kind() == EffectKind::Handler;
-        self.forward.is_some() || self.effects.iter().any(is_handler)
+        self.forward.is_some() || self.effects.iter().any(Effect::is_handler)
     }
 
     /// Verifies a delivery. An unsigned source accepts every delivery and marks it as unsigned.
@@ -396,20 +395,22 @@ impl Source {
 
     /// Returns the tables that its effects write in the order of events.
     #[doc(hidden)]
-    pub fn kept_tables(&self) -> &[KeptTable] {
+    pub fn ordered_tables(&self) -> &[OrderedTable] {
         // Computed on first use, since a program may add effects after `new`.
-        self.kept_tables
-            .get_or_init(|| KeptTable::all(&self.effects))
+        self.ordered_tables
+            .get_or_init(|| OrderedTable::all(&self.effects))
     }
 
     #[doc(hidden)]
-    pub fn kept_table(&self, name: &str) -> Option<&KeptTable> {
-        self.kept_tables().iter().find(|table| table.name == name)
+    pub fn ordered_table(&self, name: &str) -> Option<&OrderedTable> {
+        self.ordered_tables()
+            .iter()
+            .find(|table| table.name == name)
     }
 
     #[doc(hidden)]
-    pub fn kept_table_names(&self) -> impl Iterator<Item = &str> {
-        self.kept_tables().iter().map(|table| &*table.name)
+    pub fn ordered_table_names(&self) -> impl Iterator<Item = &str> {
+        self.ordered_tables().iter().map(|table| &*table.name)
     }
 
     /// Returns the UTC offset to assume for times that have none.

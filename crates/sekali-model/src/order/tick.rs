@@ -95,55 +95,109 @@ impl ChangedFields<'_> {
 /// The maximum number of tied events that are linked. The work doubles with each.
 pub const MAX_CHAIN: usize = 10;
 
+/// The score of an event that follows another of the tied events.
+const LINK_SCORE: u8 = 2;
+/// The score of the first event if it follows the base. It is lower, because an event between the two may be missing.
+const BASE_SCORE: u8 = 1;
+
 /// Finds the order in which most events follow the one before them. `base` is the event before all of them, if that is known.
 ///
 /// Among equally good orders, it picks the one closest to the input. Returns `None` if the events imply no order.
+///
+/// For example, a status goes from `trial` to `active`, to `past_due` and back to `active` within one second:
+///
+/// | event | previous   | current    | can follow |
+/// | ----- | ---------- | ---------- | ---------- |
+/// | 0     | `past_due` | `active`   | 2          |
+/// | 1     | `trial`    | `active`   | the base   |
+/// | 2     | `active`   | `past_due` | 0 or 1     |
+///
+/// Only in the order 1, 2, 0 does each event follow the one before it.
 pub fn link(events: &[ChangedFields<'_>], base: Option<ChangedFields<'_>>) -> Option<Vec<usize>> {
-    let len = events.len();
-    // `weights[before][next]`. The last row is the base, which counts less: an event between it and these may be missing.
-    let row = |before: Option<ChangedFields<'_>>, weight: u8| -> Vec<u8> {
-        events
-            .iter()
-            .map(|next| weight * u8::from(before.is_some_and(|before| next.follows(before))))
-            .collect()
-    };
-    let weights: Vec<_> = events
-        .iter()
-        .map(|before| row(Some(*before), 2))
-        .chain([row(base, 1)])
-        .collect();
-    // `best[left][before]` is the highest weight that the set `left` can add after `before`, and the event to take
-    // first.
-    let mut best = vec![vec![(0, Reverse(0)); len + 1]; 1 << len];
-    for left in 1..1_usize << len {
-        best[left] = weights
-            .iter()
-            .map(|weights| {
-                (0..len)
-                    .filter(|next| left & 1 << next != 0)
-                    .map(|next| {
-                        (
-                            weights[next] + best[left ^ 1 << next][next].0,
-                            Reverse(next),
-                        )
+    let scores = Scores::new(events, base);
+    let (order, total) = scores.best_order();
+    // With symmetric scores, every order is as good as its reverse. For two events, that says nothing. For more, the
+    // links still show which events are neighbours, and the input decides the direction.
+    let shows_neighbours = events.len() > 2 && total >= LINK_SCORE;
+    (!scores.are_symmetric() || shows_neighbours).then_some(order)
+}
+
+/// The score of each event after each possible predecessor. It is 0 if the event does not follow that one.
+struct Scores {
+    /// Indexed by the predecessor, then by the event. The base is the last predecessor.
+    after: Vec<Vec<u8>>,
+    /// The number of events, which is also the index of the base.
+    len: usize,
+}
+
+/// The best way to order a set of events after a given predecessor. The greater of two is the better.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Continuation {
+    total: u8,
+    /// The event to take first. With equal totals, the one that is earlier in the input wins.
+    first: Reverse<usize>,
+}
+
+impl Scores {
+    fn new(events: &[ChangedFields<'_>], base: Option<ChangedFields<'_>>) -> Self {
+        let after = |before: Option<ChangedFields<'_>>, score: u8| -> Vec<u8> {
+            let follows =
+                |next: &ChangedFields<'_>| before.is_some_and(|before| next.follows(before));
+            events
+                .iter()
+                .map(|next| if follows(next) { score } else { 0 })
+                .collect()
+        };
+        Self {
+            after: events
+                .iter()
+                .map(|before| after(Some(*before), LINK_SCORE))
+                .chain([after(base, BASE_SCORE)])
+                .collect(),
+            len: events.len(),
+        }
+    }
+
+    /// Returns the order with the highest total score, and that total.
+    ///
+    /// This is the Held–Karp search for a best path. A set of events is a number with one bit for each. Removing an
+    /// event lowers that number, so going through the sets in ascending order finds each remainder already solved.
+    fn best_order(&self) -> (Vec<usize>, u8) {
+        let all = (1_usize << self.len) - 1;
+        let without = |set: usize, event: usize| set & !(1 << event);
+        // Indexed by the set of events that are left, then by their predecessor.
+        let mut best = vec![vec![Continuation::default(); self.len + 1]; all + 1];
+        for left in 1..=all {
+            for (before, scores) in self.after.iter().enumerate() {
+                best[left][before] = (0..self.len)
+                    .filter(|next| left & (1 << next) != 0)
+                    .map(|next| Continuation {
+                        total: scores[next] + best[without(left, next)][next].total,
+                        first: Reverse(next),
                     })
                     .max()
-                    .unwrap_or_default()
+                    .unwrap_or_default();
+            }
+        }
+        let base = self.len;
+        let (mut order, mut left, mut before) = (Vec::new(), all, base);
+        while left != 0 {
+            let Reverse(next) = best[left][before].first;
+            order.push(next);
+            (left, before) = (without(left, next), next);
+        }
+        (order, best[all][base].total)
+    }
+
+    /// Returns whether every link also holds backwards, and the base favours no event.
+    fn are_symmetric(&self) -> bool {
+        let (after, after_base) = (&self.after, &self.after[self.len]);
+        (0..self.len).all(|one| {
+            (0..self.len).all(|other| {
+                after[one][other] == after[other][one] && after_base[one] == after_base[other]
             })
-            .collect();
-    }
-    let (mut order, mut left) = (Vec::new(), (1 << len) - 1);
-    while left != 0 {
-        let (_, Reverse(next)) = best[left][order.last().copied().unwrap_or(len)];
-        order.push(next);
-        left ^= 1 << next;
-    }
-    let is_symmetric = (0..len).all(|one| {
-        (0..len).all(|other| {
-            weights[one][other] == weights[other][one] && weights[len][one] == weights[len][other]
         })
-    });
-    (!is_symmetric || (len > 2 && best[(1 << len) - 1][len].0 > 1)).then_some(order)
+    }
 }
 
 /// Returns whether `previous` matches `current`. In objects, only the members of `previous` count. Null equals a
@@ -222,6 +276,52 @@ mod tests {
         let base = base.map(|text| changed(None, read(text)));
         link(&[changed(one, one_now), changed(other, other_now)], base)
             .map(|order| order[0].cmp(&order[1]))
+    }
+
+    /// Orders events that each change a status, given as its previous and current value.
+    fn link_statuses(changes: &[[&str; 2]], base: Option<&str>) -> Option<Vec<usize>> {
+        let text = |status: &str| format!(r#"{{"status":"{status}"}}"#);
+        let texts: Vec<_> = changes.iter().map(|change| change.map(text)).collect();
+        let documents: Vec<_> = texts
+            .iter()
+            .map(|texts| {
+                texts
+                    .each_ref()
+                    .map(|text| Json::parse(text.as_bytes()).unwrap())
+            })
+            .collect();
+        let events: Vec<_> = documents
+            .iter()
+            .map(|[previous, current]| ChangedFields {
+                previous: Some(previous),
+                current: Some(current),
+            })
+            .collect();
+        let base = base.map(text);
+        let base = base
+            .as_ref()
+            .map(|text| Json::parse(text.as_bytes()).unwrap());
+        let base = base.as_ref().map(|json| ChangedFields {
+            previous: None,
+            current: Some(json),
+        });
+        link(&events, base)
+    }
+
+    #[test]
+    fn several_events_form_the_longest_chain() {
+        let changes = [
+            ["past_due", "active"],
+            ["trial", "active"],
+            ["active", "past_due"],
+        ];
+        assert_eq!(link_statuses(&changes, Some("trial")), Some(vec![1, 2, 0]));
+        // Every link holds backwards too, but the last event must be between the others.
+        let changes = [["off", "on"], ["off", "on"], ["on", "off"]];
+        assert_eq!(link_statuses(&changes, None), Some(vec![0, 2, 1]));
+        // That all of them can follow the base shows no order.
+        let changes = [["a", "b"], ["a", "c"], ["a", "d"]];
+        assert_eq!(link_statuses(&changes, Some("a")), None);
     }
 
     #[test]

@@ -4,15 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
-use sekali_db::{Conn, ConvertedRow, Transaction, Write, WriteKind};
-use sekali_engine::apply::inherit::is_superseded;
-use sekali_engine::apply::prepare::prepare_stored;
+use sekali_db::{Conn, ConvertedRow, Transaction, Write};
+use sekali_engine::apply::stored::PlannedEvent;
 use sekali_engine::store::{
     EntityState, EventSummary, ReadAppliedEffects, history, lock_entities, save_entities,
 };
 use sekali_model::event::EntityKey;
 use sekali_model::order::origins::Origins;
-use sekali_model::order::{EqualVersion, Position, Standing, stand};
+use sekali_model::order::{EqualVersion, Position, Standing, compare};
 use sekali_model::reason::Status;
 use sekali_verify::Revision;
 
@@ -81,7 +80,7 @@ impl Build {
         state: &mut EntityState,
     ) -> Result<bool> {
         let source = &self.writer.source;
-        let mut origins = Origins::read(state.origins.as_deref(), state.position.as_ref());
+        let mut origins = Origins::decode(state.origins.as_deref(), state.position.as_ref());
         let (mut merge, end) = self.merge(conn, key, &origins).await?;
         let mut is_complete = end != MergeEnd::Unusable;
         for row in &merge.rows {
@@ -104,7 +103,7 @@ impl Build {
             && self.rebuild.is_in_place
         {
             origins.adopt(row.origins);
-            let text = origins.write(last, source.kept_table_names());
+            let text = origins.encode(last, source.ordered_table_names());
             state.has_moved = text != state.origins;
             state.origins = text;
         }
@@ -147,7 +146,7 @@ impl Build {
             .rev()
         {
             if pruned.iter().any(|gone| {
-                stand(
+                compare(
                     source.rules,
                     &event.position,
                     Some(gone),
@@ -156,15 +155,11 @@ impl Build {
             }) {
                 break;
             }
-            let stored = prepare_stored(conn, source, event.seq, |effect| {
-                effect.destination().is_none()
-            })
-            .await?;
+            let stored = PlannedEvent::read(conn, source, event.seq).await?;
             let has_effect = match &stored {
                 Some(stored) => stored
-                    .plans
-                    .iter()
-                    .any(|(index, _)| writes.contains_key(index)),
+                    .effects()
+                    .any(|(index, _)| writes.contains_key(&index)),
                 None => writes
                     .keys()
                     .any(|index| source.effects[*index].matches(&event.event_type)),
@@ -173,14 +168,14 @@ impl Build {
                 // The user's SQL for this event may have erased what older events wrote.
                 let is_opaque = |index: &usize| {
                     source
-                        .kept_table(table)
+                        .ordered_table(table)
                         .is_some_and(|table| table.opaque.contains(index))
                 };
                 if !merge.rows.is_empty()
                     && stored
                         .iter()
-                        .flat_map(|stored| &stored.plans)
-                        .any(|(index, _)| is_opaque(index))
+                        .flat_map(PlannedEvent::effects)
+                        .any(|(index, _)| is_opaque(&index))
                 {
                     return Ok((merge, end.max(MergeEnd::Unknown)));
                 }
@@ -189,12 +184,9 @@ impl Build {
                 }
                 continue;
             }
-            if let Some(stored) = stored
-                .as_ref()
-                .filter(|stored| stored.remapped.new_entity.is_some())
-            {
+            if let Some(stored) = stored.as_ref().filter(|stored| stored.has_new_entity()) {
                 is_split = source.mapping.rules.revision == Revision::NEWEST;
-                if is_superseded(conn, stored).await? {
+                if stored.is_superseded(conn).await? {
                     end = end.max(MergeEnd::Unknown);
                     continue;
                 }
@@ -249,7 +241,7 @@ impl Build {
         write: &Write,
         mut row: ConvertedRow<'_>,
     ) -> Result<bool, DbError> {
-        if write.kind() == WriteKind::Upsert {
+        if write.kind().inserts() {
             if let Some(copy) = &self.rebuild.copy
                 && copy.insert(conn, write, &row).await?
             {

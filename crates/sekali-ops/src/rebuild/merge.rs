@@ -5,9 +5,9 @@
 
 use std::cmp::Reverse;
 
-use sekali_db::{Cell, Write, WriteKind};
-use sekali_engine::apply::prepare::Prepared;
-use sekali_engine::sources::effect::{Plan, RowEffect};
+use sekali_db::{Cell, Write};
+use sekali_engine::apply::stored::PlannedEvent;
+use sekali_engine::sources::effect::{PlannedRow, RowEffect};
 use sekali_model::order::Position;
 use sekali_model::order::origins::{IncomingEvent, Origins, WriteExtent};
 use sekali_model::private::Private;
@@ -48,47 +48,42 @@ impl<'w> Merge<'w> {
     }
 
     /// Adds an event that is older than all added so far. Returns `false` if it lacks a value that an effect needs.
-    pub(super) fn add(&mut self, prepared: &Prepared, position: &Position) -> bool {
+    pub(super) fn add(&mut self, stored: &PlannedEvent, position: &Position) -> bool {
         let writer = self.writer;
         let mapped = writer
             .source
-            .kept_table(&writer.table)
+            .ordered_table(&writer.table)
             .map_or(&[][..], |table| &table.columns);
-        self.private.push(prepared.event.private.clone());
+        self.private.push(stored.private().clone());
         let mut is_usable = true;
-        for (index, plan) in &prepared.plans {
-            let Some((writes, row)) = writer
-                .writes
-                .get(index)
-                .zip(writer.source.effects[*index].row())
-            else {
+        for (index, planned) in stored.effects() {
+            let Some(writes) = writer.writes.get(&index) else {
                 continue;
             };
-            let Ok(Plan::Row(cells)) = plan else {
+            let Some(PlannedRow { effect: row, cells }) = planned else {
                 is_usable = false;
                 continue;
             };
             // A delete makes the event's earlier effects irrelevant.
-            is_usable |= row.write.kind() == WriteKind::Delete;
+            is_usable |= row.write.kind().deletes();
             self.seen.push(&writes.own);
-            let write_order = (Reverse(self.private.len()), *index);
+            let write_order = (Reverse(self.private.len()), index);
             let superseded = self.written_under_other_keys(&writes.merged);
             let merged = self.row(writes, row.key(cells));
             let origins = &mut merged.origins;
             let event = merged.event.get_or_insert_with(|| {
                 origins.add(position.clone(), vec![false; origins.events().len()])
             });
-            let mut reach = origins.assign(event, &writer.table, mapped, |column| {
+            let mut extent = origins.assign(event, &writer.table, mapped, |column| {
                 row.replaces(Some(cells), column)
             });
-            if let WriteExtent::Columns(columns) = &mut reach {
+            if let WriteExtent::Columns(columns) = &mut extent {
                 columns.retain(|column| !superseded.contains(column));
             } else {
                 merged.write_order = write_order;
-                merged.delete =
-                    (row.write.kind() == WriteKind::Delete).then(|| (&writes.own, cells.clone()));
+                merged.delete = (row.write.kind().deletes()).then(|| (&writes.own, cells.clone()));
             }
-            merged.fill(row, cells, &reach);
+            merged.fill(row, cells, &extent);
         }
         for row in &mut self.rows {
             row.event = None;
@@ -132,18 +127,15 @@ impl<'w> Merge<'w> {
 
     /// Returns whether older events have nothing to add.
     pub(super) fn is_complete(&self) -> bool {
-        let key_places = |write: &'w Write| &write.columns().places[..write.key_len()];
+        let key_sources = |write: &'w Write| &write.columns().value_sources[..write.key_len()];
         let is_covered = |write: &'w Write| {
-            write.kind() == WriteKind::Delete
+            write.kind().deletes()
                 || self
                     .seen
                     .iter()
-                    .any(|seen| key_places(seen) == key_places(write))
+                    .any(|seen| key_sources(seen) == key_sources(write))
         };
-        let has_delete = self
-            .seen
-            .iter()
-            .any(|write| write.kind() == WriteKind::Delete);
+        let has_delete = self.seen.iter().any(|write| write.kind().deletes());
         !self.rows.is_empty()
             && self.rows.iter().all(|row| {
                 row.origins
@@ -167,10 +159,10 @@ impl<'w> Merge<'w> {
 }
 
 impl MergedRow<'_> {
-    fn fill(&mut self, row: &RowEffect, cells: &[Cell], reach: &WriteExtent<'_>) {
+    fn fill(&mut self, row: &RowEffect, cells: &[Cell], extent: &WriteExtent<'_>) {
         let names = &self.upsert.columns().others;
         for (name, merged) in names.iter().zip(&mut self.cells[self.key.len()..]) {
-            let is_given = match reach {
+            let is_given = match extent {
                 WriteExtent::Row => true,
                 // Newer events leave the version unset if their effects have no `version_column`.
                 WriteExtent::Columns(columns) => {

@@ -2,7 +2,7 @@
 
 use sekali_db::Conn;
 use sekali_db::error::Result;
-use sekali_engine::apply::tie::PositionedEvent;
+use sekali_engine::apply::stored::PositionedEvent;
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::EventSummary;
 use sekali_model::event::EntityKey;
@@ -31,14 +31,7 @@ pub(super) async fn sort(
             event.status,
             Some(Status::Processed | Status::IgnoredOutOfOrder | Status::IgnoredUnmatched)
         ) {
-            let placed = PositionedEvent {
-                source,
-                key,
-                seq: event.seq,
-                position: &event.position,
-                is_accepted_variant: event.is_accepted_variant,
-                is_untimed: !event.position.is_placed() && source.mapping.rules.have_untimed(),
-            };
+            let positioned = PositionedEvent::of_stored(source, key, &event);
             let mut index = sorted.len();
             while index > reset_at {
                 let other = &sorted[index - 1];
@@ -48,7 +41,7 @@ pub(super) async fn sort(
                 let is_newer = if were_compared && (is_last(&event) || is_last(other)) {
                     is_last(&event)
                 } else {
-                    match placed.compare(conn, Some(&other.position)).await?.0 {
+                    match positioned.compare(conn, Some(&other.position)).await?.0 {
                         Standing::Stale(Reason::EqualVersion) => {
                             (event.status, other.status)
                                 == (Some(Status::Processed), Some(Status::IgnoredOutOfOrder))
@@ -63,7 +56,9 @@ pub(super) async fn sort(
             }
             event.position = match last {
                 Some(last) if is_last(&event) => last.clone(),
-                _ => placed.position_after(sorted[..index].last().map(|before| &before.position)),
+                _ => {
+                    positioned.position_after(sorted[..index].last().map(|before| &before.position))
+                }
             };
             sorted.insert(index, event);
         }

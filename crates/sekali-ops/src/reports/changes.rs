@@ -7,13 +7,12 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use sekali_db::error::Result;
-use sekali_db::{Cell, Store, WriteKind};
-use sekali_engine::apply::prepare::plans;
-use sekali_engine::sources::effect::{EffectAction, Plan, RowEffect};
+use sekali_db::{Cell, Store};
+use sekali_engine::apply::stored::plan_rows;
+use sekali_engine::sources::effect::{PlannedRow, RowEffect};
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::{AppliedEffects, ReadAppliedEffects, ReadPast};
 use sekali_model::event::ClaimedEvent;
-use sekali_model::headers;
 use sekali_model::private::HIDDEN;
 use serde::Serialize;
 
@@ -93,33 +92,23 @@ fn written_rows<'s, 'h>(
     bodies: [&Bytes; 2],
     applied: &'h AppliedEffects,
 ) -> impl Iterator<Item = WrittenRow<'s, 'h>> {
-    let headers = headers::read(&event.headers);
-    let [all, shown] = bodies.map(|body| {
-        plans(source, &mut event.clone(), &headers, body, |effect| {
-            effect.row().is_some()
+    let [all, shown] = bodies.map(|body| plan_rows(source, event, body));
+    all.into_iter()
+        .filter_map(move |(index, PlannedRow { cells, .. })| {
+            let effect = &source.effects[index];
+            let (row, only) = effect.row().zip(applied.get(effect.name()))?;
+            let shown = match shown.iter().find(|(other, _)| *other == index) {
+                Some((_, shown)) => shown.cells.clone(),
+                // The redacted body lacks a value that the effect needs.
+                None => vec![Cell::Text(HIDDEN.to_owned()); cells.len()],
+            };
+            Some(WrittenRow {
+                row,
+                only: only.as_deref(),
+                cells,
+                shown,
+            })
         })
-        .0
-    });
-    all.into_iter().filter_map(move |(index, plan)| {
-        let effect = &source.effects[index];
-        let (EffectAction::Row(row), Ok(Plan::Row(cells)), Some(only)) =
-            (effect.action(), plan, applied.get(effect.name()))
-        else {
-            return None;
-        };
-        let same = shown.iter().find(|(other, _)| *other == index);
-        let shown = match same {
-            Some((_, Ok(Plan::Row(shown)))) => shown.clone(),
-            // The redacted body lacks a value that the effect needs.
-            _ => vec![Cell::Text(HIDDEN.to_owned()); cells.len()],
-        };
-        Some(WrittenRow {
-            row,
-            only: only.as_deref(),
-            cells,
-            shown,
-        })
-    })
 }
 
 /// Applies a write to `rows` and returns the columns that changed.
@@ -142,7 +131,7 @@ fn apply_write<'e>(
             .map(Cell::into_text)
             .collect(),
     );
-    let is_deleted = row.write.kind() == WriteKind::Delete;
+    let is_deleted = row.write.kind().deletes();
     let before = rows.entry(key).or_default();
     let is_written = |name: &str| only.is_none_or(|only| only.iter().any(|column| column == name));
     let change =

@@ -8,16 +8,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sekali_db::error::Result;
-use sekali_db::{Cell, ReadRow, Store, WriteKind};
-use sekali_engine::apply::prepare::plans;
+use sekali_db::{Cell, ReadRow, Store};
+use sekali_engine::apply::stored::plan_rows;
 use sekali_engine::sources::effect::{
-    ColumnConfig, EffectAction, EventField, FieldRef, KeptTable, Plan, RowEffect, Transition,
+    ColumnConfig, Effect, EventField, FieldRef, OrderedTable, PlannedRow, RowEffect, Transition,
 };
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::ReadPast;
 use sekali_model::error::chain;
 use sekali_model::event::EntityKey;
-use sekali_model::headers;
 use sekali_model::order::origins::Origins;
 use sekali_model::private::HIDDEN;
 use sekali_verify::ValueSource;
@@ -82,8 +81,8 @@ pub struct CurrentValue {
 /// An event that is the origin of a value.
 struct OriginEvent {
     seq: i64,
-    /// The cells of each upsert and delete, by the effect's index. `None` if the body is gone.
-    rows: Option<Vec<(usize, Vec<Cell>)>>,
+    /// The row of each upsert and delete, by the effect's index. `None` if the body is gone.
+    rows: Option<Vec<(usize, PlannedRow)>>,
 }
 
 /// Reads an entity's rows, and the origin of each value. A table that cannot be read is not an error.
@@ -93,10 +92,10 @@ pub async fn current_entity(
     entity: &EntityKey,
 ) -> Result<CurrentEntity> {
     let (state, seqs) = store.read(ReadOrigins(entity.clone())).await?;
-    let origins = Origins::read(state.origins.as_deref(), state.position.as_ref());
+    let origins = Origins::decode(state.origins.as_deref(), state.position.as_ref());
     let events = origin_events(store, source, seqs).await?;
     let mut rows = Vec::new();
-    for table in source.kept_tables() {
+    for table in source.ordered_tables() {
         let reader = RowReader {
             source,
             entity,
@@ -120,7 +119,7 @@ pub async fn current_entity(
         rows,
         has_counted_versions: source.mapping.counts_changes(),
         is_state_private: is_all_private(source)
-            || transitions(source).any(|step| step.state.may_read(&source.private)),
+            || transitions(source).any(|transition| transition.state.may_read(&source.private)),
     })
 }
 
@@ -140,19 +139,8 @@ async fn origin_events(
         let (events, read_count) = store.read(ReadPast { seqs: seqs.clone() }).await?;
         seqs.drain(..read_count);
         for mut event in events.into_iter().map(|past| past.event) {
-            let headers = headers::read(&event.headers);
-            let rows = event.body.take().map(Bytes::from).map(|body| {
-                let (plans, _) = plans(source, &mut event, &headers, &body, |effect| {
-                    effect.row().is_some()
-                });
-                plans
-                    .into_iter()
-                    .filter_map(|(index, plan)| match plan {
-                        Ok(Plan::Row(cells)) => Some((index, cells)),
-                        _ => None,
-                    })
-                    .collect()
-            });
+            let body = event.body.take().map(Bytes::from);
+            let rows = body.map(|body| plan_rows(source, &event, &body));
             found.insert(
                 event.position.event_id,
                 OriginEvent {
@@ -166,22 +154,14 @@ async fn origin_events(
 }
 
 fn transitions(source: &Source) -> impl Iterator<Item = &Transition> {
-    source
-        .effects
-        .iter()
-        .filter_map(|effect| -> Option<&Transition> {
-            match effect.action() {
-                EffectAction::Step(transition) => Some(transition),
-                _ => None,
-            }
-        })
+    source.effects.iter().filter_map(Effect::transition)
 }
 
 /// Reads an entity's row in one table.
 struct RowReader<'a> {
     source: &'a Source,
     entity: &'a EntityKey,
-    table: &'a KeptTable,
+    table: &'a OrderedTable,
     origins: &'a Origins,
     events: &'a HashMap<String, OriginEvent>,
 }
@@ -276,7 +256,7 @@ impl<'a> RowReader<'a> {
             .unwrap_or_default();
         rows.iter()
             .rev()
-            .filter_map(|(index, cells)| Some((self.source.effects[*index].row()?, &cells[..])))
+            .map(|(_, row)| (&*row.effect, &row.cells[..]))
             .filter(|(row, _)| row.write.table() == self.table.name)
             .collect()
     }
@@ -319,18 +299,19 @@ impl<'a> RowReader<'a> {
             (EventField::Source, &[], &entity.source),
         ];
         let cell = |column: &ColumnConfig| {
-            let (.., value) = parts
-                .iter()
-                .find(|(field, places, _)| match &column.from.0[..] {
-                    [FieldRef::Event(read)] => read == field,
-                    [FieldRef::Place(read)] => places.first() == Some(read),
-                    _ => false,
-                })?;
+            let (.., value) =
+                parts
+                    .iter()
+                    .find(|(field, sources, _)| match &column.from.0[..] {
+                        [FieldRef::Event(read)] => read == field,
+                        [FieldRef::Place(read)] => sources.first() == Some(read),
+                        _ => false,
+                    })?;
             Some(Cell::Text((*value).to_owned()))
         };
         self.table
             .rows(&self.source.effects)
-            .filter(|(_, row)| row.write.kind() == WriteKind::Upsert)
+            .filter(|(_, row)| !row.write.kind().deletes())
             .find_map(|(_, row)| {
                 Some((
                     row,
@@ -344,8 +325,9 @@ impl<'a> RowReader<'a> {
 
     /// Returns the transition that stores its state in a column.
     fn transition(&self, column: &str) -> Option<&'a Transition> {
-        transitions(self.source).find(|step| {
-            step.column
+        transitions(self.source).find(|transition| {
+            transition
+                .column
                 .as_ref()
                 .is_some_and(|state| state.table() == self.table.name && state.column() == column)
         })
@@ -360,7 +342,7 @@ impl<'a> RowReader<'a> {
         is_all_private(self.source)
             || self
                 .transition(column)
-                .is_some_and(|step| step.state.may_read(private))
+                .is_some_and(|transition| transition.state.may_read(private))
             || self
                 .table
                 .rows(&self.source.effects)

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
-use sekali_engine::apply::prepare::prepare;
-use sekali_engine::sources::effect::{EffectAction, EffectKind, Plan};
+use sekali_engine::apply::stored::PlannedEvent;
+use sekali_engine::sources::effect::PlannedRow;
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::read_event;
 use sekali_model::warning::{Warning, WarningCode};
@@ -24,17 +24,17 @@ pub async fn null_columns(store: &Store, sources: &Sources) -> Result<Vec<Warnin
     let mut warnings = Vec::new();
     for source in sources.iter() {
         for (index, tally) in tallies(store, sources, source).await? {
-            if let EffectAction::Row(row) = source.effects[index].action()
+            if let Some(row) = source.effects[index].row()
                 && tally.events >= MIN_EVENTS
             {
-                for ((name, place), _) in row
+                for ((name, sources), _) in row
                     .names()
-                    .zip(row.places())
+                    .zip(row.value_sources())
                     .zip(tally.is_filled)
                     .filter(|(_, is_filled)| !is_filled)
                 {
                     let message = format!(
-                        "source {}: {}.{name} got NULL from all of the last {} events, which have no value at {place}",
+                        "source {}: {}.{name} got NULL from all of the last {} events, which have no value at {sources}",
                         source.id,
                         row.write.table(),
                         tally.events
@@ -62,7 +62,11 @@ async fn tallies(
     source: &Source,
 ) -> Result<BTreeMap<usize, NullCount>> {
     let mut tallies: BTreeMap<usize, NullCount> = (0..source.effects.len())
-        .filter(|index| source.effects[*index].kind() == EffectKind::Upsert)
+        .filter(|index| {
+            source.effects[*index]
+                .row()
+                .is_some_and(|row| !row.write.kind().deletes())
+        })
         .map(|index| (index, NullCount::default()))
         .collect();
     if tallies.is_empty() {
@@ -135,20 +139,19 @@ impl Transaction for ReadFilled {
                 Err(Error::NotFound { .. }) => continue,
                 event => event?,
             };
-            let Ok(prepared) = prepare(&self.sources, event, true) else {
+            let Some(event) = PlannedEvent::of(&self.sources, event) else {
                 continue;
             };
-            for (index, plan) in &prepared.plans {
-                if let (EffectAction::Row(row), Ok(Plan::Row(cells))) =
-                    (prepared.source.effects[*index].action(), plan)
-                    && let Ok(row) = row
+            for (index, planned) in event.effects() {
+                if let Some(PlannedRow { effect, cells }) = planned
+                    && let Ok(row) = effect
                         .write
                         .convert(conn, cells.into(), None)
                         .await
                         .step(Self::STEP)?
                 {
                     rows.push((
-                        *index,
+                        index,
                         row.values()
                             .map(|value| !matches!(value, Value::Null(_)))
                             .collect(),

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use sekali_db::Store;
 use sekali_db::error::Result;
-use sekali_engine::apply::replay::plan_delivery;
+use sekali_engine::apply::stored::would_deliver;
 use sekali_engine::sources::source::Sources;
 use sekali_engine::store::{EventFilter, FindRedrivable, FindSpan, NextEvents, ReadPast};
 
@@ -69,7 +69,8 @@ impl ReplayPreview {
                     (
                         events
                             .into_iter()
-                            .filter_map(|past| plan_delivery(sources, past, to))
+                            .map(|past| would_deliver(sources, past, to))
+                            .filter(|is_delivered| *is_delivered)
                             .count(),
                         read_len,
                     )

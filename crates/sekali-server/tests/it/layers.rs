@@ -1,6 +1,6 @@
 //! Enforces the layers in ARCHITECTURE.md. A module uses only modules of lower layers, so there are no cycles.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -31,20 +31,24 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     all
 }
 
-/// Lists the modules that a file names with `crate::`, outside of comments and tests.
-fn used(text: &str) -> Vec<String> {
+/// Returns the lines of a file without its comments and tests.
+fn code(text: &str) -> impl Iterator<Item = &str> {
     let code = text.split("#[cfg(test)]").next().unwrap_or_default();
-    let code = code
-        .lines()
-        .filter(|line| !line.trim_start().starts_with("//"));
+    code.lines()
+        .filter(|line| !line.trim_start().starts_with("//"))
+}
+
+/// Lists the modules that a file names with `crate::`.
+fn used(text: &str) -> Vec<String> {
     let is_name = |character: char| character.is_ascii_lowercase() || character == '_';
-    code.flat_map(|line| {
-        let rest = line.split("crate::").skip(1);
-        rest.map(move |rest| rest.split(|character| !is_name(character)).next())
-    })
-    .flatten()
-    .map(str::to_owned)
-    .collect()
+    code(text)
+        .flat_map(|line| {
+            let rest = line.split("crate::").skip(1);
+            rest.map(move |rest| rest.split(|character| !is_name(character)).next())
+        })
+        .flatten()
+        .map(str::to_owned)
+        .collect()
 }
 
 fn assert_no_upward_imports(name: &str) {
@@ -79,4 +83,68 @@ fn assert_no_upward_imports(name: &str) {
 fn modules_use_only_lower_layers() {
     assert_no_upward_imports("sekali-engine");
     assert_no_upward_imports("sekali-verify");
+}
+
+/// A module's path below its crate, such as `["apply", "batch"]`.
+type Module = Vec<String>;
+
+/// Returns the module of `known` in which a path such as `super::gate::Gate` ends, if the path is written in `from`.
+fn resolve(path: &str, from: &Module, known: &BTreeMap<Module, String>) -> Option<Module> {
+    let mut module = from.clone();
+    for name in path.split("::") {
+        match name {
+            "crate" => module.clear(),
+            "super" => drop(module.pop()),
+            name => module.push(name.to_owned()),
+        }
+    }
+    while !known.contains_key(&module) {
+        module.pop()?;
+    }
+    Some(module)
+}
+
+/// Returns the modules that each module in a folder of the engine uses, among those of that folder.
+fn imports_within(folder: &str) -> BTreeMap<Module, BTreeSet<Module>> {
+    let root = PathBuf::from(format!("{CRATES}/sekali-engine/src"));
+    let texts: BTreeMap<Module, String> = files(&root.join(folder))
+        .into_iter()
+        .chain([root.join(folder).with_extension("rs")])
+        .map(|file| {
+            let path = file.strip_prefix(&root).unwrap().with_extension("");
+            let module = path.iter().map(|name| name.to_str().unwrap().to_owned());
+            (module.collect(), fs::read_to_string(file).unwrap())
+        })
+        .collect();
+    let is_in_path = |character: char| character.is_alphanumeric() || "_:".contains(character);
+    let imports = |(module, text): (&Module, &String)| {
+        let code = code(text).collect::<Vec<_>>().join("\n");
+        let used = code
+            .replace("pub(in crate::", "pub(in ")
+            .split(|character| !is_in_path(character))
+            .filter(|word| word.contains("::"))
+            .filter_map(|path| resolve(path, module, &texts))
+            .filter(|other| other != module)
+            .collect();
+        (module.clone(), used)
+    };
+    texts.iter().map(imports).collect()
+}
+
+#[test]
+fn the_files_of_apply_have_no_import_cycle() {
+    let mut imports = imports_within("apply");
+    let uses: usize = imports.values().map(BTreeSet::len).sum();
+    assert!(uses > 50, "only {uses} uses were found");
+    // A module is in no cycle if it uses none of the remaining ones, or none of them uses it.
+    while let Some(module) = imports.keys().find(|module| {
+        !imports[*module]
+            .iter()
+            .any(|other| imports.contains_key(other))
+            || !imports.values().any(|used| used.contains(*module))
+    }) {
+        imports.remove(&module.clone());
+    }
+    let cycle: Vec<String> = imports.keys().map(|module| module.join("::")).collect();
+    assert!(cycle.is_empty(), "these modules use each other: {cycle:?}");
 }

@@ -1,10 +1,11 @@
 //! Builds the answers for synchronous sources, whose senders wait until the event is applied.
+
 use sekali_model::event::StoredAnswer;
 use sekali_model::reason::Status;
 
 use super::Batch;
 use crate::apply::decide::delivery_answer;
-use crate::store::{DeliveryAnswer, EncodedAnswer, Leases};
+use crate::store::{DeliveryAnswer, Leases};
 
 impl Batch<'_> {
     /// Returns the answers to store, by `seq`: one for each finished event of a synchronous source.
@@ -54,12 +55,4 @@ impl Batch<'_> {
             })
             .collect()
     }
-}
-
-/// Encodes answers for storage.
-pub(in crate::apply) fn encode_answers(answers: &[(i64, StoredAnswer)]) -> Vec<EncodedAnswer> {
-    answers
-        .iter()
-        .map(|(seq, answer)| (*seq, answer.to_bytes(), answer.status))
-        .collect()
 }

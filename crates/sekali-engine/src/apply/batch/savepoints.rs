@@ -1,20 +1,13 @@
 //! Applies each event in a savepoint after a batch has failed, so that only the faulty event is rolled back.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use sekali_db::Conn;
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_model::error::Failure;
 
-use super::{Batch, EventDecision, LockedEntity};
-
-/// An event that failed and was rolled back to its savepoint.
-pub(in crate::apply) struct RolledBack {
-    /// Its index in the batch.
-    pub(in crate::apply) index: usize,
-    pub(in crate::apply) failure: Failure,
-    pub(in crate::apply) took: Duration,
-}
+use super::{Batch, EventDecision};
+use crate::apply::gate::LockedEntity;
+use crate::apply::outcome::RolledBack;
 
 impl<'e> Batch<'e> {
     /// Applies an event in a savepoint. Returns `None` if it failed and was rolled back.

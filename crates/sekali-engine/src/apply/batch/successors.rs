@@ -3,15 +3,15 @@
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::EntityKey;
-use sekali_model::order::{EffectOrder, Standing};
+use sekali_model::order::Standing;
 use sekali_model::reason::Status;
 
 use super::Batch;
-use super::rows::convert_rows;
+use super::ready::{ReadyPlan, ready_plans};
 use crate::apply::chain::chain;
 use crate::apply::columns::EntityUpdate;
 use crate::apply::decide::decide;
-use crate::apply::gate::Verdict;
+use crate::apply::gate::Comparison;
 use crate::apply::prepare::prepare_stored;
 use crate::apply::tie::PositionedEvent;
 use crate::apply::writes::EventEffect;
@@ -37,8 +37,6 @@ impl Batch<'_> {
             .iter()
             .position(|event| event.position == last)
             .map_or(chain.len(), |last| last + 1);
-        let is_ordered_row =
-            |effect: &Effect| effect.row().is_some() && effect.order() == EffectOrder::LatestWins;
         let mut note = None;
         for event in &chain[after..] {
             let in_this_batch = self
@@ -52,10 +50,12 @@ impl Batch<'_> {
             ) {
                 continue;
             }
-            let Some(later) = prepare_stored(conn, source, event.seq, is_ordered_row).await? else {
+            let Some(later) =
+                prepare_stored(conn, source, event.seq, Effect::is_ordered_row).await?
+            else {
                 continue;
             };
-            let mut decisions = decide(&later, &Verdict::NEWER);
+            let mut decisions = decide(&later, &Comparison::NEWER);
             let mut update = EntityUpdate::begin(
                 conn,
                 &later,
@@ -65,13 +65,13 @@ impl Batch<'_> {
             )
             .await?;
             update.limit(&mut decisions);
-            let Ok(rows) = convert_rows(conn, &later, &decisions, Some(&update)).await? else {
+            let Ok(plans) = ready_plans(conn, &later, &decisions, Some(&update)).await? else {
                 continue;
             };
             self.writes.flush(conn).await?;
             let mut writes = self.writes.empty_copy();
-            for ((effect, _), row) in later.plans.iter().zip(rows) {
-                if let Some(row) = row {
+            for ((effect, _), plan) in later.plans.iter().zip(plans) {
+                if let Some(ReadyPlan::Row(row)) = plan {
                     let effect = &source.effects[*effect];
                     writes
                         .add_row(conn, EventEffect { index, effect }, row, true)

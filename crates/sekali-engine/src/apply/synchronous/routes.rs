@@ -11,8 +11,8 @@ use sekali_model::event::StoredAnswer;
 use tokio::sync::oneshot;
 
 use super::{Applier, Held, WaitingRequest, claimed, leases_of};
-use crate::apply::Worker;
 use crate::apply::prepare::{Prepared, prepare};
+use crate::apply::worker::Worker;
 use crate::queue::claims::held;
 use crate::store::Leases;
 

@@ -21,7 +21,8 @@ pub struct MessageEffect {
 
 /// The parts of a message that are computed from its event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlannedMessage {
+pub(crate) struct PlannedMessage {
+    pub(crate) to: Arc<str>,
     pub(crate) topic: Option<String>,
     /// The transformed body, which replaces the payload.
     pub(crate) body: Option<Vec<u8>>,
@@ -84,20 +85,22 @@ impl MessageEffect {
             .map(|filter| filter.transform(lookup.view.document()));
         Ok(match (topic.transpose(), body.transpose()) {
             (_, Ok(Some(body))) if body.len() > MAX_OUTPUT_BYTES => {
-                Self::problem("transform: the output is longer than 4 MiB".to_owned())
+                self.problem("transform: the output is longer than 4 MiB".to_owned())
             }
             (Ok(topic), Ok(body)) => PlannedMessage {
+                to: self.to.clone(),
                 topic,
                 body,
                 problem: None,
             },
-            (Err(problem), _) | (_, Err(FilterError::Failed(problem))) => Self::problem(problem),
+            (Err(problem), _) | (_, Err(FilterError::Failed(problem))) => self.problem(problem),
             (_, Err(unfinished)) => return Err(unfinished),
         })
     }
 
-    fn problem(problem: String) -> PlannedMessage {
+    fn problem(&self, problem: String) -> PlannedMessage {
         PlannedMessage {
+            to: self.to.clone(),
             topic: None,
             body: None,
             // The error may quote text from the payload that cannot be stored.

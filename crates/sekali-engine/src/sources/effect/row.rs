@@ -1,5 +1,7 @@
 //! A row that an effect writes or deletes, and where its values come from.
 
+use std::sync::Arc;
+
 use sekali_db::{Cell, Write, WriteKind};
 use sekali_model::error::Failure;
 use sekali_model::event::ClaimedEvent;
@@ -15,6 +17,15 @@ pub struct RowEffect {
     binds_version: bool,
     /// The statement that writes it.
     pub write: Write,
+}
+
+/// The values that one event gives a row.
+#[derive(Clone, Debug)]
+pub struct PlannedRow {
+    /// The upsert or delete that writes them.
+    pub effect: Arc<RowEffect>,
+    /// The values, in the order in which the statement binds them.
+    pub cells: Vec<Cell>,
 }
 
 impl RowEffect {
@@ -53,9 +64,9 @@ impl RowEffect {
             .map(|(name, key)| (name.clone(), key.clone().into()))
             .chain(config.columns.clone())
             .collect();
-        let places = columns
+        let value_sources = columns
             .iter()
-            .map(|(_, column)| value::places(&column.value))
+            .map(|(_, column)| value::describe_sources(&column.value))
             .chain(version.iter().map(|_| "event:version".to_owned()))
             .collect();
         Ok(Self {
@@ -68,7 +79,7 @@ impl RowEffect {
                     keys: config.key.keys().cloned().collect(),
                     others: config.columns.keys().chain(&version).cloned().collect(),
                     version,
-                    places,
+                    value_sources,
                     optional: config
                         .columns
                         .iter()
@@ -81,10 +92,10 @@ impl RowEffect {
     }
 
     pub(super) fn plan(
-        &self,
+        self: &Arc<Self>,
         event: &ClaimedEvent,
         lookup: &Lookup<'_>,
-    ) -> Result<Vec<Cell>, Failure> {
+    ) -> Result<PlannedRow, Failure> {
         let mut cells = value::read_all(self.columns.iter().map(|(name, column)| {
             Ok(match value::read(event, lookup, name, &column.value)? {
                 Cell::Null
@@ -99,7 +110,10 @@ impl RowEffect {
         if self.binds_version {
             cells.push(event.position.version.map_or(Cell::Null, Cell::Int));
         }
-        Ok(cells)
+        Ok(PlannedRow {
+            effect: self.clone(),
+            cells,
+        })
     }
 
     /// Returns the value sources of each column.
@@ -113,15 +127,15 @@ impl RowEffect {
     }
 
     /// Describes the value sources of each column, for messages.
-    pub fn places(&self) -> impl Iterator<Item = String> {
-        self.columns().map(value::places)
+    pub fn value_sources(&self) -> impl Iterator<Item = String> {
+        self.columns().map(value::describe_sources)
     }
 
     /// Returns whether writing `cells` overwrites a column. A delete overwrites every column. If the values could not
     /// be read (`None`), they count as present.
     pub fn replaces(&self, cells: Option<&[Cell]>, column: &str) -> bool {
         let keys = self.write.key_len();
-        self.write.kind() == WriteKind::Delete
+        self.write.kind().deletes()
             || self.columns[keys..]
                 .binary_search_by(|(name, _)| name.as_str().cmp(column))
                 .is_ok_and(|index| cells.is_none_or(|cells| cells[keys + index] != Cell::Keep))

@@ -1,5 +1,7 @@
 //! The user's own statements with their parameters.
 
+use std::sync::Arc;
+
 use sekali_db::{Checked, Sql, StatementBatch};
 use sekali_model::error::Failure;
 use sekali_model::event::ClaimedEvent;
@@ -15,6 +17,13 @@ pub struct Statements {
     /// The configuration path of each statement.
     paths: Vec<String>,
     pub(crate) statement_batch: StatementBatch,
+}
+
+/// Statements with the values that one event gives their parameters.
+#[derive(Clone, Debug)]
+pub(crate) struct PlannedStatements {
+    pub(crate) statements: Arc<Statements>,
+    pub(crate) cells: Vec<Cell>,
 }
 
 impl Statements {
@@ -89,10 +98,10 @@ impl Statements {
 
     /// Reads the parameter values from an event.
     pub(super) fn plan(
-        &self,
+        self: &Arc<Self>,
         event: &ClaimedEvent,
         lookup: &Lookup<'_>,
-    ) -> Result<Vec<Cell>, Failure> {
+    ) -> Result<PlannedStatements, Failure> {
         let read = |(index, (name, parameter)): (usize, &(String, ParameterConfig))| {
             // A parameter that these statements do not use may be missing from the event.
             if self.is_needed(index) {
@@ -101,6 +110,9 @@ impl Statements {
                 Ok(Cell::Null)
             }
         };
-        read_all(self.parameters.iter().enumerate().map(read))
+        Ok(PlannedStatements {
+            statements: self.clone(),
+            cells: read_all(self.parameters.iter().enumerate().map(read))?,
+        })
     }
 }

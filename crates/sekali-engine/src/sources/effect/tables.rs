@@ -1,15 +1,14 @@
-//! A source's effects, grouped by the tables that they maintain.
+//! A source's effects, grouped by the tables that they write in the order of events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_db::{Columns, Write, WriteKind};
-use sekali_model::order::EffectOrder;
 
-use super::{Effect, EffectAction, RowEffect};
+use super::{Effect, RowEffect};
 
 /// A table that at least one effect writes in the order of events.
 #[derive(Debug)]
-pub struct KeptTable {
+pub struct OrderedTable {
     /// The table as the effects name it.
     pub name: String,
     /// The columns that any upsert maps, without keys and versions.
@@ -20,11 +19,11 @@ pub struct KeptTable {
     pub opaque: Vec<usize>,
 }
 
-impl KeptTable {
+impl OrderedTable {
     pub(crate) fn all(effects: &[Effect]) -> Vec<Self> {
         let names: BTreeSet<&str> = effects
             .iter()
-            .filter(|effect| effect.order == EffectOrder::LatestWins)
+            .filter(|effect| effect.is_ordered_row())
             .filter_map(|effect| Some(effect.row()?.write.table()))
             .collect();
         names
@@ -39,11 +38,11 @@ impl KeptTable {
             .collect();
         let columns: Vec<String> = columns.into_iter().map(str::to_owned).collect();
         let resets = rows(name, effects)
-            .filter(|(_, row)| row.write.kind() == WriteKind::Delete)
+            .filter(|(_, row)| row.write.kind().deletes())
             .map(|(index, row)| (index, widened(row.write.columns(), &columns, effects)))
             .collect();
         let is_opaque = |effect: &Effect| {
-            matches!(effect.act, EffectAction::Handler(_))
+            effect.is_handler()
                 || effect.statement_batches().any(|statement_batch| {
                     statement_batch
                         .statements()
@@ -102,15 +101,17 @@ fn widened(base: &Columns, names: &[String], effects: &[Effect]) -> Write {
         .chain(&base.version)
         .cloned()
         .collect();
-    let place = |name: &String| {
+    let value_source = |name: &String| {
         all()
             .find_map(|columns| {
-                Some(columns.places[columns.names().position(|other| other == name)?].clone())
+                Some(
+                    columns.value_sources[columns.names().position(|other| other == name)?].clone(),
+                )
             })
             .unwrap_or_default()
     };
     let columns = Columns {
-        places: base.keys.iter().chain(&others).map(place).collect(),
+        value_sources: base.keys.iter().chain(&others).map(value_source).collect(),
         optional: all().flat_map(|columns| columns.optional.clone()).collect(),
         others,
         ..base.clone()

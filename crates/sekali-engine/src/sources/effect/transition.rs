@@ -1,6 +1,7 @@
 //! The transition effect, which advances an entity's state machine.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::DbError;
@@ -9,8 +10,10 @@ use sekali_model::error::Failure;
 use sekali_model::event::ClaimedEvent;
 use sekali_model::machine::Machine;
 
-use super::value::{places, read};
-use super::{Cell, ColumnConfig, EffectSettings, Statements, check_name, values};
+use super::value::{describe_sources, read};
+use super::{
+    Cell, ColumnConfig, EffectSettings, PlannedStatements, Statements, check_name, values,
+};
 use crate::sources::mapping::Lookup;
 
 /// How long an event that arrived early waits for its transition to become possible.
@@ -27,19 +30,20 @@ pub struct Transition {
     pub column: Option<StateColumn>,
     key: Vec<(String, ColumnConfig)>,
     /// The statements to run on entering each state.
-    on: BTreeMap<String, Statements>,
+    on: BTreeMap<String, Arc<Statements>>,
     pub(crate) wait_ms: i64,
 }
 
 /// The transition that an event requests.
 #[derive(Clone, Debug)]
-pub struct PlannedStep {
+pub(crate) struct PlannedTransition {
+    pub(crate) transition: Arc<Transition>,
     /// The target state, or `None` if the payload names no known state.
     pub(crate) to: Option<String>,
     /// The key of the row that holds the state.
     pub(crate) key: Vec<Cell>,
-    /// The parameter values for the target state's `on` statements.
-    pub(crate) on: Vec<Cell>,
+    /// The target state's `on` statements, if it has any.
+    on: Option<PlannedStatements>,
 }
 
 impl Transition {
@@ -91,11 +95,15 @@ impl Transition {
         self.key
             .iter()
             .map(|(_, column)| column)
-            .chain(self.on.values().flat_map(Statements::columns))
+            .chain(self.on.values().flat_map(|statements| statements.columns()))
     }
 
     pub(super) fn checks(&self) -> Vec<(String, Checked)> {
-        let mut checks: Vec<_> = self.on.values().flat_map(Statements::checks).collect();
+        let mut checks: Vec<_> = self
+            .on
+            .values()
+            .flat_map(|statements| statements.checks())
+            .collect();
         let column = self.column.clone();
         checks.extend(column.map(|column| (".column".to_owned(), Checked::State(column))));
         checks
@@ -108,37 +116,11 @@ impl Transition {
             .map(|statements| &statements.statement_batch)
     }
 
-    /// Runs a transition that the caller validated while holding the lock on the state. The update checks the previous
-    /// state again as a safeguard.
-    pub(crate) async fn run(
-        &self,
-        conn: &mut Conn<'_>,
-        step: &PlannedStep,
-        time_offset: Option<&str>,
-    ) -> Result<(), DbError> {
-        if let (Some(column), Some(to)) = (&self.column, &step.to) {
-            // The caller converted the same values. If they are refused now, the next attempt says why.
-            let row = column.row(conn, &step.key, to, time_offset).await?;
-            let row = row.map_err(|_| DbError::Gone)?;
-            if !row.change(conn, &self.machine).await? {
-                return Err(DbError::Gone);
-            }
-        }
-        let on = step.to.as_ref().and_then(|to| self.on.get(to));
-        match on {
-            Some(statements) => {
-                let row = values(&step.on);
-                statements.statement_batch.run(conn, &[row]).await.map(drop)
-            }
-            None => Ok(()),
-        }
-    }
-
     pub(super) fn plan(
-        &self,
+        self: &Arc<Self>,
         event: &ClaimedEvent,
         lookup: &Lookup<'_>,
-    ) -> Result<PlannedStep, Failure> {
+    ) -> Result<PlannedTransition, Failure> {
         let value = read(event, lookup, "state", &self.state)?.into_text();
         let to = if self.values.is_empty() {
             value.filter(|state| self.machine.knows(state))
@@ -147,10 +129,11 @@ impl Transition {
         };
         // Without a target state, the key and parameters may be missing from the event.
         let Some(state) = &to else {
-            return Ok(PlannedStep {
+            return Ok(PlannedTransition {
+                transition: self.clone(),
                 to,
                 key: Vec::new(),
-                on: Vec::new(),
+                on: None,
             });
         };
         let on = self
@@ -162,11 +145,38 @@ impl Transition {
             .key
             .iter()
             .map(|(name, column)| read(event, lookup, name, column));
-        Ok(PlannedStep {
+        Ok(PlannedTransition {
+            transition: self.clone(),
             key: key.collect::<Result<_, _>>()?,
-            on: on.unwrap_or_default(),
+            on,
             to,
         })
+    }
+}
+
+impl PlannedTransition {
+    /// Runs a transition that the caller validated while holding the lock on the state. The update checks the previous
+    /// state again as a safeguard.
+    pub(crate) async fn run(
+        &self,
+        conn: &mut Conn<'_>,
+        time_offset: Option<&str>,
+    ) -> Result<(), DbError> {
+        if let (Some(column), Some(to)) = (&self.transition.column, &self.to) {
+            // The caller converted the same values. If they are refused now, the next attempt says why.
+            let row = column.row(conn, &self.key, to, time_offset).await?;
+            let row = row.map_err(|_| DbError::Gone)?;
+            if !row.change(conn, &self.transition.machine).await? {
+                return Err(DbError::Gone);
+            }
+        }
+        if let Some(PlannedStatements { statements, cells }) = &self.on {
+            statements
+                .statement_batch
+                .run(conn, &[values(cells)])
+                .await?;
+        }
+        Ok(())
     }
 }
 
@@ -191,7 +201,12 @@ fn state_column(
         table.clone(),
         config.key.keys().cloned().collect(),
         column.clone(),
-        config.key.values().chain([state]).map(places).collect(),
+        config
+            .key
+            .values()
+            .chain([state])
+            .map(describe_sources)
+            .collect(),
     )))
 }
 
@@ -199,16 +214,19 @@ fn state_column(
 fn on_states(
     config: &EffectSettings,
     machine: &Machine,
-) -> Result<BTreeMap<String, Statements>, String> {
+) -> Result<BTreeMap<String, Arc<Statements>>, String> {
     let mut on = BTreeMap::new();
     for (state, statements) in &config.on {
         if !machine.knows(state) {
             return Err(format!("on: {state} is not a state listed in transitions"));
         }
         let path = format!("on.{state}");
-        on.insert(state.clone(), Statements::build(&path, statements, config)?);
+        on.insert(
+            state.clone(),
+            Arc::new(Statements::build(&path, statements, config)?),
+        );
     }
-    let all: Vec<&Statements> = on.values().collect();
+    let all: Vec<&Statements> = on.values().map(Arc::as_ref).collect();
     let unused = if all.is_empty() {
         config.parameters.keys().next().map(String::as_str)
     } else {

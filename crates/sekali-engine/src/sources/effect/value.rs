@@ -176,7 +176,7 @@ pub(super) fn read_all(
 }
 
 /// Describes a column's value sources, for messages.
-pub(super) fn places(column: &ColumnConfig) -> String {
+pub(super) fn describe_sources(column: &ColumnConfig) -> String {
     let names: Vec<String> = column
         .from
         .0
@@ -190,12 +190,12 @@ pub(super) fn places(column: &ColumnConfig) -> String {
 }
 
 fn failure(reason: Reason, what: &str, name: &str, column: &ColumnConfig) -> Failure {
-    let places = places(column);
+    let sources = describe_sources(column);
     Failure {
         reason,
         message: match reason {
-            Reason::FieldMissing => format!("{what} {name}: the event has no value at {places}"),
-            _ => format!("{what} {name}: {} (read from {places})", reason.sentence()),
+            Reason::FieldMissing => format!("{what} {name}: the event has no value at {sources}"),
+            _ => format!("{what} {name}: {} (read from {sources})", reason.sentence()),
         },
         is_permanent: true,
         retry_after: None,

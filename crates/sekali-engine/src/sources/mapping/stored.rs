@@ -10,11 +10,11 @@ use super::{Lookup, Mapping};
 
 /// The result of applying the preset's rules to a stored event.
 #[derive(Debug, Default)]
-pub struct RemappedEvent {
+pub(crate) struct RemappedEvent {
     /// Other keys under which earlier events of the same entity may be stored.
     pub(crate) former_entities: Vec<EntityKey>,
     /// The entity key under the newest revision, if it differs from the stored one.
-    pub new_entity: Option<EntityKey>,
+    pub(crate) new_entity: Option<EntityKey>,
     /// Whether the event has no position of its own and is ordered after its entity's last event.
     pub(crate) is_untimed: bool,
     pub(crate) restores: bool,

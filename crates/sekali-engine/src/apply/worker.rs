@@ -1,0 +1,49 @@
+//! The state of a worker. The modules that use it add its methods.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use sekali_model::clock::Clock;
+use sekali_model::event::ClaimedEvent;
+use sekali_model::observer::Settled;
+use sekali_model::reason::Status;
+
+use crate::queue::claims::QueueConsumer;
+use crate::queue::wake::Wake;
+use crate::sources::forward::Forwarder;
+use crate::sources::source::Sources;
+
+/// The state that all workers of a process share.
+#[derive(Clone)]
+pub(crate) struct Worker {
+    pub(crate) claims: QueueConsumer,
+    pub(crate) sources: Sources,
+    pub(crate) clock: Clock,
+    /// Sends events to applications.
+    pub(crate) forwarder: Option<Arc<dyn Forwarder>>,
+    /// The destinations that receive each entity's messages in order.
+    pub(crate) in_order: Arc<HashSet<Arc<str>>>,
+    /// Notified when there are new messages to deliver.
+    pub(crate) delivery_wakes: Arc<[Wake]>,
+}
+
+/// Starts the report of an attempt for the observer. The caller fills in the result.
+pub(super) fn settled(event: &ClaimedEvent) -> Settled<'_> {
+    Settled {
+        source: &event.source,
+        event_id: &event.position.event_id,
+        event_type: &event.event_type,
+        entity_id: &event.entity_id,
+        attempt: event.attempt,
+        status: Status::Processing,
+        reason: None,
+        message: None,
+        since_occurred_seconds: None,
+        has_version_conflict: false,
+        is_version_regressed: false,
+        tie: None,
+        waited_seconds: event.waited_ms as f64 / 1000.0,
+        seconds: 0.0,
+        traceparent: event.traceparent.as_deref(),
+    }
+}
