@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use sekali_db::Store;
 use sekali_engine::engine::Engine;
 use sekali_engine::sources::outbox::Destination;
-use sekali_engine::sources::source::{SourceSettings, Sources};
+use sekali_engine::sources::source::{SourceDefinition, Sources};
 use sekali_ops::health::HealthSettings;
 use sekali_ops::last_hour::LastHour;
 use sekali_verify::Pointer;
@@ -19,7 +19,7 @@ const MAX_FAILED_LOGINS: usize = 4;
 #[derive(Clone, Debug)]
 pub struct ConsoleSettings {
     /// The configured sources. The engine also has the built-in source of alerts.
-    pub sources: Vec<SourceSettings>,
+    pub sources: Vec<SourceDefinition>,
     /// What counts as a problem.
     pub health: HealthSettings,
     /// The paths of the body values to hide.

@@ -1,4 +1,7 @@
-//! The names that methods had in 0.1.0. Only the crate that defines a type can give it methods, so the facade cannot.
+//! What earlier releases made public and the engine no longer uses: former names, and types that cannot grow.
+//!
+//! Only the crate that defines a type can give it methods. So these methods, and the types that they take or return,
+//! cannot be in the facade. They convert and delegate, and nothing but the facade imports them.
 
 use std::sync::Arc;
 
@@ -9,6 +12,15 @@ use sekali_verify::{Verifier, Verify};
 
 use crate::engine::{AlertEmitter, Engine};
 use crate::sources::source::Source;
+
+mod effect;
+mod predecessor;
+mod source;
+
+pub use effect::{
+    ColumnConfig, ColumnSettings, EffectConfig, EffectKind, EffectSettings, ParameterConfig,
+};
+pub use source::{SourceConfig, SourceSettings};
 
 impl Engine {
     /// The former name of [`Self::emitter`].

@@ -9,7 +9,7 @@
 
 pub mod admit;
 pub mod apply;
-mod compat;
+pub mod compat;
 pub mod deliver;
 pub mod engine;
 pub mod queue;

@@ -5,5 +5,4 @@ pub mod forward;
 pub mod handler;
 pub(crate) mod mapping;
 pub mod outbox;
-mod predecessor;
 pub mod source;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sekali_db::error::Result;
 use sekali_db::{Conn, Store, Transaction};
-use sekali_engine::sources::effect::{ColumnConfig, Effect};
+use sekali_engine::sources::effect::{Effect, ValueDefinition};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::find_event;
 use sekali_model::headers;
@@ -110,7 +110,7 @@ pub async fn watch_fields(store: &Store, sources: &Sources) -> Result<()> {
 }
 
 /// Returns the body fields that effects read from a type of event. Conditions are ignored, since they would run jq.
-fn mapped<'s>(source: &'s Source, event_type: &'s str) -> BTreeMap<String, &'s ColumnConfig> {
+fn mapped<'s>(source: &'s Source, event_type: &'s str) -> BTreeMap<String, &'s ValueDefinition> {
     source
         .effects_for(event_type)
         .flat_map(Effect::body_fields)

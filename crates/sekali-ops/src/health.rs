@@ -9,7 +9,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use sekali_db::Store;
 use sekali_db::error::{DbErrorKind, Error, Result};
-use sekali_engine::sources::source::SourceSettings;
+use sekali_engine::sources::source::SourceDefinition;
 use sekali_engine::store::{
     PausedDestinations, PausedRow, ReadWrongSignatures, WrongSignatures, read_stalls,
 };
@@ -58,8 +58,8 @@ pub struct WatchedSource {
     secret_ends: Vec<Option<i64>>,
 }
 
-impl From<&SourceSettings> for WatchedSource {
-    fn from(source: &SourceSettings) -> Self {
+impl From<&SourceDefinition> for WatchedSource {
+    fn from(source: &SourceDefinition) -> Self {
         Self {
             id: source.id.clone(),
             has_api: source.api.is_some(),

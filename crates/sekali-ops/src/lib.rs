@@ -7,6 +7,8 @@ pub mod access;
 pub mod actions;
 pub mod actor;
 pub mod bulk;
+#[cfg(feature = "axum")]
+mod compat;
 pub mod corrections;
 pub mod display;
 pub mod fields;

@@ -12,7 +12,9 @@ use sekali_db::error::Error;
 use sekali_engine::queue::lock::Lock;
 use sekali_engine::receive::{KeyOptions, PublicUrl, ReceiverOptions};
 use sekali_engine::sources::effect::FilterSandbox;
-use sekali_engine::sources::source::{Addresses, RateLimit, Source, SourceSettings, Sources, Span};
+use sekali_engine::sources::source::{
+    Addresses, RateLimit, Source, SourceDefinition, Sources, Span,
+};
 use sekali_model::limits::Limits;
 use sekali_ops::health::ALERTS;
 use sekali_verify::Pointer;
@@ -183,7 +185,7 @@ pub(crate) struct Config {
     pub(crate) trace: Option<TraceConfig>,
     /// Sources and destinations that were removed on purpose, and may still have pending work.
     pub(crate) retired: Vec<String>,
-    pub(crate) source: Vec<SourceSettings>,
+    pub(crate) source: Vec<SourceDefinition>,
     pub(crate) destination: Vec<DestinationConfig>,
     /// The config file's folder. Paths in the file are relative to it.
     #[serde(skip)]
@@ -288,7 +290,8 @@ impl Config {
     pub(crate) fn sources(&self) -> anyhow::Result<Sources> {
         let resolve = |reference: &str| resolve_secret(reference, &self.folder);
         let sources = self.source.iter().map(|source| {
-            let source = Source::new(source.clone(), &resolve)?.hiding(self.private().to_vec());
+            let source =
+                Source::from_definition(source.clone(), &resolve)?.hiding(self.private().to_vec());
             Ok(if self.server.max_body.is_some() {
                 source
             } else {
@@ -414,6 +417,26 @@ mod tests {
         assert_eq!(
             problem(text),
             "sekali.toml:4: the value `tiebreak` is unknown; did you mean `tie_break`?"
+        );
+    }
+
+    #[test]
+    fn a_mistake_in_an_effect_is_refused_with_its_line() {
+        let start = "[[source]]\nid = \"a\"\nunsigned = true\n[[source.effect]]\nkind = \"sql\"\n";
+        assert_eq!(
+            problem(&format!("{start}statement = []\n")),
+            "sekali.toml:6: the key `statement` is unknown; did you mean `statements`?"
+        );
+        let text = format!("{start}[source.effect.parameters]\nid = \"/id\"\nat = 5\n");
+        assert!(
+            problem(&text).starts_with("sekali.toml:8: a field"),
+            "{}",
+            problem(&text)
+        );
+        let config = Config::parse(&format!("{start}table = \"docs\"\n"), "sekali.toml").unwrap();
+        assert_eq!(
+            config.sources().unwrap_err().to_string(),
+            "sekali.toml:4: source.a.effect[0]: table does not apply to kind = \"sql\""
         );
     }
 

@@ -1,7 +1,9 @@
 //! Effects: what applying an event does to the user's tables, declared in the configuration.
 
+pub use sekali_engine::compat::{
+    ColumnConfig, ColumnSettings, EffectConfig, EffectKind, EffectSettings, ParameterConfig,
+};
 pub use sekali_engine::sources::effect::{
-    ColumnConfig, ColumnSettings, Effect, EffectConfig, EffectKind, EffectSettings, EventField,
-    FieldRef, FieldRefs, Filter, FilterSandbox, Missing, ParameterConfig, ParameterKind,
+    Effect, EventField, FieldRef, FieldRefs, Filter, FilterSandbox, Missing, ParameterKind,
     check_name, matches_pattern,
 };

@@ -1,7 +1,8 @@
 //! A source is one configured sender.
 
+pub use sekali_engine::compat::{SourceConfig, SourceSettings};
 pub use sekali_engine::sources::source::{
     Addresses, Answers, ApiSettings, FingerprintRule, Mode, Network, Ordering, RateLimit,
-    ReconcileSettings, Resolve, RetryConfig, SchemeRef, SecretRef, Source, SourceConfig,
-    SourceSettings, Sources, Span, Unusable, Work, default_status,
+    ReconcileSettings, Resolve, RetryConfig, SchemeRef, SecretRef, Source, Sources, Span, Unusable,
+    Work, default_status,
 };

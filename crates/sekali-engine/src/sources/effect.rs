@@ -2,6 +2,9 @@
 //!
 //! An effect is validated once, when its source is built. For each event it is then planned, which reads its values
 //! from the payload and needs no database. The worker runs the plan in the apply transaction.
+//!
+//! To add a kind, add it to `definition::Kind` and follow the compiler. No match on a kind, an action or a plan has a
+//! wildcard, so each place that has to decide something stops compiling.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +21,8 @@ use sekali_verify::Payloads;
 use crate::sources::handler::Run;
 use crate::sources::mapping::{Lookup, Rules};
 
-mod compat;
-mod config;
+mod column;
+mod definition;
 mod field;
 mod filter;
 mod message;
@@ -32,8 +35,11 @@ mod tables;
 mod transition;
 mod value;
 
-pub use compat::EffectConfig;
-pub use config::{ColumnConfig, ColumnSettings, EffectKind, EffectSettings, ParameterConfig};
+pub(crate) use column::ParameterDefinition;
+pub use column::{ColumnDefinition, ValueDefinition};
+use definition::ActionSettings;
+pub use definition::EffectDefinition;
+pub(crate) use definition::Kind;
 pub use field::{EventField, FieldRef, FieldRefs};
 use filter::FilterError;
 pub use filter::{Filter, FilterSandbox};
@@ -52,7 +58,6 @@ pub use transition::Transition;
 #[derive(Clone, Debug)]
 pub struct Effect {
     name: String,
-    kind: EffectKind,
     when: Vec<String>,
     condition: Option<Filter>,
     order: EffectOrder,
@@ -81,38 +86,28 @@ pub(crate) fn values(cells: &[Cell]) -> Vec<Value<'_>> {
 }
 
 impl Effect {
-    /// Validates the settings and creates the effect. The caller prefixes the error with the effect's configuration
+    /// Validates a definition and creates the effect. The caller prefixes the error with the effect's configuration
     /// path.
-    pub fn new(config: &EffectSettings) -> Result<Self, String> {
-        if let Some(name) = config.inapplicable_setting() {
-            let kind = config.kind.name();
-            return Err(format!("{name} does not apply to kind = \"{kind}\""));
-        }
+    pub(crate) fn from_definition(config: &EffectDefinition) -> Result<Self, String> {
+        let settings = config.action()?;
         if config.timeout.is_some_and(|timeout| timeout.0.is_zero()) {
             return Err("timeout must be greater than 0".into());
         }
-        let act = match config.kind {
-            EffectKind::Upsert | EffectKind::Delete => {
-                EffectAction::Row(Arc::new(RowEffect::build(config)?))
+        let act = match settings {
+            ActionSettings::Upsert(settings) => {
+                EffectAction::Row(RowEffect::upsert(&settings)?.into())
             }
-            EffectKind::Sql if config.statements.is_empty() => {
-                return Err("statements are missing".into());
+            ActionSettings::Delete(settings) => {
+                EffectAction::Row(RowEffect::delete(&settings)?.into())
             }
-            EffectKind::Sql => {
-                let statements = Statements::build("statements", &config.statements, config)?;
-                if let Some(name) = Statements::unused(&[&statements]) {
-                    return Err(format!("parameters: no statement uses :{name}"));
-                }
-                EffectAction::Statements(Arc::new(statements))
+            ActionSettings::Sql(settings) => {
+                EffectAction::Statements(Statements::build(&settings)?.into())
             }
-            EffectKind::Transition => {
-                EffectAction::Transition(Arc::new(Transition::build(config)?))
+            ActionSettings::Transition(settings) => {
+                EffectAction::Transition(Transition::build(&settings)?.into())
             }
-            EffectKind::Message => EffectAction::Message(Box::new(MessageEffect::build(config)?)),
-            EffectKind::Handler => {
-                return Err(
-                    "a handler cannot be configured; add it with Source::handled_by".into(),
-                );
+            ActionSettings::Message(settings) => {
+                EffectAction::Message(MessageEffect::build(&settings)?.into())
             }
         };
         let order = config.order.unwrap_or(match act {
@@ -128,8 +123,7 @@ impl Effect {
             );
         }
         Ok(Self {
-            name: config.name.clone().unwrap_or_else(|| default_name(config)),
-            kind: config.kind,
+            name: config.name.clone().unwrap_or_else(|| config.default_name()),
             when: config.when.clone(),
             condition: config.condition.as_deref().map(Filter::parse).transpose()?,
             order,
@@ -142,7 +136,6 @@ impl Effect {
     pub(crate) fn from_handler(when: Vec<String>, handler: Arc<dyn Run>) -> Self {
         Self {
             name: "handler".to_owned(),
-            kind: EffectKind::Handler,
             when,
             condition: None,
             order: EffectOrder::None,
@@ -173,11 +166,6 @@ impl Effect {
     /// Returns the effect's name in decisions and logs.
     pub fn name(&self) -> &str {
         &self.name
-    }
-
-    /// Returns the kind of effect.
-    pub fn kind(&self) -> EffectKind {
-        self.kind
     }
 
     /// Returns the ordering rule, which decides whether the effect runs for stale events.
@@ -342,7 +330,7 @@ impl Effect {
 
     /// Returns whether a column would get text that cannot be stored, because it has an unpaired surrogate or a NUL.
     pub(crate) fn has_unwritable_text(&self, lookup: &Lookup<'_>) -> bool {
-        let is_unwritable = |column: &ColumnConfig| value::is_unwritable(lookup, column);
+        let is_unwritable = |column: &ValueDefinition| value::is_unwritable(lookup, column);
         match &self.act {
             EffectAction::Row(row) => row.columns().any(is_unwritable),
             EffectAction::Statements(statements) => statements.columns().any(is_unwritable),
@@ -353,7 +341,7 @@ impl Effect {
 
     /// Returns the keys, columns, parameters and states that are read from the body, each with its configured paths.
     #[doc(hidden)]
-    pub fn body_fields(&self) -> Vec<(String, &ColumnConfig)> {
+    pub fn body_fields(&self) -> Vec<(String, &ValueDefinition)> {
         let columns: Vec<_> = match &self.act {
             EffectAction::Row(row) => row.columns().collect(),
             EffectAction::Statements(statements) => statements.columns().collect(),
@@ -394,28 +382,6 @@ impl Effect {
                 .map_err(|error| self.filter_failed(&error)),
             EffectAction::Handler(handler) => Ok(Plan::Handler(handler.clone())),
         }
-    }
-}
-
-/// Derives an effect's name from its action and target, such as `upsert orders`.
-fn default_name(config: &EffectSettings) -> String {
-    let kind = config.kind.name();
-    if let Some(what) = config.table.as_ref().or(config.to.as_ref()) {
-        return format!("{kind} {what}");
-    }
-    let keywords = ["into", "from", "or", "ignore", "only"];
-    let words: Vec<&str> = config
-        .statements
-        .iter()
-        .flat_map(|text| text.split_whitespace())
-        .filter(|word| !keywords.contains(&word.to_ascii_lowercase().as_str()))
-        .take(2)
-        .collect();
-    match words[..] {
-        [verb, table] if config.kind == EffectKind::Sql => {
-            format!("{} {table}", verb.to_ascii_lowercase())
-        }
-        _ => kind.to_owned(),
     }
 }
 

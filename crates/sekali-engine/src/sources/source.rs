@@ -1,6 +1,6 @@
 //! A source is one configured sender.
 //!
-//! [`SourceSettings`] mirrors the config file, and [`Source`] is the validated form that the engine uses. A source
+//! [`SourceDefinition`] mirrors the config file, and [`Source`] is the validated form that the engine uses. A source
 //! defines how requests are verified ([`Source::verify`]), how payloads are read ([`crate::admit::identify`]) and which
 //! effects run ([`crate::sources::effect`]). It does no I/O, so the caller resolves its secrets.
 
@@ -20,14 +20,13 @@ use sekali_verify::{
     Verifier, Verify, Window, signs_places,
 };
 
-use crate::sources::effect::{Effect, EffectSettings, OrderedTable};
+use crate::sources::effect::{Effect, OrderedTable};
 use crate::sources::forward::Forward;
 use crate::sources::handler::Handler;
-use crate::sources::mapping::{Mapping, Rules};
+use crate::sources::mapping::Mapping;
 
 mod addresses;
 mod api;
-mod compat;
 mod config;
 mod mapping;
 mod setting;
@@ -36,8 +35,7 @@ mod verification;
 
 pub use addresses::{Addresses, Network};
 pub use api::{ApiSettings, ReconcileSettings};
-pub use compat::SourceConfig;
-pub use config::SourceSettings;
+pub use config::SourceDefinition;
 pub use sekali_model::answers::{Answers, default_status};
 pub use sekali_model::fingerprint::FingerprintRule;
 pub use sekali_verify::{Span, Unusable};
@@ -129,8 +127,18 @@ pub struct Source {
 }
 
 impl Source {
-    /// Validates the settings and creates the source.
-    pub fn new(config: SourceSettings, resolve: Resolve<'_>) -> Result<Self> {
+    /// Validates a definition and creates the source.
+    #[doc(hidden)]
+    pub fn from_definition(config: SourceDefinition, resolve: Resolve<'_>) -> Result<Self> {
+        Self::with_effects(config, Effect::from_definition, resolve)
+    }
+
+    /// Creates a source whose effects are validated by `build`.
+    pub(crate) fn with_effects<E>(
+        config: SourceDefinition<E>,
+        build: fn(&E) -> std::result::Result<Effect, String>,
+        resolve: Resolve<'_>,
+    ) -> Result<Self> {
         config.check_names()?;
         let preset = config.preset()?;
         let rules = config.rules(preset)?;
@@ -141,8 +149,9 @@ impl Source {
         let (schemes, window) = (config.schemes()?, config.window()?);
         let verifier = verifier(&config, preset, &schemes, window, resolve)?;
         config.check_handshakes(!schemes.is_empty())?;
-        let effects = effects(&config, &rules)?;
+        let effects = config.effects(build, &rules)?;
         config.check_order(&effects, &rules)?;
+        let has_transitions = effects.iter().any(|effect| effect.machine().is_some());
         let mapping = config.mapping(rules);
         let id: Arc<str> = config.id.as_str().into();
         let sync_lease = config.sync_lease(mapping.has_batches())?;
@@ -185,7 +194,7 @@ impl Source {
             allow_from: config.allow_from.clone(),
             keep_rejected: config.keep_rejected()?,
             preset,
-            forward: config.forward(resolve)?,
+            forward: config.forward(has_transitions, resolve)?,
             entrance: Entrance::Hook,
             sync_lease,
             wait_for_row: config
@@ -218,7 +227,7 @@ impl Source {
         let none = |name: &str| Err(format!("{name} is not needed"));
         Ok(Self {
             entrance: Entrance::Route,
-            ..Self::new(config, &none)?
+            ..Self::from_definition(config, &none)?
         })
     }
 
@@ -437,17 +446,6 @@ impl Source {
             .iter()
             .filter(move |effect| effect.matches(event_type))
     }
-}
-
-fn effects(config: &SourceSettings, rules: &Rules) -> Result<Vec<Effect>> {
-    let build = |(index, effect): (usize, &EffectSettings)| {
-        Effect::new(effect)
-            .map(|effect| effect.with_preset_rules(rules))
-            .map_err(|problem| {
-                Error::config(format!("source.{}.effect[{index}]", config.id), problem)
-            })
-    };
-    config.effect.iter().enumerate().map(build).collect()
 }
 
 /// Returns how long an event waits for missing earlier versions, if versions must be contiguous.

@@ -7,7 +7,7 @@ use http::Uri;
 use sekali_db::error::Result;
 use sekali_engine::receive::fetch::{FetchClient, FetchLimits, FetchPolicy};
 use sekali_engine::receive::tls_connector;
-use sekali_engine::sources::source::{ApiSettings, Source, SourceSettings};
+use sekali_engine::sources::source::{ApiSettings, Source, SourceDefinition};
 use sekali_verify::Settings;
 use sekali_verify::api::{Api, Call, Log};
 
@@ -22,9 +22,10 @@ pub(super) const LIMITS: FetchLimits = FetchLimits {
 
 impl Reconciler {
     /// Validates the settings. `keys_kept_ms` is the retention of the source's keys.
-    pub fn new(
+    #[doc(hidden)]
+    pub fn from_definition<E>(
         source: Arc<Source>,
-        config: &SourceSettings,
+        config: &SourceDefinition<E>,
         keys_kept_ms: Option<i64>,
         read_secret: ReadSecret,
     ) -> Result<Self> {
@@ -127,8 +128,8 @@ pub(super) fn host_of(url: &str) -> Option<String> {
 }
 
 /// Adds `api.settings` to the source's own settings, and checks that the log can be read with them.
-fn template_values(
-    config: &SourceSettings,
+fn template_values<E>(
+    config: &SourceDefinition<E>,
     access: &ApiSettings,
     api: &Api,
     mut values: Settings,

@@ -11,7 +11,7 @@ use sekali_db::error::Result;
 use sekali_db::{Cell, ReadRow, Store};
 use sekali_engine::apply::stored::plan_rows;
 use sekali_engine::sources::effect::{
-    ColumnConfig, Effect, EventField, FieldRef, OrderedTable, PlannedRow, RowEffect, Transition,
+    Effect, EventField, FieldRef, OrderedTable, PlannedRow, RowEffect, Transition, ValueDefinition,
 };
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::ReadPast;
@@ -298,7 +298,7 @@ impl<'a> RowReader<'a> {
             (EventField::Scope, &mapping.scope, &entity.scope),
             (EventField::Source, &[], &entity.source),
         ];
-        let cell = |column: &ColumnConfig| {
+        let cell = |column: &ValueDefinition| {
             let (.., value) =
                 parts
                     .iter()

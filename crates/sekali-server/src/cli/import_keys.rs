@@ -8,7 +8,7 @@ use indicatif::ProgressBar;
 use sekali_db::error::Error;
 use sekali_db::{Database, Store, TextRow, query_foreign};
 use sekali_engine::sources::source::Mode;
-use sekali_engine::sources::source::SourceSettings;
+use sekali_engine::sources::source::SourceDefinition;
 use sekali_ops::import::ImportKeys;
 use sekali_verify::Preset;
 use serde::Serialize;
@@ -119,7 +119,7 @@ impl ImportKeysArgs {
 
     async fn import(
         &self,
-        source: &SourceSettings,
+        source: &SourceDefinition,
         store: Option<&Store>,
         mut rows: mpsc::Receiver<TextRow>,
     ) -> anyhow::Result<Summary> {
@@ -169,7 +169,7 @@ impl ImportKeysArgs {
         Ok(summary)
     }
 
-    fn report(&self, source: &SourceSettings, summary: &Summary) -> anyhow::Result<()> {
+    fn report(&self, source: &SourceDefinition, summary: &Summary) -> anyhow::Result<()> {
         let Summary {
             rows,
             completed,
@@ -209,7 +209,7 @@ impl ImportKeysArgs {
     }
 }
 
-fn maps_tenant(source: &SourceSettings) -> bool {
+fn maps_tenant(source: &SourceDefinition) -> bool {
     source
         .map
         .scope

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use sekali_db::error::{Error, Result};
-use sekali_engine::sources::effect::EffectSettings;
-use sekali_engine::sources::source::{Source, SourceSettings, Span};
+use sekali_engine::sources::effect::EffectDefinition;
+use sekali_engine::sources::source::{Source, SourceDefinition, Span};
 use sekali_ops::health::{ALERTS, HealthSettings};
 use serde::Deserialize;
 use serde_json::json;
@@ -26,7 +26,7 @@ pub(crate) struct AlertsConfig {
     /// The shortest silence of a source that can raise an alert (30m).
     pub(crate) silence: Span,
     /// The effects that are applied to each alert.
-    pub(crate) effect: Vec<EffectSettings>,
+    pub(crate) effect: Vec<EffectDefinition>,
 }
 
 impl Default for AlertsConfig {
@@ -83,10 +83,10 @@ impl Config {
                 "occurred_at": "/timestamp",
             },
         });
-        let mut config = serde_json::from_value::<SourceSettings>(config)
+        let mut config = serde_json::from_value::<SourceDefinition>(config)
             .map_err(|error| Error::config("alerts", error.to_string()))?;
         config.effect = alerts.effect.clone();
         let no_secret = |_: &str| Err("alerts have no secrets".to_owned());
-        Ok(Some(Source::new(config, &no_secret)?.inside()))
+        Ok(Some(Source::from_definition(config, &no_secret)?.inside()))
     }
 }

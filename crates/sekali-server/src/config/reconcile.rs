@@ -18,7 +18,7 @@ impl Config {
             })?;
         let folder = self.folder.clone();
         let read_secret = Box::new(move |reference: &str| resolve_secret(reference, &folder));
-        Reconciler::new(
+        Reconciler::from_definition(
             source.clone(),
             settings,
             self.retention_of(id).keys_ms,

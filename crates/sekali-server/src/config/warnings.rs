@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sekali_engine::sources::effect::{Effect, EffectKind};
+use sekali_engine::sources::effect::{Effect, EffectAction};
 use sekali_engine::sources::forward::IdempotencyKey;
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::machine::Machine;
@@ -68,8 +68,7 @@ impl Config {
                     races(&source.id, effect)
                         .map(|race| Warning::new(WarningCode::TransitionRace, race)),
                 );
-                let is_late = effect.order() == EffectOrder::LatestWins;
-                if is_late && matches!(effect.kind(), EffectKind::Sql | EffectKind::Transition) {
+                if effect.order() == EffectOrder::LatestWins && needs_late_events(effect) {
                     let message = format!(
                         "source {}: {} has order = \"latest_wins\", so late events skip this effect",
                         source.id,
@@ -207,7 +206,7 @@ impl Config {
         for source in &self.source {
             for effect in &source.effect {
                 let open: Vec<&str> = effect
-                    .columns
+                    .columns()
                     .iter()
                     .filter(|(_, column)| column.value.optional && column.missing.is_none())
                     .map(|(name, _)| &**name)
@@ -230,7 +229,7 @@ impl Config {
                     "source {}: an event that lacks a field erases its value in {} ({}); in place of optional = true, write \
                      missing = \"keep\" if the value is unchanged, or missing = \"null\" if it was removed{}",
                     source.id,
-                    effect.table.as_deref().unwrap_or_default(),
+                    effect.table().unwrap_or_default(),
                     open.join(", "),
                     usual.unwrap_or_default()
                 );
@@ -293,12 +292,30 @@ impl Config {
     }
 }
 
-/// Warns of effects that a replayed delivery would repeat. Writing a row or reaching a state again is harmless.
+/// Returns whether skipping the effect for a late event is likely to lose something that the newer event does not bring.
+fn needs_late_events(effect: &Effect) -> bool {
+    match effect.action() {
+        EffectAction::Statements(_) | EffectAction::Transition(_) | EffectAction::Handler(_) => {
+            true
+        }
+        EffectAction::Row(_) | EffectAction::Message(_) => false,
+    }
+}
+
+/// Returns whether running the effect twice is harmless, as writing a row or reaching a state is.
+fn is_safe_to_repeat(effect: &Effect) -> bool {
+    match effect.action() {
+        EffectAction::Row(_) | EffectAction::Transition(_) => true,
+        EffectAction::Statements(_) | EffectAction::Message(_) | EffectAction::Handler(_) => false,
+    }
+}
+
+/// Warns of effects that a replayed delivery would repeat.
 fn repeating_types(source: &Source) -> impl Iterator<Item = Warning> {
     source
         .effects
         .iter()
-        .filter(|effect| matches!(effect.kind(), EffectKind::Sql | EffectKind::Message))
+        .filter(|effect| !is_safe_to_repeat(effect))
         .map(Some)
         .chain(source.forward().map(|_| None))
         .filter_map(|effect| {

@@ -35,6 +35,7 @@ mod replays;
 mod request_logs;
 mod table_names;
 
+mod effect_settings;
 mod fairness;
 mod preset_ties;
 mod reports;

@@ -8,10 +8,20 @@ use sekali_model::limits::MAX_KEY_BYTES;
 
 use super::field::FieldRef;
 use super::filter::{Filter, FilterError, MAX_OUTPUT_BYTES};
-use super::{ColumnConfig, EffectSettings, FieldRefs, value};
+use super::{FieldRefs, ValueDefinition, value};
 use crate::sources::mapping::Lookup;
 
-/// The destination, transform and topic of a message effect.
+/// The settings of `kind = "message"`.
+pub(super) struct MessageSettings {
+    /// The destination to deliver the event to.
+    pub(super) to: Option<String>,
+    /// A jq filter whose output is sent instead of the payload.
+    pub(super) transform: Option<String>,
+    /// The topic that brokers route by. `{…}` inserts a value of the event.
+    pub(super) topic: Option<String>,
+}
+
+/// A validated message effect.
 #[derive(Clone, Debug)]
 pub struct MessageEffect {
     pub(crate) to: Arc<str>,
@@ -41,7 +51,7 @@ enum TopicPart {
 }
 
 impl MessageEffect {
-    pub(super) fn build(config: &EffectSettings) -> Result<Self, String> {
+    pub(super) fn build(config: &MessageSettings) -> Result<Self, String> {
         let to = config
             .to
             .as_deref()
@@ -130,7 +140,7 @@ impl Topic {
             match part {
                 TopicPart::Text(text) => out.push_str(text),
                 TopicPart::Value(name, source) => {
-                    let column = ColumnConfig {
+                    let column = ValueDefinition {
                         from: FieldRefs(vec![source.clone()]),
                         optional: false,
                     };

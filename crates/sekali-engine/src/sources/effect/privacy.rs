@@ -4,11 +4,10 @@
 
 use sekali_verify::{Pointer, ValueSource, ValueSources};
 
-use super::{ColumnConfig, FieldRef};
+use super::{FieldRef, ValueDefinition};
 
-impl ColumnConfig {
+impl ValueDefinition {
     /// Returns whether its value may contain a private one, or be a part of one. If that is unknown, it returns true.
-    #[doc(hidden)]
     pub fn may_read(&self, private: &[Pointer]) -> bool {
         let places = self.from.0.iter().filter_map(|field| match field {
             FieldRef::Place(place) => Some(place.clone()),

@@ -1,19 +1,36 @@
 //! A row that an effect writes or deletes, and where its values come from.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sekali_db::{Cell, Write, WriteKind};
 use sekali_model::error::Failure;
 use sekali_model::event::ClaimedEvent;
 
-use super::{ColumnConfig, ColumnSettings, EffectKind, EffectSettings, Missing, check_name, value};
+use super::{ColumnDefinition, Missing, ValueDefinition, check_name, value};
 use crate::sources::mapping::Lookup;
+
+/// The row that an effect writes. These are all the settings of `kind = "delete"`.
+pub(super) struct RowSettings {
+    pub(super) table: Option<String>,
+    /// The columns that identify the row.
+    pub(super) key: BTreeMap<String, ValueDefinition>,
+    /// The column that stores the entity's version and guards against stale writes.
+    pub(super) version_column: Option<String>,
+}
+
+/// The settings of `kind = "upsert"`.
+pub(super) struct UpsertSettings {
+    pub(super) row: RowSettings,
+    /// The columns to write besides the key.
+    pub(super) columns: BTreeMap<String, ColumnDefinition>,
+}
 
 /// A row of a user's table, and where its values come from.
 #[derive(Clone, Debug)]
 pub struct RowEffect {
     /// In the order in which the statement binds them: the key, then the others sorted by name.
-    columns: Vec<(String, ColumnSettings)>,
+    columns: Vec<(String, ColumnDefinition)>,
     binds_version: bool,
     /// The statement that writes it.
     pub write: Write,
@@ -29,40 +46,44 @@ pub struct PlannedRow {
 }
 
 impl RowEffect {
-    pub(super) fn build(config: &EffectSettings) -> Result<Self, String> {
+    pub(super) fn upsert(settings: &UpsertSettings) -> Result<Self, String> {
+        Self::build(WriteKind::Upsert, &settings.row, &settings.columns)
+    }
+
+    pub(super) fn delete(settings: &RowSettings) -> Result<Self, String> {
+        Self::build(WriteKind::Delete, settings, &BTreeMap::new())
+    }
+
+    fn build(
+        kind: WriteKind,
+        config: &RowSettings,
+        mapped: &BTreeMap<String, ColumnDefinition>,
+    ) -> Result<Self, String> {
         let table = config.table.clone().ok_or("table is missing")?;
         let names = std::iter::once(&table).chain(config.key.keys());
-        for name in names
-            .chain(config.columns.keys())
-            .chain(&config.version_column)
-        {
+        for name in names.chain(mapped.keys()).chain(&config.version_column) {
             check_name(name)?;
         }
         if config.key.is_empty() {
             return Err("an effect needs at least one key column".into());
         }
-        let mut columns = config.columns.keys();
+        let mut columns = mapped.keys();
         if let Some(name) = columns.find(|name| config.key.contains_key(*name)) {
             return Err(format!("{name} is both a key and a column"));
         }
         let version = config.version_column.clone();
-        let is_named =
-            |name: &String| config.columns.contains_key(name) || config.key.contains_key(name);
+        let is_named = |name: &String| mapped.contains_key(name) || config.key.contains_key(name);
         if version.as_ref().is_some_and(is_named) {
             return Err(
                 "version_column is written automatically; remove that column from key and columns"
                     .into(),
             );
         }
-        let kind = match config.kind {
-            EffectKind::Upsert => WriteKind::Upsert,
-            _ => WriteKind::Delete,
-        };
-        let columns: Vec<(String, ColumnSettings)> = config
+        let columns: Vec<(String, ColumnDefinition)> = config
             .key
             .iter()
             .map(|(name, key)| (name.clone(), key.clone().into()))
-            .chain(config.columns.clone())
+            .chain(mapped.clone())
             .collect();
         let value_sources = columns
             .iter()
@@ -77,11 +98,10 @@ impl RowEffect {
                 sekali_db::Columns {
                     table,
                     keys: config.key.keys().cloned().collect(),
-                    others: config.columns.keys().chain(&version).cloned().collect(),
+                    others: mapped.keys().chain(&version).cloned().collect(),
                     version,
                     value_sources,
-                    optional: config
-                        .columns
+                    optional: mapped
                         .iter()
                         .filter(|(_, column)| column.value.optional)
                         .map(|(name, _)| name.clone())
@@ -117,7 +137,7 @@ impl RowEffect {
     }
 
     /// Returns the value sources of each column.
-    pub fn columns(&self) -> impl Iterator<Item = &ColumnConfig> {
+    pub fn columns(&self) -> impl Iterator<Item = &ValueDefinition> {
         self.columns.iter().map(|(_, column)| &column.value)
     }
 

@@ -3,12 +3,12 @@
 use sekali_db::{Cell, ExpectedValue};
 use sekali_verify::{FieldKind, Payloads, ValueSource};
 
-use super::{ColumnConfig, EventField, FieldRef};
+use super::{EventField, FieldRef, ValueDefinition};
 
 const TIME: &str = "2026-01-02T03:04:05Z";
 
 /// Returns a sample of each kind of value that the column may get, or none if any of its sources has an unknown type.
-pub(super) fn samples(column: &ColumnConfig, payloads: Option<&Payloads>) -> Vec<ExpectedValue> {
+pub(super) fn samples(column: &ValueDefinition, payloads: Option<&Payloads>) -> Vec<ExpectedValue> {
     let by_source: Vec<_> = column
         .from
         .0

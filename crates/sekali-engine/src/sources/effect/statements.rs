@@ -1,5 +1,6 @@
 //! The user's own statements with their parameters.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sekali_db::{Checked, Sql, StatementBatch};
@@ -7,13 +8,23 @@ use sekali_model::error::Failure;
 use sekali_model::event::ClaimedEvent;
 
 use super::value::{read_all, read_parameter};
-use super::{Cell, ColumnConfig, EffectSettings, ParameterConfig};
+use super::{Cell, ParameterDefinition, ValueDefinition};
 use crate::sources::mapping::Lookup;
+
+/// The settings of `kind = "sql"`.
+pub(super) struct SqlSettings {
+    /// The statements to run in the apply transaction.
+    pub(super) statements: Vec<String>,
+    /// The values of the `:name` placeholders in the statements.
+    pub(super) parameters: BTreeMap<String, ParameterDefinition>,
+    /// Whether the remaining statements run only if the first one changed a row.
+    pub(super) only_if_changed: bool,
+}
 
 /// Statements that are run one after the other.
 #[derive(Clone, Debug)]
 pub struct Statements {
-    parameters: Vec<(String, ParameterConfig)>,
+    parameters: Vec<(String, ParameterDefinition)>,
     /// The configuration path of each statement.
     paths: Vec<String>,
     pub(crate) statement_batch: StatementBatch,
@@ -27,16 +38,29 @@ pub(crate) struct PlannedStatements {
 }
 
 impl Statements {
+    /// Validates an `sql` effect.
+    pub(super) fn build(config: &SqlSettings) -> Result<Self, String> {
+        if config.statements.is_empty() {
+            return Err("statements are missing".into());
+        }
+        let statements = Self::parse(
+            "statements",
+            &config.statements,
+            &config.parameters,
+            config.only_if_changed,
+        )?;
+        check_used(&config.parameters, &[&statements])?;
+        Ok(statements)
+    }
+
     /// Parses the statements at `path` in the configuration, with the effect's parameters.
-    pub(super) fn build(
+    pub(super) fn parse(
         path: &str,
         texts: &[String],
-        config: &EffectSettings,
+        parameters: &BTreeMap<String, ParameterDefinition>,
+        only_if_changed: bool,
     ) -> Result<Self, String> {
-        let mut parameters: Vec<(String, ParameterConfig)> = Vec::new();
-        for (name, parameter) in &config.parameters {
-            parameters.push((name.clone(), parameter.clone()));
-        }
+        let parameters = Vec::from_iter(parameters.clone());
         let kinds: Vec<_> = parameters
             .iter()
             .map(|(name, parameter)| (name.clone(), parameter.kind))
@@ -53,26 +77,10 @@ impl Statements {
             .map(parse)
             .collect::<Result<_, String>>()?;
         Ok(Self {
-            statement_batch: StatementBatch::new(
-                statements,
-                parameters.len(),
-                config.only_if_changed,
-            ),
+            statement_batch: StatementBatch::new(statements, parameters.len(), only_if_changed),
             paths,
             parameters,
         })
-    }
-
-    /// Returns a parameter that none of the statements uses.
-    pub(super) fn unused<'s>(all: &[&'s Self]) -> Option<&'s str> {
-        let parameters = &all.first()?.parameters;
-        let is_used = |index: usize| {
-            all.iter()
-                .flat_map(|one| one.statement_batch.statements())
-                .any(|sql| sql.uses(index))
-        };
-        let unused = (0..parameters.len()).find(|index| !is_used(*index))?;
-        Some(&parameters[unused].0)
     }
 
     fn is_needed(&self, index: usize) -> bool {
@@ -82,10 +90,10 @@ impl Statements {
             .any(|sql| sql.uses(index))
     }
 
-    pub(super) fn columns(&self) -> impl Iterator<Item = &ColumnConfig> {
+    pub(super) fn columns(&self) -> impl Iterator<Item = &ValueDefinition> {
         self.parameters
             .iter()
-            .map(|(_, parameter)| &parameter.column)
+            .map(|(_, parameter)| &parameter.value)
     }
 
     pub(super) fn checks(&self) -> Vec<(String, Checked)> {
@@ -102,7 +110,7 @@ impl Statements {
         event: &ClaimedEvent,
         lookup: &Lookup<'_>,
     ) -> Result<PlannedStatements, Failure> {
-        let read = |(index, (name, parameter)): (usize, &(String, ParameterConfig))| {
+        let read = |(index, (name, parameter)): (usize, &(String, ParameterDefinition))| {
             // A parameter that these statements do not use may be missing from the event.
             if self.is_needed(index) {
                 read_parameter(event, lookup, name, parameter)
@@ -114,5 +122,21 @@ impl Statements {
             statements: self.clone(),
             cells: read_all(self.parameters.iter().enumerate().map(read))?,
         })
+    }
+}
+
+/// Refuses a parameter that none of an effect's statements uses.
+pub(super) fn check_used(
+    parameters: &BTreeMap<String, ParameterDefinition>,
+    all: &[&Statements],
+) -> Result<(), String> {
+    let is_used = |index: usize| all.iter().any(|statements| statements.is_needed(index));
+    match parameters
+        .keys()
+        .enumerate()
+        .find(|(index, _)| !is_used(*index))
+    {
+        None => Ok(()),
+        Some((_, name)) => Err(format!("parameters: no statement uses :{name}")),
     }
 }

@@ -9,26 +9,53 @@ use sekali_db::{Checked, Conn, StateColumn, StatementBatch};
 use sekali_model::error::Failure;
 use sekali_model::event::ClaimedEvent;
 use sekali_model::machine::Machine;
+use sekali_verify::Span;
 
+use super::statements::check_used;
 use super::value::{describe_sources, read};
 use super::{
-    Cell, ColumnConfig, EffectSettings, PlannedStatements, Statements, check_name, values,
+    Cell, FieldRefs, ParameterDefinition, PlannedStatements, Statements, ValueDefinition,
+    check_name, values,
 };
 use crate::sources::mapping::Lookup;
 
 /// How long an event that arrived early waits for its transition to become possible.
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 3600);
 
+/// The settings of `kind = "transition"`.
+pub(super) struct TransitionSettings {
+    /// The field that contains the target state.
+    pub(super) state: Option<FieldRefs>,
+    /// Maps values of `state` to states. If set, an unlisted value causes no transition.
+    pub(super) values: BTreeMap<String, String>,
+    /// The state of a new entity.
+    pub(super) initial: Option<String>,
+    /// The states that may follow each state.
+    pub(super) transitions: BTreeMap<String, Vec<String>>,
+    /// How long an event that arrived early waits for its transition to become possible.
+    pub(super) wait: Option<Span>,
+    /// The statements to run on entering each state, in the same transaction.
+    pub(super) on: BTreeMap<String, Vec<String>>,
+    /// The values of the `:name` placeholders in those statements.
+    pub(super) parameters: BTreeMap<String, ParameterDefinition>,
+    /// The user's table that stores the state.
+    pub(super) table: Option<String>,
+    /// The columns that identify its row.
+    pub(super) key: BTreeMap<String, ValueDefinition>,
+    /// The column that holds the state.
+    pub(super) column: Option<String>,
+}
+
 /// A validated transition effect.
 #[derive(Clone, Debug)]
 pub struct Transition {
     pub(crate) machine: Machine,
     /// Where the target state comes from.
-    pub state: ColumnConfig,
+    pub state: ValueDefinition,
     values: BTreeMap<String, String>,
     /// The user's column that stores the authoritative state, if there is one.
     pub column: Option<StateColumn>,
-    key: Vec<(String, ColumnConfig)>,
+    key: Vec<(String, ValueDefinition)>,
     /// The statements to run on entering each state.
     on: BTreeMap<String, Arc<Statements>>,
     pub(crate) wait_ms: i64,
@@ -47,7 +74,7 @@ pub(crate) struct PlannedTransition {
 }
 
 impl Transition {
-    pub(super) fn build(config: &EffectSettings) -> Result<Self, String> {
+    pub(super) fn build(config: &TransitionSettings) -> Result<Self, String> {
         let from = config
             .state
             .clone()
@@ -63,7 +90,7 @@ impl Transition {
                 "values: {state} is not a state listed in transitions"
             ));
         }
-        let state = ColumnConfig {
+        let state = ValueDefinition {
             from,
             optional: true,
         };
@@ -91,7 +118,7 @@ impl Transition {
         })
     }
 
-    pub(super) fn columns(&self) -> impl Iterator<Item = &ColumnConfig> {
+    pub(super) fn columns(&self) -> impl Iterator<Item = &ValueDefinition> {
         self.key
             .iter()
             .map(|(_, column)| column)
@@ -182,8 +209,8 @@ impl PlannedTransition {
 
 /// Returns the user's state column, if one is configured.
 fn state_column(
-    config: &EffectSettings,
-    state: &ColumnConfig,
+    config: &TransitionSettings,
+    state: &ValueDefinition,
 ) -> Result<Option<StateColumn>, String> {
     let (table, column) = match (&config.table, &config.column, config.key.is_empty()) {
         (None, None, true) => return Ok(None),
@@ -212,7 +239,7 @@ fn state_column(
 
 /// Parses the `on` statements of each state.
 fn on_states(
-    config: &EffectSettings,
+    config: &TransitionSettings,
     machine: &Machine,
 ) -> Result<BTreeMap<String, Arc<Statements>>, String> {
     let mut on = BTreeMap::new();
@@ -223,17 +250,15 @@ fn on_states(
         let path = format!("on.{state}");
         on.insert(
             state.clone(),
-            Arc::new(Statements::build(&path, statements, config)?),
+            Arc::new(Statements::parse(
+                &path,
+                statements,
+                &config.parameters,
+                false,
+            )?),
         );
     }
     let all: Vec<&Statements> = on.values().map(Arc::as_ref).collect();
-    let unused = if all.is_empty() {
-        config.parameters.keys().next().map(String::as_str)
-    } else {
-        Statements::unused(&all)
-    };
-    if let Some(name) = unused {
-        return Err(format!("parameters: no statement uses :{name}"));
-    }
+    check_used(&config.parameters, &all)?;
     Ok(on)
 }

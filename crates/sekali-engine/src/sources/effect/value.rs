@@ -6,7 +6,7 @@ use sekali_model::event::ClaimedEvent;
 use sekali_model::reason::Reason;
 use sekali_verify::{Json, ValueSource};
 
-use super::{ColumnConfig, EventField, FieldRef, ParameterConfig};
+use super::{EventField, FieldRef, ParameterDefinition, ValueDefinition};
 use crate::sources::mapping::Lookup;
 
 /// Converts a cell to a parameter's type.
@@ -58,7 +58,7 @@ pub(super) fn read(
     event: &ClaimedEvent,
     lookup: &Lookup<'_>,
     name: &str,
-    column: &ColumnConfig,
+    column: &ValueDefinition,
 ) -> Result<Cell, Failure> {
     read_as(event, lookup, column, cell).map_err(|reason| failure(reason, "column", name, column))
 }
@@ -68,7 +68,7 @@ pub(super) fn read_parameter(
     event: &ClaimedEvent,
     lookup: &Lookup<'_>,
     name: &str,
-    parameter: &ParameterConfig,
+    parameter: &ParameterDefinition,
 ) -> Result<Cell, Failure> {
     let kind = parameter.kind;
     let take = |json: &Json<'_>| match (kind, json) {
@@ -76,10 +76,10 @@ pub(super) fn read_parameter(
         (ParameterKind::Json, json) => cell(json).map(|_| Cell::Text(json.to_string())),
         (_, json) => cell(json),
     };
-    let found = read_as(event, lookup, &parameter.column, take)
-        .map_err(|reason| failure(reason, "parameter", name, &parameter.column))?;
+    let found = read_as(event, lookup, &parameter.value, take)
+        .map_err(|reason| failure(reason, "parameter", name, &parameter.value))?;
     // Empty text becomes null only for optional parameters, since null would turn `balance + :amount` into null.
-    if parameter.column.optional
+    if parameter.value.optional
         && !matches!(kind, ParameterKind::Text | ParameterKind::Json)
         && found.to_text().is_some_and(|text| text.is_empty())
     {
@@ -87,14 +87,14 @@ pub(super) fn read_parameter(
     }
     typed(found, kind, lookup.times.offset.as_deref()).map_err(|reason| Failure {
         message: format!("parameter {name}: the value is not a valid {}", kind.name()),
-        ..failure(reason, "parameter", name, &parameter.column)
+        ..failure(reason, "parameter", name, &parameter.value)
     })
 }
 
 fn read_as(
     event: &ClaimedEvent,
     lookup: &Lookup<'_>,
-    column: &ColumnConfig,
+    column: &ValueDefinition,
     take: impl Fn(&Json<'_>) -> Result<Cell, Reason>,
 ) -> Result<Cell, Reason> {
     let mut found = column.optional.then_some(Cell::Null);
@@ -108,7 +108,7 @@ fn read_as(
     found.ok_or(Reason::FieldMissing)
 }
 
-impl ColumnConfig {
+impl ValueDefinition {
     pub(super) fn reads_body(&self) -> bool {
         use ValueSource::{Body, Form, Inner, Key, Xml};
         self.from.0.iter().any(|source| {
@@ -120,7 +120,6 @@ impl ColumnConfig {
     }
 
     /// Returns whether the event has the field or one of its fallbacks. A null or an unusable value counts.
-    #[doc(hidden)]
     pub fn is_present(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> bool {
         let is_found =
             |source: &FieldRef| read_source(event, lookup, source, |_| Ok(Cell::Null)) != Ok(None);
@@ -129,7 +128,7 @@ impl ColumnConfig {
 }
 
 /// Returns whether the event explicitly clears a column's value, as opposed to omitting it.
-pub(super) fn is_cleared(lookup: &Lookup<'_>, column: &ColumnConfig) -> bool {
+pub(super) fn is_cleared(lookup: &Lookup<'_>, column: &ValueDefinition) -> bool {
     column.from.0.iter().any(|source| {
         let FieldRef::Place(source) = source else {
             return false;
@@ -145,7 +144,7 @@ pub(super) fn is_cleared(lookup: &Lookup<'_>, column: &ColumnConfig) -> bool {
 }
 
 /// Returns whether the value that a column would get is text that cannot be stored.
-pub(super) fn is_unwritable(lookup: &Lookup<'_>, column: &ColumnConfig) -> bool {
+pub(super) fn is_unwritable(lookup: &Lookup<'_>, column: &ValueDefinition) -> bool {
     let counts = |source: &FieldRef| match source {
         FieldRef::Event(_) => Some(false),
         FieldRef::Place(source) => match lookup.view.json_at(source) {
@@ -176,7 +175,7 @@ pub(super) fn read_all(
 }
 
 /// Describes a column's value sources, for messages.
-pub(super) fn describe_sources(column: &ColumnConfig) -> String {
+pub(super) fn describe_sources(column: &ValueDefinition) -> String {
     let names: Vec<String> = column
         .from
         .0
@@ -189,7 +188,7 @@ pub(super) fn describe_sources(column: &ColumnConfig) -> String {
     names.join(" or ")
 }
 
-fn failure(reason: Reason, what: &str, name: &str, column: &ColumnConfig) -> Failure {
+fn failure(reason: Reason, what: &str, name: &str, column: &ValueDefinition) -> Failure {
     let sources = describe_sources(column);
     Failure {
         reason,

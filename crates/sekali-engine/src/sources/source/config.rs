@@ -20,15 +20,15 @@ use serde::Deserialize;
 use super::addresses::Addresses;
 use super::api::{ApiSettings, ReconcileSettings};
 use super::setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
-use crate::sources::effect::{Effect, EffectKind, EffectSettings};
+use crate::sources::effect::{Effect, EffectDefinition};
 use crate::sources::forward::{Forward, ForwardSettings};
 use crate::sources::mapping::{Mapping, Rules};
 
-/// The settings of one source.
+/// The settings of one source. `E` is the type in which its effects are written.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
-pub struct SourceSettings {
+pub struct SourceDefinition<E = EffectDefinition> {
     /// The stable id, under which all of the source's data is stored. Never change it.
     pub id: String,
     /// The path below `/hooks/`. Defaults to the id.
@@ -128,11 +128,11 @@ pub struct SourceSettings {
     /// When and how the inbox is compared with the provider's log.
     pub reconcile: Option<ReconcileSettings>,
     /// What applying an event does.
-    #[serde(default)]
-    pub effect: Vec<EffectSettings>,
+    #[serde(default = "Vec::new")]
+    pub effect: Vec<E>,
 }
 
-impl SourceSettings {
+impl<E> SourceDefinition<E> {
     #[doc(hidden)]
     pub fn error(&self, field: &str, problem: impl Into<String>) -> Error {
         Error::config(format!("source.{}.{field}", self.id), problem)
@@ -262,6 +262,19 @@ impl SourceSettings {
         }
     }
 
+    /// Validates each effect with `build`, and adds its path to an error.
+    pub(super) fn effects(
+        &self,
+        build: fn(&E) -> std::result::Result<Effect, String>,
+        rules: &Rules,
+    ) -> Result<Vec<Effect>> {
+        let build = |(index, effect)| match build(effect) {
+            Ok(effect) => Ok(effect.with_preset_rules(rules)),
+            Err(problem) => Err(self.error(&format!("effect[{index}]"), problem)),
+        };
+        self.effect.iter().enumerate().map(build).collect()
+    }
+
     pub(super) fn check_order(&self, effects: &[Effect], rules: &Rules) -> Result<()> {
         let map = &self.map;
         let is_mapped = |places: &Option<ValueSources>| {
@@ -312,7 +325,11 @@ impl SourceSettings {
     }
 
     /// Validates and builds the forward, if there is one.
-    pub(super) fn forward(&self, resolve: super::Resolve<'_>) -> Result<Option<Forward>> {
+    pub(super) fn forward(
+        &self,
+        has_transitions: bool,
+        resolve: super::Resolve<'_>,
+    ) -> Result<Option<Forward>> {
         let Some(forward) = &self.forward else {
             return Ok(None);
         };
@@ -320,8 +337,7 @@ impl SourceSettings {
             let problem = "the application's response is returned to the sender, so the source needs mode = \"sync\"";
             return Err(self.error("forward", problem));
         }
-        let steps = |effect: &EffectSettings| effect.kind == EffectKind::Transition;
-        if self.order.contiguous || self.effect.iter().any(steps) {
+        if self.order.contiguous || has_transitions {
             let problem = "events are forwarded before their order is known, so neither order.contiguous nor \
                 transitions can be used with forward";
             return Err(self.error("forward", problem));

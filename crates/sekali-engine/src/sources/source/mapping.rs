@@ -4,10 +4,10 @@ use sekali_db::error::Result;
 use sekali_model::fingerprint::Fingerprinter;
 use sekali_verify::{Preset, ValueSources};
 
-use super::SourceSettings;
+use super::SourceDefinition;
 use crate::sources::mapping::{Mapping, Rules, TimeFormats};
 
-impl SourceSettings {
+impl<E> SourceDefinition<E> {
     /// Returns the preset's rules. Call this before the preset's map is merged into the source's.
     pub(super) fn rules(&self, preset: Option<&Preset>) -> Result<Rules> {
         match (preset, self.revision) {

@@ -6,11 +6,11 @@ use sekali_db::error::{Error, Result};
 use sekali_verify::{CannotVerify, Handshake, Preset, Scheme, Secret, Settings, Verifier, Window};
 
 use super::setting::{SchemeRef, SecretRef};
-use super::{Resolve, SourceSettings};
+use super::{Resolve, SourceDefinition};
 
 /// Builds the verifier. An unsigned source gets one without keys, which only answers handshakes.
-pub(super) fn verifier(
-    config: &SourceSettings,
+pub(super) fn verifier<E>(
+    config: &SourceDefinition<E>,
     preset: Option<&Preset>,
     schemes: &[Scheme],
     window: Window,
@@ -31,8 +31,8 @@ pub(super) fn verifier(
     })
 }
 
-fn secrets(
-    config: &SourceSettings,
+fn secrets<E>(
+    config: &SourceDefinition<E>,
     schemes: &[Scheme],
     resolve: Resolve<'_>,
 ) -> Result<Vec<Secret>> {
@@ -61,7 +61,7 @@ fn secrets(
     config.secrets.iter().map(read).collect()
 }
 
-impl SourceSettings {
+impl<E> SourceDefinition<E> {
     /// Finds the preset, if one is named.
     pub(super) fn preset(&self) -> Result<Option<&'static Preset>> {
         let Some(name) = &self.preset else {

@@ -1,4 +1,4 @@
-//! Types of earlier releases.
+//! The released settings of sources.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,17 @@ use sekali_db::error::Result;
 use sekali_model::order::{EqualVersion, Tie};
 use sekali_verify::{AnswerRules, Condition, Handshake, Map, Pattern, Pointer, Verb};
 
-use super::{
-    Addresses, FingerprintRule, Mode, Ordering, RateLimit, Resolve, RetryConfig, SchemeRef,
-    SecretRef, Source, SourceSettings, Span, Unusable, Work,
-};
-use crate::sources::effect::EffectConfig;
+use super::effect::{EffectConfig, EffectSettings};
+use super::predecessor::predecessor;
+use crate::sources::effect::Effect;
 use crate::sources::forward::ForwardConfig;
-use crate::sources::predecessor::predecessor;
+use crate::sources::source::{
+    Addresses, FingerprintRule, Mode, Ordering, RateLimit, Resolve, RetryConfig, SchemeRef,
+    SecretRef, Source, SourceDefinition, Span, Unusable, Work,
+};
+
+/// The settings of one source.
+pub type SourceSettings = SourceDefinition<EffectSettings>;
 
 predecessor! {
     SourceConfig of SourceSettings, without [wait_for_row, revision, api, reconcile] {
@@ -58,6 +62,11 @@ predecessor! {
 }
 
 impl Source {
+    /// Validates the settings and creates the source.
+    pub fn new(config: SourceSettings, resolve: Resolve<'_>) -> Result<Self> {
+        Self::with_effects(config, Effect::new, resolve)
+    }
+
     /// Like [`Source::new`], but takes the older [`SourceConfig`].
     pub fn build(config: SourceConfig, resolve: Resolve<'_>) -> Result<Self> {
         Self::new(config.into(), resolve)

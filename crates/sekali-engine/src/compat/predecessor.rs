@@ -27,4 +27,4 @@ macro_rules! predecessor {
     };
 }
 
-pub(crate) use predecessor;
+pub(super) use predecessor;

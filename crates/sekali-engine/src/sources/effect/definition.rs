@@ -1,0 +1,183 @@
+//! An effect as written in the config file, and the settings of its kind.
+//!
+//! [`EffectDefinition`] accepts the keys of all kinds. Serde's own tagged enums would buffer the table until they find
+//! `kind`, and an error would then lose its line. Each kind takes its keys out of the definition, so a key that is left
+//! does not apply to it.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use sekali_model::order::EffectOrder;
+use sekali_verify::Span;
+use serde::Deserialize;
+
+use super::column::{ColumnDefinition, ParameterDefinition, ValueDefinition};
+use super::field::FieldRefs;
+use super::message::MessageSettings;
+use super::row::{RowSettings, UpsertSettings};
+use super::statements::SqlSettings;
+use super::transition::TransitionSettings;
+
+/// The value of `kind`.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Kind {
+    Upsert,
+    Delete,
+    Sql,
+    Transition,
+    Message,
+}
+
+impl Kind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Upsert => "upsert",
+            Self::Delete => "delete",
+            Self::Sql => "sql",
+            Self::Transition => "transition",
+            Self::Message => "message",
+        }
+    }
+}
+
+/// The settings of an effect that depend on its kind.
+pub(super) enum ActionSettings {
+    Upsert(UpsertSettings),
+    Delete(RowSettings),
+    Sql(SqlSettings),
+    Transition(TransitionSettings),
+    Message(MessageSettings),
+}
+
+/// Declares [`EffectDefinition`] with these keys of single kinds, so that none can be left out of the search for leftovers.
+macro_rules! effect_definition {
+    ($($key:ident: $type:ty,)*) => {
+        /// One `[[source.effect]]`. The settings of each kind document the keys that it takes.
+        #[derive(Clone, Debug, Deserialize)]
+        #[serde(deny_unknown_fields)]
+        pub struct EffectDefinition {
+            pub(crate) kind: Kind,
+            /// The name in decisions and logs. By default it is derived from the action and its target.
+            pub(crate) name: Option<String>,
+            /// The event types that the effect applies to (all by default). `*` matches any text.
+            #[serde(default)]
+            pub when: Vec<String>,
+            /// A jq filter on the payload. The effect runs only if it is true.
+            pub(crate) condition: Option<String>,
+            /// Whether the effect runs for stale events. By default, upserts and deletes do not, and all other kinds do.
+            pub(crate) order: Option<EffectOrder>,
+            /// The statement timeout. Defaults to `worker.effect_timeout`.
+            pub(crate) timeout: Option<Span>,
+            $(#[serde(default)] pub(crate) $key: $type,)*
+        }
+
+        impl EffectDefinition {
+            /// Returns the first key that no kind has taken. An empty list or table, or `false`, counts as absent.
+            fn leftover(&self) -> Option<&'static str> {
+                [$((stringify!($key), self.$key != <$type>::default())),*]
+                    .into_iter()
+                    .find_map(|(key, is_set)| is_set.then_some(key))
+            }
+        }
+    };
+}
+
+effect_definition! {
+    table: Option<String>,
+    key: BTreeMap<String, ValueDefinition>,
+    columns: BTreeMap<String, ColumnDefinition>,
+    version_column: Option<String>,
+    statements: Vec<String>,
+    parameters: BTreeMap<String, ParameterDefinition>,
+    only_if_changed: bool,
+    to: Option<String>,
+    transform: Option<String>,
+    topic: Option<String>,
+    state: Option<FieldRefs>,
+    values: BTreeMap<String, String>,
+    initial: Option<String>,
+    transitions: BTreeMap<String, Vec<String>>,
+    wait: Option<Span>,
+    on: BTreeMap<String, Vec<String>>,
+    column: Option<String>,
+}
+
+impl EffectDefinition {
+    /// Returns the table that it names.
+    pub fn table(&self) -> Option<&str> {
+        self.table.as_deref()
+    }
+
+    /// Returns the columns that it maps, besides the key.
+    pub fn columns(&self) -> &BTreeMap<String, ColumnDefinition> {
+        &self.columns
+    }
+
+    /// Returns the settings of its kind, or names a key that belongs to another kind.
+    pub(super) fn action(&self) -> Result<ActionSettings, String> {
+        let mut keys = self.clone();
+        let action = match self.kind {
+            Kind::Upsert => ActionSettings::Upsert(UpsertSettings {
+                row: keys.take_row(),
+                columns: take(&mut keys.columns),
+            }),
+            Kind::Delete => ActionSettings::Delete(keys.take_row()),
+            Kind::Sql => ActionSettings::Sql(SqlSettings {
+                statements: take(&mut keys.statements),
+                parameters: take(&mut keys.parameters),
+                only_if_changed: take(&mut keys.only_if_changed),
+            }),
+            Kind::Transition => ActionSettings::Transition(TransitionSettings {
+                state: keys.state.take(),
+                values: take(&mut keys.values),
+                initial: keys.initial.take(),
+                transitions: take(&mut keys.transitions),
+                wait: keys.wait.take(),
+                on: take(&mut keys.on),
+                parameters: take(&mut keys.parameters),
+                table: keys.table.take(),
+                key: take(&mut keys.key),
+                column: keys.column.take(),
+            }),
+            Kind::Message => ActionSettings::Message(MessageSettings {
+                to: keys.to.take(),
+                transform: keys.transform.take(),
+                topic: keys.topic.take(),
+            }),
+        };
+        match keys.leftover() {
+            None => Ok(action),
+            Some(key) => Err(format!(
+                "{key} does not apply to kind = \"{}\"",
+                self.kind.name()
+            )),
+        }
+    }
+
+    fn take_row(&mut self) -> RowSettings {
+        RowSettings {
+            table: self.table.take(),
+            key: take(&mut self.key),
+            version_column: self.version_column.take(),
+        }
+    }
+
+    /// Derives a name from the effect's action and target, such as `upsert orders`. Attempt rows store it.
+    pub(super) fn default_name(&self) -> String {
+        let kind = self.kind.name();
+        if let Some(target) = self.table.as_ref().or(self.to.as_ref()) {
+            return format!("{kind} {target}");
+        }
+        let keywords = ["into", "from", "or", "ignore", "only"];
+        let mut words = self
+            .statements
+            .iter()
+            .flat_map(|text| text.split_whitespace())
+            .filter(|word| !keywords.contains(&word.to_ascii_lowercase().as_str()));
+        match words.next().zip(words.next()) {
+            Some((verb, table)) => format!("{} {table}", verb.to_ascii_lowercase()),
+            None => kind.to_owned(),
+        }
+    }
+}

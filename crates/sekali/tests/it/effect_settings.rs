@@ -1,0 +1,132 @@
+//! Which keys each kind of effect takes, in the config file and through the released types.
+
+use sekali::effect::{Effect, EffectConfig, EffectKind, EffectSettings};
+use sekali::{Source, chain};
+
+/// Each kind with the least settings that are valid.
+const KINDS: [(&str, EffectKind, &str); 5] = [
+    (
+        "upsert",
+        EffectKind::Upsert,
+        "table = 'docs'\nkey.id = '/id'",
+    ),
+    (
+        "delete",
+        EffectKind::Delete,
+        "table = 'docs'\nkey.id = '/id'",
+    ),
+    ("sql", EffectKind::Sql, "statements = ['DELETE FROM docs']"),
+    (
+        "transition",
+        EffectKind::Transition,
+        "state = '/state'\ninitial = 'a'\ntransitions.a = ['b']",
+    ),
+    ("message", EffectKind::Message, "to = 'there'"),
+];
+
+/// Each key that only some kinds take: its name, a value, the value that counts as absent, and those kinds.
+const KEYS: [(&str, &str, Option<&str>, &[&str]); 17] = [
+    ("table", "'docs'", None, &["upsert", "delete", "transition"]),
+    (
+        "key",
+        "{ id = '/id' }",
+        Some("{}"),
+        &["upsert", "delete", "transition"],
+    ),
+    ("columns", "{ name = '/name' }", Some("{}"), &["upsert"]),
+    ("version_column", "'version'", None, &["upsert", "delete"]),
+    ("statements", "['select 1']", Some("[]"), &["sql"]),
+    (
+        "parameters",
+        "{ id = '/id' }",
+        Some("{}"),
+        &["sql", "transition"],
+    ),
+    ("only_if_changed", "true", Some("false"), &["sql"]),
+    ("to", "''", None, &["message"]),
+    ("transform", "'.'", None, &["message"]),
+    ("topic", "'docs'", None, &["message"]),
+    ("state", "'/state'", None, &["transition"]),
+    ("values", "{ x = 'a' }", Some("{}"), &["transition"]),
+    ("initial", "'a'", None, &["transition"]),
+    ("transitions", "{ a = ['b'] }", Some("{}"), &["transition"]),
+    ("wait", "'1h'", None, &["transition"]),
+    ("on", "{ b = [] }", Some("{}"), &["transition"]),
+    ("column", "'state'", None, &["transition"]),
+];
+
+/// Builds a source's only effect as the server does and as programs of both releases do. All three must agree.
+fn build(effect: &str) -> Result<(EffectKind, String), String> {
+    let text = format!(
+        "id = 'a'\nunsigned = true\nmap = {{ event_id = '/id', entity_id = '/doc', version = '/version' }}\n[[effect]]\n{effect}"
+    );
+    let no_secret = |name: &str| Err(format!("{name} is not set"));
+    let [own, settings, config] = [
+        Source::from_definition(toml::from_str(&text).unwrap(), &no_secret),
+        Source::new(toml::from_str(&text).unwrap(), &no_secret),
+        Source::build(toml::from_str(&text).unwrap(), &no_secret),
+    ]
+    .map(|source| {
+        let effect = source.map_err(|error| chain(&error))?.effects.remove(0);
+        Ok((effect.kind(), effect.name().to_owned()))
+    });
+    assert_eq!((&own, &own), (&settings, &config), "{effect}");
+    own
+}
+
+#[test]
+fn each_kind_has_a_default_name() {
+    let names = [
+        "upsert docs",
+        "delete docs",
+        "delete docs",
+        "transition",
+        "message there",
+    ];
+    for ((name, kind, least), expected) in KINDS.into_iter().zip(names) {
+        let built = build(&format!("kind = '{name}'\n{least}"));
+        assert_eq!(built, Ok((kind, expected.to_owned())));
+    }
+}
+
+#[test]
+fn a_key_of_another_kind_is_refused_by_name() {
+    for (kind, ..) in KINDS {
+        for (key, value, _, kinds) in KEYS {
+            let refusal = format!("source.a.effect[0]: {key} does not apply to kind = \"{kind}\"");
+            let built = build(&format!("kind = '{kind}'\n{key} = {value}"));
+            assert_eq!(
+                built == Err(refusal),
+                !kinds.contains(&kind),
+                "{kind} {key}: {built:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_empty_key_of_another_kind_is_ignored() {
+    for (kind, _, least) in KINDS {
+        let empty: Vec<String> = KEYS
+            .iter()
+            .filter(|(.., kinds)| !kinds.contains(&kind))
+            .filter_map(|(key, _, empty, _)| Some(format!("{key} = {}", (*empty)?)))
+            .collect();
+        let built = build(&format!("kind = '{kind}'\n{least}\n{}", empty.join("\n")));
+        assert!(built.is_ok(), "{kind}: {built:?}");
+    }
+}
+
+#[test]
+fn a_handler_cannot_be_configured() {
+    assert!(toml::from_str::<EffectSettings>("kind = 'handler'").is_err());
+    let config = EffectConfig {
+        kind: EffectKind::Handler,
+        ..toml::from_str("kind = 'sql'").unwrap()
+    };
+    assert!(
+        Effect::build(&config)
+            .unwrap_err()
+            .contains("Source::handled_by")
+    );
+}
