@@ -88,19 +88,16 @@ pub(crate) async fn prune_all(
 
 #[cfg(test)]
 mod tests {
-    use sekali_db::{Database, StoreOptions};
+    use sekali_db::{Database, StoreSettings};
     use sekali_testkit::mysql::{self, Flavor};
     use sekali_testkit::postgres;
 
     use super::*;
 
     async fn open(url: &str) -> Store {
-        Store::open(StoreOptions {
-            allow_unsafe_durability: true,
-            ..StoreOptions::serving(Database::parse(url).unwrap())
-        })
-        .await
-        .unwrap()
+        let mut settings = StoreSettings::serving(Database::parse(url).unwrap());
+        settings.allow_unsafe_durability = true;
+        Store::open(settings).await.unwrap()
     }
 
     async fn assert_tries_once(url: &str) {
