@@ -20,6 +20,7 @@ mod leases;
 mod lists;
 mod model;
 mod mutations;
+mod named_rows;
 mod operators;
 mod order;
 mod outbox;
