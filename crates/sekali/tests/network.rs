@@ -81,7 +81,7 @@ impl Transaction for QueryText {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
         let value = conn
-            .fetch_one(self.0, &[], |row| row.text(0))
+            .query_value(self.0, &[])
             .await
             .map_err(|source| Error::Store {
                 step: Self::STEP,

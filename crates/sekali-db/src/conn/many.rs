@@ -181,6 +181,7 @@ fn input_index(row: &Row<'_>) -> Result<usize, DbError> {
 }
 
 /// Returns the id of each input row that was inserted. Each row in `new` has the id, followed by the key columns.
+#[expect(clippy::disallowed_methods, reason = "each insert has its own key")]
 pub(super) fn inserted_ids<'r>(
     new: impl ExactSizeIterator<Item = Row<'r>>,
     key: usize,

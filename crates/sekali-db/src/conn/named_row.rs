@@ -4,6 +4,8 @@
 //! because each database names expressions differently. Choose an alias that is not reserved on MySQL. It must also
 //! differ from the columns in `order by`, `group by` and `having`, where it would take their place.
 
+#![expect(clippy::disallowed_methods, reason = "turns names into positions")]
+
 use std::cell::Cell;
 
 use sekali_model::reason::{Reason, Status};
@@ -75,14 +77,6 @@ impl<'r> NamedRow<'r> {
             }
         }
         Ok(())
-    }
-}
-
-impl<'r> std::ops::Deref for NamedRow<'r> {
-    type Target = Row<'r>;
-
-    fn deref(&self) -> &Row<'r> {
-        self.row
     }
 }
 

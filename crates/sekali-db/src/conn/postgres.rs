@@ -174,6 +174,7 @@ pub(super) async fn change_all(
         with_rows(query, change.kinds().into_iter(), &change.rows, binding)
     });
     let counts = query.fetch_one(db).await?;
+    #[expect(clippy::disallowed_methods, reason = "there is one column per write")]
     let count = |index| Row::Postgres(&counts, 0).int(index);
     (0..changes.len())
         .map(|index| Ok(u64::try_from(count(index)?).unwrap_or(0)))

@@ -1,4 +1,9 @@
-//! Reads result rows as integers, text or bytes.
+//! Reads result rows by position, as integers, text or bytes.
+//!
+//! This is for users' programs, and for queries whose columns are only known at run time. Everything else reads a
+//! [`NamedRow`](super::NamedRow).
+
+#![expect(clippy::disallowed_methods, reason = "defines these methods")]
 
 use rusqlite::types::ValueRef;
 use sqlx::mysql::MySqlRow;

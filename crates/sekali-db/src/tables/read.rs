@@ -31,6 +31,7 @@ impl Transaction for ReadRow {
     type Output = Option<Vec<StoredValue>>;
     const STEP: &'static str = "read an entity's row";
 
+    #[expect(clippy::disallowed_methods, reason = "the columns are the user's")]
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let (write, offset) = (&self.write, self.time_offset.as_deref());
         let mut expected = write

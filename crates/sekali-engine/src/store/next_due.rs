@@ -44,6 +44,7 @@ impl Transaction for ReadNextDue {
         super::claim::WORKER_TIMEOUT
     }
 
+    #[expect(clippy::disallowed_methods, reason = "there is one column per query")]
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let (kinds, mut queries): (Vec<WorkKind>, Vec<&str>) = self
             .0

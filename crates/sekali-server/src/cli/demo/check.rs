@@ -96,6 +96,7 @@ impl Transaction for Query {
     type Output = Vec<Vec<String>>;
     const STEP: &'static str = "read the result";
 
+    #[expect(clippy::disallowed_methods, reason = "prints the columns of any query")]
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let columns = self
             .0

@@ -70,6 +70,7 @@ impl Transaction for Query {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "reads the columns of any query")]
 fn texts(row: &Row<'_>) -> Vec<String> {
     let mut texts = Vec::new();
     for index in 0..row.len() {
