@@ -3,6 +3,8 @@
 //! The receiver fetches key documents and confirms subscriptions. The URL may come from an unverified delivery, so
 //! every request has a [`FetchPolicy`] that lists the allowed hosts. The resolved address is checked too. Redirects are
 //! not followed, and time, size and concurrency are limited. The caller interprets the response.
+//!
+//! [`FetchClient`] applies the policy and the limits. [`Transport`] sends the request, and [`Connector`] checks addresses.
 
 use std::fmt;
 use std::future::Future;
@@ -14,14 +16,18 @@ use bytes::Bytes;
 mod address;
 mod cache;
 mod client;
+mod connector;
 mod policy;
-mod pool;
+mod stream;
 mod tls;
+mod transport;
 
 pub(crate) use cache::{CacheLifetimes, KeyCache};
 pub use client::{FetchClient, FetchLimits};
+pub use connector::Connector;
 pub use policy::FetchPolicy;
 pub use tls::tls_connector;
+pub use transport::Transport;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Method {
@@ -109,12 +115,19 @@ pub enum FetchError {
     /// The TLS handshake failed, for example on an invalid certificate.
     #[error("TLS handshake failed")]
     Tls(#[source] Cause),
-    /// The host could not be resolved or reached, or closed the connection.
+    /// The host could not be resolved or reached. Nothing was sent.
     #[error("connection failed")]
-    Connection(#[source] Cause),
+    Connect(#[source] Cause),
+    /// The connection broke, or the server did not answer in HTTP.
+    #[error("connection failed")]
+    Exchange(#[source] Cause),
 }
 
 impl FetchError {
+    fn exchange(cause: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self::Exchange(Arc::new(cause))
+    }
+
     /// Returns the stable code.
     pub(crate) fn code(&self) -> &'static str {
         match self {
@@ -125,7 +138,7 @@ impl FetchError {
             Self::TooLarge => "too_large",
             Self::Status(_) => "status",
             Self::Tls(_) => "tls",
-            Self::Connection(_) => "connection",
+            Self::Connect(_) | Self::Exchange(_) => "connection",
         }
     }
 }

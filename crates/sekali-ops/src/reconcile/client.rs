@@ -148,7 +148,8 @@ impl<'r> Client<'r> {
                         return Ok(response);
                     }
                 }
-                Err(FetchError::Connection(_) | FetchError::Timeout) if retries < MAX_RETRIES => {}
+                Err(FetchError::Connect(_) | FetchError::Exchange(_) | FetchError::Timeout)
+                    if retries < MAX_RETRIES => {}
                 Err(FetchError::AddressNotAllowed) => {
                     return Err(reconciler
                         .api_error("has a private address; set api.url if that is intended"));

@@ -1,22 +1,17 @@
-//! The HTTP client for `send`, `demo` and `doctor`: keep-alive connections, a rate limit and statistics.
+//! Sends webhooks for `send`, `demo` and `doctor`: keep-alive connections, a rate limit and statistics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
+use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderValue, Request, Uri};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1::SendRequest;
-use hyper_util::rt::TokioIo;
+use http_body_util::Full;
 use indicatif::{ProgressBar, ProgressStyle};
-use sekali_engine::receive::tls_connector;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use sekali_engine::receive::fetch::{Connector, FetchError, Transport, tls_connector};
 use tokio::sync::{Mutex, mpsc};
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::ServerName;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_ANSWER_BYTES: usize = 64 * 1024;
@@ -28,13 +23,11 @@ const TIME_BITS: u32 = 11;
 /// Where webhooks are sent.
 #[derive(Clone)]
 pub(crate) struct SendTarget {
-    /// The address to connect to.
-    authority: String,
-    /// The value of the `Host` header.
-    host: String,
+    scheme: Scheme,
+    /// The host and port to connect to.
+    authority: Authority,
     path: String,
-    /// The name expected in the certificate, and the connector that verifies it. `None` without TLS.
-    tls: Option<(ServerName<'static>, TlsConnector)>,
+    connector: Connector,
 }
 
 impl SendTarget {
@@ -52,34 +45,43 @@ impl SendTarget {
         let uri: Uri = url
             .parse()
             .with_context(|| format!("{url} is not a valid URL"))?;
-        let host = uri.host().context("the URL has no host")?.to_owned();
-        let (default_port, tls) = match uri.scheme_str() {
-            Some("http") => (80, None),
-            Some("https") => {
-                let bare = host.trim_matches(['[', ']']).to_owned();
-                let name = ServerName::try_from(bare).context("the URL has no host")?;
-                let connector = tls_connector(extra_roots).map_err(anyhow::Error::msg)?;
-                (443, Some((name, connector)))
-            }
+        let host = uri.host().context("the URL has no host")?;
+        let (scheme, default_port, extra_roots) = match uri.scheme_str() {
+            Some("http") => (Scheme::HTTP, 80, None),
+            Some("https") => (Scheme::HTTPS, 443, extra_roots),
             _ => bail!("{url}: the URL must start with http:// or https://"),
         };
         let port = uri.port_u16().unwrap_or(default_port);
-        let authority = format!("{host}:{port}");
-        let host = if port == default_port {
-            host
-        } else {
-            authority.clone()
-        };
         let path = uri
             .path_and_query()
             .map_or("/", |path| path.as_str())
             .to_owned();
         Ok(Self {
-            authority,
-            host,
+            scheme,
+            authority: format!("{host}:{port}").parse()?,
             path,
-            tls,
+            connector: Connector {
+                tls: tls_connector(extra_roots).map_err(anyhow::Error::msg)?,
+                allows_private: true,
+                timeout_per_address: ANSWER_TIMEOUT,
+            },
         })
+    }
+
+    /// Words an error for the report of `send` or `doctor`.
+    fn explain(&self, error: FetchError) -> anyhow::Error {
+        let server = &self.authority;
+        match error {
+            FetchError::Connect(cause) => {
+                anyhow!(cause).context(format!("could not connect to {server}"))
+            }
+            FetchError::Tls(cause) => {
+                anyhow!(cause).context(format!("TLS handshake with {server} failed"))
+            }
+            FetchError::Exchange(cause) => anyhow!(cause),
+            FetchError::TooLarge => anyhow!("length limit exceeded"),
+            other => anyhow!(other),
+        }
     }
 }
 
@@ -136,13 +138,14 @@ pub(crate) async fn send<T: Send + 'static>(
         let (target, sign, progress) = (target.clone(), sign.clone(), progress.clone());
         let (queue, collected) = (queue.clone(), collected.clone());
         tasks.spawn(async move {
-            let mut connection = None;
+            // A pool per task keeps every connection open, however high the concurrency is.
+            let transport = Transport::new(target.connector.clone(), MAX_ANSWER_BYTES);
             loop {
                 let Some(request) = queue.lock().await.recv().await else {
                     return;
                 };
                 let request = sign(request);
-                let reply = send_one(&mut connection, &target, &request).await;
+                let reply = send_one(&transport, &target, &request).await;
                 collected.lock().await.extend([reply]);
                 progress.inc(1);
             }
@@ -181,26 +184,17 @@ fn feed<T>(
     Ok(())
 }
 
-type Connection = Option<SendRequest<Full<Bytes>>>;
-
 async fn send_one(
-    connection: &mut Connection,
+    transport: &Transport,
     target: &SendTarget,
     request: &SignedRequest,
 ) -> SendReply {
     let started = Instant::now();
-    let exchange =
-        tokio::time::timeout(ANSWER_TIMEOUT, exchange(connection, target, request)).await;
+    let exchange = tokio::time::timeout(ANSWER_TIMEOUT, exchange(transport, target, request)).await;
     let (status, outcome) = match exchange {
         Ok(Ok((status, outcome))) => (Some(status), outcome),
-        Ok(Err(error)) => {
-            *connection = None;
-            (None, format!("{error:#}"))
-        }
-        Err(_) => {
-            *connection = None;
-            (None, "no answer in time".to_owned())
-        }
+        Ok(Err(error)) => (None, format!("{error:#}")),
+        Err(_) => (None, "no answer in time".to_owned()),
     };
     SendReply {
         kind: request.kind,
@@ -211,24 +205,16 @@ async fn send_one(
 }
 
 async fn exchange(
-    connection: &mut Connection,
+    transport: &Transport,
     target: &SendTarget,
     request: &SignedRequest,
 ) -> anyhow::Result<(u16, String)> {
-    // Reconnect if the server closed the idle connection. This request has not been sent yet.
-    let is_usable = match connection.as_mut() {
-        Some(open) => open.ready().await.is_ok(),
-        None => false,
-    };
-    if !is_usable {
-        *connection = Some(connect(target).await?);
-    }
-    let open = connection.as_mut().context("there is no connection")?;
-    let path = request.path.as_deref().unwrap_or(&target.path);
-    let mut message = Request::post(path).body(Full::new(request.body.clone()))?;
-    message
-        .headers_mut()
-        .insert(http::header::HOST, HeaderValue::from_str(&target.host)?);
+    let uri = Uri::builder()
+        .scheme(target.scheme.clone())
+        .authority(target.authority.clone())
+        .path_and_query(request.path.as_deref().unwrap_or(&target.path))
+        .build()?;
+    let mut message = Request::post(uri).body(Full::new(request.body.clone()))?;
     message.headers_mut().insert(
         http::header::CONTENT_TYPE,
         HeaderValue::from_static("application/json"),
@@ -239,37 +225,12 @@ async fn exchange(
     for (name, value) in &request.headers {
         message.headers_mut().append(name, value.clone());
     }
-    let response = open.send_request(message).await?;
+    let explain = |error| target.explain(error);
+    let response = transport.send(message).await.map_err(explain)?;
     let status = response.status().as_u16();
-    let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES)
-        .collect()
-        .await
-        .map_err(|error| anyhow::anyhow!(error))?;
-    let answer: serde_json::Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
+    let body = response.into_body().map_err(explain)?;
+    let answer: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
     Ok((status, answer["outcome"].as_str().unwrap_or("-").to_owned()))
-}
-
-async fn connect(target: &SendTarget) -> anyhow::Result<SendRequest<Full<Bytes>>> {
-    let stream = TcpStream::connect(&target.authority)
-        .await
-        .with_context(|| format!("could not connect to {}", target.authority))?;
-    stream.set_nodelay(true)?;
-    let Some((name, tls)) = &target.tls else {
-        return open(stream).await;
-    };
-    let stream = tls
-        .connect(name.clone(), stream)
-        .await
-        .with_context(|| format!("{} did not prove itself", target.authority))?;
-    open(stream).await
-}
-
-async fn open(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) -> anyhow::Result<SendRequest<Full<Bytes>>> {
-    let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
-    Ok(sender)
 }
 
 /// Creates a progress bar, which is drawn only on a terminal.

@@ -1,28 +1,20 @@
-//! The HTTP client. It uses TLS unless the policy allows plain HTTP.
+//! The HTTP client that enforces a policy and limits. It uses TLS unless the policy allows plain HTTP.
 //!
-//! The client resolves the host once per connection and connects to an address that it checked, which prevents DNS
-//! rebinding. Connection reuse is optional, since key documents are cached and rarely fetched.
+//! Connection reuse is optional, since key documents are cached and rarely fetched.
 
-use std::io;
-use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use http::{HeaderValue, Uri, header};
-use http_body_util::{BodyExt as _, Full};
-use hyper::body::Incoming;
+use bytes::Bytes;
+use http::{HeaderValue, header};
+use http_body_util::Full;
 use sekali_db::error::{Error, Result};
-use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::{TlsConnector, rustls};
 
-use super::address::is_public;
+use super::connector::Connector;
 use super::policy::{CheckedUrl, FetchPolicy};
-use super::pool::{Connection, IdleConnections, PoolKey};
 use super::tls::tls_connector;
+use super::transport::{Request, Response, Transport};
 use super::{Fetch, FetchError, FetchRequest, Fetching, Method};
 
 const USER_AGENT: &str = concat!("sekali/", env!("CARGO_PKG_VERSION"));
@@ -53,26 +45,33 @@ impl Default for FetchLimits {
     }
 }
 
-/// A body, or why it was not read to its end.
-type Body = Result<Bytes, FetchError>;
-
 /// An HTTP client that enforces a [`FetchPolicy`].
 pub struct FetchClient {
     limits: FetchLimits,
-    tls: TlsConnector,
     pub(super) permits: Semaphore,
-    idle: IdleConnections,
+    /// An address is checked only when connecting, so the two kinds of policy must not share a pool.
+    public_only: Transport,
+    any_address: Transport,
 }
 
 impl FetchClient {
     /// Creates a client that trusts the public certificate authorities and those in `further_roots` (PEM).
     pub fn new(limits: FetchLimits, further_roots: Option<&[u8]>) -> Result<Self> {
-        let tls = tls_connector(further_roots);
+        let tls = tls_connector(further_roots)
+            .map_err(|problem| Error::config("keys.ca_file", problem))?;
+        let transport = |allows_private| {
+            let connector = Connector {
+                tls: tls.clone(),
+                allows_private,
+                timeout_per_address: CONNECT_TIMEOUT,
+            };
+            Transport::new(connector, limits.max_body_bytes)
+        };
         Ok(Self {
             limits,
-            tls: tls.map_err(|problem| Error::config("keys.ca_file", problem))?,
             permits: Semaphore::new(limits.max_in_flight),
-            idle: IdleConnections::default(),
+            public_only: transport(false),
+            any_address: transport(true),
         })
     }
 
@@ -92,67 +91,22 @@ impl FetchClient {
         &self,
         url: &str,
         policy: &FetchPolicy,
-        mut request: http::Request<Full<Bytes>>,
-    ) -> Result<http::Response<Body>, FetchError> {
+        mut request: Request,
+    ) -> Result<Response, FetchError> {
         let target = policy.target(url)?;
         // The semaphore is never closed.
-        let _permit = self.permits.acquire().await.map_err(connection_error)?;
+        let _permit = self.permits.acquire().await.map_err(FetchError::exchange)?;
         set_target(&mut request, &target)?;
-        let keep_alive = self.limits.keep_alive;
-        if !keep_alive {
-            let close = HeaderValue::from_static("close");
-            request.headers_mut().insert(header::CONNECTION, close);
-        }
-        let key = PoolKey {
-            authority: target.authority.clone(),
-            is_tls: target.is_tls,
-            allows_private: policy.allows_private(),
-        };
-        let (mut connection, answer) = match self.send_on_idle(&key, &request).await {
-            Some(answered) => answered,
-            None => {
-                let mut connection = self.connect_to(target, policy).await?;
-                let answer = connection.send(request).await.map_err(connection_error)?;
-                (connection, answer)
-            }
-        };
-        let (parts, body) = answer.into_parts();
-        let body = read(body, self.limits.max_body_bytes).await;
-        if keep_alive && body.is_ok() && connection.is_ready().await {
-            self.idle.put(key, connection);
-        }
-        Ok(http::Response::from_parts(parts, body))
-    }
-
-    /// Sends a request on an idle connection. Returns `None` if there is none or it fails.
-    async fn send_on_idle(
-        &self,
-        key: &PoolKey,
-        request: &http::Request<Full<Bytes>>,
-    ) -> Option<(Connection, http::Response<Incoming>)> {
-        let mut connection = self.idle.take(key)?;
-        let answer = connection.send(request.clone()).await.ok()?;
-        Some((connection, answer))
-    }
-
-    async fn connect_to(
-        &self,
-        target: CheckedUrl,
-        policy: &FetchPolicy,
-    ) -> Result<Connection, FetchError> {
-        let stream = connect(&target, policy.allows_private()).await?;
-        let opened = if target.is_tls {
-            let name = ServerName::try_from(target.host).map_err(connection_error)?;
-            let stream = self
-                .tls
-                .connect(name, stream)
-                .await
-                .map_err(handshake_error)?;
-            Connection::new(stream).await
+        let transport = if policy.allows_private() {
+            &self.any_address
         } else {
-            Connection::new(stream).await
+            &self.public_only
         };
-        opened.map_err(connection_error)
+        if self.limits.keep_alive {
+            transport.send_or_resend(request).await
+        } else {
+            transport.send_and_close(request).await
+        }
     }
 }
 
@@ -166,27 +120,7 @@ impl Fetch for FetchClient {
     }
 }
 
-/// Connects to the first reachable address of a host. Refuses the host if any of its addresses is not allowed.
-async fn connect(target: &CheckedUrl, allows_private: bool) -> Result<TcpStream, FetchError> {
-    let addresses: Vec<SocketAddr> = lookup_host((target.host.as_str(), target.port))
-        .await
-        .map_err(connection_error)?
-        .collect();
-    if !allows_private && !addresses.iter().all(|address| is_public(address.ip())) {
-        return Err(FetchError::AddressNotAllowed);
-    }
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-    for address in addresses {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => last = error,
-            Err(elapsed) => last = elapsed.into(),
-        }
-    }
-    Err(connection_error(last))
-}
-
-fn outgoing(request: &FetchRequest) -> http::Request<Full<Bytes>> {
+fn outgoing(request: &FetchRequest) -> Request {
     let method = match request.method {
         Method::Get => http::Method::GET,
         Method::Post => http::Method::POST,
@@ -204,41 +138,12 @@ fn outgoing(request: &FetchRequest) -> http::Request<Full<Bytes>> {
     outgoing
 }
 
-/// Sets the path and the `Host` and `User-Agent` headers.
-fn set_target(
-    request: &mut http::Request<Full<Bytes>>,
-    target: &CheckedUrl,
-) -> Result<(), FetchError> {
-    *request.uri_mut() = target.path.parse::<Uri>().map_err(connection_error)?;
-    let host = HeaderValue::from_str(&target.authority).map_err(connection_error)?;
+/// Sets the URI and the `Host` and `User-Agent` headers.
+fn set_target(request: &mut Request, target: &CheckedUrl) -> Result<(), FetchError> {
+    *request.uri_mut() = target.uri().map_err(FetchError::exchange)?;
+    let host = HeaderValue::from_str(&target.authority).map_err(FetchError::exchange)?;
     let headers = request.headers_mut();
     headers.insert(header::HOST, host);
     headers.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
     Ok(())
-}
-
-async fn read(mut body: Incoming, max_body_bytes: usize) -> Body {
-    let mut bytes = BytesMut::new();
-    while let Some(frame) = body.frame().await {
-        let Ok(data) = frame.map_err(connection_error)?.into_data() else {
-            continue;
-        };
-        if bytes.len() + data.len() > max_body_bytes {
-            return Err(FetchError::TooLarge);
-        }
-        bytes.extend_from_slice(&data);
-    }
-    Ok(bytes.freeze())
-}
-
-fn connection_error(cause: impl std::error::Error + Send + Sync + 'static) -> FetchError {
-    FetchError::Connection(Arc::new(cause))
-}
-
-/// Distinguishes a TLS error from a connection that broke during the handshake.
-fn handshake_error(error: io::Error) -> FetchError {
-    match error.downcast::<rustls::Error>() {
-        Ok(error) => FetchError::Tls(Arc::new(error)),
-        Err(error) => connection_error(error),
-    }
 }

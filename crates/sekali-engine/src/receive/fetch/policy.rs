@@ -75,7 +75,7 @@ impl FetchPolicy {
         is_allowed.then(|| CheckedUrl {
             is_tls,
             port: port.unwrap_or(if is_tls { 443 } else { 80 }),
-            host: host.trim_matches(['[', ']']).to_owned(),
+            host,
             authority,
             path: uri
                 .path_and_query()
@@ -89,13 +89,28 @@ impl FetchPolicy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CheckedUrl {
     pub(super) is_tls: bool,
-    /// In lower case, without brackets.
+    /// In lower case. An IPv6 address has its brackets.
     pub(super) host: String,
     pub(super) port: u16,
     /// The host, with the port if the URL has one.
     pub(super) authority: String,
     /// With the query.
     pub(super) path: String,
+}
+
+impl CheckedUrl {
+    /// Builds the URI from the checked parts, so that nothing else in the URL can decide where a request goes.
+    pub(super) fn uri(&self) -> http::Result<Uri> {
+        Uri::builder()
+            .scheme(if self.is_tls {
+                Scheme::HTTPS
+            } else {
+                Scheme::HTTP
+            })
+            .authority(format!("{}:{}", self.host, self.port))
+            .path_and_query(&self.path)
+            .build()
+    }
 }
 
 /// A host, with `*` for any label.

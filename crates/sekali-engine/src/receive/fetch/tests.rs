@@ -327,6 +327,144 @@ async fn a_request_is_resent_if_a_reused_connection_breaks() {
     assert_eq!(serving.await.unwrap(), 3);
 }
 
+/// Starts a server that answers its first `answers` requests. After reading any other, it closes the connection.
+async fn failing_server(answers: usize) -> Server {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = Server {
+        port: listener.local_addr().unwrap().port(),
+        requests: Arc::default(),
+        connections: Arc::default(),
+    };
+    let (requests, connections) = (server.requests.clone(), server.connections.clone());
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            connections.fetch_add(1, Ordering::SeqCst);
+            while stream.read(&mut [0; 4096]).await.unwrap_or(0) > 0
+                && requests.fetch_add(1, Ordering::SeqCst) < answers
+            {
+                let answer = b"HTTP/1.1 204 No Content\r\n\r\n";
+                stream.write_all(answer).await.unwrap();
+            }
+        }
+    });
+    server
+}
+
+#[tokio::test]
+async fn a_request_is_resent_only_once_and_never_after_a_new_connection() {
+    for (answers, requests, connections) in [(0, 1, 1), (1, 3, 2)] {
+        let (server, client) = (failing_server(answers).await, keep_alive_client());
+        let post = FetchRequest {
+            method: Method::Post,
+            ..server.get("/")
+        };
+        for _ in 0..answers {
+            client.fetch(post.clone()).await.unwrap();
+        }
+        let error = client.fetch(post).await.unwrap_err();
+        assert_eq!(
+            sekali_model::error::chain(&error),
+            "connection failed: connection closed before message completed"
+        );
+        assert_eq!(server.requests(), requests);
+        assert_eq!(server.connections.load(Ordering::SeqCst), connections);
+    }
+}
+
+fn transport() -> Transport {
+    let connector = Connector {
+        tls: tls_connector(None).unwrap(),
+        allows_private: true,
+        timeout_per_address: Duration::from_secs(30),
+    };
+    Transport::new(connector, 100)
+}
+
+#[tokio::test]
+async fn an_old_connection_is_not_reused() {
+    let (server, mut transport) = (Server::start(None).await, transport());
+    transport.max_age = Duration::ZERO;
+    let get = http::Request::get(server.get("/").url)
+        .body(Full::default())
+        .unwrap();
+    for _ in 0..3 {
+        transport.send(get.clone()).await.unwrap();
+    }
+    assert_eq!(server.connections.load(Ordering::SeqCst), 3);
+}
+
+#[tokio::test]
+async fn a_plain_send_is_never_repeated() {
+    let (server, transport) = (failing_server(1).await, transport());
+    let post = http::Request::post(server.get("/").url)
+        .body(Full::default())
+        .unwrap();
+    transport.send(post.clone()).await.unwrap();
+    let error = transport.send(post).await.unwrap_err();
+    assert!(matches!(error, FetchError::Exchange(_)), "{error:?}");
+    assert_eq!(server.requests(), 2);
+    assert_eq!(server.connections.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test]
+async fn a_pooled_private_connection_does_not_serve_a_stricter_policy() {
+    let (server, client) = (Server::start(None).await, keep_alive_client());
+    let allowed = server.get("/");
+    client.fetch(allowed.clone()).await.unwrap();
+    let strict = policy(&format!("127.0.0.1:{}", server.port)).allow_http();
+    let refused = FetchRequest::get(allowed.url, Arc::new(strict));
+    assert_eq!(code(&client, refused).await, "address_not_allowed");
+    assert_eq!(server.requests(), 1);
+    assert_eq!(server.connections.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test]
+async fn a_cancelled_request_is_not_sent_to_its_end() {
+    /// More than the sockets' buffers hold.
+    const LEN: usize = 64 << 20;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let host = listener.local_addr().unwrap().to_string();
+    let policy = Arc::new(policy(&host).allow_http().allow_private());
+    let post = FetchRequest::post(format!("http://{host}/"), vec![0; LEN].into(), policy);
+    let client = keep_alive_client();
+    let first_byte = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.read_u8().await.unwrap();
+        stream
+    };
+    let mut stream = tokio::select! {
+        stream = first_byte => stream,
+        answer = client.fetch(post) => panic!("{answer:?}"),
+    };
+    let received = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
+    assert!(received.unwrap() < LEN as u64);
+}
+
+#[tokio::test]
+async fn a_timeout_closes_the_connection() {
+    for answer in ["", "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nh"] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let host = listener.local_addr().unwrap().to_string();
+        let policy = Arc::new(policy(&host).allow_http().allow_private());
+        let get = FetchRequest::get(format!("http://{host}/"), policy);
+        let limits = FetchLimits {
+            within: Duration::from_millis(500),
+            keep_alive: true,
+            ..FetchLimits::default()
+        };
+        let client = FetchClient::new(limits, None).unwrap();
+        let serve_until_closed = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            stream.read_u8().await.unwrap();
+            stream.write_all(answer.as_bytes()).await.unwrap();
+            stream.read_to_end(&mut Vec::new()).await.unwrap();
+        };
+        let closed = tokio::time::timeout(Duration::from_secs(30), serve_until_closed);
+        let (code, closed) = tokio::join!(code(&client, get), closed);
+        assert_eq!((code, closed), ("timeout", Ok(())), "{answer}");
+    }
+}
+
 #[test]
 fn a_ca_file_must_contain_a_certificate() {
     assert!(FetchClient::new(FetchLimits::default(), Some(b"")).is_err());

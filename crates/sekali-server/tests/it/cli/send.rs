@@ -182,7 +182,13 @@ fn the_server_certificate_is_verified() {
         alone(&client, &[&first[..], more, &own].concat())
     };
     send(&["--ca-file", "ca.pem"]).assert(0, "accepted");
-    send(&[]).assert(1, "did not prove itself");
+    send(&[]).assert(
+        1,
+        &format!(
+            "TLS handshake with localhost:{} failed: invalid peer",
+            server.port
+        ),
+    );
     send(&["--ca-file", "one.json"]).assert(1, "no certificate");
     assert_eq!(server.requests.load(std::sync::atomic::Ordering::SeqCst), 1);
 }

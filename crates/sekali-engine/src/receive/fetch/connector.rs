@@ -1,0 +1,107 @@
+//! Opens connections for hyper-util's client: resolves the host, checks its addresses, connects and starts TLS.
+//!
+//! A host is resolved once per connection, and only those addresses are tried, which prevents DNS rebinding. This
+//! replaces hyper-util's `HttpConnector`, which does not show a literal IP address to its resolver.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use http::Uri;
+use http::uri::Scheme;
+use hyper_util::rt::TokioIo;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::{TlsConnector, rustls};
+
+use super::FetchError;
+use super::address::is_public;
+use super::stream::Stream;
+
+/// If another connection becomes idle first, the pool finishes this one in the background, beyond any request's timeout.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How connections are opened.
+#[derive(Clone)]
+pub struct Connector {
+    /// Verifies the servers of `https` URLs.
+    pub tls: TlsConnector,
+    /// Whether a host may have addresses outside of the public internet.
+    pub allows_private: bool,
+    /// How long to wait for one address before the next is tried.
+    pub timeout_per_address: Duration,
+}
+
+impl Connector {
+    async fn open(&self, uri: &Uri) -> Result<Stream, FetchError> {
+        let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
+        let addresses = self.resolve(host, port).await?;
+        let socket = self.connect(addresses).await.map_err(connect_error)?;
+        socket.set_nodelay(true).map_err(connect_error)?;
+        if !is_tls {
+            return Ok(Stream::new(socket));
+        }
+        let name = ServerName::try_from(host.to_owned()).map_err(connect_error)?;
+        timeout(HANDSHAKE_TIMEOUT, self.tls.connect(name, socket))
+            .await
+            .map_err(connect_error)?
+            .map(Stream::new)
+            .map_err(handshake_error)
+    }
+
+    /// Returns the addresses of a name or a literal address. Refuses the host if any of them is not allowed.
+    async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, FetchError> {
+        let found = lookup_host((host, port)).await.map_err(connect_error)?;
+        let addresses: Vec<_> = found.collect();
+        if !self.allows_private && !addresses.iter().all(|address| is_public(address.ip())) {
+            return Err(FetchError::AddressNotAllowed);
+        }
+        Ok(addresses)
+    }
+
+    /// Connects to the first address that is reachable.
+    async fn connect(&self, addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+        let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
+        for address in addresses {
+            match timeout(self.timeout_per_address, TcpStream::connect(address)).await {
+                Ok(Ok(socket)) => return Ok(socket),
+                Ok(Err(error)) => last = error,
+                Err(elapsed) => last = elapsed.into(),
+            }
+        }
+        Err(last)
+    }
+}
+
+impl tower::Service<Uri> for Connector {
+    type Response = TokioIo<Stream>;
+    type Error = FetchError;
+    type Future = BoxFuture<'static, Result<Self::Response, FetchError>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), FetchError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let connector = self.clone();
+        Box::pin(async move { connector.open(&uri).await.map(TokioIo::new) })
+    }
+}
+
+fn connect_error(cause: impl std::error::Error + Send + Sync + 'static) -> FetchError {
+    FetchError::Connect(Arc::new(cause))
+}
+
+/// Distinguishes a TLS error from a connection that broke during the handshake.
+fn handshake_error(error: io::Error) -> FetchError {
+    match error.downcast::<rustls::Error>() {
+        Ok(error) => FetchError::Tls(Arc::new(error)),
+        Err(error) => connect_error(error),
+    }
+}
