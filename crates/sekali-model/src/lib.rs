@@ -4,6 +4,7 @@
 //! Programs depend on `sekali`.
 
 pub mod answers;
+pub mod backoff;
 pub mod clock;
 pub mod error;
 pub mod event;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::backoff::Backoff;
+
 /// The smallest delay, so that jitter never turns retries into a busy loop.
 const MIN_DELAY: Duration = Duration::from_millis(100);
 
@@ -40,15 +42,11 @@ impl Retry {
 
     /// Returns the delay after the `attempt`-th failure, ignoring `max_attempts`.
     pub fn delay(&self, attempt: u32, jitter: f64) -> Duration {
-        let factor = 1u32
-            .checked_shl(attempt.saturating_sub(1))
-            .filter(|factor| *factor != 0)
-            .unwrap_or(u32::MAX);
-        let ceiling = self
-            .base
-            .saturating_mul(factor)
-            .min(self.cap)
-            .max(MIN_DELAY);
+        let backoff = Backoff {
+            first: self.base,
+            cap: self.cap,
+        };
+        let ceiling = backoff.delay(attempt.saturating_sub(1)).max(MIN_DELAY);
         MIN_DELAY + (ceiling - MIN_DELAY).mul_f64(jitter.clamp(0.0, 1.0))
     }
 }

@@ -9,10 +9,13 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt as _;
 use tokio::task::JoinHandle;
 
+use crate::backoff::Backoff;
 use crate::in_flight::InFlight;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const PAUSES: Backoff = Backoff {
+    first: Duration::from_millis(100),
+    cap: Duration::from_secs(5),
+};
 /// A run of this length resets the backoff.
 const HEALTHY_AFTER: Duration = Duration::from_secs(30);
 
@@ -61,17 +64,17 @@ impl Supervisor {
         task: &'static str,
         mut start: impl FnMut() -> F,
     ) {
-        let mut pause = Duration::ZERO;
+        let mut restarts = 0;
         loop {
             let began = Instant::now();
             if AssertUnwindSafe(start()).catch_unwind().await.is_ok() {
                 return;
             }
-            pause = if began.elapsed() > HEALTHY_AFTER {
-                FIRST_PAUSE
-            } else {
-                (pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE)
-            };
+            if began.elapsed() > HEALTHY_AFTER {
+                restarts = 0;
+            }
+            let pause = PAUSES.delay(restarts);
+            restarts += 1;
             let _down = self.down.enter(usize::from(self.is_vital));
             // The log itself may be what panics.
             let _ = std::panic::catch_unwind(|| {

@@ -4,15 +4,17 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use sekali_model::backoff::Backoff;
 use sekali_model::reason::Reason;
 
 use crate::sources::outbox::Answer;
 
 /// The number of consecutive failures that starts a pause.
 const FAILURE_THRESHOLD: u32 = 5;
-/// The length of the first pause. Each further one doubles.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const MAX_PAUSE: Duration = Duration::from_secs(60);
+const PAUSES: Backoff = Backoff {
+    first: Duration::from_secs(1),
+    cap: Duration::from_secs(60),
+};
 
 #[derive(Default)]
 pub(super) struct Health(Mutex<HealthState>);
@@ -60,11 +62,12 @@ impl Health {
         if is_paused || (state.pauses == 0 && state.failures < FAILURE_THRESHOLD) {
             return;
         }
-        let pause = FIRST_PAUSE * 2_u32.saturating_pow(state.pauses.min(10));
         // Jitter keeps the nodes from probing at the same moment.
-        let pause = pause.min(MAX_PAUSE).mul_f64(0.5 + fastrand::f64() / 2.0);
+        let pause = PAUSES
+            .delay(state.pauses)
+            .mul_f64(0.5 + fastrand::f64() / 2.0);
         // The message itself waits for the full `Retry-After`, but the destination may be probed earlier.
-        let retry_after = failure.retry_after.unwrap_or_default().min(MAX_PAUSE);
+        let retry_after = failure.retry_after.unwrap_or_default().min(PAUSES.cap);
         let pause = pause.max(retry_after);
         state.pauses += 1;
         state.until = Some(Instant::now() + pause);
@@ -96,7 +99,7 @@ mod tests {
         }
         assert!(!health.is_paused());
         let pause = record(&health, &failure).flatten().unwrap();
-        assert!(pause >= FIRST_PAUSE / 2 && pause <= FIRST_PAUSE);
+        assert!(pause >= PAUSES.first / 2 && pause <= PAUSES.first);
         assert!(health.is_paused());
         assert_eq!(record(&health, &failure), None, "it was already in flight");
         assert_eq!(record(&health, &Answer::refused("never")), None);

@@ -7,6 +7,7 @@
 use std::time::{Duration, Instant};
 
 use sekali_db::Store;
+use sekali_model::backoff::Backoff;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use tokio::sync::watch;
@@ -150,21 +151,23 @@ impl Poller {
 
 /// Decides how long the poller sleeps.
 struct PollTimer {
-    interval: Duration,
-    max_backoff: Duration,
-    backoff: Duration,
+    backoff: Backoff,
+    /// The number of consecutive polls that allowed backing off.
+    idle_polls: u32,
     next_due: Duration,
 }
 
 impl PollTimer {
     fn new(interval: Duration, shortest_lease: Duration) -> Self {
         Self {
-            interval,
-            max_backoff: interval
-                .saturating_mul(MAX_BACKOFF)
-                .min(shortest_lease)
-                .max(interval),
-            backoff: interval,
+            backoff: Backoff {
+                first: interval,
+                cap: interval
+                    .saturating_mul(MAX_BACKOFF)
+                    .min(shortest_lease)
+                    .max(interval),
+            },
+            idle_polls: 0,
             next_due: Duration::MAX,
         }
     }
@@ -176,15 +179,17 @@ impl PollTimer {
             .filter(|after| !after.is_zero())
             .min()
             .unwrap_or(Duration::MAX);
-        self.backoff = if may_back_off {
-            self.backoff.saturating_mul(2).min(self.max_backoff)
+        self.idle_polls = if may_back_off {
+            self.idle_polls.saturating_add(1)
         } else {
-            self.interval
+            0
         };
     }
 
     fn next_sleep(&self) -> Duration {
-        self.backoff.min(self.next_due.max(MIN_SLEEP))
+        self.backoff
+            .delay(self.idle_polls)
+            .min(self.next_due.max(MIN_SLEEP))
     }
 }
 

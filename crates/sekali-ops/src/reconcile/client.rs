@@ -10,6 +10,7 @@ use jiff::fmt::rfc2822;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::receive::fetch::FetchError;
+use sekali_model::backoff::Backoff;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_verify::api::{Auth, RateHeaders};
@@ -22,8 +23,11 @@ use super::setup::LIMITS;
 use super::{OnProgress, Progress, Reconciler};
 use crate::reconcile::store::{PauseApi, ReadApiPause};
 
-/// The first delay after a failure. It doubles each time.
-const BACKOFF: Duration = Duration::from_millis(500);
+/// The delays after failures, and after rate limits that name no time.
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(500),
+    cap: MAX_PAUSE,
+};
 /// How often a request is repeated after a server error or a lost connection.
 const MAX_RETRIES: u32 = 4;
 /// How often a request is repeated after a rate limit. Without a hint from the provider, that takes two minutes.
@@ -137,9 +141,7 @@ impl<'r> Client<'r> {
             self.wait_for_turn().await?;
             match self.send_once(target, request.clone()).await {
                 Ok(response) => {
-                    let is_limited = self
-                        .record_pause(&response, BACKOFF * (1 << pauses))
-                        .await?;
+                    let is_limited = self.record_pause(&response, BACKOFF.delay(pauses)).await?;
                     if is_limited && pauses < MAX_PAUSES {
                         pauses += 1;
                         continue;
@@ -160,7 +162,7 @@ impl<'r> Client<'r> {
                     );
                 }
             }
-            sleep(BACKOFF * (1 << retries)).await;
+            sleep(BACKOFF.delay(retries)).await;
             retries += 1;
         }
     }
