@@ -19,5 +19,6 @@ pub mod pattern;
 pub mod private;
 pub mod reason;
 pub mod retry;
+pub mod retry_after;
 pub mod supervisor;
 pub mod warning;

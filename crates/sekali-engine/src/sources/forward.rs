@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use jiff::fmt::rfc2822;
 use sekali_model::error::Failure;
 use sekali_model::event::{ClaimedEvent, StoredAnswer};
 use sekali_model::reason::Reason;
+use sekali_model::retry_after::{self, Syntax};
 use sekali_verify::{Outgoing, Preset, Secret, Settings, Span, Verifier, Window};
 use serde::Deserialize;
 
@@ -260,24 +260,21 @@ impl Forward {
 /// The upper limit on an application's `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
-/// Parses `Retry-After` as seconds or a date. A date is relative to the response's `Date` header, or else to `now_ms`.
+/// Returns the delay that an application asks for, if it asks for one.
 pub(crate) fn retry_after(answer: &StoredAnswer, now_ms: i64) -> Option<Duration> {
     let header = |name: &str| {
         answer
             .headers
             .iter()
-            .find_map(|(key, value)| (key == name).then_some(value.trim()))
+            .find_map(|(key, value)| (key == name).then_some(value.as_str()))
     };
-    let wait = header("retry-after")?;
-    let date = |text: &str| Some(rfc2822::parse(text).ok()?.timestamp().as_second());
-    let seconds = if !wait.is_empty() && wait.bytes().all(|byte| byte.is_ascii_digit()) {
-        wait.parse().unwrap_or(u64::MAX)
-    } else {
-        let now = header("date").and_then(date).unwrap_or(now_ms / 1000);
-        u64::try_from(date(wait)?.saturating_sub(now)).ok()?
-    };
-    let wait = Duration::from_secs(seconds).min(MAX_RETRY_AFTER);
-    (!wait.is_zero()).then_some(wait)
+    let wait = retry_after::parse(
+        header("retry-after")?,
+        header("date"),
+        now_ms,
+        Syntax::Standard,
+    )?;
+    (!wait.is_zero()).then_some(wait.min(MAX_RETRY_AFTER))
 }
 
 /// Returns the part of a final response that is stored, or a retryable failure for any other result.

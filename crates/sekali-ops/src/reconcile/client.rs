@@ -6,15 +6,14 @@ use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, Method, StatusCode};
 use http_body_util::Full;
-use jiff::fmt::rfc2822;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::receive::fetch::FetchError;
 use sekali_model::backoff::Backoff;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
+use sekali_model::retry_after::{self, Syntax};
 use sekali_verify::api::{Auth, RateHeaders};
-use sekali_verify::{NumberUnit, parse_any};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::auth::{self, Credential};
@@ -265,24 +264,13 @@ fn requested_pause(
     rate: Option<&RateHeaders>,
     now_ms: i64,
 ) -> Option<Duration> {
-    /// A smaller time is a delay. This one is in 2001.
-    const EARLIEST_MS: i64 = 1_000_000_000_000;
     let text = |name: &str| Some(headers.get(name)?.to_str().ok()?.trim());
-    let time = |name: &str| match rfc2822::parse(text(name)?) {
-        Ok(date) => Some(date.timestamp().as_millisecond()),
-        Err(_) => Some(parse_any(text(name)?, NumberUnit::Auto, None)? / 1_000_000),
-    };
-    // The provider's own clock decides when its limit ends.
-    let now_ms = time("date").unwrap_or(now_ms);
+    let delay = |name: &str| retry_after::parse(text(name)?, text("date"), now_ms, Syntax::Lenient);
     let reset = rate
         .filter(|rate| text(&rate.remaining) == Some("0"))
-        .and_then(|rate| time(&rate.reset));
-    let delay_ms = [time("retry-after"), reset]
-        .into_iter()
-        .flatten()
-        .map(|ms| if ms < EARLIEST_MS { ms } else { ms - now_ms })
-        .max()?;
-    Some(Duration::from_millis(delay_ms.try_into().unwrap_or(0)).min(MAX_PAUSE))
+        .and_then(|rate| delay(&rate.reset));
+    let longest = [delay("retry-after"), reset].into_iter().flatten().max()?;
+    Some(longest.min(MAX_PAUSE))
 }
 
 #[cfg(test)]
