@@ -119,7 +119,7 @@ impl<'r> Client<'r> {
             let response = self.send(path, Some(form), &credential).await?;
             credential = self
                 .json(&response)?
-                .child("access_token")
+                .member("access_token")
                 .and_then(|token| Credential::bearer(&token.text()))
                 .ok_or_else(|| reconciler.api_error("returned no access token"))?;
         }

@@ -23,18 +23,16 @@ impl<'j> Item<'j> {
 
     /// Returns the value at a pointer, unless it is null.
     pub(super) fn at(self, pointer: &Pointer) -> Option<Self> {
-        pointer
-            .tokens()
-            .iter()
-            .try_fold(self, |value, token| value.child(token))
+        Self::unless_null(pointer.find_raw(self.0)?)
     }
 
-    pub(super) fn child(self, name: &str) -> Option<Self> {
-        let child = match self.members() {
-            Some(members) => Self(members.get(name)?),
-            None => *self.elements()?.get(name.parse::<usize>().ok()?)?,
-        };
-        (child.0.get() != "null").then_some(child)
+    /// Returns a member of an object, unless it is null.
+    pub(super) fn member(self, name: &str) -> Option<Self> {
+        Self::unless_null(self.members()?.get(name)?)
+    }
+
+    fn unless_null(value: &'j RawValue) -> Option<Self> {
+        (value.get() != "null").then_some(Self(value))
     }
 
     pub(super) fn members(self) -> Option<HashMap<String, &'j RawValue>> {

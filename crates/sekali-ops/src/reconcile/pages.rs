@@ -206,7 +206,7 @@ pub(super) fn with_window(values: &Settings, window: &Window) -> Settings {
 
 /// Returns whether a response is an object that reports no error.
 fn is_plain_object(page: Item<'_>) -> bool {
-    let has = |name: &&str| page.child(name).is_some_and(|value| value.text() != "[]");
+    let has = |name: &&str| page.member(name).is_some_and(|value| value.text() != "[]");
     page.members().is_some() && !["error", "errors", "message"].iter().any(has)
 }
 
@@ -214,8 +214,8 @@ fn link_in_body(links: Item<'_>) -> Option<String> {
     let link = match links.elements() {
         Some(all) => all
             .iter()
-            .find(|link| link.child("rel").is_some_and(|rel| rel.text() == "next"))?
-            .child("href")?,
+            .find(|link| link.member("rel").is_some_and(|rel| rel.text() == "next"))?
+            .member("href")?,
         None => links,
     };
     Some(link.text())

@@ -3,10 +3,12 @@
 //! A pointer selects one value and has no wildcards. It is validated when parsed, so a mistake in the configuration is
 //! reported before the first event arrives.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::str::FromStr;
 
 use serde::Deserialize;
+use serde_json::value::RawValue;
 use thiserror::Error;
 
 use super::{Ambiguous, Json};
@@ -34,39 +36,40 @@ impl Pointer {
         &self,
         document: &'j Json<'a>,
     ) -> Result<Option<&'j Json<'a>>, Ambiguous> {
-        let mut found = document;
-        for (index, step) in self.steps.iter().enumerate() {
-            let next = match found {
-                Json::Object(members) => {
-                    member(members, step).map_err(|DuplicateKey| self.ambiguous(index))?
-                }
-                Json::Array(items) => array_index(step).and_then(|index| items.get(index)),
-                _ => None,
-            };
-            let Some(next) = next else {
-                return Ok(None);
-            };
-            found = next;
+        match self.walk(document) {
+            Walk::Found(value) => Ok(Some(value)),
+            Walk::EndsAt(_) => Ok(None),
+            Walk::DuplicateKey { step } => Err(self.ambiguous(step)),
         }
-        Ok(Some(found))
+    }
+
+    /// Finds a value in unparsed JSON, so that it keeps its bytes. Of duplicate keys, the last one counts.
+    #[doc(hidden)]
+    pub fn find_raw<'j>(&self, document: &'j RawValue) -> Option<&'j RawValue> {
+        match self.walk(document) {
+            Walk::Found(value) => Some(value),
+            Walk::EndsAt(_) | Walk::DuplicateKey { .. } => None,
+        }
     }
 
     /// Returns whether the document explicitly clears the value: the path reaches a null, or goes past the end of an
     /// array. A missing object key does not clear it.
     pub fn is_cleared_in(&self, document: &Json<'_>) -> bool {
-        let mut found = document;
-        for step in &self.steps {
-            let next = match found {
-                Json::Object(members) => member(members, step).ok().flatten(),
-                Json::Array(items) => array_index(step).and_then(|index| items.get(index)),
-                _ => None,
+        matches!(
+            self.walk(document),
+            Walk::Found(Json::Null) | Walk::EndsAt(Json::Null | Json::Array(_))
+        )
+    }
+
+    fn walk<N: Node>(&self, mut node: N) -> Walk<N> {
+        for (step, token) in self.steps.iter().enumerate() {
+            node = match node.child(token) {
+                Ok(Some(child)) => child,
+                Ok(None) => return Walk::EndsAt(node),
+                Err(DuplicateKey) => return Walk::DuplicateKey { step },
             };
-            match next {
-                Some(next) => found = next,
-                None => return matches!(found, Json::Null | Json::Array(_)),
-            }
         }
-        *found == Json::Null
+        Walk::Found(node)
     }
 
     /// Creates the error for a duplicate key at step `index`.
@@ -124,7 +127,46 @@ pub enum PointerError {
     BadEscape(String),
 }
 
+/// Where a pointer leads.
+enum Walk<N> {
+    Found(N),
+    /// This value lacks the next key or index.
+    EndsAt(N),
+    DuplicateKey {
+        step: usize,
+    },
+}
+
 struct DuplicateKey;
+
+/// A JSON value that a pointer can descend into.
+trait Node: Copy {
+    /// Returns the member of an object, or the item of an array, that a token names.
+    fn child(self, token: &str) -> Result<Option<Self>, DuplicateKey>;
+}
+
+impl Node for &Json<'_> {
+    fn child(self, token: &str) -> Result<Option<Self>, DuplicateKey> {
+        match self {
+            Json::Object(members) => member(members, token),
+            Json::Array(items) => Ok(array_index(token).and_then(|index| items.get(index))),
+            _ => Ok(None),
+        }
+    }
+}
+
+impl Node for &RawValue {
+    fn child(self, token: &str) -> Result<Option<Self>, DuplicateKey> {
+        Ok(
+            match serde_json::from_str::<HashMap<String, Self>>(self.get()) {
+                Ok(mut members) => members.remove(token),
+                Err(_) => serde_json::from_str::<Vec<Self>>(self.get())
+                    .ok()
+                    .and_then(|items| items.get(array_index(token)?).copied()),
+            },
+        )
+    }
+}
 
 fn member<'j, 'a>(
     members: &'j [(super::Text<'a>, Json<'a>)],
@@ -213,6 +255,18 @@ mod tests {
         assert_eq!(at("/x/a/b"), "/x/a");
         assert_eq!(at("/y"), "/y");
         assert_eq!(document.get(&pointer("/x/b")), Ok(Some(&Json::Number("2"))));
+    }
+
+    #[test]
+    fn unparsed_values_keep_their_bytes() {
+        let document: &RawValue =
+            serde_json::from_str(r#"{"a":[0, { "b" : "\u0061" }],"c":1,"c":2}"#).unwrap();
+        let find = |text: &str| pointer(text).find_raw(document).map(RawValue::get);
+        assert_eq!(find("/a/1"), Some(r#"{ "b" : "\u0061" }"#));
+        assert_eq!(find("/c"), Some("2"));
+        for text in ["/b", "/a/2", "/a/01", "/a/0/b"] {
+            assert_eq!(find(text), None, "{text}");
+        }
     }
 
     #[test]
