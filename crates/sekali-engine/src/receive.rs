@@ -36,7 +36,7 @@ mod handshake;
 mod hooks;
 mod idempotency;
 mod keys;
-mod origin;
+mod proxies;
 mod public_url;
 mod store_health;
 mod throttle;

@@ -1,4 +1,6 @@
-//! Every limit of the engine, with its default and its reason.
+//! The limits on stored values, and the bounds on the engine's queues, batches and times.
+//!
+//! A limit that only one module needs is a constant in that module.
 
 use std::time::Duration;
 

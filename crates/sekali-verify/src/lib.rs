@@ -34,13 +34,13 @@ mod compat;
 mod context;
 mod diagnose;
 mod documents;
+mod fetched_keys;
 mod handshake;
 pub mod json;
 mod jwt;
 mod key;
 mod map;
 mod message;
-mod outside;
 mod place;
 mod preset;
 mod problem;
@@ -63,10 +63,10 @@ pub use batch::{Element, MAX_ELEMENTS, Pattern, TooManyElements, elements};
 pub use compat::*;
 pub use diagnose::{Diagnosis, Finding, Suspect, diagnose};
 pub use documents::{KeyDocument, KeyDocuments, NoDocuments};
+pub use fetched_keys::{is_allowed, matches_label};
 pub use handshake::{Handshake, Reply, all_hold};
 pub use json::{Ambiguous, Json, JsonError, Pointer, PointerError, Text};
 pub use map::{Change, EventIds, Map, Sequence, TimeOffset, VersionIs};
-pub use outside::{is_allowed, matches_label};
 pub use place::{OneOrMany, Path, PathStep, Piece, ValueSource, ValueSources};
 pub use preset::{
     AnswerRules, EntityNaming, FieldKind, MapRule, Missing, PayloadObject, Payloads, Preset,

@@ -17,13 +17,13 @@ use crate::place::ValueSource;
 mod algorithm;
 mod consistency;
 mod declaration;
+mod fetched_keys;
 mod message;
-mod outside;
 
 pub use algorithm::{Algorithm, Coverage, Encoding, KeyForm};
 pub(crate) use declaration::{DeclarationError, FieldDeclaration};
+pub use fetched_keys::{JwtRules, KeyUrl, OutsideKeys};
 pub use message::{MessageParameter, MessageRules};
-pub use outside::{JwtRules, KeyUrl, OutsideKeys};
 
 use declaration::SchemeDeclaration;
 

@@ -17,7 +17,7 @@ use sekali_verify::{Rejection, Verified, payload};
 use super::ReceiverState;
 use super::answer::{HttpAnswer, plain, request_id};
 use super::body::{BodyLimits, receive as receive_body};
-use super::origin::{client_address, public_url};
+use super::proxies::{client_address, public_url};
 use crate::admit::identify::{Arrival, identify};
 use crate::receive::fetch::FetchError;
 use crate::sources::mapping::traceparent;

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_model::clock::millis;
+use sekali_model::event::Delivery;
 use sekali_model::order::EffectOrder;
 use sekali_model::pattern::matches_pattern;
 use sekali_model::reason::Status;
@@ -36,8 +37,9 @@ pub(super) struct Run<'r> {
     pub(super) reader: EntryReader<'r>,
     pub(super) report: Report,
     options: &'r RunOptions,
-    /// An event that is listed before this time may have been applied, although the inbox lacks it.
-    safe_from_ms: i64,
+    /// An event that is listed before this time may have been applied, although the inbox lacks it. `None` if the
+    /// source has received no event and has no `reconcile.start`. Then that is true of every listed event.
+    safe_from_ms: Option<i64>,
     /// Each event's earliest time so far. A log of deliveries has an event once for each attempt.
     seen: HashMap<EventKey, i64>,
     to_fill: Vec<Listed>,
@@ -94,7 +96,7 @@ pub(super) async fn run(
     run.fill_collected().await?;
 
     let mut report = run.report;
-    if run.safe_from_ms == i64::MAX
+    if run.safe_from_ms.is_none()
         && report
             .missing
             .iter()
@@ -146,7 +148,7 @@ async fn safe_from(
     store: &Store,
     since_ms: i64,
     now_ms: i64,
-) -> Result<i64> {
+) -> Result<Option<i64>> {
     let start = match reconciler.settings.start {
         Some(start) => Some(start.as_millisecond()),
         None => {
@@ -163,9 +165,7 @@ async fn safe_from(
     // An old dead letter outlives the keys around it, so the oldest event does not show what was pruned.
     let pruned_until = reconciler.keys_kept_ms.map_or(0, |kept| now_ms - kept);
     // Most logs have whole seconds.
-    Ok(start
-        .map_or(i64::MAX, |start| start / 1000 * 1000)
-        .max(pruned_until))
+    Ok(start.map(|start| (start / 1000 * 1000).max(pruned_until)))
 }
 
 impl Run<'_> {
@@ -248,11 +248,12 @@ impl Run<'_> {
     }
 
     fn is_too_old(&self, event: &Listed) -> bool {
-        event.at_ms < self.safe_from_ms && !self.options.include.contains(&Obstacle::Older)
+        self.safe_from_ms.is_none_or(|safe| event.at_ms < safe)
+            && !self.options.include.contains(&Obstacle::Older)
     }
 
     async fn obstacle(&self, event: &Listed) -> Result<Option<Obstacle>> {
-        let (source, include) = (&self.reconciler.source, &self.options.include);
+        let include = &self.options.include;
         if self.is_too_old(event) {
             return Ok(Some(Obstacle::Older));
         }
@@ -262,31 +263,39 @@ impl Run<'_> {
         if event.is_redacted && !include.contains(&Obstacle::Redacted) {
             return Ok(Some(Obstacle::Redacted));
         }
-        let is_ordered_by_arrival = !delivery.event.position.is_placed()
-            && source.mapping.sequence.is_none()
-            && source
-                .effects_for(&delivery.event.event_type)
-                .any(|effect| effect.order() == EffectOrder::LatestWins);
-        if is_ordered_by_arrival
-            && !include.contains(&Obstacle::Overtaken)
-            && let Some(entity) = delivery.entity()
-            && self
-                .store
-                .read(IsChangedSince {
-                    entity,
-                    at_ms: event.at_ms,
-                })
-                .await?
+        if !include.contains(&Obstacle::Overtaken)
+            && self.would_overwrite(delivery, event.at_ms).await?
         {
             return Ok(Some(Obstacle::Overtaken));
         }
         Ok(None)
     }
 
+    /// Returns whether filling an event would overwrite a change made after `listed_at_ms`. An event without a time or
+    /// version is ordered by its arrival, so it would count as the newest.
+    async fn would_overwrite(&self, delivery: &Delivery, listed_at_ms: i64) -> Result<bool> {
+        let source = &self.reconciler.source;
+        let is_ordered_by_arrival = !delivery.event.position.is_placed()
+            && source.mapping.sequence.is_none()
+            && source
+                .effects_for(&delivery.event.event_type)
+                .any(|effect| effect.order() == EffectOrder::LatestWins);
+        if is_ordered_by_arrival && let Some(entity) = delivery.entity() {
+            self.store
+                .read(IsChangedSince {
+                    entity,
+                    at_ms: listed_at_ms,
+                })
+                .await
+        } else {
+            Ok(false)
+        }
+    }
+
     async fn fill_collected(&mut self) -> Result<()> {
         self.to_fill_bytes = 0;
         let collected = std::mem::take(&mut self.to_fill);
-        // Some were only on their way.
+        // Look them up again, since their webhooks may have arrived while the log was read.
         let mut events = Vec::new();
         for mut event in self.keep_missing(collected).await? {
             // A later page may have had an earlier attempt.

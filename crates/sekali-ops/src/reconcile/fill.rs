@@ -18,7 +18,7 @@ use super::compare::Run;
 use super::listed::{EntryReader, Listed};
 use super::pages::Pages;
 use super::{MissingEvent, Progress, Recovery};
-use crate::reconcile::store::TakeIn;
+use crate::reconcile::store::AdmitListed;
 
 /// How long a run asks for resends. GitLab allows five a minute, so a long outage would take days to fill.
 const RESEND_FOR: Duration = Duration::from_mins(5);
@@ -44,7 +44,7 @@ impl Run<'_> {
                 bytes <= BATCH_BYTES
             });
             let (batch, later) = rest.split_at(fitting.count().max(1));
-            self.take_in(batch).await?;
+            self.admit(batch).await?;
             rest = later;
         }
         Ok(())
@@ -153,7 +153,7 @@ impl Run<'_> {
         Ok(missing)
     }
 
-    async fn take_in(&mut self, events: &[Listed]) -> Result<()> {
+    async fn admit(&mut self, events: &[Listed]) -> Result<()> {
         // They arrive now, not when they were listed. Searches by time rely on arrival times that rise.
         let (received_at, started) = (Clock::System.now_ms(), std::time::Instant::now());
         let deliveries = events
@@ -167,7 +167,7 @@ impl Run<'_> {
             .collect();
         for (receipt, event) in self
             .store
-            .write(TakeIn(deliveries))
+            .write(AdmitListed(deliveries))
             .await?
             .iter()
             .zip(events)

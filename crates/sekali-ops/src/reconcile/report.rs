@@ -48,7 +48,7 @@ pub enum Obstacle {
     Older,
     /// The provider removed values from its payload.
     Redacted,
-    /// It is ordered by arrival, so it would overwrite what a later event wrote.
+    /// It has no time or version, and its entity has changed since it was listed. It would overwrite that change.
     Overtaken,
     /// The provider has no payload for it, or one that the source refuses.
     NoPayload,

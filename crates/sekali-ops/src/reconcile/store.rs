@@ -3,7 +3,9 @@
 mod compare;
 mod state;
 
-pub(crate) use compare::{EventKey, FindOldest, FindStatuses, HasTenants, IsChangedSince, TakeIn};
+pub(crate) use compare::{
+    AdmitListed, EventKey, FindOldest, FindStatuses, HasTenants, IsChangedSince,
+};
 pub(crate) use state::{
     FinishRun, LeaseRun, PauseApi, ReadApiPause, RenewRun, RunLease, RunStart, SaveMissing,
 };

@@ -8,8 +8,8 @@ use super::KeyedScheme;
 use crate::batch::elements;
 use crate::context::{SigningInputs, VerificationContext, with_and_without_port};
 use crate::documents::KeyDocuments;
+use crate::fetched_keys;
 use crate::key::Key;
-use crate::outside;
 use crate::problem::{SignatureProblem, TimestampProblem};
 use crate::rejection::Rejection;
 use crate::scheme::{Algorithm, KeyForm, RequestField, Time};
@@ -165,11 +165,11 @@ impl SchemeAttempt<'_> {
         else {
             return Ok(None);
         };
-        let document = outside::document(rules, context, "")?;
+        let document = fetched_keys::document(rules, context, "")?;
         let Some(pem) = self.documents.find(&document) else {
             return Err(Rejection::KeyNeeded(Box::new(document)));
         };
-        let info = outside::certified_key(&pem, rules, self.documents, self.now_ms)?;
+        let info = fetched_keys::certified_key(&pem, rules, self.documents, self.now_ms)?;
         let key = Key::from_spki(&info).ok_or(SignatureProblem::UntrustedKey)?;
         Ok(Some(key))
     }

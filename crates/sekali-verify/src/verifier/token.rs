@@ -5,10 +5,10 @@ use bytes::Bytes;
 use super::attempt::SchemeAttempt;
 use crate::context::VerificationContext;
 use crate::documents::KeyDocument;
+use crate::fetched_keys;
 use crate::json::Json;
 use crate::jwt::{self, Jwt};
 use crate::key::Key;
-use crate::outside;
 use crate::problem::SignatureProblem;
 use crate::rejection::Rejection;
 use crate::scheme::{RequestField, Time};
@@ -86,7 +86,7 @@ impl SchemeAttempt<'_> {
                 Err(SignatureProblem::UntrustedKey.into())
             };
         };
-        let document = outside::document(rules, context, &header.kid)?;
+        let document = fetched_keys::document(rules, context, &header.kid)?;
         let Some(set) = self.documents.find(&document) else {
             return Err(Rejection::KeyNeeded(Box::new(document)));
         };

@@ -137,9 +137,9 @@ impl Transaction for IsChangedSince {
 }
 
 /// Admits listed events like deliveries. It needs no running engine, so a command can do it beside the server.
-pub(crate) struct TakeIn(pub(crate) Arc<[Delivery]>);
+pub(crate) struct AdmitListed(pub(crate) Arc<[Delivery]>);
 
-impl Transaction for TakeIn {
+impl Transaction for AdmitListed {
     type Output = Vec<Receipt>;
     const STEP: &'static str = "store missing events";
 

@@ -59,7 +59,7 @@ impl Proto {
 
 /// Returns the sender's address: the first untrusted one, starting from the peer.
 pub(crate) fn client_address(peer: IpAddr, headers: &HeaderMap, trusted: &Addresses) -> IpAddr {
-    find_origin(peer, headers, trusted).0
+    find_sender(peer, headers, trusted).0
 }
 
 /// Returns the absolute URL that the sender called. Path and query are copied from the request byte for byte.
@@ -73,7 +73,7 @@ pub(crate) fn public_url(parts: &Parts, config: &ReceiverOptions) -> String {
     }
     let peer = super::hooks::peer(&parts.extensions);
     let hop = peer
-        .and_then(|peer| find_origin(peer.ip(), &parts.headers, &config.trusted_proxies).1)
+        .and_then(|peer| find_sender(peer.ip(), &parts.headers, &config.trusted_proxies).1)
         .unwrap_or_default();
     let proto = hop.proto.unwrap_or(Proto::Http);
     let host = hop.host.unwrap_or_else(|| host(&parts.headers, &parts.uri));
@@ -89,7 +89,7 @@ pub(crate) fn public_url(parts: &Parts, config: &ReceiverOptions) -> String {
 ///
 /// A proxy that supports one kind of header passes the other on unchecked. If the two name different senders, either
 /// could be forged, so both are ignored.
-fn find_origin(peer: IpAddr, headers: &HeaderMap, trusted: &Addresses) -> (IpAddr, Option<Hop>) {
+fn find_sender(peer: IpAddr, headers: &HeaderMap, trusted: &Addresses) -> (IpAddr, Option<Hop>) {
     let peer = peer.to_canonical();
     if !trusted.contains(peer) {
         return (peer, None);
