@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use sekali_model::clock::Clock;
 use sekali_model::supervisor::Supervisor;
 use sekali_model::warning::Warning;
 use sqlx::ConnectOptions as _;
@@ -224,6 +225,12 @@ impl Store {
                 supervisor: Supervisor::default(),
             }),
         })
+    }
+
+    /// Returns the clock that the store was opened with.
+    #[doc(hidden)]
+    pub fn clock(&self) -> &Clock {
+        &self.inner.options.clock
     }
 
     /// Returns the supervisor of the tasks that use this store.

@@ -5,7 +5,6 @@ use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use http::header::AUTHORIZATION;
 use http::{HeaderName, HeaderValue};
 use sekali_db::error::{Error, Result};
-use sekali_model::clock::Clock;
 use sekali_verify::api::Auth;
 use serde_json::json;
 use tokio_rustls::rustls::SignatureScheme;
@@ -35,7 +34,7 @@ impl Credential {
 }
 
 /// Reads the key. With OAuth, the result is for the token endpoint.
-pub(super) fn credential(reconciler: &Reconciler) -> Result<Credential> {
+pub(super) fn credential(reconciler: &Reconciler, now_ms: i64) -> Result<Credential> {
     let error =
         |problem: &str| Error::config(format!("source.{}.api.key", reconciler.source.id), problem);
     let key =
@@ -57,7 +56,7 @@ pub(super) fn credential(reconciler: &Reconciler) -> Result<Credential> {
             .ok()
             .and_then(|name| Credential::new(name, key)),
         Auth::JwtIssuer(setting) => match reconciler.values.get(setting) {
-            Some(issuer) => Credential::bearer(&jwt(key, issuer).ok_or_else(|| {
+            Some(issuer) => Credential::bearer(&jwt(key, issuer, now_ms).ok_or_else(|| {
                 error(&format!(
                     "must be an RSA private key in PEM, since api.settings.{setting} is set"
                 ))
@@ -70,8 +69,8 @@ pub(super) fn credential(reconciler: &Reconciler) -> Result<Credential> {
 }
 
 /// Signs a token that is valid for ten minutes, starting a minute ago in case the provider's clock is behind.
-fn jwt(pem: &str, issuer: &str) -> Option<String> {
-    let issued = Clock::System.now_ms() / 1000 - 60;
+fn jwt(pem: &str, issuer: &str, now_ms: i64) -> Option<String> {
+    let issued = now_ms / 1000 - 60;
     let signed = [
         json!({ "alg": "RS256", "typ": "JWT" }),
         json!({ "iss": issuer, "iat": issued, "exp": issued + 600 }),

@@ -10,7 +10,6 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::receive::fetch::FetchError;
 use sekali_model::backoff::Backoff;
-use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::retry_after::{self, Syntax};
 use sekali_verify::api::{Auth, RateHeaders};
@@ -110,7 +109,7 @@ impl<'r> Client<'r> {
 
     async fn log_in(&mut self) -> Result<Credential> {
         let reconciler = self.reconciler;
-        let mut credential = auth::credential(reconciler)?;
+        let mut credential = auth::credential(reconciler, self.store.clock().now_ms())?;
         if let Auth::Oauth(path) = &reconciler.api.auth {
             let form = (
                 "application/x-www-form-urlencoded",
@@ -237,7 +236,7 @@ impl<'r> Client<'r> {
         let asked = requested_pause(
             response.headers(),
             self.reconciler.api.rate.as_ref(),
-            Clock::System.now_ms(),
+            self.store.clock().now_ms(),
         );
         // GitHub also reports a rate limit as 403. If no header says for how long, it wants a minute.
         let is_forbidden = response.status() == StatusCode::FORBIDDEN;

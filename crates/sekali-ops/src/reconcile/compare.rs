@@ -69,6 +69,7 @@ pub(super) async fn run(
         reader: EntryReader {
             reconciler,
             log: &api.log,
+            clock: store.clock(),
             all_effects: options.all_effects,
         },
         report: Report {

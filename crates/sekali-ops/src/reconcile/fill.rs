@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use http::StatusCode;
 use sekali_db::error::Result;
-use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::event::Delivery;
 use sekali_model::reason::Outcome;
@@ -110,7 +109,7 @@ impl Run<'_> {
         let mut pages = Pages::new(
             self.reconciler,
             log,
-            oldest.at_ms..=Clock::System.now_ms().max(oldest.at_ms),
+            oldest.at_ms..=self.store.clock().now_ms().max(oldest.at_ms),
         )?;
         let mut unmatched = HashMap::new();
         for event in events {
@@ -155,7 +154,7 @@ impl Run<'_> {
 
     async fn admit(&mut self, events: &[Listed]) -> Result<()> {
         // They arrive now, not when they were listed. Searches by time rely on arrival times that rise.
-        let (received_at, started) = (Clock::System.now_ms(), std::time::Instant::now());
+        let (received_at, started) = (self.store.clock().now_ms(), std::time::Instant::now());
         let deliveries = events
             .iter()
             .filter_map(|event| event.delivery.clone())

@@ -66,6 +66,7 @@ impl Listed {
 pub(super) struct EntryReader<'r> {
     pub(super) reconciler: &'r Reconciler,
     pub(super) log: &'r Log,
+    pub(super) clock: &'r Clock,
     pub(super) all_effects: bool,
 }
 
@@ -125,7 +126,7 @@ impl EntryReader<'_> {
             .as_ref()
             .is_some_and(|mark| payload.contains(mark));
         let headers = self.headers(item);
-        let now_ms = Clock::System.now_ms();
+        let now_ms = self.clock.now_ms();
         let Some(events) = self.identify(headers.clone(), payload.into(), now_ms) else {
             return vec![bare];
         };

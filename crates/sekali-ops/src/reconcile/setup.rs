@@ -113,7 +113,8 @@ impl Reconciler {
             read_secret,
             keys_kept_ms,
         };
-        auth::credential(&reconciler)?;
+        // This only checks the key, so the time does not matter.
+        auth::credential(&reconciler, 0)?;
         Ok(reconciler)
     }
 }
