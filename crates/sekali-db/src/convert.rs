@@ -12,7 +12,8 @@ mod number;
 mod time;
 
 pub use cell::Cell;
-pub(crate) use column_type::{ColumnType, Vendor};
+pub use column_type::ColumnType;
+pub(crate) use column_type::Vendor;
 use number::{is_number, parse_boolean};
 
 /// What to do with a value.
@@ -63,6 +64,8 @@ impl Converter<'_> {
             ColumnType::Bytes => to_bytea(&text),
             ColumnType::Computed => Conversion::Refused("the database computes this column"),
             ColumnType::Other => Conversion::Doubtful,
+            // SQLite has no such type, and stores any text.
+            ColumnType::Uuid if self.vendor == Vendor::Sqlite => Conversion::Doubtful,
             // The remaining types have no empty value.
             _ if text.trim().is_empty() => Conversion::Becomes(Cell::Null),
             ColumnType::Integer(range) => number::to_integer(cell, &text, range),

@@ -47,7 +47,7 @@ mod statement_batch;
 mod tables;
 
 pub use conn::{Conn, FromColumn, NamedRow, QueryOutput, Row, Value};
-pub use convert::Cell;
+pub use convert::{Cell, ColumnType};
 #[doc(hidden)]
 pub use foreign::{TextRow, query_foreign};
 pub use guard::Interruption;

@@ -244,7 +244,8 @@ impl ChangeMessages {
         let mut changed = Vec::new();
         for seq in &self.seqs {
             let key = self.order_key(conn, *seq).await?;
-            let is_late = self.act == MessageAct::Redrive && is_overtaken(conn, key, *seq).await?;
+            let is_late =
+                self.act == MessageAct::Redrive && is_later_one_sent(conn, key, *seq).await?;
             let values = [
                 Value::Text(status.code()),
                 Value::Text(reason.code()),
@@ -316,7 +317,7 @@ impl Transaction for ReadMessageDestination {
 }
 
 /// Returns whether a later message with the same order key has been sent.
-async fn is_overtaken(conn: &mut Conn<'_>, key: Option<i64>, seq: i64) -> Result<bool> {
+async fn is_later_one_sent(conn: &mut Conn<'_>, key: Option<i64>, seq: i64) -> Result<bool> {
     const LATER: &str = "select 1 from webhook_outbox where order_key = ? and seq > ? and processing_status = 'processed' limit 1";
     let Some(key) = key else { return Ok(false) };
     let later = conn

@@ -130,7 +130,7 @@ enum Command {
     ///
     /// It reads the database, and so covers all nodes. To test whether one process is up, ask its /readyz.
     Status(status::StatusArgs),
-    /// Find the cause of a problem: test secrets, the database, destinations and public URLs
+    /// Diagnose problems with secrets, the database, destinations and public URLs
     Doctor {
         /// Print JSON
         #[arg(long)]
@@ -143,7 +143,7 @@ enum Command {
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Import the event ids that your earlier handler completed, so that their retries are duplicates
+    /// Import the event ids of your earlier handler, so that retries are duplicates
     ///
     /// Reads these columns, of which only the id is required: event_id (or idempotency_key), tenant, event_type, status,
     /// processed_at, response_code, response_body and content_type. Rename others in --query. Rows that failed or are

@@ -11,16 +11,21 @@ pub(crate) enum Vendor {
 }
 
 /// A family of column types with the same conversion rules.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ColumnType {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum ColumnType {
+    /// Text of any kind.
     Text {
+        /// Its greatest length, if it has one.
         max_chars: Option<usize>,
     },
+    /// Whole numbers in a range.
     Integer(RangeInclusive<i128>),
-    /// Decimals and floats, with the number of digits that always fit before the point.
+    /// Decimals and floats.
     Number {
+        /// How many digits always fit before the point.
         whole_digits: i32,
     },
+    /// True or false.
     Boolean,
     /// MySQL's `tinyint(1)`, which is used both as a boolean and as a number.
     Flag(RangeInclusive<i128>),
@@ -28,18 +33,25 @@ pub(crate) enum ColumnType {
     Enum(Vec<String>),
     /// MySQL's `set`.
     Set,
+    /// A day.
     Date,
+    /// A day with a time.
     Timestamp {
+        /// Whether the database converts from other time zones.
         has_zone: bool,
     },
+    /// A UUID.
     Uuid,
+    /// A JSON value.
     Json,
     /// PostgreSQL's `bytea`, and MySQL's binary strings.
     Bytes,
+    /// PostgreSQL's array of another type.
     Array(Box<Self>),
     /// The database computes the column, and takes no value for it.
     Computed,
     /// Anything else, such as `inet`. The database reads the value.
+    #[default]
     Other,
 }
 
@@ -77,7 +89,8 @@ impl ColumnType {
             "smallint" => Self::Integer(range(16)),
             "mediumint" => Self::Integer(range(24)),
             "int" | "integer" => Self::Integer(range(32)),
-            "bigint" => Self::Integer(range(64)),
+            // SQLite keeps the name that the table was created with.
+            "bigint" | "int2" | "int4" | "int8" => Self::Integer(range(64)),
             "numeric" | "decimal" | "real" | "float" | "double" => Self::Number {
                 whole_digits: match sizes[..] {
                     [precision, scale] => precision - scale,
@@ -92,7 +105,7 @@ impl ColumnType {
             "timestamp" | "timestamptz" | "datetime" => Self::Timestamp {
                 has_zone: vendor == Vendor::Postgres && lower.ends_with("with time zone"),
             },
-            "uuid" if vendor != Vendor::Sqlite => Self::Uuid,
+            "uuid" => Self::Uuid,
             "json" | "jsonb" => Self::Json,
             "bytea" if vendor == Vendor::Postgres => Self::Bytes,
             "binary" | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob"
@@ -105,7 +118,7 @@ impl ColumnType {
     }
 
     /// Returns whether the column holds numbers. A boolean is one on MySQL and SQLite.
-    pub(crate) fn is_numeric(&self) -> bool {
+    pub fn is_numeric(&self) -> bool {
         matches!(
             self,
             Self::Integer(_) | Self::Number { .. } | Self::Boolean | Self::Flag(_)

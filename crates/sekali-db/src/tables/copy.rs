@@ -50,9 +50,7 @@ impl CopiedTable {
         self.columns
             .iter()
             .find(|column| column.is_named(name, vendor))
-            .map_or(ColumnType::Other, |column| {
-                ColumnType::parse(&column.declared, vendor)
-            })
+            .map_or(ColumnType::Other, |column| column.column_type.clone())
     }
 
     fn cast(&self, expression: &str, column: &str) -> String {
@@ -104,7 +102,11 @@ impl TableCopy {
     }
 
     fn is_counter(&self, column: &TableColumn) -> bool {
-        (column.is_generated && column.type_name.contains("int"))
+        (column.is_generated
+            && matches!(
+                column.column_type,
+                ColumnType::Integer(_) | ColumnType::Flag(_)
+            ))
             || column.is_row_number(self.vendor)
     }
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::convert::Vendor;
+use super::vendor;
+use crate::convert::{ColumnType, Vendor};
 use crate::error::{DbError, Result, StepContext as _};
 use crate::{Conn, NamedRow, Transaction, Value, quoted};
 
@@ -38,6 +39,9 @@ pub struct TableColumn {
     pub(super) is_computed: bool,
     /// Its type with sizes and labels. A domain is replaced by its base type.
     pub(super) declared: String,
+    /// The family of its type.
+    #[doc(hidden)]
+    pub column_type: ColumnType,
 }
 
 impl TableColumn {
@@ -214,7 +218,9 @@ pub(super) async fn read_columns(
     conn: &mut Conn<'_>,
     name: &str,
 ) -> Result<Vec<TableColumn>, DbError> {
+    let vendor = vendor(conn);
     let mut columns = query_catalogue(conn, name, COLUMNS, |row| {
+        let declared: String = row.get("declared")?;
         Ok(TableColumn {
             name: row.get("column_name")?,
             type_name: row.get("type_name")?,
@@ -225,7 +231,8 @@ pub(super) async fn read_columns(
                 .filter(|sql| !sql.eq_ignore_ascii_case("null") && !sql.starts_with("NULL::")),
             is_generated: row.get::<Option<bool>>("is_generated")?.unwrap_or(false),
             is_computed: row.get::<Option<bool>>("is_computed")?.unwrap_or(false),
-            declared: row.get("declared")?,
+            column_type: ColumnType::parse(&declared, vendor),
+            declared,
         })
     })
     .await?;
@@ -241,6 +248,7 @@ pub(super) async fn read_columns(
         for column in &mut columns {
             if checks.contains(&format!("json_valid(`{}`)", column.name)) {
                 "json".clone_into(&mut column.declared);
+                column.column_type = ColumnType::Json;
             }
         }
     }

@@ -361,7 +361,7 @@ impl Write {
                 column_type: if column.is_computed && is_assigned {
                     ColumnType::Computed
                 } else {
-                    ColumnType::parse(&column.declared, vendor)
+                    column.column_type.clone()
                 },
                 is_key,
                 // A null key would find no row, and each event would add one.

@@ -4,7 +4,7 @@
 //! assumed to belong to the application, since writing it would destroy data.
 
 use anyhow::Context as _;
-use sekali_db::{Table, TableColumn};
+use sekali_db::{ColumnType, Table, TableColumn};
 use sekali_engine::sources::effect::check_name;
 use sekali_verify::FieldKind;
 
@@ -176,15 +176,16 @@ impl Matcher<'_> {
 /// Returns whether a column's type suits a field. An integer `customer_id` cannot hold `cus_1`, so it must refer to the
 /// application's own rows.
 fn fits(field: &Field, column: &TableColumn) -> bool {
-    let is = |words: &[&str]| words.iter().any(|word| column.type_name.contains(word));
-    match field.kind {
+    match (field.kind, &column.column_type) {
         // An enum holds the application's values, not the provider's.
-        _ if is(&["enum"]) => false,
-        Some(kind) if is(&["[]"]) => kind == FieldKind::Json,
-        Some(FieldKind::Text | FieldKind::Json) => !is(&[
-            "int", "numeric", "decimal", "real", "double", "float", "bool", "uuid",
-        ]),
-        Some(FieldKind::Integer | FieldKind::Decimal) => !is(&["uuid", "bool"]),
+        (_, ColumnType::Enum(_)) => false,
+        (Some(kind), ColumnType::Array(_)) => kind == FieldKind::Json,
+        (Some(FieldKind::Text | FieldKind::Json), column) => {
+            !column.is_numeric() && *column != ColumnType::Uuid
+        }
+        (Some(FieldKind::Integer | FieldKind::Decimal), column) => {
+            !matches!(column, ColumnType::Uuid | ColumnType::Boolean)
+        }
         _ => true,
     }
 }
