@@ -4,30 +4,28 @@ use std::fmt::Write as _;
 
 use clap::Command;
 
-/// Each heading with its commands. A test keeps the list complete.
+/// Each heading with its commands, as in `docs/guide/commands.md`. A test keeps the list complete.
 const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Set up",
         &[
-            "demo",
             "init",
-            "providers",
             "check",
             "migrate",
+            "providers",
             "import-keys",
+            "token",
+            "completions",
         ],
     ),
-    ("Run and watch", &["serve", "status", "doctor"]),
+    ("Run", &["serve", "status", "doctor", "prune"]),
     (
-        "Try and debug senders",
-        &["send", "listen", "verify", "handshakes"],
+        "Try and debug",
+        &["demo", "send", "listen", "verify", "handshakes"],
     ),
-    (
-        "Inspect and repair events",
-        &["events", "entities", "replays", "reconcile", "rebuild"],
-    ),
-    ("Deliver onward", &["destinations", "messages"]),
-    ("Administer", &["token", "prune", "completions"]),
+    ("Events", &["events", "replays", "reconcile"]),
+    ("Entities and your tables", &["entities", "rebuild"]),
+    ("Destinations and messages", &["destinations", "messages"]),
 ];
 
 /// Replaces the list of commands in the help of `cli` with a grouped one.
