@@ -76,13 +76,34 @@ fn assert_no_upward_imports(name: &str) {
             assert!(layer > own, "{} uses {other}", place.display());
         }
     }
-    assert!(uses > 50, "only {uses} uses were found");
+    assert!(uses > 20, "only {uses} uses were found in {name}");
 }
 
 #[test]
 fn modules_use_only_lower_layers() {
+    assert_no_upward_imports("sekali-ops");
     assert_no_upward_imports("sekali-engine");
     assert_no_upward_imports("sekali-verify");
+}
+
+#[test]
+fn crates_depend_only_on_those_listed_before_them() {
+    let text = fs::read_to_string(format!("{CRATES}/../ARCHITECTURE.md")).unwrap();
+    let crates: Vec<&str> = text
+        .lines()
+        .filter_map(|line| Some(line.strip_prefix("| `")?.split_once('`')?.0))
+        .filter(|name| name.starts_with("sekali"))
+        .collect();
+    // The testkit is not part of the product.
+    assert_eq!(crates.len(), fs::read_dir(CRATES).unwrap().count() - 1);
+    for (index, name) in crates.iter().enumerate() {
+        let manifest = fs::read_to_string(format!("{CRATES}/{name}/Cargo.toml")).unwrap();
+        let manifest: toml::Table = toml::from_str(&manifest).unwrap();
+        let used = manifest["dependencies"].as_table().unwrap().keys();
+        for other in used.filter(|other| other.starts_with("sekali")) {
+            assert!(crates[..index].contains(&&**other), "{name} uses {other}");
+        }
+    }
 }
 
 /// A module's path below its crate, such as `["apply", "batch"]`.
