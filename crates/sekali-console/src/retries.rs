@@ -6,18 +6,28 @@ use sekali_engine::store::FindRedrivable;
 use sekali_ops::actor::Actor;
 use sekali_ops::bulk::{self, Selection, expect_unfinished};
 use sekali_ops::reports::{ReadClock, RetryBounds, RetryReceipt, Retryable};
+use serde::{Deserialize, Serialize};
 
 use super::input::EventQuery;
 use super::problem::Problem;
 use super::state::Admin;
 
+/// The result of the API's bulk retry, as it is stored for an idempotency key.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(untagged)]
+enum StoredResult {
+    /// Old nodes write and read only this form.
+    Count(usize),
+    WithOvertaken(usize, usize),
+}
+
 impl Admin {
-    /// Retries all matching events, and returns their number.
+    /// Retries all matching events. Returns their number, and that of the overtaken ones that were skipped.
     pub(super) async fn redrive_events(
         &self,
         actor: &Actor,
         which: &EventQuery,
-    ) -> Result<usize, Problem> {
+    ) -> Result<(usize, usize), Problem> {
         let mut page = which.page()?;
         expect_unfinished(&mut page.filter).map_err(Problem::invalid)?;
         let selection = Selection::Events {
@@ -31,8 +41,10 @@ impl Admin {
     /// Retries a destination's dead letters, and returns their number.
     pub(super) async fn redrive_messages(&self, actor: &Actor, id: &str) -> Result<usize, Problem> {
         self.expect_destination(id)?;
-        self.redrive(actor, Selection::dead_messages(id), None)
-            .await
+        let (count, _) = self
+            .redrive(actor, Selection::dead_messages(id), None)
+            .await?;
+        Ok(count)
     }
 
     async fn redrive(
@@ -40,12 +52,19 @@ impl Admin {
         actor: &Actor,
         selection: Selection,
         note: Option<&str>,
-    ) -> Result<usize, Problem> {
+    ) -> Result<(usize, usize), Problem> {
         let redrive = async move {
             let result = bulk::redrive(&self.store, actor, selection, note).await?;
-            Ok(result.unless_all_refused()?)
+            let result = result.unless_all_refused()?;
+            Ok(match result.overtaken {
+                0 => StoredResult::Count(result.count),
+                overtaken => StoredResult::WithOvertaken(result.count, overtaken),
+            })
         };
-        self.in_steps(actor, redrive).await
+        Ok(match self.in_steps(actor, redrive).await? {
+            StoredResult::Count(count) => (count, 0),
+            StoredResult::WithOvertaken(count, overtaken) => (count, overtaken),
+        })
     }
 
     /// Retries the matching events or messages, oldest first.
@@ -91,6 +110,7 @@ impl Admin {
         let note = actor.note(&receipt.label());
         let result = bulk::redrive(&self.store, actor, selection, Some(&note)).await?;
         receipt.count = result.count as u32;
+        receipt.overtaken = result.overtaken;
         receipt.until = self.store.read(ReadClock).await?;
         Ok(receipt)
     }

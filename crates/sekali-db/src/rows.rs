@@ -64,6 +64,13 @@ impl<'v> Rows<'v> {
         self.values.extend(first.into_iter().chain(rest));
     }
 
+    /// Adds one row whose width is only known at run time.
+    pub fn push_values(&mut self, row: impl Iterator<Item = Value<'v>>) {
+        let start = self.values.len();
+        self.values.extend(row);
+        debug_assert_eq!(self.values.len() - start, self.width, "wrong row width");
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.values.len() / self.width
     }

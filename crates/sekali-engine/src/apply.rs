@@ -48,7 +48,8 @@ mod writes;
 
 use filtering::{Filtering, PreparedEvents, WorkerTurn};
 use prepare::{Prepared, source_of};
-pub use synchronous::{Applier, Held};
+pub use synchronous::Applier;
+pub(crate) use synchronous::LeasedEvent;
 pub(crate) use watchdog::Watchdog;
 pub(crate) use worker::Worker;
 

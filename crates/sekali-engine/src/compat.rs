@@ -14,12 +14,14 @@ use crate::engine::{AlertEmitter, Engine};
 use crate::sources::source::Source;
 
 mod effect;
+mod events;
 mod predecessor;
 mod source;
 
 pub use effect::{
     ColumnConfig, ColumnSettings, EffectConfig, EffectKind, EffectSettings, ParameterConfig,
 };
+pub use events::{Delivery, Held, NewEvent};
 pub use source::{SourceConfig, SourceSettings};
 
 impl Engine {

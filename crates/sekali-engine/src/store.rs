@@ -16,6 +16,7 @@ pub mod entities;
 mod handshakes;
 mod inbox;
 mod leases;
+pub mod markers;
 mod next_due;
 pub mod outbox;
 pub mod past;
@@ -71,7 +72,9 @@ pub use replays::{
 };
 pub(crate) use replays::{ReplayProgress, advance_replay, count_replayed, deliver_again};
 pub use scan::{EventFilter, FindSpan, NextEvents, WhereClause};
-pub(crate) use settle::{AttemptResults, EncodedAnswer, RecordFailure, Settlement, settle};
+pub(crate) use settle::{
+    AttemptResults, EncodedAnswer, RecordFailure, Settlement, mark_overtaken, settle,
+};
 pub use signatures::{ReadWrongSignatures, WrongSignatures};
 pub(crate) use stalls::{ReadDue, RecordStall, is_idle};
 pub use stalls::{Stall, read_stalls};

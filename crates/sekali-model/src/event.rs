@@ -6,6 +6,7 @@ use bytes::Bytes;
 use sekali_verify::MapRule;
 use sha2::{Digest as _, Sha256};
 
+use crate::facts::{AllowedEffects, EventOrigin, KeyForm};
 use crate::limits::MAX_KEY_BYTES;
 use crate::order::Position;
 use crate::private::Private;
@@ -39,32 +40,6 @@ pub struct Provenance {
     pub producer: Option<String>,
     /// When the sender says it delivered the event, as written.
     pub delivered_at: Option<String>,
-}
-
-/// How an event entered the inbox.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum EventOrigin {
-    /// The sender delivered it.
-    Webhook,
-    /// It was read from the provider's API. It is trusted because of TLS and the API key, not a signature.
-    Reconciled,
-    /// Only its id is known, from the table of an earlier handler.
-    Imported,
-}
-
-impl EventOrigin {
-    /// Derives the origin from an inbox row. A delivery with a wrong signature is never stored there, so a false
-    /// `signature_valid` marks an event that was not delivered.
-    #[doc(hidden)]
-    pub fn of(signature_valid: Option<bool>, payload_hash: &[u8]) -> Self {
-        match (signature_valid, payload_hash) {
-            (Some(false), []) => Self::Imported,
-            (Some(false), _) => Self::Reconciled,
-            _ => Self::Webhook,
-        }
-    }
 }
 
 /// The initial state of a stored event.
@@ -103,8 +78,14 @@ pub struct NewEvent {
     pub fingerprint: Fingerprint,
     /// SHA-256 of the signed bytes, if the replay guard is on.
     pub replay_key: Option<Hash>,
-    /// Whether a signature was checked. `None` on an unsigned source, and false for a reconciled event.
-    pub signature_valid: Option<bool>,
+    /// How it enters the inbox.
+    pub origin: EventOrigin,
+    /// Whether a signature was checked.
+    pub is_signed: bool,
+    /// Which effects it may run.
+    pub allowed_effects: AllowedEffects,
+    /// The form of its key, if it is forwarded.
+    pub key_form: KeyForm,
     /// Allowed headers as a JSON object.
     pub headers: String,
     /// The raw body.
@@ -113,17 +94,6 @@ pub struct NewEvent {
     pub traceparent: Option<String>,
     /// Its initial state.
     pub entry: Entry,
-}
-
-/// The first entry in the stored headers of an event that may only write rows. No header name starts with a colon, so
-/// no sender can set it.
-pub const ROWS_ONLY: &str = r#"{":effects":"rows""#;
-
-impl NewEvent {
-    #[doc(hidden)]
-    pub fn origin(&self) -> EventOrigin {
-        EventOrigin::of(self.signature_valid, &self.payload_hash)
-    }
 }
 
 /// The settings of a source that the inbox needs.
@@ -183,7 +153,6 @@ pub struct Delivery {
 
 impl Delivery {
     /// Returns the id that an earlier release would have given the event, if it may differ.
-    #[doc(hidden)]
     pub fn former_id(&self) -> Option<&str> {
         let has_suffixes = self
             .source
@@ -200,7 +169,6 @@ impl Delivery {
     }
 
     /// Returns the event's entity, if it has one.
-    #[doc(hidden)]
     pub fn entity(&self) -> Option<EntityKey> {
         let event = &self.event;
         (!event.entity_id.is_empty()).then(|| EntityKey {
@@ -247,6 +215,10 @@ pub struct ClaimedEvent {
     pub waited_for: Option<Reason>,
     /// Whether it is a variant that an operator accepted, to which the equal-version rule does not apply.
     pub bypasses_equal_version: bool,
+    /// Which effects it may run.
+    pub allowed_effects: AllowedEffects,
+    /// The form of its key, if it is forwarded.
+    pub key_form: KeyForm,
     /// The token of its own lease, or `None` if the lease is on its chunk.
     pub token: Option<String>,
     /// W3C trace context of its delivery.
@@ -262,12 +234,6 @@ pub struct ClaimedEvent {
 }
 
 impl ClaimedEvent {
-    /// Returns whether it was reconciled without an id. It may then repeat a stored event, so only the effects that
-    /// the order protects may run.
-    pub fn is_rows_only(&self) -> bool {
-        self.headers.starts_with(ROWS_ONLY)
-    }
-
     /// Creates the first attempt at an event that was just stored, without reading it back.
     pub fn new(
         event: &NewEvent,
@@ -293,6 +259,8 @@ impl ClaimedEvent {
             was_taken_over: false,
             waited_for: None,
             bypasses_equal_version: false,
+            allowed_effects: event.allowed_effects,
+            key_form: event.key_form,
             token: token.map(str::to_owned),
             traceparent: event.traceparent.clone(),
             headers: event.headers.clone(),

@@ -10,13 +10,11 @@ const MAX_VALUE_BYTES: usize = 4096;
 #[derive(Clone, Debug, Default)]
 pub struct KeptHeaders {
     names: Vec<(HeaderName, bool)>,
-    /// An extra member of the JSON object that Sekali adds. It is not a header.
-    own_entry: Option<&'static str>,
 }
 
 impl KeptHeaders {
     #[doc(hidden)]
-    pub fn new(mut names: Vec<HeaderName>, own_entry: Option<&'static str>) -> Self {
+    pub fn new(mut names: Vec<HeaderName>) -> Self {
         names.sort_by(|a, b| a.as_str().cmp(b.as_str()));
         names.dedup();
         let names = names.into_iter().map(|name| {
@@ -25,7 +23,6 @@ impl KeptHeaders {
         });
         Self {
             names: names.collect(),
-            own_entry,
         }
     }
 
@@ -34,7 +31,6 @@ impl KeptHeaders {
     pub fn write(&self, headers: &HeaderMap) -> String {
         let mut text = String::with_capacity(128);
         text.push('{');
-        text.extend(self.own_entry);
         for (name, is_credential) in &self.names {
             let Some(value) = headers.get(name) else {
                 continue;
@@ -117,12 +113,13 @@ mod tests {
         headers.insert("x-a", HeaderValue::from_static("quote \" and \\"));
         headers.insert("x-other", HeaderValue::from_static("not kept"));
         headers.insert("authorization", HeaderValue::from_static("Bearer fake"));
-        let text = KeptHeaders::new(names.into(), Some(r#"":key":"scoped""#)).write(&headers);
+        let text = KeptHeaders::new(names.into()).write(&headers);
         assert!(
             !text.contains("fake") && !text.contains("not kept"),
             "{text}"
         );
-        let back = read(&text);
+        // A member whose name no header can have is skipped.
+        let back = read(&text.replacen('{', r#"{":key":"scoped","#, 1));
         assert_eq!(back["x-a"], headers["x-a"]);
         assert!(
             back["authorization"]

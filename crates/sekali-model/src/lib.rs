@@ -8,6 +8,7 @@ pub mod backoff;
 pub mod clock;
 pub mod error;
 pub mod event;
+pub mod facts;
 pub mod fingerprint;
 pub mod headers;
 pub mod in_flight;

@@ -3,13 +3,17 @@
 //! They differ only in their [`Selection`] and their note. Each batch is one transaction with its own audit entry, so
 //! no delivery waits long for a bulk action. The price is that an interrupted action is partly done. Running it again
 //! does the rest.
+//!
+//! An overtaken event is skipped, because applying it would overwrite a later event's values. Only a redrive by id takes it.
 
-use sekali_db::Store;
-use sekali_db::error::{Error, Result};
+use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_db::{Conn, Store, Transaction, Value};
+use sekali_engine::store::markers::IS_OVERTAKEN;
 use sekali_engine::store::{EventFilter, FindRedrivable, Redrive};
 use sekali_model::reason::{Reason, Status};
 
 use crate::actor::Actor;
+use crate::display::format::counted;
 use crate::messages::{ChangeMessages, ListMessages, MessageAct, RetryMessages};
 use crate::reports::{ListEvents, NextRetryable, RetryBounds, Retryable};
 
@@ -130,18 +134,31 @@ impl Selection {
 pub struct BulkResult {
     /// The number of events or messages that were changed.
     pub count: usize,
+    /// The number of overtaken events that were skipped.
+    pub overtaken: usize,
     /// Why the first batch that changed nothing was refused.
     refusal: Option<Error>,
 }
 
 impl BulkResult {
-    /// Returns the count. Fails with the reason if rows were selected, but all of them were refused.
-    pub fn unless_all_refused(self) -> Result<usize> {
+    /// Fails with the reason if rows were selected, but all of them were refused.
+    pub fn unless_all_refused(self) -> Result<Self> {
         match self.refusal {
-            Some(error) if self.count == 0 => Err(error),
-            _ => Ok(self.count),
+            Some(error) if self.count + self.overtaken == 0 => Err(error),
+            _ => Ok(self),
         }
     }
+}
+
+/// Returns the note that tells an operator about overtaken events, if there are any.
+pub fn overtaken_note(count: usize) -> Option<String> {
+    (count > 0).then(|| {
+        format!(
+            "A bulk retry skips {}: a later event of the same entity was applied first, and a retry would overwrite its \
+             values. To retry such an event anyway, retry it by its id.",
+            counted(count, "overtaken event")
+        )
+    })
 }
 
 /// Defaults the filter's status to `dead_letter`. Fails if it selects a status that cannot be redriven.
@@ -201,30 +218,40 @@ pub async fn discard(store: &Store, actor: &Actor, destination: &str) -> Result<
 }
 
 /// Counts the selected messages, or the selected events that can be redriven. Changes nothing.
-pub async fn count(store: &Store, selection: Selection) -> Result<usize> {
+pub async fn count(store: &Store, selection: Selection) -> Result<BulkResult> {
     let has_messages = selection.destination().is_some();
-    let counted = in_batches(store, selection, |seqs| async move {
+    in_batches(store, selection, |seqs| async move {
         if has_messages {
             Ok(seqs.len())
         } else {
             Ok(store.read(FindRedrivable::new(&seqs, false)).await?.len())
         }
-    });
-    Ok(counted.await?.count)
+    })
+    .await
 }
 
-/// Calls `change` for each batch of a selection, and sums up the counts that it returns.
+/// Calls `change` for each batch of a selection, without its overtaken events, and sums up the counts that it returns.
 async fn in_batches<F: Future<Output = Result<usize>>>(
     store: &Store,
     selection: Selection,
     change: impl Fn(Vec<i64>) -> F,
 ) -> Result<BulkResult> {
+    let has_events = selection.destination().is_none();
     let (mut result, mut rest) = (BulkResult::default(), Some(selection));
     while let Some(selection) = rest {
         let seqs;
         (seqs, rest) = selection.split_first(store).await?;
         for batch in seqs.chunks(BATCH_LEN) {
-            match change(batch.to_vec()).await {
+            let mut batch = batch.to_vec();
+            if has_events {
+                let overtaken = store.read(FindOvertaken(batch.clone())).await?;
+                batch.retain(|seq| !overtaken.contains(seq));
+                result.overtaken += overtaken.len();
+            }
+            if batch.is_empty() {
+                continue;
+            }
+            match change(batch).await {
                 Ok(count) => result.count += count,
                 // No row of this batch is eligible, or a worker or another operator took them first. Later ones may be.
                 Err(error @ Error::Conflict { .. }) => {
@@ -235,4 +262,21 @@ async fn in_batches<F: Future<Output = Result<usize>>>(
         }
     }
     Ok(result)
+}
+
+/// Returns which of these events were overtaken. The list must not be empty.
+struct FindOvertaken(Vec<i64>);
+
+impl Transaction for FindOvertaken {
+    type Output = Vec<i64>;
+    const STEP: &'static str = "find overtaken events";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
+        let seqs: Vec<Value<'_>> = self.0.iter().copied().map(Value::Int).collect();
+        let placeholders = vec!["?"; seqs.len()].join(", ");
+        let sql = format!(
+            "select seq from webhook_inbox where seq in ({placeholders}) and {IS_OVERTAKEN}"
+        );
+        conn.query_column(&sql, &seqs).await.step(Self::STEP)
+    }
 }

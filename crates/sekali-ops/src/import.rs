@@ -5,7 +5,9 @@
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Insert, OnConflict, Rows};
 use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_engine::store::markers;
 use sekali_model::event::StoredAnswer;
+use sekali_model::facts::EventOrigin;
 use sekali_model::reason::Status;
 
 /// An event that an earlier handler completed.
@@ -59,6 +61,7 @@ static KEYS: Insert = Insert::new(
         ("signature_valid", Kind::Int),
         ("payload_hash", Kind::Bytes),
         ("fingerprint", Kind::Bytes),
+        ("origin", Kind::Key),
         ("lease_token", Kind::Key),
     ],
     OnConflict::Ignore,
@@ -79,7 +82,8 @@ impl Transaction for ImportKeys {
             .iter()
             .map(|key| key.answer.as_ref().map(StoredAnswer::to_bytes))
             .collect();
-        let mut rows = Rows::with_capacity(16, self.keys.len());
+        let (signature_valid, payload_hash) = markers::IMPORTED;
+        let mut rows = Rows::with_capacity(17, self.keys.len());
         for (key, answer) in self.keys.iter().zip(&answers) {
             rows.push([
                 Value::Text(&self.source),
@@ -97,10 +101,10 @@ impl Transaction for ImportKeys {
                 Value::Text(""),
                 Value::Text(""),
                 0_i64.into(),
-                // No signature and no hash: that is how `EventOrigin` knows an imported key.
-                0_i64.into(),
+                signature_valid.into(),
+                Value::Bytes(payload_hash),
                 Value::Bytes(&[]),
-                Value::Bytes(&[]),
+                EventOrigin::Imported.column().into(),
                 mark.as_deref().into(),
             ]);
         }

@@ -1,9 +1,10 @@
 //! Listing, redriving and discarding messages.
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Rows};
-use sekali_db::{Conn, NamedRow, Transaction, Value};
-use sekali_engine::store::outbox::{ATTEMPTS, wake};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
+use sekali_engine::store::markers::{IS_RETRY_NOTE, RETRY_NOTE_ATTEMPT};
+use sekali_engine::store::outbox::wake;
 use sekali_model::error::storable;
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Reason, Status};
@@ -128,11 +129,13 @@ pub struct SendRow {
 /// Reads the attempts to send an event's messages.
 pub(crate) async fn sends_of_event(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<SendRow>, DbError> {
     // If a worker pulled a message and never reported back, its attempt is still `processing`. Show it as expired.
-    const SENDS: &str = "select a.message_seq, a.attempt, a.started_at, a.duration_us, a.status, a.reason, a.http_status, \
+    let sends = format!(
+        "select a.message_seq, a.attempt, a.started_at, a.duration_us, a.status, a.reason, a.http_status, \
         a.message, case when a.status = 'processing' and (o.processing_status <> 'processing' or exists \
         (select 1 from webhook_outbox_attempts b where b.message_seq = a.message_seq and b.id > a.id)) then 1 else 0 end as is_expired \
         from webhook_outbox o join webhook_outbox_attempts a on a.message_seq = o.seq \
-        where o.inbox_seq = ? and a.attempt > 0 order by a.id limit 200";
+        where o.inbox_seq = ? and not {IS_RETRY_NOTE} order by a.id limit 200"
+    );
     let read = |row: &NamedRow<'_>| {
         let mut send = SendRow {
             message_seq: row.get("message_seq")?,
@@ -150,7 +153,7 @@ pub(crate) async fn sends_of_event(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<
         }
         Ok(send)
     };
-    conn.query(SENDS, &[seq.into()], read).await
+    conn.query(&sends, &[seq.into()], read).await
 }
 
 /// Lists a destination's scheduled messages or its dead letters.
@@ -326,7 +329,7 @@ async fn is_later_one_sent(conn: &mut Conn<'_>, key: Option<i64>, seq: i64) -> R
     Ok(later.step(ChangeMessages::STEP)?.is_some())
 }
 
-/// Redrives messages, and records a note for each as attempt 0. The outcome of a bulk retry is found by these notes.
+/// Redrives messages, and records a note among the attempts of each. The outcome of a bulk retry is found by these notes.
 #[derive(Clone, Debug)]
 pub struct RetryMessages {
     redrive: ChangeMessages,
@@ -346,6 +349,22 @@ impl RetryMessages {
     }
 }
 
+/// The text is in `message`, which an erase clears, also on an old node.
+static RETRY_NOTES: Insert = Insert::new(
+    "webhook_outbox_attempts",
+    &[
+        ("message_seq", Kind::Int),
+        ("kind", Kind::Key),
+        ("attempt", Kind::Int),
+        ("started_at", Kind::Int),
+        ("duration_us", Kind::Int),
+        ("status", Kind::Key),
+        ("reason", Kind::Key),
+        ("message", Kind::Text),
+    ],
+    OnConflict::Fail,
+);
+
 impl Transaction for RetryMessages {
     /// How many were queued.
     type Output = usize;
@@ -358,16 +377,16 @@ impl Transaction for RetryMessages {
         for seq in &seqs {
             rows.push([
                 Value::Int(*seq),
-                Value::Int(0),
+                Value::Text("retry_note"),
+                RETRY_NOTE_ATTEMPT.into(),
                 now.into(),
                 Value::Int(0),
                 Value::Text(Status::Received.code()),
                 Value::Text(Reason::Redriven.code()),
-                None::<i64>.into(),
                 Value::Text(&self.note),
             ]);
         }
-        conn.change(BulkWrite::insert(&ATTEMPTS, rows))
+        conn.change(BulkWrite::insert(&RETRY_NOTES, rows))
             .await
             .step(Self::STEP)?;
         Ok(seqs.len())

@@ -201,7 +201,7 @@ static AUDIT_TABLES: [AuditTable; 2] = [
         name: "webhook_outbox_attempts",
         rows: "select case when a.reason = 'destination_unavailable' then 'unreachable' else 'reached' end as series, \
             (select o.destination from webhook_outbox o where o.seq = a.message_seq) as subject, a.started_at as at_ms \
-            from webhook_outbox_attempts a where a.id > ? and a.id <= ? and a.attempt > 0 \
+            from webhook_outbox_attempts a where a.id > ? and a.id <= ? \
             and (a.status = 'processed' or a.reason in ('destination_unavailable', 'message_refused') or a.http_status is not null)",
     },
 ];

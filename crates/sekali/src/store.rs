@@ -1,8 +1,14 @@
 //! Storage for the inbox and its queue, the outbox, entities, and the history of deliveries and attempts.
 
+mod history;
 mod recorded;
 pub mod traffic;
+mod variants;
 
+pub use history::{
+    EntityHistory, EntityPage, EventPage, EventRow, IdMatches, ListEvents, ReadEntityPage,
+    ReadEvents, SearchIds, ShowEntity, ShowEvent, StoredEvent, Story,
+};
 pub use recorded::Recorded;
 pub use sekali_engine::store::{
     ChangeReplay, EventFilter, FindRedrivable, FindRejected, FindSpan, HandshakeOutcome,
@@ -15,7 +21,7 @@ pub use sekali_ops::access::{
     ActRow, AddToken, AuditEntry, CloseSession, FindPerson, ListActs, ListTokens, OpenSession,
     Person, Proves, RevokeToken, SecretHash, TokenRow,
 };
-pub use sekali_ops::corrections::{AcceptVariant, DismissVariant, Erase, ResetEntity};
+pub use sekali_ops::corrections::{DismissVariant, Erase, ResetEntity};
 pub use sekali_ops::fields::{ReadVanishedFields, VanishedField};
 pub use sekali_ops::idempotency::{FindRequest, Finished, IdempotentChange, RequestKey};
 pub use sekali_ops::import::{ImportKeys, ImportedKey};
@@ -28,14 +34,13 @@ pub use sekali_ops::rebuild::SwapTables;
 pub use sekali_ops::reports::{
     AlertCondition, AlertConditions, AnswerLatency, AttemptRow, BulkOutcome, Completeness,
     CountRetryable, CountStatuses, DatabaseWarning, DeliveryRow, Depth, DestinationAttempts,
-    EntityHistory, EntityPage, EntityRow, EntityTypes, EventPage, EventRow, FailedEvent,
-    FailureGroup, FindEntity, GapRow, GroupFailures, IdMatches, Latest, ListEntities, ListEvents,
-    ListGaps, ListGapsAfter, ListVariants, NextRetryable, OpenVariant, PageMessages, QueueDepth,
-    ReadAlertConditions, ReadClock, ReadDatabaseWarnings, ReadDepth, ReadDestinationAttempts,
-    ReadEntityPage, ReadEvents, ReadLatency, ReadLatest, ReadReplayOutcome, RetryBounds,
-    RetryReceipt, Retryable, SearchIds, ShowEntity, ShowEvent, StatusCounts, StoredEvent, Story,
-    WaitingEntity, read_completeness,
+    EntityRow, EntityTypes, FailedEvent, FailureGroup, FindEntity, GapRow, GroupFailures, Latest,
+    ListEntities, ListGaps, ListGapsAfter, ListVariants, NextRetryable, OpenVariant, PageMessages,
+    QueueDepth, ReadAlertConditions, ReadClock, ReadDatabaseWarnings, ReadDepth,
+    ReadDestinationAttempts, ReadLatency, ReadLatest, ReadReplayOutcome, RetryBounds, RetryReceipt,
+    Retryable, StatusCounts, WaitingEntity, read_completeness,
 };
+pub use variants::AcceptVariant;
 
 // An alias would lack the variants of an enum, and the pattern of a unit struct.
 pub use self::{

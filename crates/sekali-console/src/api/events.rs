@@ -1,6 +1,7 @@
 //! The API endpoints that list, show and retry events, and accept or dismiss their variants.
 
 use schemars::JsonSchema;
+use sekali_ops::bulk::overtaken_note;
 use sekali_ops::display::body;
 use sekali_ops::reports::{EventRow, Story};
 use serde::{Deserialize, Serialize};
@@ -123,11 +124,28 @@ struct RedriveAll {
     why: Option<String>,
 }
 
-async fn redrive(call: ApiCall<RedriveAll>) -> ApiResult<Changed> {
+/// The result of retrying the matching events.
+#[derive(Serialize, JsonSchema)]
+struct Redriven {
+    /// The number of events that will be retried.
+    count: usize,
+    /// The number of events that were skipped, because a later event of their entity was applied first. Absent if none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    overtaken: Option<usize>,
+    /// Explains the skipped events.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    note: Option<String>,
+}
+
+async fn redrive(call: ApiCall<RedriveAll>) -> ApiResult<Redriven> {
     let RedriveAll { which, why } = call.input;
     let actor = call.actor.with_reason(why);
-    let count = call.admin.redrive_events(&actor, &which).await?;
-    Ok(Changed { count })
+    let (count, overtaken) = call.admin.redrive_events(&actor, &which).await?;
+    Ok(Redriven {
+        count,
+        overtaken: (overtaken > 0).then_some(overtaken),
+        note: overtaken_note(overtaken),
+    })
 }
 
 /// A request to retry one event.

@@ -7,6 +7,7 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::reason::{Reason, Status};
+use sekali_ops::bulk::overtaken_note;
 use sekali_ops::display::format::counted;
 use sekali_ops::display::redact::redact_errors;
 use sekali_ops::reports::{FailureGroup, GroupFailures, ReadEvents};
@@ -122,10 +123,15 @@ fn card(visitor: &Visitor, group: &FailureGroup, which: &FailuresQuery, now_ms: 
     let retryable: Vec<i64> = group
         .events
         .iter()
-        .filter(|event| event.can_retry)
+        .filter(|event| event.can_retry && !event.is_overtaken)
         .map(|event| event.seq)
         .collect();
-    let unusable = group.events.len() - retryable.len();
+    let overtaken = group
+        .events
+        .iter()
+        .filter(|event| event.is_overtaken)
+        .count();
+    let unusable = group.events.len() - retryable.len() - overtaken;
     let cause = Reason::from_code(&group.reason).map_or(&*group.reason, |reason| reason.sentence());
     html! {
         section.card {
@@ -138,6 +144,7 @@ fn card(visitor: &Visitor, group: &FailureGroup, which: &FailuresQuery, now_ms: 
                 span.about { "First " (at(first_at)) ", last " (at(last_at)) ". " a href={ "/events/" (group.sample_seq) } { "Open the sample" } }
                 (form_for_events(visitor, &retryable))
             }
+            @if let Some(note) = overtaken_note(overtaken) { p.about { (note) } }
             @if unusable > 0 { p.about { (unusable) " cannot be retried: unusable on arrival, or the body is no longer stored." } }
         }
     }

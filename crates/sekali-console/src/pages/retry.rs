@@ -9,7 +9,7 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::reason::Status;
-use sekali_ops::bulk::expect_unfinished;
+use sekali_ops::bulk::{expect_unfinished, overtaken_note};
 use sekali_ops::display::format::{counted, time};
 use sekali_ops::reports::{BulkOutcome, CountRetryable, RetryBounds, RetryReceipt, Retryable};
 
@@ -137,6 +137,7 @@ pub(super) fn outcome_page(receipt: &RetryReceipt) -> String {
         [
             ("id", &*receipt.id.to_string()),
             ("count", &*receipt.count.to_string()),
+            ("overtaken", &*receipt.overtaken.to_string()),
             ("since", &*receipt.since.to_string()),
             ("until", &*receipt.until.to_string()),
             (
@@ -158,6 +159,7 @@ pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Res
                 "Started " (at(receipt.since)) "."
                 @if receipt.count == 0 { " Nothing was left to retry." }
             }
+            @if let Some(note) = overtaken_note(receipt.overtaken) { p.card { (note) } }
             div data-refresh=[refresh_seconds(&outcome)] { (progress(&outcome, Some(receipt.count.into()), destination)) }
         })
     })

@@ -1,6 +1,7 @@
 //! Differences between the databases that callers need to know about.
 
 use super::Conn;
+use crate::error::DbError;
 
 impl Conn<'_> {
     /// Returns the type name for a cast to an integer.
@@ -28,5 +29,19 @@ impl Conn<'_> {
     #[doc(hidden)]
     pub fn is_local(&self) -> bool {
         matches!(self, Self::Sqlite { .. })
+    }
+
+    /// Returns whether the role may update a column of a table that it inserts into and updates. Only PostgreSQL is
+    /// asked, because on MySQL an insert that skips existing rows needs that privilege on all columns.
+    #[doc(hidden)]
+    pub async fn may_update(&mut self, table: &str, column: &str) -> Result<bool, DbError> {
+        const GRANTED: &str = "select 1 where has_column_privilege(?, ?, 'update')";
+        if !matches!(self, Self::Postgres { .. }) {
+            return Ok(true);
+        }
+        let granted = self
+            .fetch_one(GRANTED, &[table.into(), column.into()], |_| Ok(()))
+            .await?;
+        Ok(granted.is_some())
     }
 }

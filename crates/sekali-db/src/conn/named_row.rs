@@ -8,6 +8,7 @@
 
 use std::cell::Cell;
 
+use sekali_model::facts::{AllowedEffects, EventOrigin, KeyForm};
 use sekali_model::reason::{Reason, Status};
 use sqlx::error::UnexpectedNullError;
 use sqlx::{Column as _, Row as _};
@@ -142,18 +143,22 @@ impl FromColumn for Vec<u8> {
     }
 }
 
-/// A code is always optional, because a later release may have written one that is unknown here.
-impl FromColumn for Option<Status> {
-    fn from_column(row: &Row<'_>, index: usize) -> Result<Option<Self>, DbError> {
-        let code = row.opt_text(index)?;
-        Ok(Some(code.as_deref().and_then(Status::from_code)))
-    }
+/// Reads codes with their parsers. A code is always optional, because a later release may have written one that is
+/// unknown here.
+macro_rules! codes {
+    ($($name:ident::$parse:ident),+) => {$(
+        impl FromColumn for Option<$name> {
+            fn from_column(row: &Row<'_>, index: usize) -> Result<Option<Self>, DbError> {
+                Ok(Some(row.opt_text(index)?.as_deref().and_then($name::$parse)))
+            }
+        }
+    )+};
 }
 
-/// An unknown code is `None`, as for a [`Status`].
-impl FromColumn for Option<Reason> {
-    fn from_column(row: &Row<'_>, index: usize) -> Result<Option<Self>, DbError> {
-        let code = row.opt_text(index)?;
-        Ok(Some(code.as_deref().and_then(Reason::from_code)))
-    }
-}
+codes!(
+    Status::from_code,
+    Reason::from_code,
+    EventOrigin::from_column,
+    AllowedEffects::from_column,
+    KeyForm::from_column
+);

@@ -134,12 +134,16 @@ async fn lock_postgres(db: &mut PgConnection) -> Result<(), DbError> {
     }
 }
 
-/// Splits a migration into statements, skipping its first line.
+/// Splits a migration into statements, each without the comments above it.
 fn statements(sql: &'static str) -> impl Iterator<Item = &'static str> {
-    let without_head = sql.split_once('\n').map_or("", |(_, rest)| rest);
-    without_head
-        .split(";\n")
-        .map(str::trim)
+    let without_comments = |mut statement: &'static str| {
+        while let Some(comment) = statement.trim_start().strip_prefix("--") {
+            statement = comment.split_once('\n').map_or("", |(_, rest)| rest);
+        }
+        statement.trim()
+    };
+    sql.split(";\n")
+        .map(without_comments)
         .filter(|statement| !statement.is_empty())
 }
 
@@ -200,7 +204,11 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
     {
         if sql.starts_with(CONCURRENTLY) {
             for statement in statements(sql) {
-                run_idempotently(db, statement).await?;
+                if statement.contains("add column") {
+                    add_columns_with_retries(db, statement).await?;
+                } else {
+                    run_idempotently(db, statement).await?;
+                }
             }
         } else {
             db.execute(sqlx::raw_sql(*sql)).await?;
@@ -211,6 +219,28 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
         record_version.execute(&mut *db).await?;
     }
     Ok(())
+}
+
+/// Adds columns to a busy table, as [`alter_with_retries`] does on PostgreSQL. An index build is not run this way, because
+/// it locks the table at its end, and a timeout would discard the build.
+async fn add_columns_with_retries(
+    db: &mut MySqlConnection,
+    statement: &'static str,
+) -> Result<(), DbError> {
+    let deadline = Instant::now() + TABLE_LOCK_TIMEOUT;
+    db.execute("set session lock_wait_timeout = 1").await?;
+    loop {
+        match run_idempotently(db, statement).await {
+            Err(error) if error.kind() == DbErrorKind::Contended && Instant::now() < deadline => {
+                tokio::time::sleep(POLL_INTERVAL * 10).await;
+            }
+            done => {
+                db.execute("set session lock_wait_timeout = default")
+                    .await?;
+                return done;
+            }
+        }
+    }
 }
 
 /// Runs a statement that may have been run before.

@@ -74,6 +74,11 @@ impl Insert {
 
     /// Sets the marker column by which MySQL finds the new rows. It must be the last column.
     pub const fn marked_by(mut self, column: &'static str) -> Self {
+        let (last, _) = self.columns[self.columns.len() - 1];
+        assert!(
+            last.eq_ignore_ascii_case(column),
+            "the marker must be the last column"
+        );
         self.marker = column;
         self
     }

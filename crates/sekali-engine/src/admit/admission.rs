@@ -108,8 +108,8 @@ impl Admission {
     }
 
     /// Stores a delivery, and returns its receipt once it is on disk.
-    pub async fn admit(&self, delivery: Delivery) -> Result<Receipt> {
-        let mut receipts = self.admit_all(vec![delivery]).await?;
+    pub(crate) async fn submit(&self, delivery: Delivery) -> Result<Receipt> {
+        let mut receipts = self.submit_all(vec![delivery]).await?;
         receipts.pop().ok_or(Error::Closed)
     }
 
@@ -117,7 +117,7 @@ impl Admission {
     ///
     /// If one cannot be stored, all fail, and the sender repeats the whole request. If two have the same id, the second
     /// is treated as if it had come in a later request.
-    pub async fn admit_all(&self, deliveries: Vec<Delivery>) -> Result<Vec<Receipt>> {
+    pub(crate) async fn submit_all(&self, deliveries: Vec<Delivery>) -> Result<Vec<Receipt>> {
         if deliveries.is_empty() {
             return Ok(Vec::new());
         }

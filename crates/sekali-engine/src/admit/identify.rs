@@ -11,6 +11,7 @@ use http::HeaderMap;
 use sekali_db::error::{Error, Result};
 use sekali_model::clock::Clock;
 use sekali_model::event::{Delivery, Entry, Hash, NewEvent, variant_id, with_suffix};
+use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::order::Position;
 use sekali_model::reason::Reason;
 use sekali_verify::{
@@ -269,7 +270,10 @@ fn map_event(
             .fingerprinter
             .of(lookup.view.json(), payload_hash),
         replay_key: raw.replay_key,
-        signature_valid: source.is_signed().then_some(true),
+        origin: EventOrigin::Webhook,
+        is_signed: source.is_signed(),
+        allowed_effects: AllowedEffects::All,
+        key_form: source.key_form,
         headers: source.kept_headers.write(arrival.headers),
         body: Bytes::clone(body),
         traceparent: traceparent(arrival.headers),

@@ -8,6 +8,7 @@ use http::HeaderMap;
 use sekali_db::Conn;
 use sekali_model::error::Failure;
 use sekali_model::event::{ClaimedEvent, StoredAnswer};
+use sekali_model::facts::AllowedEffects;
 use sekali_model::headers;
 use sekali_model::order::EffectOrder;
 use sekali_model::private::Private;
@@ -140,7 +141,8 @@ fn prepare_for(
         redact(plan, &event.private);
     }
     Ok(Prepared {
-        payload: (source.needs_raw_payload() && !event.is_rows_only()).then_some((headers, body)),
+        payload: (source.needs_raw_payload() && event.allowed_effects == AllowedEffects::All)
+            .then_some((headers, body)),
         len,
         answer: None,
         took: Duration::ZERO,
@@ -188,7 +190,9 @@ pub(super) fn plans(
             .iter()
             .enumerate()
             .filter(|(_, effect)| is_wanted(effect) && effect.matches(&event.event_type))
-            .filter(|(_, effect)| !event.is_rows_only() || effect.is_ordered_row());
+            .filter(|(_, effect)| {
+                event.allowed_effects == AllowedEffects::All || effect.is_ordered_row()
+            });
         let plan = |(index, effect): (usize, &Effect)| match effect
             .matches_condition(lookup.view.document())
         {

@@ -28,15 +28,15 @@ mod routes;
 
 /// An event that is leased to a request.
 #[derive(Clone, Debug)]
-pub struct Held {
+pub(crate) struct LeasedEvent {
     /// The event's number in the inbox.
-    pub seq: i64,
+    pub(crate) seq: i64,
     /// The lease.
-    pub lease: RequestLease,
+    pub(crate) lease: RequestLease,
     /// The event as it was stored.
-    pub event: NewEvent,
+    pub(crate) event: NewEvent,
     /// When the delivery arrived. Identifies the delivery row that gets the result.
-    pub received_at: i64,
+    pub(crate) received_at: i64,
 }
 
 /// The maximum number of concurrent transactions per source, if the store has more than one writer.
@@ -64,7 +64,7 @@ struct RequestQueue {
 /// A request that waits for its event.
 struct WaitingRequest {
     source: Arc<str>,
-    held: Held,
+    held: LeasedEvent,
     since: Instant,
     is_caller_waiting: Arc<AtomicBool>,
     answer: oneshot::Sender<Result<Answered>>,
@@ -122,7 +122,7 @@ impl Applier {
     }
 
     /// Applies an event that is leased to a request. The work continues even if the caller stops waiting.
-    pub async fn apply(&self, source: &str, held: Held) -> Result<Answered> {
+    pub(crate) async fn apply_leased(&self, source: &str, held: LeasedEvent) -> Result<Answered> {
         let requests = self.queues.get(source).ok_or(Error::Closed)?;
         let (answer, answered) = oneshot::channel();
         let caller = CallerGuard(Arc::new(AtomicBool::new(true)));

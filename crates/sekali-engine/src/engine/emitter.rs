@@ -51,6 +51,6 @@ impl AlertEmitter {
             remote_address: None,
             only_if_known: None,
         };
-        self.admission.admit(delivery).await
+        self.admission.submit(delivery).await
     }
 }

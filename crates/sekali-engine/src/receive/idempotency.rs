@@ -28,7 +28,7 @@ use super::Receiver;
 use super::answer::{CustomBody, HttpAnswer, request_id};
 use super::body::{BodyLimits, receive};
 use crate::admit::identify::{Arrival, identify};
-use crate::apply::Held;
+use crate::apply::LeasedEvent;
 use crate::sources::forward::{FinalAnswers, judge};
 use crate::sources::source::Source;
 
@@ -130,7 +130,7 @@ impl Idempotent {
         let (Some(lease), Some(seq)) = (receipt.lease, receipt.seq) else {
             return self.respond(receipt.outcome, None, receipt.stored);
         };
-        let held = Held {
+        let held = LeasedEvent {
             seq,
             lease,
             event,
@@ -196,7 +196,7 @@ impl Idempotent {
             .of(None, event.payload_hash);
         event.body = body.clone();
         event.scope = scope(parts, &(self.client)(parts));
-        let admitted = state.admission.admit(Delivery {
+        let admitted = state.admission.submit(Delivery {
             source: self.source.sender.clone(),
             event: event.clone(),
             received_at,

@@ -11,6 +11,7 @@ use http::Method;
 use sekali_db::Check;
 use sekali_db::error::{Error, Result};
 use sekali_model::event::Sender;
+use sekali_model::facts::KeyForm;
 use sekali_model::headers::KeptHeaders;
 use sekali_model::order::{EqualVersion, RULES, Rule, Tie};
 use sekali_model::reason::Outcome;
@@ -109,6 +110,8 @@ pub struct Source {
     /// The application that gets the event and answers it.
     #[doc(hidden)]
     pub forward: Option<Forward>,
+    /// The form of the key with which new events are forwarded.
+    pub(crate) key_form: KeyForm,
     /// Where its events come in.
     pub(crate) entrance: Entrance,
     /// The duration of a synchronous request's lease. `None` for an asynchronous source.
@@ -195,6 +198,7 @@ impl Source {
             keep_rejected: config.keep_rejected()?,
             preset,
             forward: config.forward(has_transitions, resolve)?,
+            key_form: config.key_form(),
             entrance: Entrance::Hook,
             sync_lease,
             wait_for_row: config

@@ -46,13 +46,7 @@ pub(super) fn record<'d>(
             receipt.reason.map(Reason::code).into(),
             i64::from(status).into(),
             Value::Bytes(&delivery.event.payload_hash),
-            // Here, false would mean a wrong signature. A reconciled event has none.
-            delivery
-                .event
-                .signature_valid
-                .filter(|valid| *valid)
-                .map(i64::from)
-                .into(),
+            delivery.event.is_signed.then_some(1_i64).into(),
             delivery.remote_address.as_deref().into(),
             duration_us.into(),
         ]);

@@ -6,6 +6,7 @@
 //! Rows are written in key order so that two nodes cannot deadlock. If a batch contains an event twice, the delivery
 //! that arrived first is stored.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -18,7 +19,7 @@ use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Outcome, Reason, Status};
 
 use super::chunks::{EncodedChunk, Lease, NewChunk};
-use super::{deliveries, positions, queue};
+use super::{deliveries, markers, positions, queue};
 
 mod exceptions;
 mod fast_path;
@@ -154,7 +155,11 @@ async fn write(
         .iter()
         .map(|(seq, index)| (*seq, &all[*index]))
         .collect();
-    let payloads = payloads(&stored);
+    let headers: Vec<_> = stored
+        .iter()
+        .map(|(_, delivery)| markers::headers(&delivery.event))
+        .collect();
+    let payloads = payloads(&stored, &headers);
     let settled = settled(&stored);
     let mut arrived = new.to_vec();
     arrived.sort_unstable_by_key(|(_, index)| *index);
@@ -249,21 +254,34 @@ macro_rules! event_columns {
 }
 pub(in crate::store::inbox) use event_columns;
 
-static EVENTS: Insert = Insert::new(
-    "webhook_inbox",
-    event_columns! {
-        ("processing_status", Kind::Key),
-        ("status_reason", Kind::Key),
-        ("http_status", Kind::Int),
-        ("next_attempt_at", Kind::Int),
-        ("processed_at", Kind::Int),
-        ("traceparent", Kind::Key),
-        ("lease_token", Kind::Key),
-    },
-    OnConflict::Ignore,
-)
-.returning("seq, source, scope, event_id")
-.marked_by("lease_token");
+/// Builds the insert for events, which also stores the columns `$facts`.
+macro_rules! insert_events {
+    ($($facts:tt)*) => {
+        Insert::new(
+            "webhook_inbox",
+            event_columns! {
+                $($facts)*
+                ("processing_status", Kind::Key),
+                ("status_reason", Kind::Key),
+                ("http_status", Kind::Int),
+                ("next_attempt_at", Kind::Int),
+                ("processed_at", Kind::Int),
+                ("traceparent", Kind::Key),
+                ("lease_token", Kind::Key),
+            },
+            OnConflict::Ignore,
+        )
+        .returning("seq, source, scope, event_id")
+        .marked_by("lease_token")
+    };
+}
+
+static EVENTS: Insert = insert_events!();
+static EVENTS_WITH_FACTS: Insert = insert_events! {
+    ("origin", Kind::Key),
+    ("allowed_effects", Kind::Key),
+    ("key_form", Kind::Key),
+};
 
 /// Inserts events and returns the `seq` of each, or `None` if it conflicts with a stored event.
 async fn insert_events(
@@ -279,14 +297,40 @@ async fn insert_events(
         .iter()
         .map(|delivery| delivery.event.fingerprint.to_bytes())
         .collect();
-    let mut rows = Rows::with_capacity(25, deliveries.len());
+    let has_facts = deliveries.iter().any(|delivery| has_facts(delivery));
+    let (insert, width) = if has_facts {
+        (&EVENTS_WITH_FACTS, 28)
+    } else {
+        (&EVENTS, 25)
+    };
+    let mut rows = Rows::with_capacity(width, deliveries.len());
     for (delivery, fingerprint) in deliveries.iter().zip(&fingerprints) {
-        rows.push_both(
-            identity(delivery, fingerprint),
-            initial_state(delivery, mark, now_ms),
+        rows.push_values(
+            identity(delivery, fingerprint)
+                .into_iter()
+                .chain(facts(delivery).into_iter().filter(|_| has_facts))
+                .chain(initial_state(delivery, mark, now_ms)),
         );
     }
-    conn.insert_new(&EVENTS, 3, &rows).await.step(STEP)
+    conn.insert_new(insert, 3, &rows).await.step(STEP)
+}
+
+/// Returns the values for `origin`, `allowed_effects` and `key_form`.
+fn facts(delivery: &Delivery) -> [Value<'static>; 3] {
+    let event = &delivery.event;
+    [
+        event.origin.column().into(),
+        event.allowed_effects.column().into(),
+        event.key_form.column().into(),
+    ]
+}
+
+/// Returns whether any of the [`facts`] is set. A batch without any takes a statement without their columns.
+fn has_facts(delivery: &Delivery) -> bool {
+    !matches!(
+        facts(delivery),
+        [Value::Null(_), Value::Null(_), Value::Null(_)]
+    )
 }
 
 /// Returns the values for the common columns of `event_columns!`.
@@ -309,7 +353,7 @@ fn identity<'r>(delivery: &'r Delivery, fingerprint: &'r [u8]) -> [Value<'r>; 18
         Value::Bytes(&event.payload_hash),
         Value::Bytes(fingerprint),
         event.replay_key.as_ref().map(|key| &key[..]).into(),
-        event.signature_valid.map(i64::from).into(),
+        markers::signature_valid(event).map(i64::from).into(),
         delivery.received_at.into(),
     ]
 }
@@ -351,12 +395,11 @@ static PAYLOADS: Insert = Insert::new(
     OnConflict::Fail,
 );
 
-fn payloads<'d>(stored: &[(i64, &'d Delivery)]) -> BulkWrite<'d> {
+fn payloads<'d>(stored: &[(i64, &'d Delivery)], headers: &'d [Cow<'_, str>]) -> BulkWrite<'d> {
     let mut rows = Rows::with_capacity(3, stored.len());
-    for (seq, delivery) in stored {
-        let event = &delivery.event;
-        let (headers, body) = (Value::Text(&event.headers), Value::Bytes(&event.body));
-        rows.push([(*seq).into(), headers, body]);
+    for ((seq, delivery), headers) in stored.iter().zip(headers) {
+        let body = Value::Bytes(&delivery.event.body);
+        rows.push([(*seq).into(), Value::Text(headers), body]);
     }
     BulkWrite::insert(&PAYLOADS, rows)
 }

@@ -18,6 +18,7 @@ use sekali_model::reason::Status;
 
 use super::chunks::ChunkRemainder;
 use super::claim::WORKER_TIMEOUT;
+use super::markers;
 
 /// The leases that a worker holds from one claim.
 #[derive(Clone, Debug, Default)]
@@ -249,7 +250,8 @@ pub(crate) struct ReadLeasedEvents {
 static EVENTS: Select = Select::new(
     "i.processing_status, i.lease_token, i.next_attempt_at, i.source_version, i.occurred_at, i.type_rank, i.event_id, \
      p.headers, i.seq, i.received_at, i.source, i.scope, i.event_type, i.entity_type, i.entity_id, i.content_hash, \
-     i.fingerprint, i.payload_hash, i.attempts, i.status_reason, i.bypass_equal, i.traceparent, p.body, i.response",
+     i.fingerprint, i.payload_hash, i.attempts, i.status_reason, i.bypass_equal, i.allowed_effects, i.key_form, \
+     i.traceparent, p.body, i.response",
     "webhook_inbox i left join webhook_payloads p on p.seq = i.seq",
     "i.seq = {0}",
     &[Kind::Int],
@@ -319,6 +321,7 @@ fn claimed(
     };
     // If `headers` was overwritten with another type, treat the payload as unreadable, so that only this event fails.
     let headers = row.get::<Option<String>>("headers").ok().flatten();
+    let marked = headers.as_deref().unwrap_or_default();
     let (seq, received_at): (i64, i64) = (row.get("seq")?, row.get("received_at")?);
     let due_at = taken.due_at.get(&seq).copied().unwrap_or(received_at);
     Ok(ClaimedEvent {
@@ -347,6 +350,8 @@ fn claimed(
                 .is_some_and(|delivery| delivery.was_taken_over),
         waited_for: row.get("status_reason")?,
         bypasses_equal_version: row.get("bypass_equal")?,
+        allowed_effects: markers::allowed_effects(row.get("allowed_effects")?, marked),
+        key_form: markers::key_form(row.get("key_form")?, marked),
         token: token.map(str::to_owned),
         traceparent: row.get("traceparent")?,
         body: row

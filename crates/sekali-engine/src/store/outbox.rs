@@ -21,7 +21,8 @@ use super::queue::MESSAGES;
 
 mod settle;
 
-pub use settle::{ATTEMPTS, wake};
+pub(crate) use settle::ATTEMPTS;
+pub use settle::wake;
 pub(crate) use settle::{NextAttempt, SettleMessages, SettledMessage};
 
 /// Maximum total body size per insert, because MySQL receives a statement as one packet.

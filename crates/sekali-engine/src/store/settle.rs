@@ -137,6 +137,23 @@ pub(crate) async fn settle<'s>(
     }
 }
 
+/// Records that an event was overtaken. The same transaction must settle it as a dead letter, with the same `now_ms`.
+pub(crate) async fn mark_overtaken(conn: &mut Conn<'_>, seq: i64, now_ms: i64) -> Result<()> {
+    const STEP: &str = "mark an event as overtaken";
+    const MARK: &str = "update webhook_inbox set overtaken_at = ? where seq = ?";
+    // A role that was created with the grants of 0.1.1 may lack the column. Then the event's marker has to do.
+    if conn
+        .may_update("webhook_inbox", "overtaken_at")
+        .await
+        .step(STEP)?
+    {
+        conn.execute(MARK, &[now_ms.into(), seq.into()])
+            .await
+            .step(STEP)?;
+    }
+    Ok(())
+}
+
 /// Everything to write after an attempt to apply a batch of events.
 pub(crate) struct AttemptResults<'e> {
     pub(crate) settlements: Vec<&'e Settlement>,

@@ -8,6 +8,8 @@ use sekali_model::event::Delivery;
 use sekali_model::limits::MAX_VARIANTS;
 use serde::Serialize;
 
+use super::markers;
+
 /// A variant: different content under a known event id, or known content under a new id.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -78,13 +80,14 @@ pub(super) async fn store_variant(
     if count.unwrap_or(0) >= MAX_VARIANTS {
         return Ok(());
     }
+    let headers = markers::headers(event);
     let values = [
         seq.into(),
         Value::Text(&event.event_id),
         hash,
         at.into(),
         at.into(),
-        Value::Text(&event.headers),
+        Value::Text(&headers),
         Value::Bytes(&event.body),
         decision.into(),
     ];

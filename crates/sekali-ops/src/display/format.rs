@@ -2,7 +2,7 @@
 
 use sekali_engine::sources::source::Span;
 use sekali_model::clock::Clock;
-use sekali_model::event::EventOrigin;
+use sekali_model::facts::EventOrigin;
 use serde_json::Value;
 
 use crate::reports::EventRow;
@@ -32,7 +32,7 @@ pub fn time_ns(at_ns: i64) -> String {
 
 /// Returns a mark to put after the status of an event that was not delivered.
 pub fn origin_mark(event: &EventRow) -> &'static str {
-    match event.origin() {
+    match event.origin {
         EventOrigin::Reconciled => " (reconciled)",
         EventOrigin::Imported => " (imported)",
         _ => "",
@@ -41,7 +41,7 @@ pub fn origin_mark(event: &EventRow) -> &'static str {
 
 /// Says whether an event was signed, or else why it is trusted.
 pub fn signature(event: &EventRow) -> &'static str {
-    match (event.origin(), event.signature_valid) {
+    match (event.origin, event.signature_valid) {
         (EventOrigin::Reconciled, _) => {
             "none; origin = reconciled: read from the provider's API, and trusted because of TLS and the API key"
         }

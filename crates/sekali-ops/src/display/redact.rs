@@ -90,7 +90,7 @@ fn private(body: Option<&[u8]>, paths: &[Pointer]) -> Private {
 }
 
 fn hide_hashes(row: &mut EventRow) {
-    // An imported key has no hash, which is how its origin is known.
+    // An imported key has no hash to hide.
     if !row.payload_hash.is_empty() {
         HIDDEN.clone_into(&mut row.payload_hash);
     }

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use sekali_engine::admit::identify::{Arrival, identify};
 use sekali_model::clock::Clock;
-use sekali_model::event::{Delivery, Entry, NewEvent, ROWS_ONLY};
+use sekali_model::event::{Delivery, Entry, NewEvent};
+use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_verify::api::Log;
 use sekali_verify::{Pointer, Repeats, ValueSource, ValueSources, Verified};
@@ -226,7 +227,8 @@ impl EntryReader<'_> {
         Delivery {
             source: self.reconciler.source.sender.clone(),
             event: NewEvent {
-                signature_valid: Some(false),
+                origin: EventOrigin::Reconciled,
+                is_signed: false,
                 replay_key: None,
                 entry,
                 ..event
@@ -281,8 +283,7 @@ impl EntryReader<'_> {
             event.event_id.clone_from(&ids[0]);
         } else {
             event.event_id = format!("{ROWS_ONLY_PREFIX}{hash}");
-            // The stored headers are a JSON object with at least the content type.
-            event.headers = format!("{ROWS_ONLY},{}", &event.headers[1..]);
+            event.allowed_effects = AllowedEffects::Rows;
         }
         event.position.event_id.clone_from(&event.event_id);
     }

@@ -2,7 +2,8 @@
 
 use sekali_db::NamedRow;
 use sekali_db::error::DbError;
-use sekali_model::event::EventOrigin;
+use sekali_engine::store::markers;
+use sekali_model::facts::EventOrigin;
 use sekali_model::limits::NEVER_MS;
 use serde::Serialize;
 
@@ -39,8 +40,6 @@ pub use variants::{ListVariants, OpenVariant};
 /// An event in the inbox.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(rename = "EventRow", transform = add_derived_fields))]
-#[serde(remote = "Self")]
 pub struct EventRow {
     /// The event's sequence number in the inbox.
     pub seq: i64,
@@ -84,58 +83,28 @@ pub struct EventRow {
     pub attempts: i64,
     /// When the next attempt is due, in milliseconds UTC.
     pub next_attempt_at: Option<i64>,
-}
-
-impl EventRow {
-    /// Returns how the event entered the inbox.
-    pub fn origin(&self) -> EventOrigin {
-        EventOrigin::of(self.signature_valid, self.payload_hash.as_bytes())
-    }
-}
-
-/// Adds derived fields to the JSON. As fields of the struct, they would break programs that construct it.
-impl Serialize for EventRow {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        #[derive(Serialize)]
-        struct WithDerived<'r> {
-            #[serde(flatten, with = "EventRow")]
-            row: &'r EventRow,
-            origin: EventOrigin,
-            occurred_at_ms: Option<i64>,
-        }
-        WithDerived {
-            row: self,
-            origin: self.origin(),
-            occurred_at_ms: self.occurred_at.map(|at| at.div_euclid(1_000_000)),
-        }
-        .serialize(serializer)
-    }
-}
-
-#[cfg(feature = "schema")]
-fn add_derived_fields(schema: &mut schemars::Schema) {
-    if let Some(properties) = schema.get_mut("properties") {
-        properties["origin"] = serde_json::json!({
-            "description": "How it entered the inbox: `webhook`, `reconciled` or `imported`.",
-            "type": "string",
-        });
-        properties["occurred_at_ms"] = serde_json::json!({
-            "description": "When it happened, in milliseconds UTC. JavaScript cannot hold `occurred_at` exactly.",
-            "type": ["integer", "null"],
-        });
-    }
+    /// How it entered the inbox: `webhook`, `reconciled` or `imported`.
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
+    pub origin: EventOrigin,
+    /// When it happened, in milliseconds UTC. JavaScript cannot hold `occurred_at` exactly.
+    pub occurred_at_ms: Option<i64>,
 }
 
 macro_rules! event_columns {
     () => {
         "seq, source, scope, event_id, event_type, entity_type, entity_id, source_version, occurred_at, source_url, \
          content_hash, producer, payload_hash, signature_valid, received_at, processed_at, processing_status, \
-         status_reason, error_message, attempts, next_attempt_at"
+         status_reason, error_message, attempts, next_attempt_at, origin"
     };
 }
 use event_columns;
 
 fn event_row(row: &NamedRow<'_>) -> Result<EventRow, DbError> {
+    let occurred_at: Option<i64> = row.get("occurred_at")?;
+    let payload_hash = row
+        .get::<Option<Vec<u8>>>("payload_hash")?
+        .unwrap_or_default();
+    let signature_valid = row.get("signature_valid")?;
     Ok(EventRow {
         seq: row.get("seq")?,
         source: row.get("source")?,
@@ -145,15 +114,12 @@ fn event_row(row: &NamedRow<'_>) -> Result<EventRow, DbError> {
         entity_type: row.get("entity_type")?,
         entity_id: row.get("entity_id")?,
         source_version: row.get("source_version")?,
-        occurred_at: row.get("occurred_at")?,
+        occurred_at,
         source_url: row.get("source_url")?,
         content_hash: row.get("content_hash")?,
         producer: row.get("producer")?,
-        payload_hash: row
-            .get::<Option<Vec<u8>>>("payload_hash")?
-            .map(hex::encode)
-            .unwrap_or_default(),
-        signature_valid: row.get("signature_valid")?,
+        payload_hash: hex::encode(&payload_hash),
+        signature_valid,
         received_at: row.get("received_at")?,
         processed_at: row.get("processed_at")?,
         status: row.get("processing_status")?,
@@ -163,5 +129,7 @@ fn event_row(row: &NamedRow<'_>) -> Result<EventRow, DbError> {
         next_attempt_at: row
             .get::<Option<i64>>("next_attempt_at")?
             .filter(|at| *at < NEVER_MS),
+        origin: markers::origin(row.get("origin")?, signature_valid, &payload_hash),
+        occurred_at_ms: occurred_at.map(|at| at.div_euclid(1_000_000)),
     })
 }

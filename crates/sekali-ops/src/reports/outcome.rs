@@ -7,6 +7,7 @@ use std::fmt;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
+use sekali_engine::store::markers::IS_RETRY_NOTE;
 use sekali_engine::store::replays::ShowReplay;
 use serde::{Deserialize, Serialize};
 
@@ -120,6 +121,10 @@ pub struct RetryReceipt {
     pub until: i64,
     /// How many were queued.
     pub count: u32,
+    /// How many overtaken events were skipped.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub overtaken: usize,
 }
 
 impl RetryReceipt {
@@ -131,6 +136,7 @@ impl RetryReceipt {
             since: now_ms,
             until: now_ms,
             count: 0,
+            overtaken: 0,
         }
     }
 
@@ -220,10 +226,14 @@ impl Notes<'_> {
                 vec![Value::Text(to)],
             ),
         };
+        let is_note = match self.subject {
+            Subject::Messages => IS_RETRY_NOTE,
+            Subject::Events | Subject::NewMessages(_) => "a.attempt = 0",
+        };
         values.push(Value::Text(&self.pattern));
         let sql = format!(
             "select (select max({RANK}) from {rows}) from {table} a \
-             where a.attempt = 0 and a.message like ? and a.id >= ? and a.id < ?"
+             where {is_note} and a.message like ? and a.id >= ? and a.id < ?"
         );
         let mut from = first_id_since(conn, table, self.since.saturating_sub(slack_ms)).await?;
         let end = first_id_since(conn, table, self.until.saturating_add(slack_ms)).await?;

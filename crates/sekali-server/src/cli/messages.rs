@@ -250,7 +250,7 @@ impl ChangeMessagesArgs {
     ) -> Result<usize> {
         let (actor, selection) = (audit::actor(), Selection::dead_messages(destination));
         if self.dry_run {
-            return bulk::count(store, selection).await;
+            return Ok(bulk::count(store, selection).await?.count);
         }
         let result = match act {
             MessageAct::Redrive => bulk::redrive(store, &actor, selection, None).await?,

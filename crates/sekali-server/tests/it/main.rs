@@ -16,6 +16,7 @@ mod delivery;
 mod docs;
 mod duplicates;
 mod examples;
+mod facts;
 mod forwarded;
 mod guide;
 mod kill;

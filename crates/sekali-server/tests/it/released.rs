@@ -11,7 +11,7 @@ use crate::support::{
     CA, Connection, ORDERS, Server, Start, TestStore, eventually, hook, order, orders_with,
 };
 
-mod databases;
+pub(crate) mod databases;
 
 /// The folders of `fixtures/released`.
 pub(crate) const RELEASES: [&str; 2] = ["0.1.0", "0.1.1"];
@@ -20,7 +20,7 @@ const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/releas
 
 type Lines = BTreeSet<String>;
 
-fn released(release: &str, file: &str) -> String {
+pub(crate) fn released(release: &str, file: &str) -> String {
     let text = std::fs::read_to_string(format!("{FOLDER}/{release}/{file}")).unwrap();
     assert!(!text.is_empty(), "{release}/{file} is empty");
     text

@@ -3,6 +3,7 @@
 use sekali_testkit::mysql::{self, Flavor};
 use sekali_testkit::postgres;
 
+use crate::facts::overtaken;
 use crate::support::{Connection, ORDERS, Server, Start, eventually, hook, order};
 
 mod database;
@@ -218,6 +219,46 @@ fn keeps(db: &RoleDatabase) {
             .expect_err(table);
         assert!(said.contains("denied"), "{said}");
     }
+}
+
+/// Has an event overtaken, skipped and erased. `marked` is the number of rows in which `overtaken_at` is then set.
+fn skips_an_overtaken_event(db: &RoleDatabase, marked: &str) {
+    db.owned(overtaken::TABLE);
+    db.owned(&format!(
+        "grant select, insert, update on notes to {}",
+        db.receiver_name()
+    ));
+    let with_notes = |url: &str| {
+        let start = configured(url, "");
+        let config = start.read("sekali.toml") + overtaken::NOTES;
+        start.file("sekali.toml", config)
+    };
+    let server = with_notes(&db.receiver).serve();
+    overtaken::overtake(&server, |sql| db.owned(sql));
+    assert_eq!(
+        db.owned("select count(overtaken_at) from webhook_inbox"),
+        marked
+    );
+    let said = server.start.succeeds(&["events", "redrive", "--all"]);
+    assert!(said.contains(overtaken::NOTE), "{said}");
+    with_notes(&db.keeper).succeeds(&["events", "erase", "first", "--yes"]);
+}
+
+#[test]
+fn an_overtaken_event_is_skipped_with_the_grants_of_each_release_on_postgres() {
+    skips_an_overtaken_event(&RoleDatabase::postgres(), "1");
+    // This is the only grant that 0.1.1 lacks.
+    let db = RoleDatabase::postgres();
+    db.owned(&format!(
+        "revoke update (overtaken_at) on webhook_inbox from {}",
+        db.receiver_name()
+    ));
+    skips_an_overtaken_event(&db, "0");
+}
+
+#[test]
+fn an_overtaken_event_is_skipped_with_the_grants_on_mariadb() {
+    skips_an_overtaken_event(&RoleDatabase::mysql(Flavor::MariaDb), "1");
 }
 
 #[test]

@@ -37,6 +37,7 @@ mod request_logs;
 mod table_names;
 
 mod effect_settings;
+mod facts;
 mod fairness;
 mod preset_ties;
 mod reports;

@@ -10,10 +10,12 @@ use sekali_model::reason::{Reason, Status};
 use super::Batch;
 use crate::apply::prepare::Prepared;
 use crate::sources::effect::EffectAction;
-use crate::store::history;
+use crate::store::markers::OVERTAKEN_MESSAGE;
+use crate::store::{history, mark_overtaken};
 
 impl Batch<'_> {
-    /// Returns a failure if the event waited, writes a row that no order protects, and a later event of its entity was applied.
+    /// Marks the event as overtaken and returns its failure, if it waited, writes a row that no order protects, and a later
+    /// event of its entity was applied.
     pub(super) async fn overtaken(
         &self,
         conn: &mut Conn<'_>,
@@ -47,10 +49,13 @@ impl Batch<'_> {
             .map(|known| (known.seq, known.status))
             .chain(in_this_batch)
             .any(|(seq, status)| seq > prepared.event.seq && status == Some(Status::Processed));
-        Ok(is_overtaken.then(|| Failure {
+        if !is_overtaken {
+            return Ok(None);
+        }
+        mark_overtaken(conn, prepared.event.seq, self.now).await?;
+        Ok(Some(Failure {
             reason: Reason::Constraint,
-            message: "a later event of the same entity was applied while this one waited for a row; a redrive would overwrite its values"
-                .to_owned(),
+            message: OVERTAKEN_MESSAGE.to_owned(),
             is_permanent: true,
             retry_after: None,
         }))

@@ -10,7 +10,7 @@ use sekali_model::error::Failure;
 use sekali_model::event::StoredAnswer;
 use tokio::sync::oneshot;
 
-use super::{Applier, Held, WaitingRequest, claimed, leases_of};
+use super::{Applier, LeasedEvent, WaitingRequest, claimed, leases_of};
 use crate::apply::prepare::{Prepared, prepare};
 use crate::apply::worker::Worker;
 use crate::queue::claims::held;
@@ -24,7 +24,7 @@ impl Applier {
     pub(crate) async fn answer(
         &self,
         source: &str,
-        held: Held,
+        held: LeasedEvent,
         work: impl Future<Output = Result<StoredAnswer, Failure>> + Send,
     ) -> Result<()> {
         let requests = self.queues.get(source).ok_or(Error::Closed)?;

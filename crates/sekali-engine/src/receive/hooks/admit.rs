@@ -86,7 +86,7 @@ impl HookRequest<'_> {
             only_if_known,
         };
         let deliveries = events.into_iter().map(delivery).collect();
-        let admitted = self.state.admission.admit_all(deliveries);
+        let admitted = self.state.admission.submit_all(deliveries);
         match tokio::time::timeout(self.state.config.answer_within, admitted).await {
             Ok(Ok(mut receipts)) => {
                 self.state.store_health.record_success();

@@ -7,7 +7,7 @@ use sekali_model::reason::{Outcome, Reason, Status};
 use super::HookRequest;
 use super::admit::LogLabels;
 use super::refuse::RETRY_AFTER;
-use crate::apply::Held;
+use crate::apply::LeasedEvent;
 use crate::receive::answer::{CustomBody, HttpAnswer};
 
 impl HookRequest<'_> {
@@ -22,7 +22,7 @@ impl HookRequest<'_> {
         let mut outcome = (receipt.outcome, receipt.reason);
         let mut stored = receipt.stored;
         if let (Some(lease), Some(seq)) = (receipt.lease, receipt.seq) {
-            let held = Held {
+            let held = LeasedEvent {
                 seq,
                 lease,
                 event,
@@ -56,12 +56,12 @@ impl HookRequest<'_> {
     /// Applies the leased event, waiting for the result until `answer_within` has passed.
     async fn apply(
         &self,
-        held: Held,
+        held: LeasedEvent,
         event_id: &str,
     ) -> ((Outcome, Option<Reason>), Option<StoredAnswer>) {
         let within = self.state.config.answer_within;
         let left = within.saturating_sub(self.started.elapsed());
-        let applied = self.state.applier.apply(&self.source.id, held);
+        let applied = self.state.applier.apply_leased(&self.source.id, held);
         match tokio::time::timeout(left, applied).await {
             Ok(Ok(answered)) => self.settled(answered, event_id),
             // The event is stored, so a worker will apply it later.

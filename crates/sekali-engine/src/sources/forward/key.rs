@@ -1,12 +1,12 @@
 //! The `Idempotency-Key` of a forwarded event, and how ids are written into headers.
 //!
-//! An application that committed under one key would do its work again under another. So the form of the key is chosen at
-//! admission and stored with the event, and later settings do not change it.
+//! The form of the key is chosen at admission and stored with the event.
 
 use std::borrow::Cow;
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use sekali_model::event::ClaimedEvent;
+use sekali_model::facts::KeyForm;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
@@ -46,26 +46,16 @@ impl HeaderEncoding {
     }
 }
 
-/// The entry of an event's stored headers that holds the form of its key. An event without it has its plain id as key.
-///
-/// No header name starts with a colon, so no sender can set the entry, and `headers::read` leaves it out.
-#[derive(Deserialize)]
-#[serde(tag = ":key", rename_all = "snake_case")]
-enum StoredForm {
-    Scoped,
-    Percent,
-}
-
 impl ForwardSettings {
-    /// Returns the [`StoredForm`] of new events, as a member of a JSON object.
-    pub(crate) fn key_entry(&self) -> Option<&'static str> {
+    /// Returns the form of the key that new events get.
+    pub(crate) fn key_form(&self) -> KeyForm {
         match (
             self.idempotency_key,
             self.header_encoding.unwrap_or_default(),
         ) {
-            (IdempotencyKey::Scoped, _) => Some(r#"":key":"scoped""#),
-            (IdempotencyKey::EventId, HeaderEncoding::Percent) => Some(r#"":key":"percent""#),
-            (IdempotencyKey::EventId, HeaderEncoding::Utf8) => None,
+            (IdempotencyKey::Scoped, _) => KeyForm::Scoped,
+            (IdempotencyKey::EventId, HeaderEncoding::Percent) => KeyForm::Percent,
+            (IdempotencyKey::EventId, HeaderEncoding::Utf8) => KeyForm::Plain,
         }
     }
 }
@@ -73,13 +63,13 @@ impl ForwardSettings {
 /// Returns an event's key in the form that it was admitted with.
 pub(super) fn of(event: &ClaimedEvent) -> Cow<'_, str> {
     let id = &event.position.event_id;
-    match serde_json::from_str(&event.headers).ok() {
-        Some(StoredForm::Scoped) => {
+    match event.key_form {
+        KeyForm::Scoped => {
             // Tenants and ids have no control characters, so a newline separates them unambiguously.
             let parts = format!("{}\n{}\n{id}", event.source, event.scope);
             hex::encode(Sha256::digest(parts)).into()
         }
-        Some(StoredForm::Percent) => HeaderEncoding::Percent.encode(id),
-        None => id.into(),
+        KeyForm::Percent => HeaderEncoding::Percent.encode(id),
+        KeyForm::Plain => id.into(),
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::{HeaderName, Method};
 use sekali_db::error::{Error, Result};
 use sekali_model::answers::Answers;
+use sekali_model::facts::KeyForm;
 use sekali_model::fingerprint::FingerprintRule;
 use sekali_model::headers::KeptHeaders;
 use sekali_model::limits::MAX_KEY_BYTES;
@@ -402,7 +403,12 @@ impl<E> SourceDefinition<E> {
             })?;
             names.push(name);
         }
-        let key_entry = self.forward.as_ref().and_then(ForwardSettings::key_entry);
-        Ok(KeptHeaders::new(names, key_entry))
+        Ok(KeptHeaders::new(names))
+    }
+
+    pub(super) fn key_form(&self) -> KeyForm {
+        self.forward
+            .as_ref()
+            .map_or(KeyForm::Plain, ForwardSettings::key_form)
     }
 }

@@ -15,9 +15,10 @@ use sekali_model::event::{Delivery, Entry, Receipt};
 use sekali_model::reason::Outcome;
 
 use super::{
-    ADMIT_TIMEOUT, Admitted, WorkerLease, event_columns, identity, key, request_lease,
-    request_token,
+    ADMIT_TIMEOUT, Admitted, WorkerLease, event_columns, facts, has_facts, identity, key,
+    request_lease, request_token,
 };
+use crate::store::markers::{self, is_webhook};
 
 /// Admits those single-event requests that the fast path can handle.
 pub struct FastAdmit {
@@ -26,65 +27,73 @@ pub struct FastAdmit {
     pub(crate) lease: Option<WorkerLease>,
 }
 
+/// Builds the statement, which also stores the columns `$fact`.
+///
 /// `is_first` marks each event's first delivery in the batch. `place` is the delivery's index in arrival order.
-static ADMIT: Native = Native::new(
-    event_columns! {
-        ("traceparent", Kind::Key),
-        ("headers", Kind::Text),
-        ("body", Kind::Bytes),
-        ("remote_address", Kind::Text),
-        ("duration_us", Kind::Int),
-        ("if_new", Kind::Int),
-        ("if_known", Kind::Int),
-        ("is_first", Kind::Int),
-        ("place", Kind::Int),
-        ("lease_ms", Kind::Int),
-        ("now_ms", Kind::Int),
-        ("token", Kind::Key),
-        ("worker_ms", Kind::Int),
-        ("worker_token", Kind::Key),
-    },
-    "new as (
-        insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, source_version,
-            occurred_at, type_rank, source_url, content_hash, producer, delivered_at, payload_hash, fingerprint,
-            replay_key, signature_valid, received_at, traceparent, http_status, processing_status, attempts,
-            lease_until, next_attempt_at, lease_token)
-        select source, scope, event_id, event_type, entity_type, entity_id, source_version,
-            occurred_at, type_rank, source_url, content_hash, producer, delivered_at, payload_hash, fingerprint,
-            replay_key, signature_valid, received_at, traceparent, if_new,
-            case when lease_ms is null then 'received' else 'processing' end, (lease_ms is not null)::int,
-            lease_ms + coalesce(now_ms, (extract(epoch from clock_timestamp()) * 1000)::bigint),
-            lease_ms + coalesce(now_ms, (extract(epoch from clock_timestamp()) * 1000)::bigint), token
-        from v where is_first > 0 order by n
-        on conflict do nothing
-        returning seq, source, scope, event_id),
-    met as materialized (
-        select v.n, v.place, coalesce(new.seq, known.seq) as seq, new.seq is not null and v.is_first > 0 as is_new
-        from v left join new on new.event_id = v.event_id and new.scope = v.scope and new.source = v.source
-        left join lateral (
-            select i.seq from webhook_inbox i
-            where new.seq is null and v.lease_ms is null and i.source = v.source and i.scope = v.scope and i.event_id = v.event_id
-                and i.payload_hash = v.payload_hash and i.signature_valid is distinct from 0 offset 0) known on true),
-    payloads as (
-        insert into webhook_payloads (seq, headers, body)
-        select met.seq, v.headers, v.body from met join v on v.n = met.n where met.is_new),
-    parcels as (
-        insert into webhook_parcels (source, seqs, events, bytes, received_at, lease_until, lease_token)
-        select v.source, string_agg(met.seq::text, ',' order by met.place), count(*), sum(length(v.body)),
-            min(v.received_at),
-            min(v.worker_ms) + coalesce(min(v.now_ms), (extract(epoch from clock_timestamp()) * 1000)::bigint), min(v.worker_token)
-        from met join v on v.n = met.n where met.is_new and v.lease_ms is null group by v.source
-        returning id, lease_token),
-    deliveries as (
-        insert into webhook_deliveries (received_at, source, inbox_seq, outcome, http_status, payload_hash,
-            signature_valid, remote_address, duration_us)
-        select v.received_at, v.source, met.seq, case when met.is_new then 'accepted' else 'duplicate' end,
-            case when met.is_new then v.if_new else v.if_known end, v.payload_hash, v.signature_valid,
-            v.remote_address, v.duration_us
-        from met join v on v.n = met.n where met.seq is not null)
-    select (select id from parcels where lease_token is not null) as leased_chunk, place, is_new, seq
-    from met where seq is not null",
-);
+macro_rules! admit {
+    ($($fact:literal),*) => { Native::new(
+        event_columns! {
+            ("traceparent", Kind::Key),
+            ("headers", Kind::Text),
+            ("body", Kind::Bytes),
+            ("remote_address", Kind::Text),
+            ("duration_us", Kind::Int),
+            ("if_new", Kind::Int),
+            ("if_known", Kind::Int),
+            ("is_first", Kind::Int),
+            ("place", Kind::Int),
+            ("lease_ms", Kind::Int),
+            ("now_ms", Kind::Int),
+            ("token", Kind::Key),
+            ("worker_ms", Kind::Int),
+            ("worker_token", Kind::Key),
+            $(($fact, Kind::Key),)*
+        },
+        concat!("new as (
+            insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, source_version,
+                occurred_at, type_rank, source_url, content_hash, producer, delivered_at, payload_hash, fingerprint,
+                replay_key, signature_valid, received_at, traceparent, http_status, processing_status, attempts,
+                lease_until, next_attempt_at, lease_token", $(", ", $fact,)* ")
+            select source, scope, event_id, event_type, entity_type, entity_id, source_version,
+                occurred_at, type_rank, source_url, content_hash, producer, delivered_at, payload_hash, fingerprint,
+                replay_key, signature_valid, received_at, traceparent, if_new,
+                case when lease_ms is null then 'received' else 'processing' end, (lease_ms is not null)::int,
+                lease_ms + coalesce(now_ms, (extract(epoch from clock_timestamp()) * 1000)::bigint),
+                lease_ms + coalesce(now_ms, (extract(epoch from clock_timestamp()) * 1000)::bigint), token", $(", ", $fact,)* "
+            from v where is_first > 0 order by n
+            on conflict do nothing
+            returning seq, source, scope, event_id),
+        met as materialized (
+            select v.n, v.place, coalesce(new.seq, known.seq) as seq, new.seq is not null and v.is_first > 0 as is_new
+            from v left join new on new.event_id = v.event_id and new.scope = v.scope and new.source = v.source
+            left join lateral (
+                select i.seq from webhook_inbox i
+                where new.seq is null and v.lease_ms is null and i.source = v.source and i.scope = v.scope and i.event_id = v.event_id
+                    and i.payload_hash = v.payload_hash and ", is_webhook!(), " offset 0) known on true),
+        payloads as (
+            insert into webhook_payloads (seq, headers, body)
+            select met.seq, v.headers, v.body from met join v on v.n = met.n where met.is_new),
+        parcels as (
+            insert into webhook_parcels (source, seqs, events, bytes, received_at, lease_until, lease_token)
+            select v.source, string_agg(met.seq::text, ',' order by met.place), count(*), sum(length(v.body)),
+                min(v.received_at),
+                min(v.worker_ms) + coalesce(min(v.now_ms), (extract(epoch from clock_timestamp()) * 1000)::bigint), min(v.worker_token)
+            from met join v on v.n = met.n where met.is_new and v.lease_ms is null group by v.source
+            returning id, lease_token),
+        deliveries as (
+            insert into webhook_deliveries (received_at, source, inbox_seq, outcome, http_status, payload_hash,
+                signature_valid, remote_address, duration_us)
+            select v.received_at, v.source, met.seq, case when met.is_new then 'accepted' else 'duplicate' end,
+                case when met.is_new then v.if_new else v.if_known end, v.payload_hash, v.signature_valid,
+                v.remote_address, v.duration_us
+            from met join v on v.n = met.n where met.seq is not null)
+        select (select id from parcels where lease_token is not null) as leased_chunk, place, is_new, seq
+        from met where seq is not null"),
+    ) };
+}
+
+static ADMIT: Native = admit!();
+static ADMIT_WITH_FACTS: Native = admit!("origin", "allowed_effects", "key_form");
 
 impl Transaction for FastAdmit {
     /// A receipt per delivery, or `None` if the delivery needs the slow path.
@@ -98,20 +107,31 @@ impl Transaction for FastAdmit {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let all = &self.deliveries[..];
         let (eligible, now) = (self.eligible(), conn.manual_time());
-        let fingerprints: Vec<_> = eligible
+        let encoded: Vec<_> = eligible
             .iter()
-            .map(|(index, _)| all[*index].event.fingerprint.to_bytes())
+            .map(|(index, _)| &all[*index].event)
+            .map(|event| (event.fingerprint.to_bytes(), markers::headers(event)))
             .collect();
-        let mut rows = Rows::with_capacity(32, eligible.len());
-        for ((index, is_first), fingerprint) in eligible.iter().zip(&fingerprints) {
-            let delivery = &all[*index];
-            rows.push_both(
-                identity(delivery, fingerprint),
-                extra_values(delivery, *index, *is_first, self.lease.as_ref(), now),
+        let has_facts = all.iter().any(has_facts);
+        let (statement, width) = if has_facts {
+            (&ADMIT_WITH_FACTS, 35)
+        } else {
+            (&ADMIT, 32)
+        };
+        let mut rows = Rows::with_capacity(width, eligible.len());
+        for ((index, is_first), (fingerprint, headers)) in eligible.iter().zip(&encoded) {
+            let (delivery, lease) = (&all[*index], self.lease.as_ref());
+            rows.push_values(
+                identity(delivery, fingerprint)
+                    .into_iter()
+                    .chain(extra_values(
+                        delivery, headers, *index, *is_first, lease, now,
+                    ))
+                    .chain(facts(delivery).into_iter().filter(|_| has_facts)),
             );
         }
         let mut leased = None;
-        let done = conn.run_native(&ADMIT, &rows, |row| {
+        let done = conn.run_native(statement, &rows, |row| {
             leased = row.get("leased_chunk")?;
             let index = usize::try_from(row.get::<i64>("place")?).unwrap_or(usize::MAX);
             let outcome = if row.get("is_new")? {
@@ -174,6 +194,7 @@ fn is_held(delivery: &Delivery) -> bool {
 
 fn extra_values<'r>(
     delivery: &'r Delivery,
+    headers: &'r str,
     index: usize,
     is_first: bool,
     worker: Option<&'r WorkerLease>,
@@ -187,7 +208,7 @@ fn extra_values<'r>(
     let duration_us = i64::try_from(delivery.started.elapsed().as_micros()).unwrap_or(i64::MAX);
     [
         event.traceparent.as_deref().into(),
-        Value::Text(&event.headers),
+        Value::Text(headers),
         Value::Bytes(&event.body),
         delivery.remote_address.as_deref().into(),
         duration_us.into(),

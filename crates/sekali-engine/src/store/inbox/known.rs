@@ -5,12 +5,12 @@ use std::collections::HashMap;
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::rows::{Rows, Select};
 use sekali_db::{Conn, Kind, Value};
-use sekali_model::event::{
-    Delivery, Entry, EventOrigin, Fingerprint, Receipt, RequestLease, StoredAnswer,
-};
+use sekali_model::event::{Delivery, Entry, Fingerprint, Receipt, RequestLease, StoredAnswer};
+use sekali_model::facts::EventOrigin;
 use sekali_model::reason::{Outcome, Reason, Status};
 
 use super::{EventKey, request_lease, request_token};
+use crate::store::markers;
 use crate::store::variants::store_variant;
 
 /// The event that is already stored under a delivery's id.
@@ -39,7 +39,7 @@ impl ExistingEvent {
         Self {
             seq,
             event_type: event.event_type.clone(),
-            origin: event.origin(),
+            origin: event.origin,
             payload_hash: Some(event.payload_hash.to_vec()),
             fingerprint: Some(event.fingerprint.to_bytes().to_vec()),
             state: None,
@@ -74,7 +74,7 @@ async fn admit_known(
         return admit_duplicate(conn, delivery, known, now_ms).await;
     }
     // A provider's API may render an event differently than its webhook did, so that needs no review.
-    if [known.origin, delivery.event.origin()].contains(&EventOrigin::Reconciled) {
+    if [known.origin, delivery.event.origin].contains(&EventOrigin::Reconciled) {
         store_variant(conn, known.seq, delivery, Some("reconciled")).await?;
         return admit_duplicate(conn, delivery, known, now_ms).await;
     }
@@ -244,7 +244,7 @@ pub(super) async fn is_same_content(
 }
 
 static BY_ID: Select = Select::new(
-    "payload_hash, signature_valid, seq, event_type, fingerprint, processing_status, status_reason, next_attempt_at, response",
+    "payload_hash, signature_valid, seq, event_type, origin, fingerprint, processing_status, status_reason, next_attempt_at, response",
     "webhook_inbox",
     "source = {0} and scope = {1} and event_id = {2}",
     &[Kind::Key, Kind::Key, Kind::Key],
@@ -268,7 +268,8 @@ pub(super) async fn find_known<'d>(
             let known = ExistingEvent {
                 seq: row.get("seq")?,
                 event_type: row.get("event_type")?,
-                origin: EventOrigin::of(
+                origin: markers::origin(
+                    row.get("origin")?,
                     signature_valid,
                     payload_hash.as_deref().unwrap_or_default(),
                 ),

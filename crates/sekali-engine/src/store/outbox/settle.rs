@@ -81,7 +81,7 @@ static SETTLE: Update = Update::new(
 );
 
 /// Records attempts in their messages' histories.
-pub static ATTEMPTS: Insert = Insert::new(
+pub(crate) static ATTEMPTS: Insert = Insert::new(
     "webhook_outbox_attempts",
     &[
         ("message_seq", Kind::Int),

@@ -6,6 +6,7 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Rows, Select};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_engine::store::Admit;
+use sekali_engine::store::markers::IS_WEBHOOK;
 use sekali_model::event::{Delivery, EntityKey, Receipt};
 use sekali_model::reason::Status;
 
@@ -73,15 +74,14 @@ impl Transaction for FindOldest {
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
-        const DELIVERED: &str =
-            "from webhook_inbox where source = ? and coalesce(signature_valid, 1) = 1";
+        let delivered = format!("from webhook_inbox where source = ? and {IS_WEBHOOK}");
         let values = [Value::Text(&self.source), self.since_ms.into()];
-        let older = format!("select received_at {DELIVERED} and received_at < ? limit 1");
+        let older = format!("select received_at {delivered} and received_at < ? limit 1");
         if let Some(at) = conn.query_value::<i64>(&older, &values).await.step(STEP)? {
             return Ok(Some(at));
         }
         let oldest = format!(
-            "select min(received_at) as first_received_at, min(occurred_at) as first_occurred_at {DELIVERED}"
+            "select min(received_at) as first_received_at, min(occurred_at) as first_occurred_at {delivered}"
         );
         conn.query_one(&oldest, &values[..1], |row| {
             let occurred = row

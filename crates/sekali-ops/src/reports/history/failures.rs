@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
+use sekali_engine::store::markers::IS_OVERTAKEN;
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::Status;
 
@@ -21,6 +22,9 @@ pub struct FailedEvent {
     pub failed_at: i64,
     /// False if it was unusable when it arrived, or if its payload is gone.
     pub can_retry: bool,
+    /// Whether a later event overtook it, so that a bulk retry skips it.
+    #[doc(hidden)]
+    pub is_overtaken: bool,
 }
 
 /// A source's events whose errors differ only in ids and values.
@@ -77,6 +81,7 @@ impl Transaction for GroupFailures {
             "select seq, coalesce(processed_at, (select max(a.started_at) from webhook_attempts a \
              where a.inbox_seq = webhook_inbox.seq), received_at) as failed_at, \
              case when {CAN_RETRY} then 1 else 0 end as can_retry, \
+             case when {IS_OVERTAKEN} then 1 else 0 end as is_overtaken, \
              source, status_reason, error_message from webhook_inbox \
              where next_attempt_at {due} {NEVER_MS} and seq > 0 and processing_status = ?{of_source} \
              order by next_attempt_at desc, seq desc limit {}",
@@ -90,6 +95,7 @@ impl Transaction for GroupFailures {
                     seq: row.get("seq")?,
                     failed_at: row.get("failed_at")?,
                     can_retry: row.get("can_retry")?,
+                    is_overtaken: row.get("is_overtaken")?,
                 };
                 Ok((
                     event,

@@ -8,7 +8,7 @@ use sekali_db::Store;
 use sekali_db::error::Error;
 use sekali_engine::store::{EventFilter, Redrive};
 use sekali_ops::actions;
-use sekali_ops::bulk::{self, Selection, expect_unfinished};
+use sekali_ops::bulk::{self, BulkResult, Selection, expect_unfinished};
 use sekali_ops::corrections::Erase;
 use sekali_ops::display::format::counted;
 use sekali_ops::reports::ShowEvent;
@@ -68,7 +68,7 @@ impl RedriveArgs {
                 .commit(&store, "event.redrive", &numbers.join(", "), change)
                 .await?
         };
-        self.print(count)
+        self.print(count, 0)
     }
 
     async fn redrive_many(self, store: &Store) -> anyhow::Result<u8> {
@@ -85,7 +85,9 @@ impl RedriveArgs {
             filter,
             before: None,
         };
-        let count = if self.dry_run || must_stop {
+        let BulkResult {
+            count, overtaken, ..
+        } = if self.dry_run || must_stop {
             bulk::count(store, selection).await?
         } else {
             bulk::redrive(store, &audit::actor(), selection, None)
@@ -98,15 +100,23 @@ impl RedriveArgs {
                 counted(count, "dead letter")
             );
         }
-        self.print(count)
+        self.print(count, overtaken)
     }
 
-    fn print(&self, count: usize) -> anyhow::Result<u8> {
+    fn print(&self, count: usize, overtaken: usize) -> anyhow::Result<u8> {
         if self.json {
-            output::json(&json!({ "count": count, "dry_run": self.dry_run }))?;
+            let mut result = json!({ "count": count, "dry_run": self.dry_run });
+            if let Some(note) = bulk::overtaken_note(overtaken) {
+                result["overtaken"] = overtaken.into();
+                result["note"] = note.into();
+            }
+            output::json(&result)?;
         } else {
             let verb = if self.dry_run { "would" } else { "will" };
             output::line(&format!("{count} events {verb} be retried"));
+            if let Some(note) = bulk::overtaken_note(overtaken) {
+                output::line(&note);
+            }
         }
         Ok(DONE)
     }

@@ -7,6 +7,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::released;
+use crate::facts::overtaken;
 use crate::forwarded::APPLICATION_SECRET;
 use crate::support::{
     Application, CA, Kind, ORDERS, Server, TestStore, hook, on_each_store, order,
@@ -87,9 +88,14 @@ fn a_database_of_0_1_1_keeps_working(store: &TestStore) {
             ["dead_letter", "constraint"]
         );
     }
+    let said = server
+        .start
+        .succeeds(&["events", "redrive", "--reason", "constraint"]);
+    assert!(said.contains(overtaken::NOTE), "{said}");
+    assert_eq!(overtaken::redrives(store), "refused");
 }
 
-fn load(release: &str, store: &TestStore) {
+pub(crate) fn load(release: &str, store: &TestStore) {
     let name = match store.kind {
         None => "sqlite",
         Some(Kind::Postgres) => "postgres",

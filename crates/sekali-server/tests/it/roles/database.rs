@@ -72,6 +72,13 @@ impl RoleDatabase {
         }
     }
 
+    pub(super) fn receiver_name(&self) -> &str {
+        self.receiver
+            .split(['/', ':', '@'])
+            .find(|part| part.ends_with("_receiver"))
+            .unwrap()
+    }
+
     pub(super) fn ask(&self, url: &str, sql: &str) -> Result<String, String> {
         match self.kind {
             "postgres" => postgres::try_query(url, sql),

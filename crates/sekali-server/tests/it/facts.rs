@@ -1,0 +1,80 @@
+//! The facts that have had columns since 0.1.2, and their markers. `released::databases` has the rows that 0.1.1 wrote.
+
+use std::time::Duration;
+
+use sha2::{Digest as _, Sha256};
+
+use crate::forwarded::APPLICATION_SECRET;
+use crate::released::released;
+use crate::support::{Application, CA, Start, TestStore, eventually, hook, on_each_store};
+
+mod migration;
+pub(crate) mod overtaken;
+
+on_each_store! {
+    the_form_of_a_key_has_a_column_and_a_marker;
+}
+
+/// Prepares a receiver with the configuration of the recorded databases of 0.1.1.
+fn receiver(store: &TestStore, application: &Application) -> Start {
+    let port = format!(":{}", application.port());
+    let config = released("0.1.1", "databases/sekali.toml")
+        .replace(":8000", &port)
+        .replace(":8443", &port);
+    store
+        .receiver(&config, &released("0.1.1", "databases/schema.sql"))
+        .file("ca.pem", CA)
+        .env("APPLICATION_SECRET", APPLICATION_SECRET)
+}
+
+fn scoped(id: &str) -> String {
+    hex::encode(Sha256::digest(format!("scoped\n\n{id}")))
+}
+
+/// Returns the keys of the forwards so far, sorted.
+fn keys(application: &Application) -> Vec<String> {
+    let asked = application.asked().into_iter();
+    let mut keys: Vec<String> = asked
+        .filter_map(|mut asked| asked.remove("idempotency-key"))
+        .collect();
+    keys.sort();
+    keys
+}
+
+fn the_form_of_a_key_has_a_column_and_a_marker(store: &TestStore) {
+    let application = Application::start(Duration::ZERO);
+    let server = receiver(store, &application).serve();
+    for source in ["percent", "scoped"] {
+        hook("k 1", r#"{"id":"k 1"}"#).to(source).send(&server);
+    }
+    store.wait_applied();
+    let stored = "select key_form, headers from webhook_inbox i join webhook_payloads p on p.seq = i.seq order by i.seq";
+    let stored = store.query(stored);
+    assert_eq!(stored.lines().count(), 2, "{stored}");
+    for (line, form) in stored.lines().zip(["percent", "scoped"]) {
+        assert!(
+            line.starts_with(&format!(r#"{form}|{{":key":"{form}""#)),
+            "{line}"
+        );
+    }
+
+    // Without the marker, a replay shows that the column is read. A payload cannot be updated.
+    store.run(
+        "create table kept as select seq, body from webhook_payloads; delete from webhook_payloads; \
+         insert into webhook_payloads (seq, headers, body) select seq, '{}', body from kept",
+    );
+    for source in ["percent", "scoped"] {
+        server
+            .start
+            .succeeds(&["events", "replay", "k 1", "--source", source, "--force"]);
+    }
+    eventually("both are replayed", || application.asked().len() == 4);
+    let mut expected = [
+        scoped("k 1"),
+        scoped("k 1"),
+        "k%201".to_owned(),
+        "k%201".to_owned(),
+    ];
+    expected.sort();
+    assert_eq!(keys(&application), expected);
+}

@@ -1,0 +1,196 @@
+//! A bulk redrive skips an event that a later one overtook while it waited for a row.
+
+use serde_json::{Value, json};
+
+use crate::support::{Connection, Server, TestStore, eventually, hook, on_each_store};
+
+/// No order protects these rows, and each names another as its parent.
+pub(crate) const NOTES: &str = "
+[[source]]
+id = 'notes'
+scheme = 'timestamped'
+secrets = ['env:ORDERS_SECRET']
+map = { event_id = '/id', entity_id = '/entity' }
+retry = { max_attempts = 1 }
+[[source.effect]]
+kind = 'upsert'
+table = 'notes'
+key = { id = '/entity' }
+columns = { parent = '/parent' }
+order = 'none'
+";
+pub(crate) const TABLE: &str = "create table notes (id varchar(9) primary key, parent varchar(9), check (id <> 'bad'), \
+    foreign key (parent) references notes (id)); insert into notes (id) values ('root')";
+pub(crate) const NOTE: &str = "A bulk retry skips 1 overtaken event";
+
+const ADMIN: &str = "[admin]\n listen = '127.0.0.1:0'\n";
+const MARKED: &str = "select event_id from webhook_inbox where overtaken_at is not null";
+
+on_each_store! {
+    only_a_redrive_by_id_takes_it;
+    the_mark_ends_with_its_dead_letter;
+}
+
+fn send(server: &Server, id: &str, entity: &str, parent: &str) {
+    let body = json!({ "id": id, "entity": entity, "parent": parent });
+    assert_eq!(
+        hook(id, body.to_string()).to("notes").send(server).status,
+        202
+    );
+}
+
+/// Makes two dead letters with the reason `constraint`: `first` is overtaken, and `refused` violates a check.
+pub(crate) fn overtake(server: &Server, query: impl Fn(&str) -> String) {
+    let count = |condition| {
+        query(&format!(
+            "select count(*) from webhook_inbox where {condition}"
+        ))
+    };
+    send(server, "first", "n", "late");
+    eventually("it waits", || {
+        count("status_reason = 'waiting_for_row'") == "1"
+    });
+    send(server, "second", "n", "root");
+    send(server, "refused", "bad", "root");
+    eventually("both are dead letters", || {
+        count("processing_status = 'dead_letter' and status_reason = 'constraint'") == "2"
+    });
+}
+
+fn start(store: &TestStore) -> Server {
+    store.run(TABLE);
+    let server = store.receiver(&format!("{NOTES}{ADMIN}"), "").serve();
+    overtake(&server, |sql| store.query(sql));
+    server
+}
+
+/// Lists the events that were redriven.
+pub(crate) fn redrives(store: &TestStore) -> String {
+    store.query(
+        "select distinct event_id from webhook_inbox join webhook_attempts on inbox_seq = seq \
+         where reason = 'redriven' order by 1",
+    )
+}
+
+/// Returns how many events a bulk redrive would take, and how many it would skip.
+fn dry_run(server: &Server) -> (i64, i64) {
+    let printed = server.run(&["events", "redrive", "--dry-run", "--json"]);
+    let counted: Value = serde_json::from_slice(&printed.stdout).unwrap();
+    let number = |name: &str| counted[name].as_i64().unwrap_or(0);
+    (number("count"), number("overtaken"))
+}
+
+fn only_a_redrive_by_id_takes_it(store: &TestStore) {
+    let server = start(store);
+    assert_eq!(store.query(MARKED), "first");
+    send(&server, "parent", "late", "root");
+    assert_eq!(dry_run(&server), (1, 1));
+    for (filter, count) in [(["--reason", "constraint"], 1), (["--id", "first"], 0)] {
+        let said = server
+            .start
+            .succeeds(&[["events", "redrive"], filter].concat());
+        assert!(
+            said.contains(&format!("{count} events will be retried\n{NOTE}")),
+            "{said}"
+        );
+        store.wait_applied();
+    }
+    assert_eq!(redrives(store), "refused");
+    assert_eq!(
+        store.query("select parent from notes where id = 'n'"),
+        "root"
+    );
+
+    server.start.succeeds(&["events", "redrive", "first"]);
+    store.wait_applied();
+    assert_eq!(
+        store.query("select parent from notes where id = 'n'"),
+        "late"
+    );
+}
+
+fn the_mark_ends_with_its_dead_letter(store: &TestStore) {
+    let server = start(store);
+    // 0.1.1 shows this message, and leaves the column null.
+    let message = store.query("select error_message from webhook_inbox where event_id = 'first'");
+    assert!(
+        message.ends_with("a redrive would overwrite its values"),
+        "{message}"
+    );
+    // The column alone is enough, also when the attempts are pruned.
+    store.run("update webhook_inbox set error_message = null; delete from webhook_attempts");
+    assert_eq!(dry_run(&server), (1, 1));
+
+    // Like an old node, a redrive leaves the column as it is. The event then fails for another reason.
+    store.run("alter table notes rename to hidden");
+    server.start.succeeds(&["events", "redrive", "first"]);
+    store.wait_applied();
+    assert_eq!(store.query(MARKED), "first");
+    assert_eq!(dry_run(&server), (2, 0));
+
+    // An old node finds it overtaken again, and writes only the marker.
+    store.run(&format!(
+        "update webhook_inbox set error_message = '{message}' where event_id = 'first'"
+    ));
+    assert_eq!(dry_run(&server), (1, 1));
+    server
+        .start
+        .succeeds(&["events", "erase", "first", "--yes"]);
+    assert_eq!(dry_run(&server), (1, 0));
+}
+
+#[test]
+fn the_api_and_the_console_say_that_it_is_skipped() {
+    let store = TestStore::sqlite();
+    let server = start(&store);
+    let made = server.run(&["token", "create", "ada", "--role", "operator"]);
+    let token = String::from_utf8(made.stdout).unwrap().trim().to_owned();
+    let ask = |request: &str, headers: &[(&str, &str)], body: &str| {
+        Connection::open(&server.admin_address()).ask(request, headers, body)
+    };
+    let bearer = format!("Bearer {token}");
+    // The second answer is the stored one.
+    for _ in 0..2 {
+        let headers = [("Authorization", &*bearer), ("Idempotency-Key", "k")];
+        let answer = ask("POST /api/v1/events/redrive", &headers, "{}").json();
+        assert_eq!([&answer["count"], &answer["overtaken"]], [1, 1], "{answer}");
+        assert!(
+            answer["note"].as_str().unwrap().starts_with(NOTE),
+            "{answer}"
+        );
+    }
+    store.wait_applied();
+
+    let login = ask("POST /login", &[], &format!("token={token}"));
+    let cookie = login
+        .header("set-cookie")
+        .unwrap()
+        .split(';')
+        .next()
+        .unwrap();
+    let session = [("Cookie", cookie)];
+    let failures = ask("GET /failures", &session, "").text();
+    assert!(failures.contains(NOTE), "{failures}");
+    assert_eq!(failures.matches(">Retry 1<").count(), 1, "{failures}");
+    let key = failures.split("name=\"form\" value=\"").nth(1).unwrap();
+    let key = key.split('"').next().unwrap();
+    for selection in ["status=dead_letter", "seqs=1.3"] {
+        let sent = ask(
+            "POST /events/redrive",
+            &session,
+            &format!("form={key}&{selection}"),
+        );
+        let page = ask(
+            &format!("GET {}", sent.header("location").unwrap()),
+            &session,
+            "",
+        )
+        .text();
+        assert!(
+            page.contains("Retry of 1 event") && page.contains(NOTE),
+            "{page}"
+        );
+        store.wait_applied();
+    }
+    assert_eq!(redrives(&store), "refused");
+}
