@@ -43,7 +43,8 @@ impl Pointer {
         }
     }
 
-    /// Finds a value in unparsed JSON, so that it keeps its bytes. Of duplicate keys, the last one counts.
+    /// Finds a value in unparsed JSON, so that it keeps its bytes. Of duplicate keys, the last one counts. An index may
+    /// have leading zeros, since released descriptions of APIs may write it so.
     #[doc(hidden)]
     pub fn find_raw<'j>(&self, document: &'j RawValue) -> Option<&'j RawValue> {
         match self.walk(document) {
@@ -162,7 +163,7 @@ impl Node for &RawValue {
                 Ok(mut members) => members.remove(token),
                 Err(_) => serde_json::from_str::<Vec<Self>>(self.get())
                     .ok()
-                    .and_then(|items| items.get(array_index(token)?).copied()),
+                    .and_then(|items| items.get(token.parse::<usize>().ok()?).copied()),
             },
         )
     }
@@ -263,8 +264,9 @@ mod tests {
             serde_json::from_str(r#"{"a":[0, { "b" : "\u0061" }],"c":1,"c":2}"#).unwrap();
         let find = |text: &str| pointer(text).find_raw(document).map(RawValue::get);
         assert_eq!(find("/a/1"), Some(r#"{ "b" : "\u0061" }"#));
+        assert_eq!(find("/a/00"), Some("0"));
         assert_eq!(find("/c"), Some("2"));
-        for text in ["/b", "/a/2", "/a/01", "/a/0/b"] {
+        for text in ["/b", "/a/2", "/a/0/b"] {
             assert_eq!(find(text), None, "{text}");
         }
     }
