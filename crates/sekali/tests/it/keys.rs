@@ -144,6 +144,22 @@ async fn a_number_deletes_only_the_row_with_that_text() {
 }
 
 #[tokio::test]
+async fn text_deletes_only_the_row_with_that_number() {
+    // Without an index, MySQL compares each row with the value as it was written.
+    for key in ["bigint", "decimal(20,0)"] {
+        let rig = rig(
+            MIRROR,
+            &format!("id {key}, status text"),
+            &[LONG, NEIGHBOUR],
+        )
+        .await;
+        send(&rig, "e", "delete", &format!("\"{LONG}\"")).await;
+        rig.drain().await;
+        assert_eq!(ids(&rig, "orders").await, NEIGHBOUR, "{key}");
+    }
+}
+
+#[tokio::test]
 async fn states_are_converted_to_the_type_of_their_column() {
     for (column, [from, to], [was, is]) in [
         ("boolean", ["false", "true"], ["false", "true"]),
