@@ -11,7 +11,7 @@ use sekali_ops::corrections::DismissVariant;
 use sekali_ops::display::body::without_private;
 use sekali_ops::display::redact::redact_story;
 use sekali_ops::idempotency::{Finished, IdempotentChange, RequestKey};
-use sekali_ops::reports::{ColumnChange, EntityHistory, ShowEvent, Story};
+use sekali_ops::reports::{ColumnChange, EntityHistory, EventHistory, ShowEvent};
 use sekali_ops::test_delivery::TestDelivery;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -71,23 +71,27 @@ impl Admin {
     }
 
     /// Reads an event's history. `id` is the event id, or `#` and the sequence number.
-    pub(super) async fn story(&self, id: &str, source: Option<&str>) -> Result<Story, Problem> {
+    pub(super) async fn event_history(
+        &self,
+        id: &str,
+        source: Option<&str>,
+    ) -> Result<EventHistory, Problem> {
         let show = ShowEvent {
             id: id.to_owned(),
             source: source.map(str::to_owned),
         };
-        let mut story = self.store.read(show).await?;
-        redact_story(&mut story, &self.store, &self.settings.private).await?;
-        Ok(story)
+        let mut history = self.store.read(show).await?;
+        redact_story(&mut history, &self.store, &self.settings.private).await?;
+        Ok(history)
     }
 
     /// Records in the audit log that a user viewed an event's body.
     pub(super) async fn audit_body_view(
         &self,
         actor: &Actor,
-        story: &Story,
+        history: &EventHistory,
     ) -> Result<(), Problem> {
-        let event = &story.event;
+        let event = &history.event;
         let subject = format!("#{} {} of {}", event.seq, event.event_id, event.source);
         Ok(actor.record(&self.store, "event.look", &subject).await?)
     }
@@ -137,16 +141,16 @@ impl Admin {
     pub(super) async fn accept(
         &self,
         actor: &Actor,
-        story: &Story,
+        history: &EventHistory,
         variant: i64,
     ) -> Result<i64, Problem> {
-        let variant = find_variant(story, variant)?;
+        let variant = find_variant(history, variant)?;
         let source = self
             .sources
-            .get(&story.event.source)
-            .ok_or_else(|| Problem::not_found("source", &story.event.source))?;
+            .get(&history.event.source)
+            .ok_or_else(|| Problem::not_found("source", &history.event.source))?;
         let accepted =
-            actions::accept_variant(&self.store, actor, source, &story.event, variant).await?;
+            actions::accept_variant(&self.store, actor, source, &history.event, variant).await?;
         Ok(accepted.seq)
     }
 
@@ -154,11 +158,11 @@ impl Admin {
     pub(super) async fn dismiss(
         &self,
         actor: &Actor,
-        story: &Story,
+        history: &EventHistory,
         variant: i64,
     ) -> Result<(), Problem> {
-        let id = find_variant(story, variant)?.id;
-        let subject = format!("variant {id} of {}", story.event.event_id);
+        let id = find_variant(history, variant)?.id;
+        let subject = format!("variant {id} of {}", history.event.event_id);
         Ok(actor
             .commit(
                 &self.store,
@@ -202,8 +206,8 @@ impl Admin {
     }
 }
 
-fn find_variant(story: &Story, id: i64) -> Result<&VariantRow, Problem> {
-    story
+fn find_variant(history: &EventHistory, id: i64) -> Result<&VariantRow, Problem> {
+    history
         .variants
         .iter()
         .find(|variant| variant.id == id)

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use axum::Router;
 use schemars::JsonSchema;
 use sekali_engine::store::{ListReplaysAfter, ReplayRow};
-use sekali_ops::access::{ActRow, ListActs};
+use sekali_ops::access::{AuditRow, ListAudit};
 use sekali_ops::actions;
 use sekali_ops::health::{Health, Verdict};
 use sekali_ops::reports::{ListVariants, OpenVariant};
@@ -329,9 +329,9 @@ async fn variants(call: ApiCall<PageQuery>) -> ApiResult<Page<Vec<OpenVariant>>>
     }))
 }
 
-async fn audit(call: ApiCall<PageQuery>) -> ApiResult<Page<Vec<ActRow>>> {
+async fn audit(call: ApiCall<PageQuery>) -> ApiResult<Page<Vec<AuditRow>>> {
     let limit = rows(call.input.limit)?;
-    let list = ListActs {
+    let list = ListAudit {
         before: call.input.before,
         limit: limit + 1,
     };

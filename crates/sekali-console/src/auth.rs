@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, header};
 use sekali_model::reason::Role;
-use sekali_ops::access::{CloseSession, FindPerson, OpenSession, Person, Proves};
+use sekali_ops::access::{CloseSession, Credential, FindPerson, OpenSession, Person};
 use sekali_ops::actor::Actor;
 use sekali_ops::tokens::{new_secret, secret_hash};
 use sha2::{Digest as _, Sha256};
@@ -64,7 +64,7 @@ impl Admin {
             .get(header::AUTHORIZATION)
             .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "))
             .ok_or_else(Problem::unauthenticated)?;
-        let credential = Proves::Token(secret_hash(token.trim()));
+        let credential = Credential::Token(secret_hash(token.trim()));
         self.store
             .read(FindPerson(credential))
             .await?
@@ -76,7 +76,7 @@ impl Admin {
         let Some(secret) = read_cookie(headers, COOKIE).map(str::to_owned) else {
             return Ok(None);
         };
-        let credential = Proves::Session(secret_hash(&secret));
+        let credential = Credential::Session(secret_hash(&secret));
         let person = self.store.read(FindPerson(credential)).await?;
         Ok(person.map(|person| Visitor { person, secret }))
     }
@@ -85,7 +85,7 @@ impl Admin {
     ///
     /// Failed logins share one rate limit across all clients. The limit never applies to a valid token.
     pub(super) async fn log_in(&self, token: &str) -> Result<Option<String>, Problem> {
-        let credential = Proves::Token(secret_hash(token.trim()));
+        let credential = Credential::Token(secret_hash(token.trim()));
         let Some(person) = self.store.read(FindPerson(credential)).await? else {
             let _guess = self
                 .failed_logins

@@ -92,7 +92,7 @@ impl Admin {
             let (Some(first), Some(last)) = (seqs.first(), seqs.last()) else {
                 return Ok(RetryReceipt::new(None, self.store.read(ReadClock).await?));
             };
-            let sample = self.story(&format!("#{first}"), None).await?.event;
+            let sample = self.event_history(&format!("#{first}"), None).await?.event;
             let (source, reason) = (sample.source, sample.reason.unwrap_or_default());
             let subject = format!(
                 "a group of {} of {source} ({reason}), from #{first} to #{last}",

@@ -21,7 +21,7 @@ mod source;
 pub use effect::{
     ColumnConfig, ColumnSettings, EffectConfig, EffectKind, EffectSettings, ParameterConfig,
 };
-pub use events::{Delivery, Held, NewEvent};
+pub use events::{Delivery, Entry, Held, NewEvent};
 pub use source::{SourceConfig, SourceSettings};
 
 impl Engine {

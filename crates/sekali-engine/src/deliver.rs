@@ -33,7 +33,7 @@ mod sends;
 use chains::{by_destination, chains};
 use health::Health;
 use judge::retired;
-pub use pull::{Ask, Lent, Pull};
+pub use pull::{Pull, PullOptions, PulledMessage};
 use rate::RateLimiter;
 use sends::InFlightSends;
 

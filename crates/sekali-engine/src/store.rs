@@ -61,7 +61,7 @@ pub(crate) use positions::{
     PositionRow, conflicting, is_any_waiting, missing_versions, record_positions, waiting_since,
     wake_followers, wake_steps,
 };
-pub(crate) use pull::{ExtendLease, Lend, LendMessages, ReadAttemptStatus};
+pub(crate) use pull::{ExtendLease, LeaseToPuller, MessageToLease, ReadAttemptStatus};
 pub(crate) use queue::{EVENTS, MESSAGES, Queue};
 pub use readiness::{PendingSources, Ping};
 pub use redrive::{FindRedrivable, Redrive, StoredState, operator_attempt, read_state};

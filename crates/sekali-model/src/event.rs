@@ -44,13 +44,13 @@ pub struct Provenance {
 
 /// The initial state of a stored event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Entry {
+pub enum InitialState {
     /// A worker may take it at once.
     Due,
     /// A worker may take it from this time on, in milliseconds UTC.
-    HeldUntil(i64),
+    ScheduledAt(i64),
     /// A synchronous request applies the event itself, under a lease of this many milliseconds.
-    Held(i64),
+    Leased(i64),
     /// The event is unusable. It is stored with this status and not applied.
     Settled(Status, Reason),
 }
@@ -93,7 +93,7 @@ pub struct NewEvent {
     /// W3C trace context of the request.
     pub traceparent: Option<String>,
     /// Its initial state.
-    pub entry: Entry,
+    pub initial_state: InitialState,
 }
 
 /// The settings of a source that the inbox needs.

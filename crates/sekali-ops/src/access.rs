@@ -130,7 +130,7 @@ impl Transaction for RevokeToken {
 
 /// A hashed credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Proves {
+pub enum Credential {
     /// An access token.
     Token(SecretHash),
     /// A session that was opened with a token.
@@ -141,7 +141,7 @@ pub enum Proves {
 #[derive(Clone, Copy, Debug)]
 pub struct FindPerson(
     /// The credential.
-    pub Proves,
+    pub Credential,
 );
 
 const BY_TOKEN: &str = "select id, name, role from webhook_tokens where secret_hash = ? and (ends_at is null or ends_at > ?)";
@@ -156,11 +156,11 @@ impl Transaction for FindPerson {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<Person>> {
         let now = Value::Int(conn.now_ms().await.step(Self::STEP)?);
         let found = match &self.0 {
-            Proves::Token(hash) => {
+            Credential::Token(hash) => {
                 let values = [Value::Bytes(hash), now];
                 conn.query_one(BY_TOKEN, &values, person).await
             }
-            Proves::Session(hash) => {
+            Credential::Session(hash) => {
                 let values = [Value::Bytes(hash), now, now];
                 conn.query_one(BY_SESSION, &values, person).await
             }
@@ -298,7 +298,8 @@ impl AuditEntry {
 /// An entry in the audit log.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct ActRow {
+#[cfg_attr(feature = "schema", schemars(rename = "ActRow"))]
+pub struct AuditRow {
     /// The entry's id.
     pub id: i64,
     /// The time of the action, in milliseconds UTC.
@@ -317,7 +318,7 @@ pub struct ActRow {
 
 /// Lists audit log entries, newest first.
 #[derive(Clone, Copy, Debug)]
-pub struct ListActs {
+pub struct ListAudit {
     /// Only entries below this id, for pagination.
     pub before: Option<i64>,
     /// Maximum number of results.
@@ -326,14 +327,14 @@ pub struct ListActs {
 
 const AUDIT_LOG: &str = "select id, at_ms, who, role, action, subject, why from webhook_audit where id < ? order by id desc limit ?";
 
-impl Transaction for ListActs {
-    type Output = Vec<ActRow>;
+impl Transaction for ListAudit {
+    type Output = Vec<AuditRow>;
     const STEP: &'static str = "read the audit log";
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<ActRow>> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<AuditRow>> {
         let values = [self.before.unwrap_or(i64::MAX).into(), self.limit.into()];
         let entries = conn.query(AUDIT_LOG, &values, |row| {
-            Ok(ActRow {
+            Ok(AuditRow {
                 id: row.get("id")?,
                 at: row.get("at_ms")?,
                 who: row.get("who")?,

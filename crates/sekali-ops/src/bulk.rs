@@ -14,7 +14,7 @@ use sekali_model::reason::{Reason, Status};
 
 use crate::actor::Actor;
 use crate::display::format::counted;
-use crate::messages::{ChangeMessages, ListMessages, MessageAct, RetryMessages};
+use crate::messages::{ChangeMessages, ListMessages, MessageAction, RetryMessages};
 use crate::reports::{ListEvents, NextRetryable, RetryBounds, Retryable};
 
 /// The most events or messages that one transaction changes.
@@ -199,7 +199,7 @@ pub async fn redrive(
             let change = RetryMessages::new(seqs, note);
             store.write(actor.audited(action, subject, change)).await
         } else {
-            let act = MessageAct::Redrive;
+            let act = MessageAction::Redrive;
             let change = ChangeMessages { seqs, act };
             store.write(actor.audited(action, subject, change)).await
         }
@@ -210,7 +210,7 @@ pub async fn redrive(
 /// Discards all dead letters of a destination.
 pub async fn discard(store: &Store, actor: &Actor, destination: &str) -> Result<BulkResult> {
     in_batches(store, Selection::dead_messages(destination), |seqs| {
-        let act = MessageAct::Discard;
+        let act = MessageAction::Discard;
         let change = ChangeMessages { seqs, act };
         store.write(actor.audited("messages.discard", destination, change))
     })

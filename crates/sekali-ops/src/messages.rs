@@ -199,7 +199,7 @@ impl Transaction for ListMessages {
 
 /// An operator action on failed messages or dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MessageAct {
+pub enum MessageAction {
     /// Sends them again and resets their attempt count.
     Redrive,
     /// Drops them unsent, which unblocks later messages.
@@ -212,7 +212,7 @@ pub struct ChangeMessages {
     /// The messages' sequence numbers.
     pub seqs: Vec<i64>,
     /// The action to take.
-    pub act: MessageAct,
+    pub act: MessageAction,
 }
 
 const CHANGE: &str = "update webhook_outbox set processing_status = ?, status_reason = ?, next_attempt_at = ?, \
@@ -236,19 +236,19 @@ impl ChangeMessages {
         let now = conn.now_ms().await.step(Self::STEP)?;
         // A message whose transform failed has no body. A redrive would send the untransformed payload instead.
         let excluded_reason = match self.act {
-            MessageAct::Redrive => Reason::TransformFailed.code(),
-            MessageAct::Discard => "-",
+            MessageAction::Redrive => Reason::TransformFailed.code(),
+            MessageAction::Discard => "-",
         };
         let (status, reason, due_at) = match self.act {
-            MessageAct::Redrive => (Status::Received, Reason::Redriven, Some(now)),
-            MessageAct::Discard => (Status::Discarded, Reason::DiscardedByOperator, None),
+            MessageAction::Redrive => (Status::Received, Reason::Redriven, Some(now)),
+            MessageAction::Discard => (Status::Discarded, Reason::DiscardedByOperator, None),
         };
         let done_at = due_at.is_none().then_some(now);
         let mut changed = Vec::new();
         for seq in &self.seqs {
             let key = self.order_key(conn, *seq).await?;
             let is_late =
-                self.act == MessageAct::Redrive && is_later_one_sent(conn, key, *seq).await?;
+                self.act == MessageAction::Redrive && is_later_one_sent(conn, key, *seq).await?;
             let values = [
                 Value::Text(status.code()),
                 Value::Text(reason.code()),
@@ -277,7 +277,7 @@ impl ChangeMessages {
                 problem: problem.into(),
             });
         }
-        if self.act == MessageAct::Discard {
+        if self.act == MessageAction::Discard {
             let ordered = changed
                 .iter()
                 .filter_map(|(key, seq)| Some(((*key)?, *seq)));
@@ -342,7 +342,7 @@ impl RetryMessages {
         Self {
             redrive: ChangeMessages {
                 seqs,
-                act: MessageAct::Redrive,
+                act: MessageAction::Redrive,
             },
             note: storable(note),
         }

@@ -22,10 +22,10 @@ pub use destination::{DestinationAttempts, PageMessages, ReadDestinationAttempts
 pub(crate) use history::ReadOrigins;
 pub use history::{
     AttemptRow, CountRetryable, CountStatuses, DeliveryRow, EntityHistory, EntityPage, EntityRow,
-    EntityTypes, EventPage, EventRow, FailedEvent, FailureGroup, FindEntity, GapRow, GroupFailures,
-    IdMatches, Latest, ListEntities, ListEvents, ListGaps, ListGapsAfter, ListVariants,
-    NextRetryable, OpenVariant, ReadEntityPage, ReadEvents, ReadLatest, RetryBounds, Retryable,
-    SearchIds, ShowEntity, ShowEvent, StatusCounts, StoredEvent, Story, WaitingEntity,
+    EntityTypes, EventHistory, EventPage, EventRow, FailedEvent, FailureGroup, FindEntity, GapRow,
+    GroupFailures, IdMatches, Latest, ListEntities, ListEvents, ListGaps, ListGapsAfter,
+    ListVariants, NextRetryable, OpenVariant, ReadEntityPage, ReadEvents, ReadLatest, RetryBounds,
+    Retryable, SearchIds, ShowEntity, ShowEvent, StatusCounts, StoredEvent, WaitingEntity,
 };
 pub use latency::{AnswerLatency, ReadLatency};
 pub use missing::{Completeness, read_completeness};

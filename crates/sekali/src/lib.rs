@@ -90,7 +90,7 @@ pub use outbox::Destination;
 pub use reason::{Outcome, Reason, Status};
 pub use sekali_engine::apply::Applier;
 pub use sekali_engine::compat::Held;
-pub use sekali_engine::deliver::{Ask, Lent, Pull};
+pub use sekali_engine::deliver::{Pull, PullOptions as Ask, PulledMessage as Lent};
 pub use sekali_model::supervisor::Supervisor;
 pub use sekali_model::warning::{Warning, WarningCode};
 #[doc(hidden)]

@@ -18,16 +18,16 @@ pub use sekali_engine::store::{
     Stall, StartReplay, StartReplayBelow, VariantRow, WrongSignatures, read_stalls,
 };
 pub use sekali_ops::access::{
-    ActRow, AddToken, AuditEntry, CloseSession, FindPerson, ListActs, ListTokens, OpenSession,
-    Person, Proves, RevokeToken, SecretHash, TokenRow,
+    AddToken, AuditEntry, AuditRow as ActRow, CloseSession, Credential as Proves, FindPerson,
+    ListAudit as ListActs, ListTokens, OpenSession, Person, RevokeToken, SecretHash, TokenRow,
 };
 pub use sekali_ops::corrections::{DismissVariant, Erase, ResetEntity};
 pub use sekali_ops::fields::{ReadVanishedFields, VanishedField};
 pub use sekali_ops::idempotency::{FindRequest, Finished, IdempotentChange, RequestKey};
 pub use sekali_ops::import::{ImportKeys, ImportedKey};
 pub use sekali_ops::messages::{
-    ChangeMessages, ListMessages, MessageAct, MessageRow, ReadMessageDestination, RetryMessages,
-    SendRow,
+    ChangeMessages, ListMessages, MessageAction as MessageAct, MessageRow, ReadMessageDestination,
+    RetryMessages, SendRow,
 };
 pub use sekali_ops::prune::{Cursor, Prune, Pruned, Retention};
 pub use sekali_ops::rebuild::SwapTables;

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use sekali_ops::bulk::overtaken_note;
 use sekali_ops::display::body;
-use sekali_ops::reports::{EventRow, Story};
+use sekali_ops::reports::{EventHistory, EventRow};
 use serde::{Deserialize, Serialize};
 
 use super::endpoint::{ApiCall, ApiResult, Changed, Endpoints};
@@ -89,7 +89,7 @@ struct EventLookup {
 #[schemars(rename = "Told")]
 struct EventDetails {
     #[serde(flatten)]
-    story: Story,
+    history: EventHistory,
     /// The body, if it was requested and is still stored.
     body: Option<String>,
 }
@@ -100,17 +100,22 @@ async fn event(call: ApiCall<EventLookup>) -> ApiResult<EventDetails> {
         actor,
         input,
     } = call;
-    let story = admin.story(&input.id, input.source.as_deref()).await?;
+    let history = admin
+        .event_history(&input.id, input.source.as_deref())
+        .await?;
     let mut shown = None;
     if input.body {
-        admin.audit_body_view(&actor, &story).await?;
+        admin.audit_body_view(&actor, &history).await?;
         let private = &admin.settings.private;
-        shown = story
+        shown = history
             .body
             .as_deref()
             .map(|body| body::pretty(body, private));
     }
-    Ok(EventDetails { story, body: shown })
+    Ok(EventDetails {
+        history,
+        body: shown,
+    })
 }
 
 /// A request to retry all matching events.
@@ -165,10 +170,12 @@ struct RedriveOne {
 
 async fn redrive_one(call: ApiCall<RedriveOne>) -> ApiResult<Changed> {
     let (admin, input) = (call.admin, call.input);
-    let story = admin.story(&input.id, input.source.as_deref()).await?;
+    let history = admin
+        .event_history(&input.id, input.source.as_deref())
+        .await?;
     let actor = call.actor.with_reason(input.why);
     admin
-        .redrive_one(&actor, story.event.seq, input.force)
+        .redrive_one(&actor, history.event.seq, input.force)
         .await?;
     Ok(Changed { count: 1 })
 }
@@ -188,25 +195,30 @@ struct VariantAction {
 }
 
 impl VariantAction {
-    async fn story(&self, admin: &Admin) -> ApiResult<(Story, i64)> {
+    async fn event_history(&self, admin: &Admin) -> ApiResult<(EventHistory, i64)> {
         let number = self
             .variant
             .parse()
             .map_err(|_| Problem::not_found("variant", &self.variant))?;
-        Ok((admin.story(&self.id, self.source.as_deref()).await?, number))
+        Ok((
+            admin
+                .event_history(&self.id, self.source.as_deref())
+                .await?,
+            number,
+        ))
     }
 }
 
 async fn accept(call: ApiCall<VariantAction>) -> ApiResult<Changed> {
-    let (story, variant) = call.input.story(&call.admin).await?;
+    let (history, variant) = call.input.event_history(&call.admin).await?;
     let actor = call.actor.with_reason(call.input.why);
-    call.admin.accept(&actor, &story, variant).await?;
+    call.admin.accept(&actor, &history, variant).await?;
     Ok(Changed { count: 1 })
 }
 
 async fn dismiss(call: ApiCall<VariantAction>) -> ApiResult<Changed> {
-    let (story, variant) = call.input.story(&call.admin).await?;
+    let (history, variant) = call.input.event_history(&call.admin).await?;
     let actor = call.actor.with_reason(call.input.why);
-    call.admin.dismiss(&actor, &story, variant).await?;
+    call.admin.dismiss(&actor, &history, variant).await?;
     Ok(Changed { count: 1 })
 }

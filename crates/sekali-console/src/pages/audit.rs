@@ -10,7 +10,7 @@ use http::request::Parts;
 use maud::{Markup, html};
 use sekali_db::Store;
 use sekali_db::error::Result;
-use sekali_ops::access::{ActRow, ListActs};
+use sekali_ops::access::{AuditRow, ListAudit};
 use sekali_ops::display::format::{or_dash, parse_time, time};
 use serde::Deserialize;
 use serde_json::Value;
@@ -86,7 +86,7 @@ impl AuditQuery {
         }
     }
 
-    fn matches(&self, act: &ActRow) -> bool {
+    fn matches(&self, act: &AuditRow) -> bool {
         let has =
             |whole: &str, part: &str| whole.to_lowercase().contains(&part.trim().to_lowercase());
         let is_change = !matches!(act.action.rsplit('.').next(), Some("look" | "search"));
@@ -133,7 +133,7 @@ async fn search(
     which: &AuditQuery,
     since: Option<i64>,
     until: Option<i64>,
-) -> Result<(Vec<ActRow>, Option<i64>)> {
+) -> Result<(Vec<AuditRow>, Option<i64>)> {
     let mut before = which.before;
     if let (None, Some(until)) = (before, until) {
         before = Some(first_id_since(store, until.saturating_add(MAX_DISORDER_MS)).await?);
@@ -142,7 +142,7 @@ async fn search(
     let mut found = Vec::new();
     for _ in 0..MAX_BATCHES {
         let batch = store
-            .read(ListActs {
+            .read(ListAudit {
                 before,
                 limit: BATCH_LEN as i64,
             })
@@ -174,7 +174,7 @@ async fn first_id_since(store: &Store, at_ms: i64) -> Result<i64> {
     let mut probe = high;
     while low < high {
         match store
-            .read(ListActs {
+            .read(ListAudit {
                 before: Some(probe),
                 limit: 1,
             })
@@ -189,7 +189,7 @@ async fn first_id_since(store: &Store, at_ms: i64) -> Result<i64> {
     Ok(high)
 }
 
-fn row(act: &ActRow) -> Vec<Markup> {
+fn row(act: &AuditRow) -> Vec<Markup> {
     let known = ACTIONS.iter().find(|(code, _)| *code == act.action);
     vec![
         at(act.at),

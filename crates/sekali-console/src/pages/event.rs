@@ -10,7 +10,7 @@ use sekali_engine::store::VariantRow;
 use sekali_model::reason::{Reason, Status};
 use sekali_ops::display::body;
 use sekali_ops::display::format::{or_dash, signature};
-use sekali_ops::reports::Story;
+use sekali_ops::reports::EventHistory;
 
 use super::components::{
     at, at_or_dash, copyable, entity_page, facts, form_key, reason, status, table, text, why,
@@ -36,15 +36,15 @@ pub(super) async fn act(
     submit_and_redirect(&admin, request, async |form| {
         let actor = form.actor();
         let variant = form.get("variant").and_then(|number| number.parse().ok());
-        let story = admin.story(&format!("#{seq}"), None).await?;
+        let history = admin.event_history(&format!("#{seq}"), None).await?;
         match (act.as_str(), variant) {
             ("redrive", _) => admin.redrive_one(&actor, seq, false).await?,
             ("replay", _) => admin.redrive_one(&actor, seq, true).await?,
             ("accept", Some(variant)) => {
-                let accepted = admin.accept(&actor, &story, variant).await?;
+                let accepted = admin.accept(&actor, &history, variant).await?;
                 return Ok(format!("/events/{accepted}"));
             }
-            ("dismiss", Some(variant)) => admin.dismiss(&actor, &story, variant).await?,
+            ("dismiss", Some(variant)) => admin.dismiss(&actor, &history, variant).await?,
             _ => return Err(Problem::not_found("action", &act)),
         }
         Ok(format!("/events/{seq}"))
@@ -58,39 +58,39 @@ pub(super) async fn show(
     request: Parts,
 ) -> Response {
     render_page(&admin, &request, "Events", async |visitor| {
-        let story = admin.story(&format!("#{seq}"), None).await?;
+        let history = admin.event_history(&format!("#{seq}"), None).await?;
         let is_open = query(&request).iter().any(|(name, _)| name == "body");
         if is_open {
             let actor = visitor.actor();
-            admin.audit_body_view(&actor, &story).await?;
+            admin.audit_body_view(&actor, &history).await?;
         }
-        let event = &story.event;
-        let is_changing = is_pending(&event.status) || story.messages.iter().any(|message| is_pending(&message.status));
+        let event = &history.event;
+        let is_changing = is_pending(&event.status) || history.messages.iter().any(|message| is_pending(&message.status));
         let explanation = event.reason.as_deref().and_then(Reason::from_code).map_or("", Reason::sentence);
         Ok(html! {
             // Each refresh of an open body would add to the audit log.
             div data-refresh=[(is_changing && !is_open).then_some(2)] {
                 div.heading {
                     h1 { "Event " (event.event_id) }
-                    @if visitor.is_operator() { (retry_form(visitor, &story)) }
+                    @if visitor.is_operator() { (retry_form(visitor, &history)) }
                 }
                 p { (status(&event.status)) " " (explanation) }
                 @if let Some(error) = &event.error_message { pre tabindex="0" { (error) } }
                 div.columns {
-                    section.card { h2 { "Timeline" } (timeline(&story)) }
-                    section.card { h2 { "Details" } (details(&story)) }
+                    section.card { h2 { "Timeline" } (timeline(&history)) }
+                    section.card { h2 { "Details" } (details(&history)) }
                 }
-                (variants(&admin, visitor, &story, is_open))
-                section #body .card { (body_section(&admin, &story, is_open)) }
-                (table("Deliveries", &["Outcome", "Received", "Reason", "HTTP status", "From", "Duration"], &deliveries(&story)))
+                (variants(&admin, visitor, &history, is_open))
+                section #body .card { (body_section(&admin, &history, is_open)) }
+                (table("Deliveries", &["Outcome", "Received", "Reason", "HTTP status", "From", "Duration"], &deliveries(&history)))
             }
         })
     })
     .await
 }
 
-fn details(story: &Story) -> Markup {
-    let event = &story.event;
+fn details(history: &EventHistory) -> Markup {
+    let event = &history.event;
     let page = entity_page(
         &event.source,
         &event.scope,
@@ -122,8 +122,8 @@ fn details(story: &Story) -> Markup {
     ])
 }
 
-fn deliveries(story: &Story) -> Vec<Vec<Markup>> {
-    let rows = story.deliveries.iter().map(|delivery| {
+fn deliveries(history: &EventHistory) -> Vec<Vec<Markup>> {
+    let rows = history.deliveries.iter().map(|delivery| {
         vec![
             status(&delivery.outcome),
             at(delivery.received_at),
@@ -137,11 +137,11 @@ fn deliveries(story: &Story) -> Vec<Vec<Markup>> {
 }
 
 /// Renders the body if the user asked for it, and a link to it otherwise.
-fn body_section(admin: &Admin, story: &Story, is_open: bool) -> Markup {
+fn body_section(admin: &Admin, history: &EventHistory, is_open: bool) -> Markup {
     let private = &admin.settings.private;
     html! {
         h2 { "Body" }
-        @match (&story.body, is_open) {
+        @match (&history.body, is_open) {
             (None, _) => p { "The body is no longer stored." },
             (Some(_), false) => p { a href="?body#body" { "Show body" } " (access is recorded in the audit log)" },
             (Some(body), true) => pre tabindex="0" data-copy="" { (body::pretty(body, private)) },
@@ -150,9 +150,9 @@ fn body_section(admin: &Admin, story: &Story, is_open: bool) -> Markup {
 }
 
 /// Lists the event's variants, and how each differs from the event.
-fn variants(admin: &Admin, visitor: &Visitor, story: &Story, is_open: bool) -> Markup {
+fn variants(admin: &Admin, visitor: &Visitor, history: &EventHistory, is_open: bool) -> Markup {
     let differences = |variant: &VariantRow| {
-        let (Some(one), Some(other)) = (&story.body, &variant.body) else {
+        let (Some(one), Some(other)) = (&history.body, &variant.body) else {
             return Vec::new();
         };
         // Comparing large bodies is slow, and must not block deliveries on this thread.
@@ -163,9 +163,9 @@ fn variants(admin: &Admin, visitor: &Visitor, story: &Story, is_open: bool) -> M
         .map(|row| row.map(text).to_vec())
         .collect()
     };
-    let action = |act: &str| format!("/events/{}/{act}", story.event.seq);
+    let action = |act: &str| format!("/events/{}/{act}", history.event.seq);
     html! {
-        @for variant in &story.variants {
+        @for variant in &history.variants {
             section.card {
                 h2 { "Variant: same id, different content" }
                 p {
@@ -192,13 +192,13 @@ fn variants(admin: &Admin, visitor: &Visitor, story: &Story, is_open: bool) -> M
 }
 
 /// Renders the form that retries or replays an event, if its status allows that.
-fn retry_form(visitor: &Visitor, story: &Story) -> Markup {
-    let status = Status::from_code(&story.event.status);
+fn retry_form(visitor: &Visitor, history: &EventHistory) -> Markup {
+    let status = Status::from_code(&history.event.status);
     let (act, verb) = match status {
         Some(Status::DeadLetter | Status::Failed) => ("redrive", "Retry"),
         Some(Status::Received | Status::Processing | Status::Erased) | None => return html! {},
         Some(_)
-            if story.event.reason.as_deref()
+            if history.event.reason.as_deref()
                 == Some(sekali_model::reason::Reason::MessageRefused.code()) =>
         {
             ("redrive", "Forward to the application again")
@@ -206,7 +206,7 @@ fn retry_form(visitor: &Visitor, story: &Story) -> Markup {
         Some(_) => ("replay", "Replay this finished event"),
     };
     html! {
-        form.inline method="post" action={ "/events/" (story.event.seq) "/" (act) } {
+        form.inline method="post" action={ "/events/" (history.event.seq) "/" (act) } {
             (form_key(visitor))
             (why("why", act == "replay"))
             button.primary[act == "redrive"] { (verb) }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::HeaderMap;
 use sekali_db::error::{Error, Result};
 use sekali_model::clock::Clock;
-use sekali_model::event::{Delivery, Entry, Hash, NewEvent, variant_id, with_suffix};
+use sekali_model::event::{Delivery, Hash, InitialState, NewEvent, variant_id, with_suffix};
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::order::Position;
 use sekali_model::reason::Reason;
@@ -27,7 +27,7 @@ use crate::store::VariantRow;
 mod usable;
 
 pub use sekali_verify::parse_time;
-use usable::entry;
+use usable::initial_state;
 
 /// Why a verified delivery is not an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,9 +104,9 @@ pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Res
     let mut event = event.map_err(|refusal| Error::Conflict {
         problem: refusal.reason.sentence().into(),
     })?;
-    if matches!(event.entry, Entry::Held(_)) {
+    if matches!(event.initial_state, InitialState::Leased(_)) {
         // No request waits for it, so a worker applies it.
-        event.entry = Entry::Due;
+        event.initial_state = InitialState::Due;
     }
     // If it has an id of its own by now, it keeps that, because the provider may have sent it again.
     if event
@@ -238,12 +238,12 @@ fn map_event(
         reason,
         event_id: Some(event_id.clone()),
     };
-    let (mut found, entry) = map_fields(source, lookup, &rules, &raw, arrival.now_ms);
-    let entry = match (entry.map_err(refusal)?, source.sync_lease) {
-        (Entry::Due, Some(lease)) => {
-            Entry::Held(i64::try_from(lease.as_millis()).unwrap_or(i64::MAX))
+    let (mut found, state) = map_fields(source, lookup, &rules, &raw, arrival.now_ms);
+    let initial_state = match (state.map_err(refusal)?, source.sync_lease) {
+        (InitialState::Due, Some(lease)) => {
+            InitialState::Leased(i64::try_from(lease.as_millis()).unwrap_or(i64::MAX))
         }
-        (entry, _) => entry,
+        (state, _) => state,
     };
     let event_type = found
         .event_type
@@ -277,7 +277,7 @@ fn map_event(
         headers: source.kept_headers.write(arrival.headers),
         body: Bytes::clone(body),
         traceparent: traceparent(arrival.headers),
-        entry,
+        initial_state,
     })
 }
 
@@ -288,7 +288,7 @@ fn map_fields<'l>(
     rules: &Matched<'_>,
     raw: &RawEvent<'_>,
     now_ms: i64,
-) -> (MappedFields<'l>, Result<Entry, Reason>) {
+) -> (MappedFields<'l>, Result<InitialState, Reason>) {
     let mapping = &source.mapping;
     let find = |rules: &Matched<'_>| {
         let found = mapping.find(lookup, rules);
@@ -298,17 +298,18 @@ fn map_fields<'l>(
             ..found
         }
     };
-    let is_usable =
-        |entry: &Result<Entry, Reason>| !matches!(entry, Err(_) | Ok(Entry::Settled(..)));
+    let is_usable = |state: &Result<InitialState, Reason>| {
+        !matches!(state, Err(_) | Ok(InitialState::Settled(..)))
+    };
     let found = find(rules);
-    let first = entry(source, &found, now_ms);
+    let first = initial_state(source, &found, now_ms);
     // An event that the source's revision cannot apply has no key to protect, so the newest revision may map it.
     if !is_usable(&first) && mapping.rules.revision < Revision::NEWEST {
         let rescued = MappedFields {
             event_type: found.event_type.clone(),
             ..find(&mapping.rules.matched(&lookup, Revision::NEWEST))
         };
-        let second = entry(source, &rescued, now_ms);
+        let second = initial_state(source, &rescued, now_ms);
         if is_usable(&second) {
             return (rescued, second);
         }

@@ -7,14 +7,27 @@ use std::time::Instant;
 use bytes::Bytes;
 use sekali_db::error::Result;
 use sekali_model::event::{
-    self, Answered, Entry, Fingerprint, Hash, Provenance, Receipt, RequestLease, Sender,
+    self, Answered, Fingerprint, Hash, InitialState, Provenance, Receipt, RequestLease, Sender,
 };
 use sekali_model::order::Position;
-use sekali_model::reason::Reason;
+use sekali_model::reason::{Reason, Status};
 
 use crate::admit::admission::Admission;
 use crate::apply::{Applier, LeasedEvent};
 use crate::store::markers;
+
+/// The initial state of a stored event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Entry {
+    /// A worker may take it at once.
+    Due,
+    /// A worker may take it from this time on, in milliseconds UTC.
+    HeldUntil(i64),
+    /// A synchronous request applies the event itself, under a lease of this many milliseconds.
+    Held(i64),
+    /// The event is unusable. It is stored with this status and not applied.
+    Settled(Status, Reason),
+}
 
 /// A verified event that is not stored yet.
 #[derive(Clone, Debug)]
@@ -101,7 +114,12 @@ impl From<NewEvent> for event::NewEvent {
             replay_key: event.replay_key,
             body: event.body,
             traceparent: event.traceparent,
-            entry: event.entry,
+            initial_state: match event.entry {
+                Entry::Due => InitialState::Due,
+                Entry::HeldUntil(at) => InitialState::ScheduledAt(at),
+                Entry::Held(lease_ms) => InitialState::Leased(lease_ms),
+                Entry::Settled(status, reason) => InitialState::Settled(status, reason),
+            },
         }
     }
 }
@@ -123,7 +141,12 @@ impl From<event::NewEvent> for NewEvent {
             replay_key: event.replay_key,
             body: event.body,
             traceparent: event.traceparent,
-            entry: event.entry,
+            entry: match event.initial_state {
+                InitialState::Due => Entry::Due,
+                InitialState::ScheduledAt(at) => Entry::HeldUntil(at),
+                InitialState::Leased(lease_ms) => Entry::Held(lease_ms),
+                InitialState::Settled(status, reason) => Entry::Settled(status, reason),
+            },
         }
     }
 }

@@ -22,13 +22,13 @@ use crate::queue::claims::{FairScheduler, QueueConsumer, SourceQueue, held};
 use crate::queue::wake::Wake;
 use crate::sources::outbox::{Answer, Message};
 use crate::store::{
-    ExtendLease, LeasedMessage, Leases, Lend, LendMessages, PausedDestinations, ReadAttemptStatus,
-    ReadMessages, SettleMessages, SettledMessage,
+    ExtendLease, LeaseToPuller, LeasedMessage, Leases, MessageToLease, PausedDestinations,
+    ReadAttemptStatus, ReadMessages, SettleMessages, SettledMessage,
 };
 
 /// The parameters of a fetch.
 #[derive(Clone, Copy, Debug)]
-pub struct Ask {
+pub struct PullOptions {
     /// The maximum number of messages.
     pub most: usize,
     /// How long the worker holds the messages before another worker can fetch them.
@@ -39,7 +39,7 @@ pub struct Ask {
 
 /// A message that is leased to a worker.
 #[derive(Clone, Debug)]
-pub struct Lent {
+pub struct PulledMessage {
     /// The token that the worker passes to answer, or to extend the lease.
     pub lease: String,
     /// The fencing token. It rises with each lease of this message and of its entity's later messages. A system that
@@ -65,7 +65,7 @@ struct PullQueue {
     turn: AsyncMutex<()>,
 }
 
-/// A parsed [`Lent::lease`]: the message, the row of its attempt, the start of the lease, and the claim's token.
+/// A parsed [`PulledMessage::lease`]: the message, the row of its attempt, the start of the lease, and the claim's token.
 struct PullLease {
     seq: i64,
     fence: i64,
@@ -104,20 +104,26 @@ impl Pull {
         self.queues.contains_key(destination)
     }
 
-    /// Leases messages to a worker. Returns none if nothing comes due within `ask.wait`, or if the engine stops.
-    pub async fn fetch(&self, destination: &str, ask: Ask) -> Result<Vec<Lent>> {
+    /// Leases messages to a worker. Returns none if nothing comes due within `options.wait`, or if the engine stops.
+    pub async fn fetch(
+        &self,
+        destination: &str,
+        options: PullOptions,
+    ) -> Result<Vec<PulledMessage>> {
         let queue = self.queue(destination)?;
         let claims = &queue.claims;
-        let (end, mut stop) = (Instant::now() + ask.wait, claims.stop.clone());
+        let (end, mut stop) = (Instant::now() + options.wait, claims.stop.clone());
         while !*stop.borrow() {
             let Ok(turn) = timeout_at(end, queue.turn.lock()).await else {
                 break;
             };
-            if let Some(taken) = self.take(destination, claims, ask.most).await? {
+            if let Some(taken) = self.take(destination, claims, options.most).await? {
                 drop(turn);
-                let lent = self.lend(destination, claims, taken, ask.lease).await?;
-                if !lent.is_empty() {
-                    return Ok(lent);
+                let pulled = self
+                    .hand_out(destination, claims, taken, options.lease)
+                    .await?;
+                if !pulled.is_empty() {
+                    return Ok(pulled);
                 }
                 // Every claimed message waits for a predecessor or cannot be sent.
                 continue;
@@ -228,13 +234,13 @@ impl Pull {
     }
 
     /// Leases the claimed messages to a worker, except those that must wait or can never be sent.
-    async fn lend(
+    async fn hand_out(
         &self,
         destination: &str,
         claims: &QueueConsumer,
         taken: Leases,
         lease: Duration,
-    ) -> Result<Vec<Lent>> {
+    ) -> Result<Vec<PulledMessage>> {
         let state = self.state(destination)?;
         let taken = Mutex::new(taken);
         let read = |taken| ReadMessages {
@@ -266,14 +272,14 @@ impl Pull {
         if !done.is_empty() && !self.relay.settle(done.into(), &taken).await {
             ready.clear();
         }
-        let lent = if ready.is_empty() {
+        let pulled = if ready.is_empty() {
             Vec::new()
         } else {
-            lend(claims, &taken, ready, lease).await?
+            hand_out(claims, &taken, ready, lease).await?
         };
         let left = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
         claims.release(left).await;
-        Ok(lent)
+        Ok(pulled)
     }
 
     fn queue(&self, destination: &str) -> Result<&PullQueue> {
@@ -292,40 +298,40 @@ impl Pull {
     }
 }
 
-async fn lend(
+async fn hand_out(
     claims: &QueueConsumer,
     taken: &Mutex<Leases>,
     ready: Vec<(LeasedMessage, Message)>,
     lease: Duration,
-) -> Result<Vec<Lent>> {
-    let is_lent = |seq| ready.iter().any(|(message, _)| message.seq == seq);
+) -> Result<Vec<PulledMessage>> {
+    let is_pulled = |seq| ready.iter().any(|(message, _)| message.seq == seq);
     let (left, token) = {
         let taken = held(taken);
-        (taken.remainders_after(is_lent), taken.token.clone())
+        (taken.remainders_after(is_pulled), taken.token.clone())
     };
-    let to_lend = |(message, _): &(LeasedMessage, Message)| Lend {
+    let to_lease = |(message, _): &(LeasedMessage, Message)| MessageToLease {
         seq: message.seq,
         attempt: message.attempt,
         is_scheduled: message.token.is_some(),
     };
-    let lending = LendMessages {
-        lend: ready.iter().map(to_lend).collect(),
+    let leasing = LeaseToPuller {
+        leases: ready.iter().map(to_lease).collect(),
         token: token.clone(),
         left,
         lease_ms: ms(lease),
     };
-    let written = claims.store.write(lending).await?;
-    held(taken).finish(is_lent);
-    let lent = ready
+    let written = claims.store.write(leasing).await?;
+    held(taken).finish(is_pulled);
+    let pulled = ready
         .into_iter()
         .zip(written.fences)
-        .map(|((message, outgoing), fence)| Lent {
+        .map(|((message, outgoing), fence)| PulledMessage {
             lease: format!("{}-{fence}-{}-{token}", message.seq, written.now),
             fence,
             until: written.until,
             message: outgoing,
         });
-    Ok(lent.collect())
+    Ok(pulled.collect())
 }
 
 fn lease_lost() -> Error {

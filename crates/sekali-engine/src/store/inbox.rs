@@ -14,7 +14,7 @@ use std::time::Duration;
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
 use sekali_db::{Conn, Kind, Transaction, Value};
-use sekali_model::event::{Delivery, EntityKey, Entry, Receipt, RequestLease};
+use sekali_model::event::{Delivery, EntityKey, InitialState, Receipt, RequestLease};
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Outcome, Reason, Status};
 
@@ -197,14 +197,14 @@ fn key(delivery: &Delivery) -> EventKey<'_> {
 }
 
 fn accepted(seq: i64, delivery: &Delivery) -> Receipt {
-    let reason = match delivery.event.entry {
-        Entry::Settled(_, reason) => Some(reason),
-        Entry::HeldUntil(_) => Some(Reason::WaitingForTime),
-        Entry::Due | Entry::Held(_) => None,
+    let reason = match delivery.event.initial_state {
+        InitialState::Settled(_, reason) => Some(reason),
+        InitialState::ScheduledAt(_) => Some(Reason::WaitingForTime),
+        InitialState::Due | InitialState::Leased(_) => None,
     };
-    let is_held = matches!(delivery.event.entry, Entry::Held(_));
+    let is_leased = matches!(delivery.event.initial_state, InitialState::Leased(_));
     Receipt {
-        lease: is_held.then(|| request_lease(true)),
+        lease: is_leased.then(|| request_lease(true)),
         ..Receipt::new(Outcome::Accepted, reason, Some(seq))
     }
 }
@@ -361,15 +361,15 @@ fn identity<'r>(delivery: &'r Delivery, fingerprint: &'r [u8]) -> [Value<'r>; 18
 /// Returns the values for the remaining columns, which hold the event's initial state.
 fn initial_state<'r>(delivery: &'r Delivery, mark: Option<&'r str>, now_ms: i64) -> [Value<'r>; 7] {
     let event = &delivery.event;
-    let (status, reason, due_at, done_at) = match event.entry {
-        Entry::Due | Entry::Held(_) => (Status::Received, None, None, None),
-        Entry::HeldUntil(at) => (
+    let (status, reason, due_at, done_at) = match event.initial_state {
+        InitialState::Due | InitialState::Leased(_) => (Status::Received, None, None, None),
+        InitialState::ScheduledAt(at) => (
             Status::Received,
             Some(Reason::WaitingForTime),
             Some(at),
             None,
         ),
-        Entry::Settled(status, reason) => {
+        InitialState::Settled(status, reason) => {
             let due_at = (status == Status::DeadLetter).then_some(NEVER_MS);
             (status, Some(reason), due_at, Some(now_ms))
         }
@@ -410,7 +410,7 @@ fn settled(stored: &[(i64, &Delivery)]) -> Vec<(EntityKey, Option<i64>, i64)> {
     stored
         .iter()
         .filter_map(|(seq, delivery)| {
-            let is_settled = matches!(delivery.event.entry, Entry::Settled(..));
+            let is_settled = matches!(delivery.event.initial_state, InitialState::Settled(..));
             let entity = delivery.entity().filter(|_| is_settled)?;
             Some((entity, delivery.event.position.version, *seq))
         })
@@ -420,8 +420,8 @@ fn settled(stored: &[(i64, &Delivery)]) -> Vec<(EntityKey, Option<i64>, i64)> {
 /// Leases new events to the synchronous requests that will apply them.
 fn lease_to_requests<'r>(all: &[Delivery], receipts: &'r [Receipt], now_ms: i64) -> BulkWrite<'r> {
     let held = all.iter().zip(receipts).filter_map(|(delivery, receipt)| {
-        let (Entry::Held(lease_ms), Some(token)) = (
-            delivery.event.entry,
+        let (InitialState::Leased(lease_ms), Some(token)) = (
+            delivery.event.initial_state,
             receipt.lease.as_ref().filter(|lease| lease.is_new),
         ) else {
             return None;
@@ -439,7 +439,7 @@ fn lease_to_requests<'r>(all: &[Delivery], receipts: &'r [Receipt], now_ms: i64)
 fn chunks_of<'d>(arrived: &[(i64, &'d Delivery)]) -> Vec<EncodedChunk<'d>> {
     let mut chunks: BTreeMap<&str, NewChunk<'_>> = BTreeMap::new();
     for (seq, delivery) in arrived {
-        if delivery.event.entry != Entry::Due {
+        if delivery.event.initial_state != InitialState::Due {
             continue;
         }
         let source = &*delivery.source.id;

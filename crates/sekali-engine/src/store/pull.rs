@@ -17,7 +17,7 @@ use super::queue::MESSAGES;
 
 /// A claimed message to lease to a worker.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Lend {
+pub(crate) struct MessageToLease {
     pub(crate) seq: i64,
     pub(crate) attempt: i64,
     /// Whether the claim leased it individually rather than through its chunk.
@@ -25,8 +25,8 @@ pub(crate) struct Lend {
 }
 
 /// Leases messages individually, under the token of their claim.
-pub(crate) struct LendMessages {
-    pub(crate) lend: Vec<Lend>,
+pub(crate) struct LeaseToPuller {
+    pub(crate) leases: Vec<MessageToLease>,
     pub(crate) token: String,
     /// The remainders of their chunks.
     pub(crate) left: Vec<ChunkRemainder>,
@@ -35,7 +35,7 @@ pub(crate) struct LendMessages {
 
 /// The leases that were granted.
 #[derive(Debug)]
-pub(crate) struct LentMessages {
+pub(crate) struct GrantedLeases {
     pub(crate) now: i64,
     pub(crate) until: i64,
     /// The fencing token of each message.
@@ -50,28 +50,28 @@ static FENCING_TOKEN: Select = Select::new(
 )
 .summing();
 
-impl Transaction for LendMessages {
-    type Output = LentMessages;
+impl Transaction for LeaseToPuller {
+    type Output = GrantedLeases;
     const STEP: &'static str = "lease messages to a worker";
 
     fn within(&self) -> Duration {
         WORKER_TIMEOUT
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<LentMessages> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<GrantedLeases> {
         let now = conn.now_ms().await.step(Self::STEP)?;
         let until = now.saturating_add(self.lease_ms);
         let token = &self.token;
         let lease = Lease { until, token };
         let seqs = |is_scheduled| {
-            self.lend
+            self.leases
                 .iter()
                 .filter(|message| message.is_scheduled == is_scheduled)
                 .map(|message| message.seq)
                 .collect::<Vec<_>>()
         };
-        let mut attempts = Rows::with_capacity(8, self.lend.len());
-        for message in &self.lend {
+        let mut attempts = Rows::with_capacity(8, self.leases.len());
+        for message in &self.leases {
             attempts.push([
                 message.seq.into(),
                 message.attempt.into(),
@@ -92,12 +92,12 @@ impl Transaction for LendMessages {
             BulkWrite::insert(&ATTEMPTS, attempts),
         ];
         let changed = conn.change_all(&changes).await.step(Self::STEP)?;
-        let held = (self.lend.len() + self.left.len()) as u64;
+        let held = (self.leases.len() + self.left.len()) as u64;
         if changed[..4].iter().sum::<u64>() != held {
             let problem = "another worker took over the messages; request a new lease".into();
             return Err(Error::Conflict { problem });
         }
-        let seqs: Rows<'_> = self.lend.iter().map(|message| message.seq).collect();
+        let seqs: Rows<'_> = self.leases.iter().map(|message| message.seq).collect();
         let mut fences = conn
             .select_all(&FENCING_TOKEN, &seqs, |index, row| {
                 Ok((index, row.get("fencing_token")?))
@@ -105,7 +105,7 @@ impl Transaction for LendMessages {
             .await
             .step(Self::STEP)?;
         fences.sort_unstable();
-        Ok(LentMessages {
+        Ok(GrantedLeases {
             now,
             until,
             fences: fences.into_iter().map(|(_, id)| id).collect(),

@@ -8,32 +8,39 @@ use sekali_db::error::Result;
 use sekali_model::private::{HIDDEN, Private};
 use sekali_verify::Pointer;
 
-use crate::reports::{EventRow, ReadEvents, Story};
+use crate::reports::{EventHistory, EventRow, ReadEvents};
 
 /// Removes private values and hashes from an event's history.
-pub async fn redact_story(story: &mut Story, store: &Store, paths: &[Pointer]) -> Result<()> {
+pub async fn redact_story(
+    history: &mut EventHistory,
+    store: &Store,
+    paths: &[Pointer],
+) -> Result<()> {
     if paths.is_empty() {
         return Ok(());
     }
-    let private = private(story.body.as_deref(), paths);
+    let private = private(history.body.as_deref(), paths);
     let hidden = |text: &mut Option<String>| {
         *text = text.as_deref().map(|text| private.left_out_of(text));
     };
-    hidden(&mut story.event.error_message);
-    for message in &mut story.messages {
+    hidden(&mut history.event.error_message);
+    for message in &mut history.messages {
         hidden(&mut message.topic);
         hidden(&mut message.message);
     }
-    let attempts = story.attempts.iter_mut().map(|row| &mut row.message);
-    let sends = story.sends.iter_mut().map(|row| &mut row.message);
+    let attempts = history.attempts.iter_mut().map(|row| &mut row.message);
+    let sends = history.sends.iter_mut().map(|row| &mut row.message);
     attempts.chain(sends).for_each(hidden);
-    let deliveries = story.deliveries.iter_mut().map(|row| &mut row.payload_hash);
-    let variants = story.variants.iter_mut().map(|row| &mut row.payload_hash);
+    let deliveries = history
+        .deliveries
+        .iter_mut()
+        .map(|row| &mut row.payload_hash);
+    let variants = history.variants.iter_mut().map(|row| &mut row.payload_hash);
     for hash in deliveries.chain(variants) {
         HIDDEN.clone_into(hash);
     }
-    hide_hashes(&mut story.event);
-    match &mut story.entity {
+    hide_hashes(&mut history.event);
+    match &mut history.entity {
         Some(entity) => redact_rows(&mut entity.events, store, paths).await,
         None => Ok(()),
     }

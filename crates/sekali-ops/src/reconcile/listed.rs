@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use sekali_engine::admit::identify::{Arrival, identify};
 use sekali_model::clock::Clock;
-use sekali_model::event::{Delivery, Entry, NewEvent};
+use sekali_model::event::{Delivery, InitialState, NewEvent};
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_verify::api::Log;
@@ -219,9 +219,9 @@ impl EntryReader<'_> {
     }
 
     fn delivery(self, event: NewEvent, now_ms: i64) -> Delivery {
-        let entry = match event.entry {
+        let initial_state = match event.initial_state {
             // No request waits for it, so a worker applies it.
-            Entry::Held(_) => Entry::Due,
+            InitialState::Leased(_) => InitialState::Due,
             other => other,
         };
         Delivery {
@@ -230,7 +230,7 @@ impl EntryReader<'_> {
                 origin: EventOrigin::Reconciled,
                 is_signed: false,
                 replay_key: None,
-                entry,
+                initial_state,
                 ..event
             },
             received_at: now_ms,

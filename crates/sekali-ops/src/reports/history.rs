@@ -13,13 +13,13 @@ mod counts;
 mod entity;
 mod entity_list;
 mod entity_page;
+mod event;
 mod failures;
 mod gaps;
 mod latest;
 mod list;
 mod retryable;
 mod search;
-mod story;
 mod variants;
 
 pub use bodies::{ReadEvents, StoredEvent};
@@ -28,13 +28,13 @@ pub use entity::{EntityHistory, GapRow, ShowEntity};
 pub use entity_list::{EntityRow, EntityTypes, FindEntity, ListEntities};
 pub(crate) use entity_page::ReadOrigins;
 pub use entity_page::{EntityPage, ReadEntityPage};
+pub use event::{AttemptRow, DeliveryRow, EventHistory, ShowEvent};
 pub use failures::{FailedEvent, FailureGroup, GroupFailures};
 pub use gaps::{ListGaps, ListGapsAfter, WaitingEntity};
 pub use latest::{Latest, ReadLatest};
 pub use list::{EventPage, ListEvents};
 pub use retryable::{CountRetryable, NextRetryable, RetryBounds, Retryable};
 pub use search::{IdMatches, SearchIds};
-pub use story::{AttemptRow, DeliveryRow, ShowEvent, Story};
 pub use variants::{ListVariants, OpenVariant};
 
 /// An event in the inbox.

@@ -3,7 +3,9 @@
 use clap::{Args, Subcommand};
 use sekali_db::Store;
 use sekali_ops::display::redact::redact_rows;
-use sekali_ops::reports::{CountStatuses, EventPage, EventRow, ShowEvent, StatusCounts, Story};
+use sekali_ops::reports::{
+    CountStatuses, EventHistory, EventPage, EventRow, ShowEvent, StatusCounts,
+};
 
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE};
@@ -155,14 +157,14 @@ struct EventArgs {
 }
 
 impl EventArgs {
-    async fn find(&self) -> anyhow::Result<(Store, Story)> {
+    async fn find(&self) -> anyhow::Result<(Store, EventHistory)> {
         let store = run::open_store(&self.config.load_for_source(self.source.as_deref())?).await?;
-        let story = store
+        let history = store
             .read(ShowEvent {
                 id: self.id.clone(),
                 source: self.source.clone(),
             })
             .await?;
-        Ok((store, story))
+        Ok((store, history))
     }
 }

@@ -8,7 +8,7 @@ use sekali_db::error::Result;
 use sekali_model::reason::Reason;
 use sekali_ops::bulk::{self, Selection};
 use sekali_ops::messages::{
-    ChangeMessages, ListMessages, MessageAct, MessageRow, ReadMessageDestination, SendRow,
+    ChangeMessages, ListMessages, MessageAction, MessageRow, ReadMessageDestination, SendRow,
 };
 use sekali_ops::reports::ReadDepth;
 use serde_json::json;
@@ -32,8 +32,8 @@ impl Messages {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         match self {
             Self::List(args) => args.run().await,
-            Self::Redrive(args) => args.run(MessageAct::Redrive).await,
-            Self::Discard(args) => args.run(MessageAct::Discard).await,
+            Self::Redrive(args) => args.run(MessageAction::Redrive).await,
+            Self::Discard(args) => args.run(MessageAction::Discard).await,
         }
     }
 }
@@ -202,12 +202,12 @@ pub(crate) struct ChangeMessagesArgs {
 }
 
 impl ChangeMessagesArgs {
-    async fn run(self, act: MessageAct) -> anyhow::Result<u8> {
+    async fn run(self, act: MessageAction) -> anyhow::Result<u8> {
         let config = self.chosen.config.load()?;
         let store = run::open_store(&config).await?;
         let (action, verb) = match act {
-            MessageAct::Redrive => ("messages.redrive", "requeued"),
-            MessageAct::Discard => ("messages.discard", "discarded"),
+            MessageAction::Redrive => ("messages.redrive", "requeued"),
+            MessageAction::Discard => ("messages.discard", "discarded"),
         };
         let mut count = 0;
         if self.all {
@@ -246,15 +246,15 @@ impl ChangeMessagesArgs {
         &self,
         store: &Store,
         destination: &str,
-        act: MessageAct,
+        act: MessageAction,
     ) -> Result<usize> {
         let (actor, selection) = (audit::actor(), Selection::dead_messages(destination));
         if self.dry_run {
             return Ok(bulk::count(store, selection).await?.count);
         }
         let result = match act {
-            MessageAct::Redrive => bulk::redrive(store, &actor, selection, None).await?,
-            MessageAct::Discard => bulk::discard(store, &actor, destination).await?,
+            MessageAction::Redrive => bulk::redrive(store, &actor, selection, None).await?,
+            MessageAction::Discard => bulk::discard(store, &actor, destination).await?,
         };
         Ok(result.count)
     }

@@ -16,7 +16,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use http::{HeaderMap, StatusCode, header};
 use sekali_db::error::Error;
-use sekali_engine::deliver::{Ask, Lent, Pull};
+use sekali_engine::deliver::{Pull, PullOptions, PulledMessage};
 use sekali_engine::sources::outbox::Answer;
 use sekali_engine::sources::source::Span;
 use sekali_model::error::chain;
@@ -108,7 +108,7 @@ struct LeasedJson<'m> {
 }
 
 impl<'m> LeasedJson<'m> {
-    fn new(leased: &'m Lent, is_raw: bool) -> Self {
+    fn new(leased: &'m PulledMessage, is_raw: bool) -> Self {
         let message = &leased.message;
         let header = |(name, value): (&'m http::HeaderName, &'m http::HeaderValue)| {
             Some((name.as_str(), value.to_str().ok()?))
@@ -249,12 +249,12 @@ async fn lease(worker: PullClient) -> Result<Response, PullError> {
     } else {
         read(&worker.body)?
     };
-    let ask = Ask {
+    let options = PullOptions {
         most: within("max", request.max, &(1..=MAX_MESSAGES))?,
         lease: within("hold", request.hold.0, &HOLD)?,
         wait: within("wait", request.wait.0, &(Duration::ZERO..=MAX_WAIT))?,
     };
-    let leased = worker.pull.fetch(&worker.destination, ask).await?;
+    let leased = worker.pull.fetch(&worker.destination, options).await?;
     let messages: Vec<LeasedJson<'_>> = leased
         .iter()
         .map(|one| LeasedJson::new(one, request.raw))

@@ -4,13 +4,17 @@
 use std::collections::HashMap;
 
 use sekali_engine::store::markers;
-use sekali_ops::reports;
 use serde::Serialize;
 
 use super::{AttemptRow, DeliveryRow, EventFilter, GapRow, MessageRow, SendRow, VariantRow};
 use crate::Result;
 use crate::db::{Conn, Transaction};
 use crate::event::{EntityKey, EventOrigin};
+
+/// The inner items, under their released names.
+mod reports {
+    pub(super) use sekali_ops::reports::{EventHistory as Story, *};
+}
 
 /// Declares structs, and converts to each from its namesake. A field that ends in `= f` is passed through `f`.
 macro_rules! released {

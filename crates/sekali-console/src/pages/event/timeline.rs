@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use sekali_model::reason::Status;
 use sekali_ops::display::format::{columns_note, counted, duration, origin_mark};
 use sekali_ops::messages::MessageRow;
-use sekali_ops::reports::{AttemptRow, Story};
+use sekali_ops::reports::{AttemptRow, EventHistory};
 
 use crate::pages::components::{at, copyable, due_at, reason, status, status_label, url_encode};
 
@@ -12,21 +12,21 @@ pub(super) fn is_pending(status: &str) -> bool {
     Status::from_code(status).is_some_and(Status::is_pending)
 }
 
-pub(super) fn timeline(story: &Story) -> Markup {
-    let event = &story.event;
+pub(super) fn timeline(history: &EventHistory) -> Markup {
+    let event = &history.event;
     html! {
         ol.timeline {
             li.good {
                 p { strong { "Received" } (origin_mark(event)) " " (at(event.received_at)) }
-                @if let Some(first) = story.deliveries.first() {
+                @if let Some(first) = history.deliveries.first() {
                     p.about { "Answered " (first.http_status) " in " (micros(first.duration_us)) }
                 }
             }
-            @for row in &story.attempts { (attempt(row, event.received_at)) }
+            @for row in &history.attempts { (attempt(row, event.received_at)) }
             li class=(tone(&event.status)) {
                 (outcome(&event.status, event.next_attempt_at, event.processed_at, event.received_at))
             }
-            @for row in &story.messages { (message(story, row)) }
+            @for row in &history.messages { (message(history, row)) }
         }
     }
 }
@@ -69,8 +69,8 @@ fn attempt(row: &AttemptRow, received_at: i64) -> Markup {
     }
 }
 
-fn message(story: &Story, row: &MessageRow) -> Markup {
-    let sends: Vec<_> = story
+fn message(history: &EventHistory, row: &MessageRow) -> Markup {
+    let sends: Vec<_> = history
         .sends
         .iter()
         .filter(|send| send.message_seq == row.seq)
@@ -81,7 +81,7 @@ fn message(story: &Story, row: &MessageRow) -> Markup {
                 strong { "Message to " a href={ "/destinations/" (url_encode(&row.destination)) } { (row.destination) } }
                 " " (copyable(&row.id))
             }
-            (outcome(message_status(&row.status), row.next_attempt_at, row.processed_at, story.event.received_at))
+            (outcome(message_status(&row.status), row.next_attempt_at, row.processed_at, history.event.received_at))
             (cause(row.message.as_deref(), row.reason.as_deref()))
             p.about {
                 (counted(row.attempts, "attempt"))

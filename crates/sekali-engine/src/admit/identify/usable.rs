@@ -1,6 +1,6 @@
 //! Checks whether an identified event is usable.
 
-use sekali_model::event::Entry;
+use sekali_model::event::InitialState;
 use sekali_model::limits::MAX_HOLD_MS;
 use sekali_model::order::EffectOrder;
 use sekali_model::reason::{Reason, Status};
@@ -10,11 +10,11 @@ use crate::sources::mapping::MappedFields;
 use crate::sources::source::Source;
 
 /// Returns the state in which an event enters the inbox, or the reason to refuse it.
-pub(super) fn entry(
+pub(super) fn initial_state(
     source: &Source,
     found: &MappedFields<'_>,
     now_ms: i64,
-) -> Result<Entry, Reason> {
+) -> Result<InitialState, Reason> {
     let event_type = found.event_type.as_deref().unwrap_or("unknown");
     let needs_order = source
         .effects_for(event_type)
@@ -37,25 +37,30 @@ pub(super) fn entry(
             && !source.needs_raw_payload()
             && let Some(reason) = unreadable(source, found) =>
         {
-            return Ok(Entry::Settled(Status::DeadLetter, reason));
+            return Ok(InitialState::Settled(Status::DeadLetter, reason));
         }
-        (Some(_), Unusable::Store) if is_unmatched => return Ok(Entry::Due),
-        (Some(reason), Unusable::Store) => return Ok(Entry::Settled(Status::DeadLetter, reason)),
+        (Some(_), Unusable::Store) if is_unmatched => return Ok(InitialState::Due),
+        (Some(reason), Unusable::Store) => {
+            return Ok(InitialState::Settled(Status::DeadLetter, reason));
+        }
         (None, _) => {}
     }
     if source.require_version && found.version.is_none() {
-        return Ok(Entry::Settled(Status::DeadLetter, Reason::VersionMissing));
+        return Ok(InitialState::Settled(
+            Status::DeadLetter,
+            Reason::VersionMissing,
+        ));
     }
     let ahead_ms = found
         .occurred_at
         .map_or(0, |at| (at / 1_000_000).saturating_sub(now_ms));
     let time_decides = found.version.is_none() && needs_order;
     if !time_decides || ahead_ms <= source.mapping.max_future_ms {
-        return Ok(Entry::Due);
+        return Ok(InitialState::Due);
     }
     match source.unusable {
         Unusable::Refuse => Err(Reason::OccurredAtInFuture),
-        Unusable::Store => Ok(Entry::HeldUntil(
+        Unusable::Store => Ok(InitialState::ScheduledAt(
             now_ms.saturating_add(ahead_ms.min(MAX_HOLD_MS)),
         )),
     }

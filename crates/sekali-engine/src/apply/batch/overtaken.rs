@@ -9,7 +9,6 @@ use sekali_model::reason::{Reason, Status};
 
 use super::Batch;
 use crate::apply::prepare::Prepared;
-use crate::sources::effect::EffectAction;
 use crate::store::markers::OVERTAKEN_MESSAGE;
 use crate::store::{history, mark_overtaken};
 
@@ -31,10 +30,9 @@ impl Batch<'_> {
             .map(|(index, _)| &prepared.source.effects[*index]);
         // A state machine waits with the same reason, and has an order of its own.
         if effects.clone().any(|effect| effect.machine().is_some())
-            || !effects.clone().any(|effect| {
-                matches!(effect.action(), EffectAction::Row(_))
-                    && effect.order() == EffectOrder::None
-            })
+            || !effects
+                .clone()
+                .any(|effect| effect.row().is_some() && effect.order() == EffectOrder::None)
         {
             return Ok(None);
         }

@@ -7,7 +7,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use sekali_model::event::{ClaimedEvent, Delivery, Entry};
+use sekali_model::event::{ClaimedEvent, Delivery, InitialState};
 use tokio::sync::oneshot;
 
 use super::{Job, QueueConsumer, SlotGuard};
@@ -42,9 +42,9 @@ impl QueueConsumer {
     /// Reserves a worker for a batch, if one is idle and a claim would take just this batch.
     pub(crate) fn reserve(&self, batch: &[Delivery]) -> Option<Reservation> {
         let source = &batch.first()?.source.id;
-        let is_uniform = batch
-            .iter()
-            .all(|delivery| delivery.event.entry == Entry::Due && delivery.source.id == *source);
+        let is_uniform = batch.iter().all(|delivery| {
+            delivery.event.initial_state == InitialState::Due && delivery.source.id == *source
+        });
         let mut idle = self.idle.lock();
         if !is_uniform || idle.is_empty() || *self.stop.borrow() {
             return None;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Native, Rows};
 use sekali_db::{Conn, Kind, Transaction, Value};
-use sekali_model::event::{Delivery, Entry, Receipt};
+use sekali_model::event::{Delivery, InitialState, Receipt};
 use sekali_model::reason::Outcome;
 
 use super::{
@@ -139,9 +139,9 @@ impl Transaction for FastAdmit {
             } else {
                 Outcome::Duplicate
             };
-            let is_held = matches!(all.get(index), Some(delivery) if is_held(delivery));
+            let is_leased = matches!(all.get(index), Some(delivery) if is_leased(delivery));
             let receipt = Receipt {
-                lease: is_held.then(|| request_lease(true)),
+                lease: is_leased.then(|| request_lease(true)),
                 ..Receipt::new(outcome, None, Some(row.get("seq")?))
             };
             Ok((index, receipt))
@@ -157,7 +157,7 @@ impl Transaction for FastAdmit {
 impl FastAdmit {
     /// Returns whether a delivery is eligible for the fast path.
     pub(crate) fn takes(delivery: &Delivery) -> bool {
-        (delivery.event.entry == Entry::Due || is_held(delivery))
+        (delivery.event.initial_state == InitialState::Due || is_leased(delivery))
             && delivery.only_if_known.is_none()
             && delivery.former_id().is_none()
     }
@@ -173,7 +173,7 @@ impl FastAdmit {
             }
             match firsts.get(&key(delivery)) {
                 // Synchronous duplicates take the slow path, which finds the lease holder.
-                Some(_) if is_held(delivery) => {}
+                Some(_) if is_leased(delivery) => {}
                 None => {
                     firsts.insert(key(delivery), delivery);
                     eligible.push((index, true));
@@ -188,8 +188,8 @@ impl FastAdmit {
     }
 }
 
-fn is_held(delivery: &Delivery) -> bool {
-    matches!(delivery.event.entry, Entry::Held(_))
+fn is_leased(delivery: &Delivery) -> bool {
+    matches!(delivery.event.initial_state, InitialState::Leased(_))
 }
 
 fn extra_values<'r>(
@@ -200,8 +200,8 @@ fn extra_values<'r>(
     worker: Option<&'r WorkerLease>,
     now_ms: Option<i64>,
 ) -> [Value<'r>; 14] {
-    let lease_ms = match delivery.event.entry {
-        Entry::Held(lease_ms) => Some(lease_ms),
+    let lease_ms = match delivery.event.initial_state {
+        InitialState::Leased(lease_ms) => Some(lease_ms),
         _ => None,
     };
     let (event, answers) = (&delivery.event, &delivery.source.answers);

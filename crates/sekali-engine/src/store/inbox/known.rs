@@ -5,7 +5,9 @@ use std::collections::HashMap;
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::rows::{Rows, Select};
 use sekali_db::{Conn, Kind, Value};
-use sekali_model::event::{Delivery, Entry, Fingerprint, Receipt, RequestLease, StoredAnswer};
+use sekali_model::event::{
+    Delivery, Fingerprint, InitialState, Receipt, RequestLease, StoredAnswer,
+};
 use sekali_model::facts::EventOrigin;
 use sekali_model::reason::{Outcome, Reason, Status};
 
@@ -110,7 +112,7 @@ async fn admit_duplicate(
     let seq = known.seq;
     let duplicate = Receipt::new(Outcome::Duplicate, None, Some(seq));
     let in_progress = Receipt::new(Outcome::InProgress, None, Some(seq));
-    let Entry::Held(lease_ms) = delivery.event.entry else {
+    let InitialState::Leased(lease_ms) = delivery.event.initial_state else {
         return Ok(duplicate);
     };
     let Some(state) = &known.state else {

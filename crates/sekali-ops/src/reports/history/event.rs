@@ -55,7 +55,8 @@ pub struct AttemptRow {
 /// The full history of an event.
 #[derive(Clone, Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Story {
+#[cfg_attr(feature = "schema", schemars(rename = "Story"))]
+pub struct EventHistory {
     /// The event.
     pub event: EventRow,
     /// Its stored headers, as a JSON object.
@@ -108,10 +109,10 @@ const ATTEMPTS: &str = "select attempt, started_at, duration_us, status, reason,
     where inbox_seq = ? order by id limit 200";
 
 impl Transaction for ShowEvent {
-    type Output = Story;
+    type Output = EventHistory;
     const STEP: &'static str = "read an event's history";
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Story> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<EventHistory> {
         let event = self.find(conn).await?;
         let seq = [event.seq.into()];
         let (headers, body) = conn
@@ -146,7 +147,7 @@ impl Transaction for ShowEvent {
             Err(Error::NotFound { .. }) => None,
             Err(error) => return Err(error),
         };
-        Ok(Story {
+        Ok(EventHistory {
             event,
             headers,
             body,

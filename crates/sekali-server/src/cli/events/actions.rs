@@ -47,13 +47,13 @@ impl RedriveArgs {
         }
         let mut seqs = Vec::new();
         for id in &self.ids {
-            let story = store
+            let history = store
                 .read(ShowEvent {
                     id: id.clone(),
                     source: self.filter.source.clone(),
                 })
                 .await?;
-            seqs.push(story.event.seq);
+            seqs.push(history.event.seq);
         }
         let count = if self.dry_run {
             seqs.len()
@@ -133,9 +133,9 @@ pub(crate) struct Accept {
 
 impl Accept {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
-        let (store, story) = self.one.find().await?;
-        let name = format!("{} of {}", self.variant, story.event.event_id);
-        let variant = story
+        let (store, history) = self.one.find().await?;
+        let name = format!("{} of {}", self.variant, history.event.event_id);
+        let variant = history
             .variants
             .iter()
             .find(|variant| variant.id == self.variant)
@@ -145,10 +145,11 @@ impl Accept {
             })?;
         let sources = self.one.config.load()?.sources()?;
         let source = sources
-            .get(&story.event.source)
-            .with_context(|| format!("source {} is not configured", story.event.source))?;
+            .get(&history.event.source)
+            .with_context(|| format!("source {} is not configured", history.event.source))?;
         let accepted =
-            actions::accept_variant(&store, &audit::actor(), source, &story.event, variant).await?;
+            actions::accept_variant(&store, &audit::actor(), source, &history.event, variant)
+                .await?;
         output::line(&format!(
             "the variant was accepted as event {}",
             accepted.event_id
@@ -171,8 +172,8 @@ impl EraseArgs {
         if !self.yes {
             bail!("erasing cannot be undone; repeat the command with --yes");
         }
-        let (store, story) = self.one.find().await?;
-        let event = &story.event;
+        let (store, history) = self.one.find().await?;
+        let event = &history.event;
         let subject = format!("#{} {} of {}", event.seq, event.event_id, event.source);
         let erase = Erase { seq: event.seq };
         audit::actor()
@@ -180,7 +181,7 @@ impl EraseArgs {
             .await?;
         output::line(&format!(
             "erased the content of {}; its id and hashes remain",
-            story.event.event_id
+            history.event.event_id
         ));
         Ok(DONE)
     }

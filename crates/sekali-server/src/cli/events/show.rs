@@ -6,7 +6,7 @@ use sekali_model::reason::Reason;
 use sekali_ops::display::body::without_private;
 use sekali_ops::display::format::{columns_note, signature};
 use sekali_ops::display::redact::redact_story;
-use sekali_ops::reports::{EventRow, Story};
+use sekali_ops::reports::{EventHistory, EventRow};
 
 use super::EventArgs;
 use crate::cli::output::{self, or_dash, time, time_ns};
@@ -26,16 +26,16 @@ pub(crate) struct ShowEventArgs {
 
 impl ShowEventArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
-        let (store, mut story) = self.one.find().await?;
+        let (store, mut history) = self.one.find().await?;
         let config = self.one.config.load()?;
-        redact_story(&mut story, &store, config.private()).await?;
-        let redacted = story
+        redact_story(&mut history, &store, config.private()).await?;
+        let redacted = history
             .body
             .as_deref()
             .map(|body| without_private(body, config.private()));
         let body = redacted.as_deref().map(String::from_utf8_lossy);
         if self.json {
-            let mut value = serde_json::to_value(&story)?;
+            let mut value = serde_json::to_value(&history)?;
             if self.body
                 && let Some(object) = value.as_object_mut()
             {
@@ -44,7 +44,7 @@ impl ShowEventArgs {
             output::json(&value)?;
             return Ok(DONE);
         }
-        print_history(&story);
+        print_history(&history);
         if self.body
             && let Some(body) = body
         {
@@ -54,22 +54,22 @@ impl ShowEventArgs {
     }
 }
 
-fn print_history(story: &Story) {
-    print_details(&story.event, story.body.is_some());
-    print_deliveries(story);
-    print_attempts(story);
-    if !story.messages.is_empty() {
+fn print_history(history: &EventHistory) {
+    print_details(&history.event, history.body.is_some());
+    print_deliveries(history);
+    print_attempts(history);
+    if !history.messages.is_empty() {
         output::line("\nOutgoing messages");
-        messages::print_messages(&story.messages);
+        messages::print_messages(&history.messages);
     }
-    if !story.sends.is_empty() {
+    if !history.sends.is_empty() {
         output::line("\nSend attempts");
-        messages::print_sends(&story.sends);
+        messages::print_sends(&history.sends);
     }
-    if !story.variants.is_empty() {
-        print_variants(&story.variants);
+    if !history.variants.is_empty() {
+        print_variants(&history.variants);
     }
-    if let Some(entity) = &story.entity {
+    if let Some(entity) = &history.entity {
         entities::print_entity(entity);
     }
 }
@@ -115,9 +115,9 @@ fn print_details(event: &EventRow, has_body: bool) {
     }
 }
 
-fn print_deliveries(story: &Story) {
+fn print_deliveries(history: &EventHistory) {
     output::line("\nDeliveries");
-    let rows = story.deliveries.iter().map(|delivery| {
+    let rows = history.deliveries.iter().map(|delivery| {
         vec![
             time(delivery.received_at),
             delivery.outcome.clone(),
@@ -150,9 +150,9 @@ fn print_variants(variants: &[VariantRow]) {
     );
 }
 
-fn print_attempts(story: &Story) {
+fn print_attempts(history: &EventHistory) {
     output::line("\nAttempts");
-    let rows = story.attempts.iter().map(|attempt| {
+    let rows = history.attempts.iter().map(|attempt| {
         let decisions: Vec<_> = attempt
             .decisions
             .as_array()
