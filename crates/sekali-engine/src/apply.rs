@@ -1,7 +1,7 @@
 //! The worker: claims due events, applies them, and records the result of each attempt.
 //!
-//! A claim leases a fair share of each source ([`crate::queue::claims`]), and one transaction applies several events.
-//! If it fails, it rolls back and its events run again in isolation ([`schedule`]). So only the faulty event fails, and
+//! A claim leases a fair share of each source (`queue::claims`), and one transaction applies several events.
+//! If it fails, it rolls back and its events run again in isolation (`schedule`). So only the faulty event fails, and
 //! it costs the others one more round. Events taken over from a dead worker run alone from the start.
 //!
 //! Leases are renewed during the work, so a live worker keeps its events.

@@ -1,6 +1,6 @@
 //! Rebuilds a table from stored events, while workers continue to update the original.
 //!
-//! Each entity is locked, its events are merged from the newest backwards ([`merge`]), and its row is written once. The
+//! Each entity is locked, its events are merged from the newest backwards (`merge`), and its row is written once. The
 //! next pass picks up only the entities that changed in the meantime.
 
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@
 //! is written in the same transaction as its events. A worker that sees the chunk can therefore see the events, and a
 //! transaction that commits late is never skipped.
 //!
-//! An event that has to wait, fails or loses its worker leaves its chunk and is scheduled ([`super::scheduled`]). The
+//! An event that has to wait, fails or loses its worker leaves its chunk and is scheduled (`store::scheduled`). The
 //! tables call chunks `parcels`.
 
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Paginated event lists, newest first. Each page reads a limited number of rows.
 //!
-//! The newest rows fill most pages. Otherwise an index may yield a small set of candidates ([`super::candidates`]). If
+//! The newest rows fill most pages. Otherwise an index may yield a small set of candidates ([`candidates`]). If
 //! none does, the scan continues backwards up to a limit, and the page reports where it stopped so that the caller can
 //! continue. Even a filter that matches nothing therefore has a limited cost.
 
