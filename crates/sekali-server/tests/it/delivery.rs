@@ -105,7 +105,11 @@ fn an_application_gets_signed_messages_and_the_same_one_after_a_crash() {
 
 #[test]
 fn operators_can_inspect_and_resolve_pending_messages() {
-    let server = start(&http(free_port()));
+    // A retry that came due before the pause could leave the message queued, and then it cannot be discarded.
+    let start = receiver(&http(free_port()));
+    let config = start.read("sekali.toml");
+    let config = config.replace("\"200ms\", cap = \"500ms\"", "\"1h\", cap = \"1h\"");
+    let server = start.file("sekali.toml", config).serve();
     send(&server, 0..3);
     let says = |arguments: &[&str]| {
         let output = server.run(arguments);
@@ -113,7 +117,10 @@ fn operators_can_inspect_and_resolve_pending_messages() {
         let text = String::from_utf8(text).unwrap();
         (output.status.code().unwrap(), text)
     };
-    eventually("they failed", || count(&server, "failed") > 0);
+    let first = "select processing_status from webhook_outbox where seq = 1";
+    eventually("the first failed", || {
+        server.column(first, &[]) == ["failed"]
+    });
     let pause = ["destinations", "pause", "there", "--because", "they move"];
     assert_eq!(says(&pause).0, 0);
     let (code, listed) = says(&["destinations", "list"]);
