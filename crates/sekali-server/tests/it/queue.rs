@@ -2,7 +2,7 @@
 
 mod leases;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::support::{
     Connection, Database, Kind, Pair, asked, at_once, counted, hook, on_each_server, order,
@@ -206,12 +206,13 @@ fn a_dead_node_does_not_delay_unclaimed_events(kind: Kind) {
     set_to_work(&mut pair, 1);
     // The node stalls for two seconds, holding the slow event and those claimed with it.
     let nearly = i64::try_from(middle).unwrap() - 100;
-    let (mut last, mut unchanged) = (0, 0);
+    let (mut last, mut changed) = (0, Instant::now());
     pair.until("it is in the middle", || {
         let runs = pair.database.count("select count(*) from runs");
-        unchanged = if runs == last { unchanged + 1 } else { 0 };
-        last = runs;
-        runs > nearly && unchanged > 5
+        if runs != last {
+            (last, changed) = (runs, Instant::now());
+        }
+        runs > nearly && changed.elapsed() > Duration::from_millis(400)
     });
     pair.nodes[0].kill9();
     let claimed = "select count(*) from webhook_parcels where lease_token is not null";

@@ -236,7 +236,7 @@ impl Rig {
 
     /// Waits until `holds` returns true. Panics after the timeout.
     pub(crate) async fn until(&self, what: &str, mut holds: impl AsyncFnMut() -> bool) {
-        let started = Instant::now();
+        let (started, clock_at_start) = (Instant::now(), self.clock.now_ms());
         while !holds().await {
             if started.elapsed() > TIMEOUT {
                 let sql = "select event_id, processing_status, status_reason, attempts, next_attempt_at, error_message \
@@ -246,7 +246,13 @@ impl Rig {
                     self.query(sql).await
                 );
             }
-            tokio::time::sleep(sekali_testkit::pause_after(started.elapsed())).await;
+            // If `holds` advances the clock, longer pauses would slow down the work itself.
+            let waited = if self.clock.now_ms() == clock_at_start {
+                started.elapsed()
+            } else {
+                Duration::ZERO
+            };
+            tokio::time::sleep(sekali_testkit::pause_after(waited)).await;
         }
     }
 
