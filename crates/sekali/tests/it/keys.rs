@@ -30,13 +30,16 @@ key = { id = "/id" }
 column = "status"
 "#;
 
-const MIRROR: &str = r#"
+const UPSERT: &str = r#"
 [[source.effect]]
 kind = "upsert"
 when = ["update"]
 table = "orders"
 key = { id = "/id" }
 columns = { status = "/type" }
+"#;
+
+const DELETE: &str = r#"
 [[source.effect]]
 kind = "delete"
 when = ["delete"]
@@ -115,7 +118,7 @@ async fn text_pays_only_the_order_with_that_number() {
 
 #[tokio::test]
 async fn text_that_is_no_number_finds_no_numbered_row() {
-    for (effects, kind) in [(PAY, "pay"), (MIRROR, "delete")] {
+    for (effects, kind) in [(PAY, "pay"), (DELETE, "delete")] {
         let rig = rig(effects, "id bigint primary key, status text", &["0", "7"]).await;
         for (event, key) in [("a", r#""7abc""#), ("b", r#""abc""#), ("c", r#""""#)] {
             send(&rig, event, kind, key).await;
@@ -136,7 +139,7 @@ async fn text_that_is_no_number_finds_no_numbered_row() {
 async fn a_number_deletes_only_the_row_with_that_text() {
     let key = if is_mysql() { "varbinary(20)" } else { "text" };
     let columns = format!("id {key} primary key, status text");
-    let rig = rig(MIRROR, &columns, &[LONG, NEIGHBOUR, "7", "007"]).await;
+    let rig = rig(DELETE, &columns, &[LONG, NEIGHBOUR, "7", "007"]).await;
     send(&rig, "long", "delete", LONG).await;
     send(&rig, "short", "delete", "7").await;
     rig.drain().await;
@@ -148,7 +151,7 @@ async fn text_deletes_only_the_row_with_that_number() {
     // Without an index, MySQL compares each row with the value as it was written.
     for key in ["bigint", "decimal(20,0)"] {
         let rig = rig(
-            MIRROR,
+            DELETE,
             &format!("id {key}, status text"),
             &[LONG, NEIGHBOUR],
         )
@@ -184,13 +187,13 @@ async fn a_rebuild_into_another_key_type_keeps_neighbours_apart() {
     let table = |key| format!("id {key} primary key, status text, note text");
     for (old, new) in [("varchar(20)", "bigint"), ("bigint", "varchar(20)")] {
         let third = "820982911946154507";
-        let rig = rig(MIRROR, &table(old), &[third, LONG, NEIGHBOUR]).await;
+        let rig = rig(UPSERT, &table(old), &[third, LONG, NEIGHBOUR]).await;
         rig.script("update orders set note = id").await.unwrap();
         send(&rig, "e", "update", LONG).await;
         rig.drain().await;
         let fresh = format!("create table fresh ({})", table(new));
         rig.script(&fresh).await.unwrap();
-        let sources = Sources::new(sources(&format!("{SOURCE}{MIRROR}"))).unwrap();
+        let sources = Sources::new(sources(&format!("{SOURCE}{UPSERT}"))).unwrap();
         let rebuild = Rebuild::new(rig.engine.store(), &sources, "orders", "fresh");
         rebuild.await.unwrap().pass(None, |_| {}).await.unwrap();
         assert_eq!(
