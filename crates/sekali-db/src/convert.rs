@@ -84,7 +84,7 @@ impl Converter<'_> {
 
     /// Converts a value that is compared with a column to find rows.
     ///
-    /// MySQL refuses to store `7abc` in a column of numbers, but finds the row 7 by it, and the row 0 by `abc` or an empty text.
+    /// MySQL reads text as a number when it compares the two, so `7abc` would find the row 7, and `abc` the row 0.
     pub(crate) fn convert_key(self, cell: &Cell, column: &ColumnType) -> Conversion {
         let conversion = self.convert(cell, column);
         let (Cell::Text(text) | Cell::Raw(text)) = cell else {

@@ -116,7 +116,7 @@ impl StateRow<'_> {
             from_null |= state == machine.initial();
             from.extend(self.converted(state));
             if self.converter.vendor == Vendor::Sqlite {
-                // Any column may hold the name itself there, such as `false` in a boolean one.
+                // SQLite may store the state as it was written, such as the text `false` in a boolean column.
                 from.push(Cell::Text(state.to_owned()));
             }
         }
@@ -195,7 +195,7 @@ impl<'s> Dialect<'s> {
         ))
     }
 
-    /// Returns the update of a row that is in one of `from` states, or, with `from_null`, has none.
+    /// Returns the update. It has `from` placeholders for the allowed states, and `from_null` also allows null.
     fn update(&self, from: usize, from_null: bool) -> Result<String, DbError> {
         let column = self.name(self.state.column());
         let value = self.value(self.state.column())?;

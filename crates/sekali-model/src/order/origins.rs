@@ -95,7 +95,7 @@ impl From<StoredPosition> for Position {
     }
 }
 
-/// Numbers events anew in the order of their first use, which leaves out those that are no longer an origin.
+/// Gives events new indexes, in the order of their first use. An event that is no longer an origin gets none.
 struct Renumbering<'e> {
     old: &'e [Position],
     new: Vec<&'e Position>,
