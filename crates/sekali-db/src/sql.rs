@@ -3,12 +3,19 @@
 //! A statement is parsed once. String literals, quoted names, comments and casts (`::date`) are left unchanged. A
 //! parameter's kind determines its SQL type on every database, so an amount never goes through a float.
 
+use sekali_model::warning::Warning;
 use serde::Deserialize;
 use sqlx::{AssertSqlSafe, Executor as _, SqlSafeStr as _};
 
 use crate::error::DbError;
 use crate::exact::is_rounded;
-use crate::{Conn, Value};
+use crate::{Cell, Conn, Value};
+
+mod comparison;
+mod tokens;
+
+use comparison::Comparison;
+use tokens::{Token, tokens};
 
 /// The type of a parameter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -77,6 +84,8 @@ pub struct Sql {
     placeholders: Vec<usize>,
     /// The indexes of the decimal parameters.
     decimals: Vec<usize>,
+    /// The numbers that are compared with a column, which on MySQL may hold text.
+    comparisons: Vec<Comparison>,
 }
 
 impl Sql {
@@ -104,14 +113,21 @@ impl Sql {
             in_function: String::with_capacity(text.len()),
             placeholders: Vec::new(),
             decimals: Vec::new(),
+            comparisons: Vec::new(),
         };
         let text = text.trim().trim_end_matches(';').trim_end();
         if text.is_empty() {
             return Err("a statement is empty".into());
         }
-        for piece in pieces(text) {
-            match piece {
-                SqlPiece::Text(text) => {
+        let tokens = tokens(text);
+        for (at, token) in tokens.iter().enumerate() {
+            match *token {
+                Token::Other(";") => {
+                    return Err(
+                        "write each statement as a separate list item, without ; in it".into(),
+                    );
+                }
+                Token::Name(text) | Token::Blank(text) | Token::Other(text) => {
                     for out in [
                         &mut sql.sqlite,
                         &mut sql.postgres,
@@ -121,7 +137,7 @@ impl Sql {
                         out.push_str(text);
                     }
                 }
-                SqlPiece::Parameter(name) => {
+                Token::Parameter(name) => {
                     let index = parameters.iter().position(|(known, _)| known == name);
                     let Some(index) = index else {
                         return Err(format!("there is no parameter for :{name}"));
@@ -133,13 +149,14 @@ impl Sql {
                     let (kind, number) = (parameters[index].1, sql.placeholders.len());
                     sql.sqlite.push_str(&format!("?{number}"));
                     sql.postgres.push_str(&kind.on_postgres(number));
-                    sql.mysql.push_str(kind.on_mysql());
                     sql.in_function.push_str(&kind.on_postgres(index + 1));
-                }
-                SqlPiece::Semicolon => {
-                    return Err(
-                        "write each statement as a separate list item, without ; in it".into(),
-                    );
+                    let begin = sql.mysql.len();
+                    sql.mysql.push_str(kind.on_mysql());
+                    if matches!(kind, ParameterKind::Integer | ParameterKind::Decimal) {
+                        let span = begin..sql.mysql.len();
+                        let found = Comparison::find(&tokens, at, number - 1, span);
+                        sql.comparisons.extend(found);
+                    }
                 }
             }
         }
@@ -192,11 +209,16 @@ impl Sql {
                 Ok(done.await?.rows_affected())
             }
             Conn::MySql { db, wire } => {
-                let query = sqlx::query(AssertSqlSafe(self.mysql.clone()));
-                let query = values.fold(query, |query, value| match value {
-                    Value::Int(value) => query.bind(value),
-                    Value::Text(text) => query.bind(text.to_owned()),
-                    Value::Null(_) | Value::Bytes(_) => query.bind(None::<String>),
+                let mut sql = self.mysql.clone();
+                let mut cells: Vec<Cell> = values.map(to_cell).collect();
+                // From the end, so that the places of the earlier ones stay valid.
+                for comparison in self.comparisons.iter().rev() {
+                    comparison.keep_exact(&mut sql, &mut cells);
+                }
+                let query = sqlx::query(AssertSqlSafe(sql));
+                let query = cells.iter().fold(query, |query, cell| match cell {
+                    Cell::Int(value) => query.bind(*value),
+                    cell => query.bind(cell.to_text()),
                 });
                 let done = wire.within(async { Ok(query.execute(&mut **db).await?) });
                 Ok(done.await?.rows_affected())
@@ -219,6 +241,18 @@ impl Sql {
         Ok(())
     }
 
+    /// Warns about each number that MySQL would compare with a text column.
+    pub(crate) async fn risks(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>, DbError> {
+        let mut warnings = Vec::new();
+        // PostgreSQL refuses such a statement, and SQLite compares as text.
+        if let Conn::MySql { .. } = conn {
+            for comparison in &self.comparisons {
+                warnings.extend(comparison.risk(conn).await?);
+            }
+        }
+        Ok(warnings)
+    }
+
     /// Checks the statement against the schema without running it.
     pub(crate) async fn check(&self, conn: &mut Conn<'_>) -> Result<(), DbError> {
         match conn {
@@ -238,57 +272,11 @@ impl Sql {
     }
 }
 
-/// A part of a statement.
-#[derive(Debug, PartialEq, Eq)]
-enum SqlPiece<'t> {
-    Text(&'t str),
-    Parameter(&'t str),
-    /// A `;` that is followed by more text.
-    Semicolon,
-}
-
-/// Splits a statement into text, parameters and semicolons.
-fn pieces(text: &str) -> Vec<SqlPiece<'_>> {
-    let (mut pieces, mut begin, mut at) = (Vec::new(), 0, 0);
-    while let Some(rest) = text.get(at..).filter(|rest| !rest.is_empty()) {
-        let len = match rest.as_bytes()[0] {
-            quote @ (b'\'' | b'"' | b'`') => 1 + until(&rest[1..], char::from(quote)),
-            b'-' if rest.starts_with("--") => until(rest, '\n'),
-            b'/' if rest.starts_with("/*") => rest.find("*/").map_or(rest.len(), |end| end + 2),
-            b':' if rest.starts_with("::") => 2,
-            b':' => match name(&rest[1..]) {
-                "" => 1,
-                name => {
-                    pieces.push(SqlPiece::Text(&text[begin..at]));
-                    pieces.push(SqlPiece::Parameter(name));
-                    begin = at + 1 + name.len();
-                    1 + name.len()
-                }
-            },
-            b';' => {
-                pieces.push(SqlPiece::Semicolon);
-                1
-            }
-            _ => rest.chars().next().map_or(1, char::len_utf8),
-        };
-        at += len;
-    }
-    pieces.push(SqlPiece::Text(&text[begin..]));
-    pieces
-}
-
-/// Returns the length in bytes up to and including `end`, or the whole length if `end` is missing.
-fn until(text: &str, end: char) -> usize {
-    text.find(end).map_or(text.len(), |at| at + end.len_utf8())
-}
-
-/// Returns the identifier at the start of the text.
-fn name(text: &str) -> &str {
-    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-    let len = text.bytes().take_while(|byte| is_part(*byte)).count();
-    match text.bytes().next() {
-        Some(first) if !first.is_ascii_digit() => &text[..len],
-        _ => "",
+fn to_cell(value: Value<'_>) -> Cell {
+    match value {
+        Value::Int(value) => Cell::Int(value),
+        Value::Text(text) => Cell::Text(text.to_owned()),
+        Value::Null(_) | Value::Bytes(_) => Cell::Null,
     }
 }
 

@@ -29,6 +29,7 @@ mod state;
 mod targets;
 
 pub use copy::{CopyRows, TableCopy};
+pub(crate) use describe::read_columns;
 pub use describe::{ListTables, ReadTable, Table, TableColumn, UniqueIndex};
 pub use read::ReadRow;
 pub use setup::{CheckAll, Setup};
@@ -314,7 +315,7 @@ impl Check {
         let (table, keys) = match &self.checked {
             Checked::Write(write, _) => (write.table(), &write.columns.keys[..]),
             Checked::State(column) => (column.table(), column.keys()),
-            Checked::Sql(_) => return Ok(Vec::new()),
+            Checked::Sql(sql) => return sql.risks(conn).await,
         };
         let loose = loose::find(conn, table, keys).await?;
         let mut warnings: Vec<_> = loose

@@ -1,6 +1,7 @@
 //! Warnings: settings that can be used but carry a risk.
 //!
-//! To add one, give it a [`WarningCode`] and a row in `docs/guide/warnings.md`. A code never changes its meaning.
+//! To add one, give it a [`WarningCode`], a place in [`WarningCode::is_strict`] and a row in `docs/guide/warnings.md`.
+//! A code never changes its meaning.
 
 use std::fmt;
 
@@ -89,6 +90,18 @@ pub enum WarningCode {
     UnusedConcurrency,
     /// On SQLite, deliveries may wait for more than a second.
     LongApplyBudget,
+    /// On MySQL, a statement compares a text column with a number parameter.
+    NumberAgainstText,
+}
+
+impl WarningCode {
+    /// Returns whether `check --strict` fails on it.
+    ///
+    /// People start with `check --strict && serve`, so a code that 0.1.1 lacks must not stop a file that worked.
+    #[doc(hidden)]
+    pub fn is_strict(self) -> bool {
+        self != Self::NumberAgainstText
+    }
 }
 
 impl fmt::Display for WarningCode {

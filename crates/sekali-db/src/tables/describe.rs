@@ -214,7 +214,7 @@ impl Transaction for ReadTable {
 }
 
 /// Returns no columns if there is no such table.
-pub(super) async fn read_columns(
+pub(crate) async fn read_columns(
     conn: &mut Conn<'_>,
     name: &str,
 ) -> Result<Vec<TableColumn>, DbError> {

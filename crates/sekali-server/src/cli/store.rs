@@ -151,7 +151,7 @@ impl Report {
         let codes: BTreeSet<String> = self
             .shown
             .iter()
-            .filter(|warning| !self.accept.contains(&warning.code))
+            .filter(|warning| warning.code.is_strict() && !self.accept.contains(&warning.code))
             .map(|warning| warning.code.to_string())
             .collect();
         anyhow::ensure!(

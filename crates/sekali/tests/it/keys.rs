@@ -163,6 +163,54 @@ async fn text_deletes_only_the_row_with_that_number() {
 }
 
 #[tokio::test]
+async fn a_long_number_in_a_statement_finds_only_its_row() {
+    let mut keys = vec!["bigint", "bigint primary key", "decimal(20,0)"];
+    // PostgreSQL refuses to compare text with a number.
+    if store_name() != "postgres" {
+        keys.extend(["varchar(20) primary key", "text"]);
+    }
+    for key in keys {
+        let mut effects = String::new();
+        for kind in ["integer", "decimal"] {
+            for (column, condition) in [("equal", "id = :id"), ("mirrored", "not :id <> id")] {
+                effects += &format!(
+                    "[[source.effect]]
+                    kind = 'sql'
+                    statements = ['update orders set {column} = {column} + 1 where {condition}']
+                    parameters = {{ id = {{ from = '/id', type = '{kind}' }} }}
+                    "
+                );
+            }
+        }
+        let columns = format!("id {key}, equal int default 0, mirrored int default 0");
+        let rig = rig(&effects, &columns, &["7", LONG, NEIGHBOUR]).await;
+        // The statements are first prepared for a short number.
+        for (event, id) in [("short", "7"), ("long", LONG), ("again", "7")] {
+            send(&rig, event, "pay", id).await;
+            rig.drain().await;
+        }
+        assert_eq!(
+            rig.column("select equal, mirrored from orders order by id")
+                .await,
+            "4 4 2 2 0 0",
+            "{key}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_long_number_in_a_list_finds_only_the_row_with_that_number() {
+    let effect = "[[source.effect]]
+        kind = 'sql'
+        statements = ['delete from orders where id in (:id, :id)']
+        parameters = { id = { from = '/id', type = 'integer' } }";
+    let rig = rig(effect, "id decimal(20,0)", &[LONG, NEIGHBOUR]).await;
+    send(&rig, "e", "delete", LONG).await;
+    rig.drain().await;
+    assert_eq!(ids(&rig, "orders").await, NEIGHBOUR);
+}
+
+#[tokio::test]
 async fn states_are_converted_to_the_type_of_their_column() {
     for (column, [from, to], [was, is]) in [
         ("boolean", ["false", "true"], ["false", "true"]),

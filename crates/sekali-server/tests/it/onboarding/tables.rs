@@ -11,6 +11,7 @@ on_each_store! {
     a_key_needs_a_whole_unique_index;
     a_not_null_column_needs_a_value;
     a_synchronous_answer_reports_a_missing_parent;
+    a_number_parameter_needs_a_column_of_numbers;
 }
 
 fn receiver(store: &TestStore) -> Start {
@@ -46,6 +47,42 @@ fn a_key_needs_a_whole_unique_index(store: &TestStore) {
             "drop table if exists orders; create table orders ({COLUMNS}); {index}"
         ));
         follow_advice(store, &receiver(store), "no_unique_key");
+    }
+}
+
+fn a_number_parameter_needs_a_column_of_numbers(store: &TestStore) {
+    store.run("create table orders (id varchar(9), paid int); create table users (id bigint)");
+    let check = |condition: &str, kind: &str| {
+        let config = format!(
+            "[[source]]
+            id = 'shop'
+            scheme = 'timestamped'
+            secrets = ['env:ORDERS_SECRET']
+            map = {{ event_id = '/id' }}
+            [[source.effect]]
+            kind = 'sql'
+            statements = ['update orders set paid = 1 where {condition}']
+            parameters = {{ id = {{ from = '/id', type = '{kind}' }} }}"
+        );
+        store.receiver(&config, "")
+    };
+    for (condition, kind) in [
+        ("id = :id", "text"),
+        ("paid = :id", "integer"),
+        ("exists (select 1 from users u where u.id = :id)", "integer"),
+    ] {
+        let printed = check(condition, kind).succeeds(&["check", "--strict"]);
+        assert!(!printed.contains("warning"), "{printed}");
+    }
+    let mismatched = check("id = :id", "integer");
+    match store.kind {
+        Some(Kind::MySql(_)) => assert_has(
+            // A file that passed `--strict` in 0.1.1 still does.
+            &mismatched.succeeds(&["check", "--strict"]),
+            "orders.id holds text and :id is a number",
+        ),
+        Some(_) => assert_has(&mismatched.fails(&["check"]), "operator does not exist"),
+        None => assert!(!mismatched.succeeds(&["check"]).contains("warning")),
     }
 }
 
