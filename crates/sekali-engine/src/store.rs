@@ -64,7 +64,7 @@ pub(crate) use positions::{
 pub(crate) use pull::{ExtendLease, LeaseToPuller, MessageToLease, ReadAttemptStatus};
 pub(crate) use queue::{EVENTS, MESSAGES, Queue};
 pub use readiness::{PendingSources, Ping};
-pub use redrive::{FindRedrivable, Redrive, StoredState, operator_attempt, read_state};
+pub use redrive::{FindRedrivable, Redrive, StoredState, WithoutOvertaken, operator_attempt, read_state};
 pub use rejected::{FindRejected, KeepRejected, ListRejected, RejectedRow};
 pub use replays::{
     ChangeReplay, ListReplays, ListReplaysAfter, ReplayRow, ShowReplay, StartReplay,

@@ -4,12 +4,11 @@
 //! no delivery waits long for a bulk action. The price is that an interrupted action is partly done. Running it again
 //! does the rest.
 //!
-//! An overtaken event is skipped, because applying it would overwrite a later event's values. Only a redrive by id takes it.
+//! An overtaken event is skipped, because applying it would overwrite a later event's values.
 
-use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::{Conn, Store, Transaction, Value};
-use sekali_engine::store::markers::IS_OVERTAKEN;
-use sekali_engine::store::{EventFilter, FindRedrivable, Redrive};
+use sekali_db::Store;
+use sekali_db::error::{Error, Result};
+use sekali_engine::store::{EventFilter, FindRedrivable, Redrive, WithoutOvertaken};
 use sekali_model::reason::{Reason, Status};
 
 use crate::actor::Actor;
@@ -244,9 +243,9 @@ async fn in_batches<F: Future<Output = Result<usize>>>(
         for batch in seqs.chunks(BATCH_LEN) {
             let mut batch = batch.to_vec();
             if has_events {
-                let overtaken = store.read(FindOvertaken(batch.clone())).await?;
-                batch.retain(|seq| !overtaken.contains(seq));
-                result.overtaken += overtaken.len();
+                let selected = batch.len();
+                batch = store.read(WithoutOvertaken(batch)).await?;
+                result.overtaken += selected - batch.len();
             }
             if batch.is_empty() {
                 continue;
@@ -262,21 +261,4 @@ async fn in_batches<F: Future<Output = Result<usize>>>(
         }
     }
     Ok(result)
-}
-
-/// Returns which of these events were overtaken. The list must not be empty.
-struct FindOvertaken(Vec<i64>);
-
-impl Transaction for FindOvertaken {
-    type Output = Vec<i64>;
-    const STEP: &'static str = "find overtaken events";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
-        let seqs: Vec<Value<'_>> = self.0.iter().copied().map(Value::Int).collect();
-        let placeholders = vec!["?"; seqs.len()].join(", ");
-        let sql = format!(
-            "select seq from webhook_inbox where seq in ({placeholders}) and {IS_OVERTAKEN}"
-        );
-        conn.query_column(&sql, &seqs).await.step(Self::STEP)
-    }
 }

@@ -206,7 +206,7 @@ async fn start_form(
     let why_skipped = match (to, force) {
         (Some(_), _) => "not applied, without a stored body, or not meant for this destination",
         (None, true) => "still waiting, unusable, or without a stored body",
-        (None, false) => "finished, still waiting, unusable, or without a stored body",
+        (None, false) => "finished, still waiting, unusable, overtaken by a later event, or without a stored body",
     };
     Ok(html! {
         section.card {

@@ -21,7 +21,7 @@ use crate::sources::effect::Filter;
 use crate::sources::source::Sources;
 use crate::store::{
     ChangeReplay, ListReplays, NextEvents, PastEvent, ReadPast, Redrive, ReplayProgress, ReplayRow,
-    advance_replay, count_replayed, deliver_again,
+    WithoutOvertaken, advance_replay, count_replayed, deliver_again,
 };
 
 /// The pause after another process committed the batch first.
@@ -342,8 +342,12 @@ impl Transaction for ReplayBatch {
 impl ReplayBatch {
     /// Queues events to be applied again. Returns how many were queued and how many were refused.
     async fn apply(&self, conn: &mut Conn<'_>, seqs: &[i64]) -> Result<(usize, usize)> {
+        let mut chosen = seqs.to_vec();
+        if !self.force {
+            chosen = WithoutOvertaken(chosen).run(conn).await?;
+        }
         let redrive = Redrive {
-            seqs: seqs.to_vec(),
+            seqs: chosen,
             force: self.force,
             note: Some(self.note.clone()),
         };

@@ -7,6 +7,7 @@ use sekali_model::error::storable;
 use sekali_model::reason::{Reason, Status};
 
 use super::attempts::{Attempt, insert_attempts};
+use super::markers::IS_OVERTAKEN;
 
 /// Retries events now: dead letters, events that wait for a retry, and events that an application refused.
 #[derive(Clone, Debug)]
@@ -156,6 +157,32 @@ impl Transaction for FindRedrivable {
             .flatten()
             .collect();
         seqs.sort_unstable();
+        Ok(seqs)
+    }
+}
+
+/// Returns these events without the overtaken ones, which would overwrite a later event's values.
+///
+/// Every action that selects by filter leaves them out, except a forced replay.
+#[derive(Clone, Debug)]
+pub struct WithoutOvertaken(pub Vec<i64>);
+
+impl Transaction for WithoutOvertaken {
+    type Output = Vec<i64>;
+    const STEP: &'static str = "find overtaken events";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
+        let mut seqs = self.0.clone();
+        if seqs.is_empty() {
+            return Ok(seqs);
+        }
+        let values: Vec<Value<'_>> = seqs.iter().copied().map(Value::Int).collect();
+        let placeholders = vec!["?"; values.len()].join(", ");
+        let sql = format!(
+            "select seq from webhook_inbox where seq in ({placeholders}) and {IS_OVERTAKEN}"
+        );
+        let overtaken: Vec<i64> = conn.query_column(&sql, &values).await.step(Self::STEP)?;
+        seqs.retain(|seq| !overtaken.contains(seq));
         Ok(seqs)
     }
 }

@@ -62,7 +62,7 @@ pub struct ReplayRow {
     pub end_seq: i64,
     /// The number of events applied or delivered.
     pub replayed: i64,
-    /// The number of matching events that were skipped because their payload is gone or they are still pending.
+    /// The number of matching events that were skipped because their payload is gone, they are still pending, or they were overtaken.
     pub passed_over: i64,
     /// When it began, in milliseconds UTC.
     pub started_at: i64,

@@ -6,7 +6,7 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::apply::stored::would_deliver;
 use sekali_engine::sources::source::Sources;
-use sekali_engine::store::{EventFilter, FindRedrivable, FindSpan, NextEvents, ReadPast};
+use sekali_engine::store::{EventFilter, FindRedrivable, FindSpan, NextEvents, ReadPast, WithoutOvertaken};
 
 /// Counting stops after this time.
 const BUDGET: Duration = Duration::from_secs(10);
@@ -60,10 +60,13 @@ impl ReplayPreview {
                 })
                 .await?;
             let (replayed, read_len) = match destination {
-                None => (
-                    store.read(FindRedrivable::new(&seqs, force)).await?.len(),
-                    seqs.len(),
-                ),
+                None => {
+                    let mut chosen = store.read(FindRedrivable::new(&seqs, force)).await?;
+                    if !force {
+                        chosen = store.read(WithoutOvertaken(chosen)).await?;
+                    }
+                    (chosen.len(), seqs.len())
+                }
                 Some(to) => {
                     let (events, read_len) = store.read(ReadPast { seqs: seqs.clone() }).await?;
                     (

@@ -2,9 +2,12 @@
 
 use anyhow::bail;
 use clap::Args;
+use sekali_db::Store;
 use sekali_db::error::Error;
 use sekali_engine::store::StartReplay;
+use sekali_model::reason::Status;
 use sekali_ops::actions;
+use sekali_ops::bulk::{self, Selection};
 use sekali_ops::reports::ShowEvent;
 
 use super::scan::EventSelection;
@@ -26,7 +29,7 @@ pub(crate) struct Replay {
     /// Deliver the events to this destination again instead of applying them
     #[arg(long, value_name = "DESTINATION")]
     to: Option<String>,
-    /// Also apply finished events. Effects that are not idempotent, such as counters, are repeated
+    /// Also apply finished and overtaken events. Effects that are not idempotent, such as counters, are repeated
     #[arg(long, conflicts_with = "to")]
     force: bool,
     /// Reason to record with the replay
@@ -71,6 +74,7 @@ impl Replay {
             check_destination(&config, to)?;
         }
         let count = self.chosen.scan(&store).await?.count().await?;
+        self.note_overtaken(&store).await?;
         if self.dry_run {
             output::line(&format!("{count} events match"));
             return Ok(DONE);
@@ -105,6 +109,23 @@ impl Replay {
             "the replay {id} of {count} events has started; run `sekali replays list` to see its progress"
         ));
         Ok(DONE)
+    }
+
+    /// Says how many of the matching events the replay skips because they were overtaken.
+    async fn note_overtaken(&self, store: &Store) -> anyhow::Result<()> {
+        let mut filter = self.chosen.filter.to_filter()?;
+        let has_dead_letters = *filter.status.get_or_insert(Status::DeadLetter) == Status::DeadLetter;
+        if self.force || self.to.is_some() || !has_dead_letters {
+            return Ok(());
+        }
+        let selection = Selection::Events {
+            filter,
+            before: None,
+        };
+        if let Some(note) = bulk::overtaken_note(bulk::count(store, selection).await?.overtaken) {
+            output::note(&note);
+        }
+        Ok(())
     }
 }
 

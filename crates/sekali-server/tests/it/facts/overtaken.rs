@@ -29,6 +29,7 @@ const MARKED: &str = "select event_id from webhook_inbox where overtaken_at is n
 on_each_store! {
     only_a_redrive_by_id_takes_it;
     the_mark_ends_with_its_dead_letter;
+    only_a_forced_replay_takes_it;
 }
 
 fn send(server: &Server, id: &str, entity: &str, parent: &str) {
@@ -107,6 +108,26 @@ fn only_a_redrive_by_id_takes_it(store: &TestStore) {
         store.query("select parent from notes where id = 'n'"),
         "late"
     );
+}
+
+fn only_a_forced_replay_takes_it(store: &TestStore) {
+    let server = start(store);
+    send(&server, "parent", "late", "root");
+    store.wait_applied();
+    let replay = |more: &[&str]| {
+        let replay = ["events", "replay", "--id=first", "--because=test", "--wait"];
+        let said = server.start.succeeds(&[&replay, more].concat());
+        (said, store.query("select parent from notes where id = 'n'"))
+    };
+    for filter in [&[][..], &["--where", ".entity == \"n\""]] {
+        let (said, parent) = replay(filter);
+        assert!(said.contains(NOTE), "{said}");
+        assert!(said.contains("1 of the 1 events were skipped"), "{said}");
+        assert_eq!(parent, "root");
+    }
+    let (said, parent) = replay(&["--force"]);
+    assert!(!said.contains("overtaken"), "{said}");
+    assert_eq!(parent, "late");
 }
 
 fn the_mark_ends_with_its_dead_letter(store: &TestStore) {
