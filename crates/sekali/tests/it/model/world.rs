@@ -339,7 +339,7 @@ impl World {
     /// Advances the clock until nothing is pending.
     pub(super) fn drain(&self) {
         let store = self.store.as_ref().unwrap();
-        let end = Instant::now() + TIMEOUT;
+        let began = Instant::now();
         while self
             .runtime
             .block_on(store.read(ReadDepth))
@@ -348,12 +348,13 @@ impl World {
             > 0
         {
             assert!(
-                Instant::now() < end,
+                began.elapsed() < TIMEOUT,
                 "seed {}: events stay pending",
                 self.seed
             );
             self.jump(LEASE.as_millis().try_into().unwrap());
-            std::thread::sleep(Duration::from_millis(10));
+            // Each jump ends every lease. On a busy machine, a worker needs a longer pause to commit anything.
+            std::thread::sleep((began.elapsed() / 8).max(Duration::from_millis(10)));
         }
     }
 
