@@ -262,6 +262,22 @@ fn an_overtaken_event_is_skipped_with_the_grants_on_mariadb() {
 }
 
 #[test]
+fn a_command_works_without_the_grant_for_the_audit_log_on_postgres() {
+    let db = RoleDatabase::postgres();
+    let role = db.receiver_name();
+    db.owned(&format!("revoke insert on webhook_audit from {role}"));
+    let start = configured(&db.receiver, "");
+    let server = start.serve();
+    hook("e", order("o", 1, "new")).send(&server);
+    db.wait_applied();
+    let said = server.start.succeeds(&["events", "replay", "e", "--force"]);
+    assert!(said.contains("is not in the audit log"), "{said}");
+    let replays = "select count(*) from webhook_attempts where reason = 'replayed' and attempt = 0";
+    assert_eq!(db.owned(replays), "1");
+    assert_eq!(db.owned("select count(*) from webhook_audit"), "0");
+}
+
+#[test]
 fn the_receiver_serves_and_cannot_rewrite_what_it_received_on_postgres() {
     serves_and_cannot_rewrite(&RoleDatabase::postgres());
 }

@@ -214,3 +214,21 @@ fn the_overview_counts_each_delivery_at_once() {
         assert_eq!(counts.sum::<u64>(), count.as_u64().unwrap(), "{name}");
     }
 }
+
+#[test]
+fn a_redrive_of_a_destination_goes_past_messages_that_cannot_be_retried() {
+    let effect = "[[source.effect]]\nkind = 'message'\nto = 'log'\ntransform = 'error'\n";
+    let destination = "[[destination]]\nid = 'log'\nkind = 'file'\npath = 'log.jsonl'\n";
+    let console = Console::start(&format!("{}{effect}{destination}", orders()));
+    let server = &console.server;
+    // One more than a batch.
+    for number in 0..=200 {
+        let id = format!("e-{number}");
+        assert_eq!(hook(&id, order(&id, 1, "paid")).send(server).status, 202);
+    }
+    server.wait_applied();
+    server.edit("update webhook_outbox set status_reason = 'message_refused' where seq = 201");
+    let token = console.token("ada", "operator");
+    let answer = console.api("POST /api/v1/destinations/log/redrive", &token, &json!({}));
+    assert_eq!(answer.json(), json!({ "count": 1 }));
+}
