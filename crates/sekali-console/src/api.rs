@@ -9,10 +9,11 @@ use std::sync::Arc;
 
 use axum::Router;
 use schemars::JsonSchema;
-use sekali_engine::store::{ListReplaysAfter, ReplayRow};
+use sekali_engine::store::ReplayRow;
 use sekali_ops::access::{AuditRow, ListAudit};
 use sekali_ops::actions;
 use sekali_ops::health::{Health, Verdict};
+use sekali_ops::replays::ListReplaysAfter;
 use sekali_ops::reports::{ListVariants, OpenVariant};
 use sekali_ops::test_delivery::TestDelivery;
 use serde::{Deserialize, Serialize};

@@ -42,10 +42,10 @@ pub(crate) use claim::{
     expire_all_leases,
 };
 pub(crate) use deliveries::WriteRejected;
-pub use destinations::{PauseDestination, PausedDestinations, PausedRow, ResumeDestination};
+pub use destinations::{PausedDestinations, PausedRow};
 pub(crate) use destinations::{PendingDestinations, ReadRecentRedrive};
 pub use entities::{EntityState, lock_entities, read_entity, save_entities};
-pub use handshakes::{HandshakeOutcome, HandshakeRow, ListHandshakes, NoteHandshake};
+pub use handshakes::{HandshakeOutcome, NoteHandshake};
 pub use inbox::{Admit, Admitted, FastAdmit, WorkerLease};
 pub(crate) use leases::{LeaseDeadline, LeasedRows, Leases, ReadLeasedEvents, WaitingDelivery};
 pub(crate) use next_due::{ReadNextDue, WorkKind};
@@ -64,12 +64,11 @@ pub(crate) use positions::{
 pub(crate) use pull::{ExtendLease, LeaseToPuller, MessageToLease, ReadAttemptStatus};
 pub(crate) use queue::{EVENTS, MESSAGES, Queue};
 pub use readiness::{PendingSources, Ping};
-pub use redrive::{FindRedrivable, Redrive, StoredState, WithoutOvertaken, operator_attempt, read_state};
-pub use rejected::{FindRejected, KeepRejected, ListRejected, RejectedRow};
-pub use replays::{
-    ChangeReplay, ListReplays, ListReplaysAfter, ReplayRow, ShowReplay, StartReplay,
-    StartReplayBelow,
+pub use redrive::{
+    FindRedrivable, Redrive, StoredState, WithoutOvertaken, operator_attempt, read_state,
 };
+pub use rejected::KeepRejected;
+pub use replays::{ChangeReplay, ListReplays, ReplayRow};
 pub(crate) use replays::{ReplayProgress, advance_replay, count_replayed, deliver_again};
 pub use scan::{EventFilter, FindSpan, NextEvents, WhereClause};
 pub(crate) use settle::{

@@ -131,7 +131,7 @@ struct StoredAnswerHead {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     text: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub base64: Option<String>,
+    base64: Option<String>,
 }
 
 impl StoredAnswer {

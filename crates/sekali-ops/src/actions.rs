@@ -9,14 +9,13 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::admit::identify::restore;
 use sekali_engine::sources::source::Source;
-use sekali_engine::store::{
-    ChangeReplay, PauseDestination, Redrive, ResumeDestination, VariantRow,
-};
+use sekali_engine::store::{ChangeReplay, Redrive, VariantRow};
 use sekali_model::clock::Clock;
 use sekali_model::reason::ReplayStatus;
 
 use crate::actor::Actor;
 use crate::corrections::AcceptVariant;
+use crate::pauses::{PauseDestination, ResumeDestination};
 use crate::reports::EventRow;
 
 /// Retries one event, and adds the note to its history. With `force`, a finished event is applied again.

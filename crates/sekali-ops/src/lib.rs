@@ -17,10 +17,12 @@ pub mod idempotency;
 pub mod import;
 pub mod last_hour;
 pub mod messages;
+pub mod pauses;
 pub mod prune;
 pub mod rebuild;
 #[cfg(feature = "axum")]
 pub mod reconcile;
+pub mod replays;
 pub mod reports;
 pub mod test_delivery;
 pub mod tokens;

@@ -6,11 +6,13 @@ mod current;
 mod database_warnings;
 mod depth;
 mod destination;
+mod handshakes;
 mod history;
 mod latency;
 mod missing;
 mod null_columns;
 mod outcome;
+mod rejected;
 mod replay_preview;
 
 pub use alert_conditions::{AlertCondition, AlertConditions, ReadAlertConditions};
@@ -19,6 +21,7 @@ pub use current::{CurrentEntity, CurrentRow, CurrentValue, RowLookup, current_en
 pub use database_warnings::{DatabaseWarning, ReadDatabaseWarnings};
 pub use depth::{Depth, QueueDepth, ReadClock, ReadDepth};
 pub use destination::{DestinationAttempts, PageMessages, ReadDestinationAttempts};
+pub use handshakes::{HandshakeRow, ListHandshakes};
 pub(crate) use history::ReadOrigins;
 pub use history::{
     AttemptRow, CountRetryable, CountStatuses, DeliveryRow, EntityHistory, EntityPage, EntityRow,
@@ -31,4 +34,5 @@ pub use latency::{AnswerLatency, ReadLatency};
 pub use missing::{Completeness, read_completeness};
 pub use null_columns::null_columns;
 pub use outcome::{BulkOutcome, ReadReplayOutcome, RetryReceipt};
+pub use rejected::{FindRejected, ListRejected, RejectedRow};
 pub use replay_preview::ReplayPreview;

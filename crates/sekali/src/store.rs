@@ -11,11 +11,9 @@ pub use history::{
 };
 pub use recorded::Recorded;
 pub use sekali_engine::store::{
-    ChangeReplay, EventFilter, FindRedrivable, FindRejected, FindSpan, HandshakeOutcome,
-    HandshakeRow, KeepRejected, ListHandshakes, ListRejected, ListReplays, ListReplaysAfter,
-    NextEvents, NoteHandshake, PauseDestination, PausedDestinations, PausedRow, PendingSources,
-    Ping, ReadWrongSignatures, Redrive, RejectedRow, ReplayRow, ResumeDestination, ShowReplay,
-    Stall, StartReplay, StartReplayBelow, VariantRow, WrongSignatures, read_stalls,
+    ChangeReplay, EventFilter, FindRedrivable, FindSpan, HandshakeOutcome, KeepRejected,
+    ListReplays, NextEvents, NoteHandshake, PausedDestinations, PausedRow, PendingSources, Ping,
+    ReadWrongSignatures, Redrive, ReplayRow, Stall, VariantRow, WrongSignatures, read_stalls,
 };
 pub use sekali_ops::access::{
     AddToken, AuditEntry, AuditRow as ActRow, CloseSession, Credential as Proves, FindPerson,
@@ -29,16 +27,19 @@ pub use sekali_ops::messages::{
     ChangeMessages, ListMessages, MessageAction as MessageAct, MessageRow, ReadMessageDestination,
     RetryMessages, SendRow,
 };
+pub use sekali_ops::pauses::{PauseDestination, ResumeDestination};
 pub use sekali_ops::prune::{Cursor, Prune, Pruned, Retention};
 pub use sekali_ops::rebuild::SwapTables;
+pub use sekali_ops::replays::{ListReplaysAfter, ShowReplay, StartReplay, StartReplayBelow};
 pub use sekali_ops::reports::{
     AlertCondition, AlertConditions, AnswerLatency, AttemptRow, BulkOutcome, Completeness,
     CountRetryable, CountStatuses, DatabaseWarning, DeliveryRow, Depth, DestinationAttempts,
-    EntityRow, EntityTypes, FailedEvent, FailureGroup, FindEntity, GapRow, GroupFailures, Latest,
-    ListEntities, ListGaps, ListGapsAfter, ListVariants, NextRetryable, OpenVariant, PageMessages,
-    QueueDepth, ReadAlertConditions, ReadClock, ReadDatabaseWarnings, ReadDepth,
-    ReadDestinationAttempts, ReadLatency, ReadLatest, ReadReplayOutcome, RetryBounds, RetryReceipt,
-    Retryable, StatusCounts, WaitingEntity, read_completeness,
+    EntityRow, EntityTypes, FailedEvent, FailureGroup, FindEntity, FindRejected, GapRow,
+    GroupFailures, HandshakeRow, Latest, ListEntities, ListGaps, ListGapsAfter, ListHandshakes,
+    ListRejected, ListVariants, NextRetryable, OpenVariant, PageMessages, QueueDepth,
+    ReadAlertConditions, ReadClock, ReadDatabaseWarnings, ReadDepth, ReadDestinationAttempts,
+    ReadLatency, ReadLatest, ReadReplayOutcome, RejectedRow, RetryBounds, RetryReceipt, Retryable,
+    StatusCounts, WaitingEntity, read_completeness,
 };
 pub use variants::AcceptVariant;
 

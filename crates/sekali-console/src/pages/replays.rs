@@ -7,10 +7,11 @@ use axum::response::Response;
 use http::StatusCode;
 use http::request::Parts;
 use maud::{Markup, html};
-use sekali_engine::store::{ListReplays, ReplayRow, ShowReplay};
+use sekali_engine::store::{ListReplays, ReplayRow};
 use sekali_model::reason::ReplayStatus;
 use sekali_ops::actions;
 use sekali_ops::display::format::{counted, or_dash, time};
+use sekali_ops::replays::ShowReplay;
 use sekali_ops::reports::{ReadReplayOutcome, ReplayPreview};
 use serde::Deserialize;
 
@@ -206,7 +207,9 @@ async fn start_form(
     let why_skipped = match (to, force) {
         (Some(_), _) => "not applied, without a stored body, or not meant for this destination",
         (None, true) => "still waiting, unusable, or without a stored body",
-        (None, false) => "finished, still waiting, unusable, overtaken by a later event, or without a stored body",
+        (None, false) => {
+            "finished, still waiting, unusable, overtaken by a later event, or without a stored body"
+        }
     };
     Ok(html! {
         section.card {

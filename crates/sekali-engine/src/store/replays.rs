@@ -13,26 +13,7 @@ use serde::Serialize;
 use super::attempts::{Attempt, insert_attempts};
 use super::outbox::{self, NewMessage, write_messages};
 use super::redrive::operator_attempt;
-use super::scan::{EventFilter, FindSpan};
-
-/// Starts a replay.
-#[derive(Clone, Debug)]
-pub struct StartReplay {
-    /// Selects the events to replay.
-    pub filter: EventFilter,
-    /// A jq filter that their bodies must match.
-    pub payload_filter: Option<String>,
-    /// The destination to deliver them to. If absent, the events are applied again.
-    pub destination: Option<String>,
-    /// Whether events that are finished are applied again, too.
-    pub force: bool,
-    /// Maximum number of events per second.
-    pub per_second: i64,
-    /// Who started the replay.
-    pub started_by: String,
-    /// The operator's reason.
-    pub reason: String,
-}
+use super::scan::EventFilter;
 
 /// A replay and its progress.
 #[derive(Clone, Debug, Serialize)]
@@ -73,6 +54,31 @@ pub struct ReplayRow {
 }
 
 impl ReplayRow {
+    /// Reads a row that was selected with every column.
+    #[doc(hidden)]
+    pub fn read(row: &NamedRow<'_>) -> Result<Self, DbError> {
+        Ok(Self {
+            id: row.get("id")?,
+            started_by: row.get("started_by")?,
+            reason: row.get("reason")?,
+            filter: serde_json::from_str(&row.get::<String>("filter")?)
+                .unwrap_or_else(|_| unreadable_filter()),
+            payload_filter: row.get("payload_filter")?,
+            destination: row.get("destination")?,
+            force: row.get("forced")?,
+            per_second: row.get("per_second")?,
+            status: ReplayStatus::from_code(&row.get::<String>("status")?)
+                .unwrap_or(ReplayStatus::Paused),
+            next_seq: row.get("next_seq")?,
+            end_seq: row.get("end_seq")?,
+            replayed: row.get("replayed")?,
+            passed_over: row.get("passed_over")?,
+            started_at: row.get("started_at")?,
+            due_at: row.get("due_at")?,
+            ended_at: row.get("ended_at")?,
+        })
+    }
+
     pub(crate) fn has_unreadable_filter(&self) -> bool {
         self.filter == unreadable_filter()
     }
@@ -90,94 +96,6 @@ impl ReplayRow {
     }
 }
 
-const START: &str = "insert into webhook_replays (id, started_by, reason, filter, payload_filter, destination, forced, \
-    per_second, status, next_seq, end_seq, started_at, due_at) values (?, ?, ?, ?, ?, ?, ?, ?, 'running', ?, ?, ?, ?)";
-
-impl Transaction for StartReplay {
-    /// The replay's id.
-    type Output = String;
-    const STEP: &'static str = "start a replay";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
-        self.start(conn, i64::MAX).await
-    }
-}
-
-/// Starts a replay that leaves out later events. See [`StartReplay::below`].
-#[derive(Clone, Debug)]
-pub struct StartReplayBelow(StartReplay, i64);
-
-impl Transaction for StartReplayBelow {
-    /// The replay's id.
-    type Output = String;
-    const STEP: &'static str = StartReplay::STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<String> {
-        self.0.start(conn, self.1).await
-    }
-}
-
-impl StartReplay {
-    /// Limits the replay to the events below a sequence number, such as those that a preview counted.
-    pub fn below(self, end_seq: i64) -> StartReplayBelow {
-        StartReplayBelow(self, end_seq)
-    }
-
-    async fn start(&self, conn: &mut Conn<'_>, end_seq: i64) -> Result<String> {
-        conn.wake_nodes().await?;
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        let filter = self.filter.clone();
-        let (begin, end) = FindSpan { filter }.run(conn).await?;
-        let id = format!("{:08x}", fastrand::u32(..));
-        // Serializing strings and numbers cannot fail.
-        let filter = serde_json::to_string(&self.filter).unwrap_or_default();
-        let values = [
-            Value::Text(&id),
-            Value::Text(&self.started_by),
-            Value::Text(&self.reason),
-            Value::Text(&filter),
-            self.payload_filter.as_deref().into(),
-            self.destination.as_deref().into(),
-            i64::from(self.force).into(),
-            self.per_second.into(),
-            begin.into(),
-            end.min(end_seq).into(),
-            now.into(),
-            now.into(),
-        ];
-        conn.execute(START, &values).await.step(Self::STEP)?;
-        Ok(id)
-    }
-}
-
-/// Lists one page of replays, the newest first.
-#[derive(Clone, Debug)]
-pub struct ListReplaysAfter {
-    after: Option<(i64, String)>,
-    limit: i64,
-}
-
-impl ListReplaysAfter {
-    /// Creates the query. `after` is the start time and id of the last replay on the previous page.
-    pub fn new(after: Option<(i64, String)>, limit: i64) -> Self {
-        Self { after, limit }
-    }
-}
-
-impl Transaction for ListReplaysAfter {
-    type Output = Vec<ReplayRow>;
-    const STEP: &'static str = "list replays";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<ReplayRow>> {
-        let (at, id) = self.after.clone().unwrap_or((i64::MAX, String::new()));
-        let values = [at.into(), at.into(), Value::Text(&id), self.limit.into()];
-        let sql = format!(
-            "{REPLAYS} where started_at < ? or (started_at = ? and id > ?) order by started_at desc, id limit ?"
-        );
-        conn.query(&sql, &values, replay).await.step(Self::STEP)
-    }
-}
-
 /// Lists replays, the newest first.
 #[derive(Clone, Copy, Debug)]
 pub struct ListReplays {
@@ -187,7 +105,8 @@ pub struct ListReplays {
     pub limit: i64,
 }
 
-const REPLAYS: &str = "select id, started_by, reason, filter, payload_filter, destination, forced, per_second, status, \
+/// Selects the columns of a [`ReplayRow`].
+pub const SELECT_REPLAYS: &str = "select id, started_by, reason, filter, payload_filter, destination, forced, per_second, status, \
     next_seq, end_seq, replayed, passed_over, started_at, due_at, ended_at from webhook_replays";
 
 impl Transaction for ListReplays {
@@ -200,35 +119,10 @@ impl Transaction for ListReplays {
             None => ("", Vec::new()),
         };
         values.push(self.limit.into());
-        let sql = format!("{REPLAYS}{which} order by started_at desc, id limit ?");
-        conn.query(&sql, &values, replay).await.step(Self::STEP)
-    }
-}
-
-/// Reads one replay.
-#[derive(Clone, Debug)]
-pub struct ShowReplay(String);
-
-impl ShowReplay {
-    /// Selects the replay with this id.
-    pub fn new(id: &str) -> Self {
-        Self(id.to_owned())
-    }
-}
-
-impl Transaction for ShowReplay {
-    type Output = ReplayRow;
-    const STEP: &'static str = "read a replay";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<ReplayRow> {
-        let sql = format!("{REPLAYS} where id = ?");
-        conn.query_one(&sql, &[Value::Text(&self.0)], replay)
+        let sql = format!("{SELECT_REPLAYS}{which} order by started_at desc, id limit ?");
+        conn.query(&sql, &values, ReplayRow::read)
             .await
-            .step(Self::STEP)?
-            .ok_or_else(|| Error::NotFound {
-                what: "replay",
-                name: self.0.clone(),
-            })
+            .step(Self::STEP)
     }
 }
 
@@ -239,29 +133,6 @@ fn unreadable_filter() -> EventFilter {
         until_ms: Some(0),
         ..EventFilter::default()
     }
-}
-
-fn replay(row: &NamedRow<'_>) -> Result<ReplayRow, DbError> {
-    Ok(ReplayRow {
-        id: row.get("id")?,
-        started_by: row.get("started_by")?,
-        reason: row.get("reason")?,
-        filter: serde_json::from_str(&row.get::<String>("filter")?)
-            .unwrap_or_else(|_| unreadable_filter()),
-        payload_filter: row.get("payload_filter")?,
-        destination: row.get("destination")?,
-        force: row.get("forced")?,
-        per_second: row.get("per_second")?,
-        status: ReplayStatus::from_code(&row.get::<String>("status")?)
-            .unwrap_or(ReplayStatus::Paused),
-        next_seq: row.get("next_seq")?,
-        end_seq: row.get("end_seq")?,
-        replayed: row.get("replayed")?,
-        passed_over: row.get("passed_over")?,
-        started_at: row.get("started_at")?,
-        due_at: row.get("due_at")?,
-        ended_at: row.get("ended_at")?,
-    })
 }
 
 /// Pauses, resumes or cancels a replay.

@@ -8,8 +8,9 @@ use std::fmt;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
 use sekali_engine::store::markers::IS_RETRY_NOTE;
-use sekali_engine::store::replays::ShowReplay;
 use serde::{Deserialize, Serialize};
+
+use crate::replays::ShowReplay;
 
 const STEP: &str = "read the outcome of a bulk action";
 /// The most attempts that one statement scans.

@@ -6,7 +6,9 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::apply::stored::would_deliver;
 use sekali_engine::sources::source::Sources;
-use sekali_engine::store::{EventFilter, FindRedrivable, FindSpan, NextEvents, ReadPast, WithoutOvertaken};
+use sekali_engine::store::{
+    EventFilter, FindRedrivable, FindSpan, NextEvents, ReadPast, WithoutOvertaken,
+};
 
 /// Counting stops after this time.
 const BUDGET: Duration = Duration::from_secs(10);
@@ -29,7 +31,7 @@ pub struct ReplayPreview {
 }
 
 impl ReplayPreview {
-    /// Counts the events. The last three arguments are those of [`sekali_engine::store::StartReplay`].
+    /// Counts the events. The last three arguments are those of [`crate::replays::StartReplay`].
     pub async fn read(
         store: &Store,
         sources: &Sources,

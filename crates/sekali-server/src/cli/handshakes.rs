@@ -1,7 +1,7 @@
 //! `sekali handshakes`: lists providers' setup requests, newest first, with their outcomes and tokens.
 
 use clap::Args;
-use sekali_engine::store::{HandshakeRow, ListHandshakes};
+use sekali_ops::reports::{HandshakeRow, ListHandshakes};
 
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE};

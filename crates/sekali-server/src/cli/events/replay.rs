@@ -4,10 +4,10 @@ use anyhow::bail;
 use clap::Args;
 use sekali_db::Store;
 use sekali_db::error::Error;
-use sekali_engine::store::StartReplay;
 use sekali_model::reason::Status;
 use sekali_ops::actions;
 use sekali_ops::bulk::{self, Selection};
+use sekali_ops::replays::StartReplay;
 use sekali_ops::reports::ShowEvent;
 
 use super::scan::EventSelection;
@@ -114,7 +114,8 @@ impl Replay {
     /// Says how many of the matching events the replay skips because they were overtaken.
     async fn note_overtaken(&self, store: &Store) -> anyhow::Result<()> {
         let mut filter = self.chosen.filter.to_filter()?;
-        let has_dead_letters = *filter.status.get_or_insert(Status::DeadLetter) == Status::DeadLetter;
+        let has_dead_letters =
+            *filter.status.get_or_insert(Status::DeadLetter) == Status::DeadLetter;
         if self.force || self.to.is_some() || !has_dead_letters {
             return Ok(());
         }
