@@ -21,24 +21,25 @@ const BATCH_LEN: usize = 200;
 
 /// The events or messages that a bulk action takes.
 ///
-/// Each is read page by page in the order of its numbers, so a row that fails again meanwhile is not taken twice.
+/// Each is taken oldest first, because the workers start on one batch before the next is written. A row that fails
+/// again meanwhile is not taken twice.
 #[derive(Clone, Debug)]
 pub enum Selection {
-    /// The events that match a filter, newest first. See [`expect_unfinished`].
+    /// The events that match a filter. See [`expect_unfinished`].
     Events {
         /// Selects the events.
         filter: EventFilter,
         /// Only events below this sequence number.
         before: Option<i64>,
     },
-    /// A destination's dead letters, oldest first.
+    /// A destination's dead letters.
     DeadMessages {
         /// The destination's id.
         destination: String,
         /// Only messages above this sequence number.
         after: i64,
     },
-    /// The events or messages that a page has counted, oldest first. The bounds keep later failures out.
+    /// The events or messages that a page has counted. The bounds keep later failures out.
     Counted(Retryable, RetryBounds),
     /// The events that a page has listed.
     Listed {
@@ -84,27 +85,14 @@ impl Selection {
 
     /// Returns the first sequence numbers, and the selection that remains. A page may be empty without being the last.
     async fn split_first(self, store: &Store) -> Result<(Vec<i64>, Option<Self>)> {
-        let limit = BATCH_LEN as i64;
         match self {
-            Self::Events { filter, before } => {
-                let list = ListEvents {
-                    filter: filter.clone(),
-                    before_seq: before,
-                    limit,
-                };
-                let page = store.read(list).await?;
-                let rest = page.next.map(|seq| Self::Events {
-                    filter,
-                    before: Some(seq),
-                });
-                Ok((page.events.iter().map(|event| event.seq).collect(), rest))
-            }
+            Self::Events { filter, before } => Ok((matching(store, filter, before).await?, None)),
             Self::DeadMessages { destination, after } => {
                 let list = ListMessages {
                     destination: destination.clone(),
                     dead: true,
                     after,
-                    limit,
+                    limit: BATCH_LEN as i64,
                 };
                 let page = store.read(list).await?;
                 let rest = page.last().map(|last| Self::DeadMessages {
@@ -125,6 +113,25 @@ impl Selection {
             }
             Self::Listed { seqs, .. } => Ok((seqs, None)),
         }
+    }
+}
+
+/// Returns the sequence numbers of all matching events, oldest first. The search goes the other way.
+async fn matching(store: &Store, filter: EventFilter, before: Option<i64>) -> Result<Vec<i64>> {
+    let mut list = ListEvents {
+        filter,
+        before_seq: before,
+        limit: BATCH_LEN as i64,
+    };
+    let mut seqs = Vec::new();
+    loop {
+        let page = store.read(list.clone()).await?;
+        seqs.extend(page.events.iter().map(|event| event.seq));
+        if page.next.is_none() {
+            seqs.reverse();
+            return Ok(seqs);
+        }
+        list.before_seq = page.next;
     }
 }
 
