@@ -76,6 +76,8 @@ impl Postgres {
             &port_text,
             "listen_addresses=127.0.0.1",
             "max_connections=200",
+            // A killed server would leave its segments in /dev/shm. These end with its folder.
+            "dynamic_shared_memory_type=mmap",
         ];
         for setting in all.iter().chain(settings) {
             arguments.extend(["-c".to_owned(), (*setting).to_owned()]);
