@@ -1,7 +1,11 @@
 //! Filters of jq are bounded in time, memory and depth.
 
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Command;
+
 use super::{FILTERED, helpers};
-use crate::support::{ORDERS, Server, assert_has, assert_lives, eventually, hook};
+use crate::support::{Background, ORDERS, Server, assert_has, assert_lives, eventually, hook};
 
 fn ending(server: &Server, id: &str, body: &str) -> String {
     assert_eq!(hook(id, body).to("filtered").send(server).status, 202);
@@ -88,4 +92,20 @@ fn a_filter_that_never_ends_holds_up_no_other_source_and_dies_with_the_server() 
             .iter()
             .all(|process| std::fs::read_link(format!("{process}/exe")).is_err())
     });
+}
+
+#[test]
+fn a_helper_ends_if_its_server_died_before_it_started() {
+    // The socket stays open, because a filter that never ends would not notice that it is closed.
+    let (_ours, theirs) = UnixStream::pair().unwrap();
+    // Under a memory limit, the helper could also end because its thread does not start.
+    let no_limit = u64::MAX.to_string();
+    let another_parent = (std::process::id() + 1).to_string();
+    let helper = Command::new(env!("CARGO_BIN_EXE_sekali"))
+        .args(["--sekali-filter-helper", &no_limit, &another_parent])
+        .stdin(OwnedFd::from(theirs))
+        .spawn();
+    let mut helper = Background(helper.unwrap());
+    eventually("the helper ends", || helper.0.try_wait().unwrap().is_some());
+    assert_eq!(helper.0.wait().unwrap().code(), Some(1));
 }

@@ -18,7 +18,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::{Filter, FilterError, FilterOutput, MAX_OUTPUT_BYTES};
 
-/// The first argument of a helper process. The second is its memory limit.
+/// The first argument of a helper process. Its memory limit and its server's process id follow.
 const HELPER_FLAG: &str = "--sekali-filter-helper";
 /// How many filters run at once. Further ones wait.
 const MAX_HELPERS: usize = 8;
@@ -65,11 +65,9 @@ impl FilterSandbox {
     pub fn enable(self) {
         let mut arguments = std::env::args_os().skip(1);
         if arguments.next().is_some_and(|first| first == HELPER_FLAG) {
-            serve(
-                arguments
-                    .next()
-                    .and_then(|memory| memory.to_str()?.parse().ok()),
-            );
+            let mut number = || arguments.next()?.to_str()?.parse().ok();
+            let (memory, server) = (number(), number());
+            serve(memory, server);
         }
         pool().limits = Some(self);
     }
@@ -170,6 +168,7 @@ impl Helper {
             std::env::current_exe()?
         })
         .args([HELPER_FLAG, &limits.memory.to_string()])
+        .arg(std::process::id().to_string())
         // Otherwise mimalloc reserves a gigabyte before the limit is set.
         .env("MIMALLOC_ARENA_RESERVE", "32MiB")
         .stdin(OwnedFd::from(theirs))
@@ -232,7 +231,7 @@ impl Drop for Helper {
 }
 
 /// The entry point of a helper process.
-fn serve(memory: Option<u64>) -> ! {
+fn serve(memory: Option<u64>, server: Option<u64>) -> ! {
     for (resource, current) in [(Resource::Core, Some(0)), (Resource::Data, memory)] {
         // This fails only if a lower limit is in force.
         let _ = setrlimit(
@@ -245,7 +244,8 @@ fn serve(memory: Option<u64>) -> ! {
     }
     // The interpreter panics if a size overflows. Aborting reports that as out of memory too.
     std::panic::set_hook(Box::new(|_| std::process::abort()));
-    let parent = parent_id();
+    // The server may have died already, so the parent is only a guess for an older server that does not name itself.
+    let server = server.unwrap_or_else(|| parent_id().into());
     let started = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
         .spawn(|| {
@@ -253,7 +253,7 @@ fn serve(memory: Option<u64>) -> ! {
             std::process::exit(0);
         });
     // A filter that never ends must not outlive a server that was killed.
-    while started.is_ok() && parent_id() == parent {
+    while started.is_ok() && u64::from(parent_id()) == server {
         std::thread::sleep(Duration::from_secs(1));
     }
     std::process::exit(1)
