@@ -17,7 +17,7 @@ use crate::messages::{ChangeMessages, ListMessages, MessageAction, RetryMessages
 use crate::reports::{ListEvents, NextRetryable, RetryBounds, Retryable};
 
 /// The most events or messages that one transaction changes.
-const BATCH_LEN: usize = 200;
+pub const BATCH_LEN: usize = 200;
 
 /// The events or messages that a bulk action takes.
 ///
@@ -116,7 +116,7 @@ impl Selection {
     }
 }
 
-/// Returns the sequence numbers of all matching events, oldest first. The search goes the other way.
+/// Returns the sequence numbers of all matching events, oldest first. `ListEvents` returns the newest first, so all pages are read.
 async fn matching(store: &Store, filter: EventFilter, before: Option<i64>) -> Result<Vec<i64>> {
     let mut list = ListEvents {
         filter,

@@ -4,9 +4,9 @@ use anyhow::bail;
 use clap::Args;
 use sekali_db::Store;
 use sekali_db::error::Error;
-use sekali_model::reason::Status;
+use sekali_engine::store::WithoutOvertaken;
 use sekali_ops::actions;
-use sekali_ops::bulk::{self, Selection};
+use sekali_ops::bulk;
 use sekali_ops::replays::StartReplay;
 use sekali_ops::reports::ShowEvent;
 
@@ -73,8 +73,11 @@ impl Replay {
         if let Some(to) = &self.to {
             check_destination(&config, to)?;
         }
-        let count = self.chosen.scan(&store).await?.count().await?;
-        self.note_overtaken(&store).await?;
+        let seqs = self.chosen.scan(&store).await?.seqs().await?;
+        let count = seqs.len();
+        if !self.force && self.to.is_none() {
+            note_overtaken(&store, &seqs).await?;
+        }
         if self.dry_run {
             output::line(&format!("{count} events match"));
             return Ok(DONE);
@@ -110,24 +113,18 @@ impl Replay {
         ));
         Ok(DONE)
     }
+}
 
-    /// Says how many of the matching events the replay skips because they were overtaken.
-    async fn note_overtaken(&self, store: &Store) -> anyhow::Result<()> {
-        let mut filter = self.chosen.filter.to_filter()?;
-        let has_dead_letters =
-            *filter.status.get_or_insert(Status::DeadLetter) == Status::DeadLetter;
-        if self.force || self.to.is_some() || !has_dead_letters {
-            return Ok(());
-        }
-        let selection = Selection::Events {
-            filter,
-            before: None,
-        };
-        if let Some(note) = bulk::overtaken_note(bulk::count(store, selection).await?.overtaken) {
-            output::note(&note);
-        }
-        Ok(())
+/// Says how many of these events a replay skips because they were overtaken.
+async fn note_overtaken(store: &Store, seqs: &[i64]) -> anyhow::Result<()> {
+    let mut overtaken = 0;
+    for batch in seqs.chunks(bulk::BATCH_LEN) {
+        overtaken += batch.len() - store.read(WithoutOvertaken(batch.to_vec())).await?.len();
     }
+    if let Some(note) = bulk::overtaken_note(overtaken) {
+        output::note(&note);
+    }
+    Ok(())
 }
 
 /// Fails unless the destination exists and an effect delivers to it. Otherwise the replay would send nothing.

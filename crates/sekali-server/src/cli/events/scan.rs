@@ -80,21 +80,21 @@ impl EventScan<'_> {
         Ok(Some(seqs))
     }
 
-    /// Counts the remaining events.
-    pub(super) async fn count(mut self) -> anyhow::Result<usize> {
-        let mut count = 0;
+    /// Returns the sequence numbers of the remaining events.
+    pub(super) async fn seqs(mut self) -> anyhow::Result<Vec<i64>> {
+        let mut seqs = Vec::new();
         if self.payload.is_some() {
-            self.for_each(|_| {
-                count += 1;
+            self.for_each(|event| {
+                seqs.push(event.row.seq);
                 Ok(())
             })
             .await?;
-            return Ok(count);
+            return Ok(seqs);
         }
-        while let Some(seqs) = self.next_page().await? {
-            count += seqs.len();
+        while let Some(page) = self.next_page().await? {
+            seqs.extend(page);
         }
-        Ok(count)
+        Ok(seqs)
     }
 
     /// Calls `visit` with each matching event, including its body.

@@ -115,17 +115,19 @@ fn only_a_forced_replay_takes_it(store: &TestStore) {
     send(&server, "parent", "late", "root");
     store.wait_applied();
     let replay = |more: &[&str]| {
-        let replay = ["events", "replay", "--id=first", "--because=test", "--wait"];
+        let replay = ["events", "replay", "--id=first", "--because=test"];
         let said = server.start.succeeds(&[&replay, more].concat());
         (said, store.query("select parent from notes where id = 'n'"))
     };
-    for filter in [&[][..], &["--where", ".entity == \"n\""]] {
+    for filter in [&["--wait"][..], &["--wait", "--where", ".entity == \"n\""]] {
         let (said, parent) = replay(filter);
         assert!(said.contains(NOTE), "{said}");
         assert!(said.contains("1 of the 1 events were skipped"), "{said}");
         assert_eq!(parent, "root");
     }
-    let (said, parent) = replay(&["--force"]);
+    let (said, _) = replay(&["--dry-run", "--where", ".entity == \"other\""]);
+    assert!(!said.contains("overtaken"), "{said}");
+    let (said, parent) = replay(&["--wait", "--force"]);
     assert!(!said.contains("overtaken"), "{said}");
     assert_eq!(parent, "late");
 }
