@@ -97,10 +97,38 @@ pub enum WarningCode {
 impl WarningCode {
     /// Returns whether `check --strict` fails on it.
     ///
-    /// People start with `check --strict && serve`, so a code that 0.1.1 lacks must not stop a file that worked.
+    /// People start with `check --strict && serve`, so only the codes of 0.1.1 are strict. A newer one would stop a file that worked.
     #[doc(hidden)]
     pub fn is_strict(self) -> bool {
-        self != Self::NumberAgainstText
+        match self {
+            Self::DatabaseTls
+            | Self::TornPages
+            | Self::BinlogFormat
+            | Self::UndeclaredPooler
+            | Self::NoUniqueKey
+            | Self::UnfilledColumn
+            | Self::TypeMismatch
+            | Self::AlwaysNull
+            | Self::RowSecurity
+            | Self::LooseKey
+            | Self::PacketTooSmall
+            | Self::MissingEventId
+            | Self::ImplicitFinal
+            | Self::SharedIdempotencyKey
+            | Self::ImplicitHeaderEncoding
+            | Self::ImplicitMissing
+            | Self::OldRevision
+            | Self::RepeatingType
+            | Self::OddEventType
+            | Self::WritableSecret
+            | Self::NoSource
+            | Self::ShortLease
+            | Self::LateEventSkipped
+            | Self::TransitionRace
+            | Self::UnusedConcurrency
+            | Self::LongApplyBudget => true,
+            Self::NumberAgainstText => false,
+        }
     }
 }
 

@@ -117,7 +117,7 @@ enum Command {
     Init(init::Init),
     /// Validate the config file against your tables, before you start or reload
     Check {
-        /// Fail on any warning whose code is not listed in `check.accept`
+        /// Fail on any warning whose code is not listed in `check.accept`, except `number_against_text`
         #[arg(long)]
         strict: bool,
         /// Print JSON
