@@ -211,7 +211,7 @@ impl Sql {
             Conn::MySql { db, wire } => {
                 let mut sql = self.mysql.clone();
                 let mut cells: Vec<Cell> = values.map(to_cell).collect();
-                // From the end, so that the places of the earlier ones stay valid.
+                // The last comparison is rewritten first, so that the spans of the earlier ones stay valid.
                 for comparison in self.comparisons.iter().rev() {
                     comparison.keep_exact(&mut sql, &mut cells);
                 }

@@ -1,8 +1,8 @@
 //! Finds conditions that compare a number parameter with a column, such as `where id = :order`.
 //!
-//! If the column holds text, MySQL compares both as floats. `820982911946154508` then also finds `…509`, which nobody
-//! means, so a number that long is sent as text. MySQL compares that exactly with a column of either type. `7` also
-//! finds `007`, which a statement may rely on, so that only gets a warning.
+//! If the column holds text, MySQL compares both as floats. `820982911946154508` then also finds `…509`, so a number
+//! that long is sent as text. MySQL compares text exactly with a column of either type. `7` also finds `007`. A
+//! statement may rely on that, so it only gets a warning.
 //!
 //! Only a plain column is recognised. In `where trim(id) = :order`, the types are the user's choice.
 
@@ -78,7 +78,7 @@ impl Comparison {
             .filter(|text| !self.is_in_list && is_long(text))
         {
             *cell = Cell::Text(text.into_owned());
-            // The brackets make it another statement, because MySQL remembers the types that a prepared one has had.
+            // MySQL keeps the parameter types of a prepared statement. The brackets change the text, so it is prepared anew.
             sql.replace_range(self.span.clone(), "(?)");
         }
     }
@@ -99,7 +99,7 @@ impl Comparison {
             );
             return Ok(is_text.then(|| {
                 let message = format!(
-                    "{table}.{column} holds text and :{parameter} is a number, so 7 also finds the rows 007 and 7.0; \
+                    "{table}.{column} holds text and :{parameter} is a number, so MySQL compares them as floats and can change the wrong row (7 also finds 007); \
                      compare the column with a parameter of type = \"text\""
                 );
                 Warning::new(WarningCode::NumberAgainstText, message)

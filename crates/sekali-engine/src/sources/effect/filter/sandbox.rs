@@ -244,7 +244,7 @@ fn serve(memory: Option<u64>, server: Option<u64>) -> ! {
     }
     // The interpreter panics if a size overflows. Aborting reports that as out of memory too.
     std::panic::set_hook(Box::new(|_| std::process::abort()));
-    // The server may have died already, so the parent is only a guess for an older server that does not name itself.
+    // The server passes its id, because it may have died before this line. A 0.1.1 server passes none.
     let server = server.unwrap_or_else(|| parent_id().into());
     let started = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
