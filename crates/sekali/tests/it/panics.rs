@@ -13,11 +13,18 @@ struct Faulty([AtomicBool; 2]);
 
 impl Observer for Faulty {
     fn admitted_batch(&self, _: usize) {
-        assert!(self.0[0].swap(true, Ordering::Relaxed));
+        panic_once(&self.0[0]);
     }
 
     fn applied_batch(&self, _: usize) {
-        assert!(self.0[1].swap(true, Ordering::Relaxed));
+        panic_once(&self.0[1]);
+    }
+}
+
+fn panic_once(has_panicked: &AtomicBool) {
+    if !has_panicked.swap(true, Ordering::Relaxed) {
+        // `panic!` may print a backtrace, which can block the only thread until the worker's statement times out.
+        std::panic::resume_unwind(Box::new("a faulty observer"));
     }
 }
 
