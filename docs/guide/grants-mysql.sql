@@ -17,6 +17,8 @@ grant select, insert, update (seen, last_at, decision) on webhook_variants to se
 -- An insert that skips existing rows needs the update privilege on all columns.
 grant select, insert, update on webhook_inbox to sekali_receiver@'%';
 grant select, insert, update on webhook_entities to sekali_receiver@'%';
+grant select, insert, update on webhook_origins to sekali_receiver@'%';
+grant select, insert, update on webhook_row_owners to sekali_receiver@'%';
 grant select, insert, update on webhook_positions to sekali_receiver@'%';
 grant select, insert, update on webhook_rejections to sekali_receiver@'%';
 -- The queue: finished work is deleted.

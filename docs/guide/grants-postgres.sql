@@ -41,8 +41,11 @@ grant select, insert, delete on webhook_handshakes, webhook_rejected_requests to
 grant update (processing_status, status_reason, error_message, attempts, next_attempt_at, processed_at, lease_until,
               lease_token, replay_key, bypass_equal, http_status, response, overtaken_at) on webhook_inbox to sekali_receiver;
 grant update (seen, last_at, decision) on webhook_variants to sekali_receiver;
-grant update (version, occurred_at, type_rank, last_event_id, deleted, reset_at, state, origins, updated_at)
+grant update (version, occurred_at, type_rank, last_event_id, deleted, reset_at, state, origins, shared_at, updated_at)
     on webhook_entities to sekali_receiver;
+-- The order of your rows.
+grant select, insert, update on webhook_origins to sekali_receiver;
+grant select, insert on webhook_row_owners to sekali_receiver;
 grant update (count) on webhook_rejections to sekali_receiver;
 -- Only for sources with mode = "sync", whose deliveries are answered after their rows are written:
 -- grant update (outcome, reason, http_status) on webhook_deliveries to sekali_receiver;

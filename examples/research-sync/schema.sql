@@ -1,4 +1,4 @@
--- The table that the research source keeps up to date. It is yours: add columns, indexes and triggers as you like.
+-- The tables that the research source keeps up to date. They are yours: add columns, indexes and triggers as you like.
 -- MySQL and MariaDB each run one of the comments at the end of a table. It makes keys case-sensitive.
 create table if not exists research_documents (
     entity_id              varchar(128) primary key,
@@ -12,4 +12,21 @@ create table if not exists research_documents (
     published_at           varchar(40),
     last_event_id          varchar(255) not null,
     updated_at             varchar(40)  not null
+) /*!80017 collate utf8mb4_0900_bin */ /*M! collate utf8mb4_nopad_bin */;
+
+create table if not exists research_authors (
+    entity_id varchar(128) not null,
+    position  integer      not null,
+    name      text,
+    primary key (entity_id, position),
+    foreign key (entity_id) references research_documents (entity_id) on delete cascade
+) /*!80017 collate utf8mb4_0900_bin */ /*M! collate utf8mb4_nopad_bin */;
+
+create table if not exists research_citations (
+    entity_id     varchar(128) not null,
+    position      integer      not null,
+    text          text,
+    reference_url text,
+    primary key (entity_id, position),
+    foreign key (entity_id) references research_documents (entity_id) on delete cascade
 ) /*!80017 collate utf8mb4_0900_bin */ /*M! collate utf8mb4_nopad_bin */;

@@ -9,11 +9,13 @@ mod cell;
 mod column_type;
 mod nested;
 mod number;
+mod spelling;
 mod time;
 
 pub use cell::Cell;
 pub use column_type::ColumnType;
 pub(crate) use column_type::Vendor;
+pub use number::shift_decimal;
 use number::{is_number, parse_boolean};
 
 /// What to do with a value.
@@ -108,6 +110,10 @@ impl Converter<'_> {
                 Conversion::Becomes(Cell::Text(u8::from(*value).to_string()))
             }
             Cell::Bool(_) => Conversion::Fits,
+            // Django stores a UUID without its hyphens, unless the database has a type for it.
+            _ if max_chars == Some(32) && text.len() == 36 && to_uuid(text) == Conversion::Fits => {
+                Conversion::Becomes(Cell::Text(text.replace('-', "")))
+            }
             // A cast to a domain would truncate it.
             _ if max_chars.is_some_and(is_longer) => Conversion::Refused("it is too long"),
             Cell::Int(_) if self.vendor == Vendor::MySql => {

@@ -47,7 +47,7 @@ mod statement_batch;
 mod tables;
 
 pub use conn::{Conn, FromColumn, NamedRow, QueryOutput, Row, Value};
-pub use convert::{Cell, ColumnType};
+pub use convert::{Cell, ColumnType, shift_decimal};
 #[doc(hidden)]
 pub use foreign::{TextRow, query_foreign};
 pub use guard::Interruption;
@@ -55,13 +55,13 @@ use network::CommitMode;
 pub use network::ListenerEvent;
 pub use rows::Kind;
 pub use settings::{Pooler, Safeguard, Schema, StoreSettings};
-pub use sql::ParameterKind;
-pub use sql::Sql;
+pub use sql::{ChangeKind, ParameterKind, Sql, TableChange};
 pub use statement_batch::StatementBatch;
 pub use tables::{Check, CheckAll, ListTables, ReadTable, Setup, Table, TableColumn, UniqueIndex};
 pub use tables::{
-    Checked, Columns, ConvertedRow, CopyRows, ExpectedValue, ReadRow, StateColumn, TableCopy,
-    Write, WriteKind, WriteOutcome, quoted,
+    Checked, Columns, ConvertedRow, CopyRows, ExpectedValue, ForeignKey, KeySpeller, ReadRow,
+    RowFinder, StateColumn, TableCopy, Write, WriteKind, WriteOutcome, is_same_table, quoted,
+    read_referrers,
 };
 
 /// One unit of work against the database; it commits or rolls back as a whole.

@@ -1,21 +1,25 @@
 //! User-written statements with named parameters, such as `:order`. Values are always bound.
 //!
-//! A statement is parsed once. String literals, quoted names, comments and casts (`::date`) are left unchanged. A
-//! parameter's kind determines its SQL type on every database, so an amount never goes through a float.
+//! A statement is parsed once for each kind of database, since the configuration does not say which one it will run on. String
+//! literals, quoted names, comments and casts (`::date`) are left unchanged. A parameter's kind determines its SQL type on every
+//! database, so an amount never goes through a float.
 
-use sekali_model::warning::Warning;
+use sekali_model::warning::{Warning, WarningCode};
 use serde::Deserialize;
 use sqlx::{AssertSqlSafe, Executor as _, SqlSafeStr as _};
 
+use crate::convert::Vendor;
 use crate::error::DbError;
 use crate::exact::is_rounded;
-use crate::{Cell, Conn, Value};
+use crate::{Cell, Conn, Value, quoted};
 
+mod changes;
 mod comparison;
-mod tokens;
+mod reading;
 
+pub use changes::{ChangeKind, TableChange};
 use comparison::Comparison;
-use tokens::{Token, tokens};
+use reading::Reading;
 
 /// The type of a parameter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -75,107 +79,175 @@ impl ParameterKind {
 /// A statement with its parameters.
 #[derive(Clone, Debug)]
 pub struct Sql {
-    sqlite: String,
-    postgres: String,
-    mysql: String,
+    text: String,
+    sqlite: Rendering,
+    postgres: Rendering,
+    mysql: Rendering,
     /// The SQL for the body of a PostgreSQL function that takes all parameters of the effect.
     in_function: String,
-    /// The parameter index of each placeholder.
-    placeholders: Vec<usize>,
     /// The indexes of the decimal parameters.
     decimals: Vec<usize>,
     /// The numbers that are compared with a column, which on MySQL may hold text.
     comparisons: Vec<Comparison>,
+    /// `None` if they are unknown.
+    changes: Option<Vec<TableChange>>,
+    /// Whether the parser knows its syntax.
+    is_parsed: bool,
+}
+
+/// A statement for one database, or why it is wrong there.
+type Rendering = Result<Rendered, String>;
+
+#[derive(Clone, Debug)]
+struct Rendered {
+    sql: String,
+    /// The parameter index of each placeholder.
+    placeholders: Vec<usize>,
 }
 
 impl Sql {
+    /// Parses a statement with the given parameters. The error is worded to follow the name of its configuration key. A
+    /// statement that is wrong only on some databases is refused when it is checked there.
+    pub fn parse(text: &str, parameters: &[(String, ParameterKind)]) -> Result<Self, String> {
+        Self::parse_like(text, parameters, &[])
+    }
+
+    /// Parses a statement in which some parameters have the type of a column. `like` has a table and a column at the index of
+    /// each such parameter. Only PostgreSQL needs that, since the others convert text themselves.
+    pub fn parse_like(
+        text: &str,
+        parameters: &[(String, ParameterKind)],
+        like: &[Option<(&str, &str)>],
+    ) -> Result<Self, String> {
+        let text = text.trim().trim_end_matches(';').trim_end();
+        if text.is_empty() {
+            return Err("a statement is empty".into());
+        }
+        let readings = [Vendor::Sqlite, Vendor::Postgres, Vendor::MySql]
+            .map(|vendor| Reading::of(text, vendor, parameters));
+        if let [Err(_), Err(problem), Err(_)] = &readings {
+            return Err(problem.clone());
+        }
+        let [sqlite, postgres, mysql] = &readings;
+        let kind = |index: usize| parameters[index].1;
+        let on_postgres = |number: usize, index: usize| match like.get(index).copied().flatten() {
+            None => kind(index).on_postgres(number),
+            Some((table, column)) => format!(
+                "(jsonb_populate_record(null::{}, jsonb_build_object('{column}', ${number}::text))).\"{column}\"",
+                quoted(table, '"')
+            ),
+        };
+        let render = |reading: &Result<Reading, String>, mark: &dyn Fn(usize, usize) -> String| {
+            let reading = reading.as_ref().map_err(String::clone)?;
+            Ok(Rendered {
+                sql: reading.render(text, mark).0,
+                placeholders: reading.uses.iter().map(|(_, index)| *index).collect(),
+            })
+        };
+
+        Ok(Self {
+            text: text.to_owned(),
+            sqlite: render(sqlite, &|number, _| format!("?{number}")),
+            postgres: render(postgres, &on_postgres),
+            mysql: render(mysql, &|_, index| kind(index).on_mysql().to_owned()),
+            in_function: render(postgres, &|_, index| on_postgres(index + 1, index))
+                .map(|rendered| rendered.sql)
+                .unwrap_or_default(),
+            decimals: (0..parameters.len())
+                .filter(|index| kind(*index) == ParameterKind::Decimal)
+                .collect(),
+            comparisons: mysql
+                .iter()
+                .flat_map(|reading| comparisons(text, reading, parameters))
+                .collect(),
+            changes: readings
+                .iter()
+                .flatten()
+                .filter_map(changes::changes)
+                .reduce(|mut all, mut more| {
+                    more.retain(|change| !all.contains(change));
+                    all.append(&mut more);
+                    all
+                }),
+            is_parsed: readings
+                .iter()
+                .flatten()
+                .any(|reading| reading.tree.is_some()),
+        })
+    }
+
+    /// Returns what the statement writes, or `None` if that is unknown, as for a `call` or for syntax that the parser lacks.
+    pub fn changes(&self) -> Option<&[TableChange]> {
+        self.changes.as_deref()
+    }
+
+    /// Returns whether it is an update or a delete.
+    pub fn needs_existing_rows(&self) -> bool {
+        match self.changes() {
+            Some(changes) => {
+                !changes.is_empty()
+                    && changes
+                        .iter()
+                        .all(|change| change.kind != ChangeKind::Insert)
+            }
+            None => self.starts_with(&["update", "delete"]),
+        }
+    }
+
+    fn starts_with(&self, words: &[&str]) -> bool {
+        let first = self.text.split_whitespace().next().unwrap_or_default();
+        words.iter().any(|word| word.eq_ignore_ascii_case(first))
+    }
+
     /// Returns whether the statement contains the table's name as a word.
     pub fn names(&self, table: &str) -> bool {
         let name = table.rsplit('.').next().unwrap_or(table);
-        self.sqlite
+        self.text
             .split(|character: char| !character.is_alphanumeric() && character != '_')
             .any(|word| word.eq_ignore_ascii_case(name))
     }
 
     /// Returns whether the statement may end the transaction on MySQL. One that only reads or writes rows never does.
     pub(crate) fn may_commit(&self) -> bool {
-        const ROWS: [&str; 6] = ["select", "insert", "update", "delete", "replace", "with"];
-        let first = self.mysql.split_whitespace().next().unwrap_or_default();
-        !ROWS.iter().any(|word| word.eq_ignore_ascii_case(first))
+        !self.starts_with(&["select", "insert", "update", "delete", "replace", "with"])
     }
 
-    /// Parses a statement with the given parameters. The error is worded to follow the name of its configuration key.
-    pub fn parse(text: &str, parameters: &[(String, ParameterKind)]) -> Result<Self, String> {
-        let mut sql = Self {
-            sqlite: String::with_capacity(text.len()),
-            postgres: String::with_capacity(text.len()),
-            mysql: String::with_capacity(text.len()),
-            in_function: String::with_capacity(text.len()),
-            placeholders: Vec::new(),
-            decimals: Vec::new(),
-            comparisons: Vec::new(),
-        };
-        let text = text.trim().trim_end_matches(';').trim_end();
-        if text.is_empty() {
-            return Err("a statement is empty".into());
-        }
-        let tokens = tokens(text);
-        for (at, token) in tokens.iter().enumerate() {
-            match *token {
-                Token::Other(";") => {
-                    return Err(
-                        "write each statement as a separate list item, without ; in it".into(),
-                    );
-                }
-                Token::Name(text) | Token::Blank(text) | Token::Other(text) => {
-                    for out in [
-                        &mut sql.sqlite,
-                        &mut sql.postgres,
-                        &mut sql.mysql,
-                        &mut sql.in_function,
-                    ] {
-                        out.push_str(text);
-                    }
-                }
-                Token::Parameter(name) => {
-                    let index = parameters.iter().position(|(known, _)| known == name);
-                    let Some(index) = index else {
-                        return Err(format!("there is no parameter for :{name}"));
-                    };
-                    sql.placeholders.push(index);
-                    if parameters[index].1 == ParameterKind::Decimal {
-                        sql.decimals.push(index);
-                    }
-                    let (kind, number) = (parameters[index].1, sql.placeholders.len());
-                    sql.sqlite.push_str(&format!("?{number}"));
-                    sql.postgres.push_str(&kind.on_postgres(number));
-                    sql.in_function.push_str(&kind.on_postgres(index + 1));
-                    let begin = sql.mysql.len();
-                    sql.mysql.push_str(kind.on_mysql());
-                    if matches!(kind, ParameterKind::Integer | ParameterKind::Decimal) {
-                        let span = begin..sql.mysql.len();
-                        let found = Comparison::find(&tokens, at, number - 1, span);
-                        sql.comparisons.extend(found);
-                    }
-                }
-            }
-        }
-        Ok(sql)
-    }
-
-    /// Returns whether the statement uses a parameter.
+    /// Returns whether the statement uses a parameter on any database.
     pub fn uses(&self, parameter: usize) -> bool {
-        self.placeholders.contains(&parameter)
+        [&self.sqlite, &self.postgres, &self.mysql]
+            .into_iter()
+            .flatten()
+            .any(|rendered| rendered.placeholders.contains(&parameter))
     }
 
-    /// Returns the SQL for PostgreSQL.
-    pub(crate) fn on_postgres(&self) -> String {
-        self.postgres.clone()
+    /// Returns the SQL for PostgreSQL, unless the statement is wrong there.
+    pub(crate) fn on_postgres(&self) -> Option<String> {
+        Some(self.postgres.as_ref().ok()?.sql.clone())
     }
 
     /// Returns the SQL for the body of a PostgreSQL function that takes all parameters of the effect.
     pub(crate) fn in_function(&self) -> &str {
         &self.in_function
+    }
+
+    /// Returns the statement for this database, or what is wrong with it there.
+    fn rendering(&self, conn: &Conn<'_>) -> &Rendering {
+        match conn {
+            Conn::Sqlite { .. } => &self.sqlite,
+            Conn::Postgres { .. } => &self.postgres,
+            Conn::MySql { .. } => &self.mysql,
+        }
+    }
+
+    /// Returns what is wrong with the statement's text on this database, if anything.
+    pub(crate) fn problem(&self, conn: &Conn<'_>) -> Option<&str> {
+        self.rendering(conn).as_ref().err().map(String::as_str)
+    }
+
+    fn rendered(&self, conn: &Conn<'_>) -> Result<&Rendered, DbError> {
+        self.rendering(conn)
+            .as_ref()
+            .map_err(|_| DbError::OtherStore)
     }
 
     /// Runs the statement and returns the number of changed rows. MySQL counts matched rows.
@@ -184,13 +256,14 @@ impl Sql {
         conn: &mut Conn<'_>,
         values: &[Value<'_>],
     ) -> Result<u64, DbError> {
+        let Rendered { sql, placeholders } = self.rendered(conn)?;
         if let Conn::Sqlite { .. } = conn {
-            self.expect_exact(values)?;
+            self.expect_exact(placeholders, values)?;
         }
-        let values = self.placeholders.iter().map(|index| values[*index]);
+        let values = placeholders.iter().map(|index| values[*index]);
         match conn {
             Conn::Sqlite { db, .. } => {
-                let mut statement = db.prepare_cached(&self.sqlite)?;
+                let mut statement = db.prepare_cached(sql)?;
                 let values = rusqlite::params_from_iter(values);
                 if statement.column_count() == 0 {
                     return Ok(statement.execute(values)? as u64);
@@ -203,13 +276,13 @@ impl Sql {
                 Ok(found)
             }
             Conn::Postgres { db, wire, .. } => {
-                let query = sqlx::query(AssertSqlSafe(self.postgres.clone()));
+                let query = sqlx::query(AssertSqlSafe(sql.clone()));
                 let query = values.fold(query, |query, value| query.bind(value.to_text()));
                 let done = wire.within(async { Ok(query.execute(&mut **db).await?) });
                 Ok(done.await?.rows_affected())
             }
             Conn::MySql { db, wire } => {
-                let mut sql = self.mysql.clone();
+                let mut sql = sql.clone();
                 let mut cells: Vec<Cell> = values.map(to_cell).collect();
                 // The last comparison is rewritten first, so that the spans of the earlier ones stay valid.
                 for comparison in self.comparisons.iter().rev() {
@@ -227,8 +300,8 @@ impl Sql {
     }
 
     /// Refuses numbers that SQLite would round, wherever the statement puts them.
-    fn expect_exact(&self, values: &[Value<'_>]) -> Result<(), DbError> {
-        for index in &self.decimals {
+    fn expect_exact(&self, used: &[usize], values: &[Value<'_>]) -> Result<(), DbError> {
+        for index in used.iter().filter(|index| self.decimals.contains(index)) {
             if let Value::Text(text) = values[*index]
                 && is_rounded(text)
             {
@@ -241,9 +314,18 @@ impl Sql {
         Ok(())
     }
 
-    /// Warns about each number that MySQL would compare with a text column.
+    /// Warns if the statement cannot be parsed, and about each number that MySQL would compare with a text column.
     pub(crate) async fn risks(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>, DbError> {
         let mut warnings = Vec::new();
+        if !self.is_parsed {
+            let start: Vec<&str> = self.text.split_whitespace().take(6).collect();
+            let message = format!(
+                "Sekali cannot parse `{} …`, so it counts as writing every column of every table that it names, and late events do \
+                 not change those; use simpler syntax, or accept this",
+                start.join(" ")
+            );
+            warnings.push(Warning::new(WarningCode::UnparsedStatement, message));
+        }
         // PostgreSQL refuses such a statement, and SQLite compares as text.
         if let Conn::MySql { .. } = conn {
             for comparison in &self.comparisons {
@@ -255,21 +337,33 @@ impl Sql {
 
     /// Checks the statement against the schema without running it.
     pub(crate) async fn check(&self, conn: &mut Conn<'_>) -> Result<(), DbError> {
+        let sql = self.rendered(conn)?.sql.clone();
         match conn {
-            Conn::Sqlite { db, .. } => {
-                db.prepare(&self.sqlite)?;
-            }
-            Conn::Postgres { db, .. } => {
-                let sql = AssertSqlSafe(self.postgres.clone()).into_sql_str();
-                db.prepare(sql).await?;
-            }
-            Conn::MySql { db, .. } => {
-                let sql = AssertSqlSafe(self.mysql.clone()).into_sql_str();
-                db.prepare(sql).await?;
-            }
+            Conn::Sqlite { db, .. } => drop(db.prepare(&sql)?),
+            Conn::Postgres { db, .. } => drop(db.prepare(AssertSqlSafe(sql).into_sql_str()).await?),
+            Conn::MySql { db, .. } => drop(db.prepare(AssertSqlSafe(sql).into_sql_str()).await?),
         }
         Ok(())
     }
+}
+
+/// Finds the number parameters that MySQL compares with a column.
+fn comparisons(
+    text: &str,
+    mysql: &Reading,
+    parameters: &[(String, ParameterKind)],
+) -> Vec<Comparison> {
+    let (_, places) = mysql.render(text, |_, index| parameters[index].1.on_mysql().to_owned());
+    let number = |((_, index), place): (&(_, usize), _)| {
+        let (name, kind) = &parameters[*index];
+        matches!(kind, ParameterKind::Integer | ParameterKind::Decimal).then_some((&**name, place))
+    };
+    let numbers: Vec<_> = mysql.uses.iter().zip(places).map(number).collect();
+    mysql
+        .tree
+        .iter()
+        .flat_map(|tree| Comparison::all(tree, &numbers))
+        .collect()
 }
 
 fn to_cell(value: Value<'_>) -> Cell {
@@ -304,23 +398,47 @@ mod tests {
         )
         .unwrap();
         assert_eq!(
-            sql.sqlite,
+            sql.sqlite.as_ref().unwrap().sql,
             "update t set a = ?1, b = b + ?2 where id = ?3 and c > ?4"
         );
         assert_eq!(
-            sql.postgres,
+            sql.postgres.unwrap().sql,
             "update t set a = $1::text::numeric, b = b + $2::text::numeric where id = $3::text \
              and c > ($4::text || '+00')::timestamptz"
         );
-        assert_eq!(sql.placeholders, [1, 1, 0, 2]);
-        assert_eq!(sql.mysql.matches('?').count(), 4);
+        assert_eq!(sql.sqlite.unwrap().placeholders, [1, 1, 0, 2]);
+        assert_eq!(sql.mysql.unwrap().sql.matches('?').count(), 4);
     }
 
     #[test]
     fn what_only_looks_like_a_parameter_stays() {
         let text = "select ':id', 'it''s :id', \":id\", `:id`, a::text -- :id\n, 1 /* :id ; */ from t where b = ':'";
         let sql = Sql::parse(text, &parameters()).unwrap();
-        assert_eq!((sql.sqlite.as_str(), sql.placeholders.len()), (text, 0));
+        assert_eq!(sql.sqlite.unwrap().sql, text);
+    }
+
+    #[test]
+    fn each_database_has_its_own_quotes() {
+        let parse = |text| Sql::parse(text, &parameters()).unwrap();
+        assert_eq!(
+            parse("select 'é', $$a:id;$$, $x$:b$x$,\n E'\\':c', 1 # :id")
+                .postgres
+                .unwrap()
+                .sql,
+            "select 'é', $$a:id;$$, $x$:b$x$,\n E'\\':c', 1 # $1::text"
+        );
+        assert_eq!(
+            parse("select 'it\\'s :a', :id # don't :b;\r\n, :id")
+                .mysql
+                .unwrap()
+                .sql,
+            "select 'it\\'s :a', ? # don't :b;\r\n, ?"
+        );
+        assert_eq!(
+            parse("select '\\', :id, [a:b]").sqlite.unwrap().sql,
+            "select '\\', ?1, [a:b]"
+        );
+        assert!(parse("select $$:a$$").mysql.unwrap_err().contains(":a"));
     }
 
     #[test]

@@ -53,6 +53,11 @@ impl StatementBatch {
         &self.statements
     }
 
+    /// Returns whether the other statements are left out if the first changes no row.
+    pub fn stops_if_unchanged(&self) -> bool {
+        self.only_if_changed
+    }
+
     /// Returns whether the batch is installed in the session, so that many events take one round trip.
     pub fn is_kept(&self, conn: &Conn<'_>) -> bool {
         match conn {
@@ -61,12 +66,12 @@ impl StatementBatch {
         }
     }
 
-    /// Runs the statements for each row of values. Returns, for each row, whether all statements ran.
+    /// Runs the statements for each row of values. Returns, for each row, how many rows each statement that ran has changed.
     pub async fn run(
         &self,
         conn: &mut Conn<'_>,
         rows: &[Vec<Value<'_>>],
-    ) -> Result<Vec<bool>, DbError> {
+    ) -> Result<Vec<Vec<u64>>, DbError> {
         if self.is_kept(conn)
             && let Conn::Postgres { db, wire, .. } = conn
         {
@@ -74,24 +79,29 @@ impl StatementBatch {
         }
         let mut ran = Vec::with_capacity(rows.len());
         for row in rows {
-            ran.push(self.run_one(conn, row).await?);
+            ran.push(self.run_one(conn, row, self.only_if_changed).await?);
         }
         Ok(ran)
     }
 
-    async fn run_one(&self, conn: &mut Conn<'_>, values: &[Value<'_>]) -> Result<bool, DbError> {
-        let mut ran_all = true;
-        for (index, sql) in self.statements.iter().enumerate() {
-            let changed = sql.run(conn, values).await?;
-            if index == 0 && changed == 0 && self.only_if_changed {
-                ran_all = false;
+    /// Runs the statements one by one for one row of values. With `only_if_changed`, it stops if the first changes no row.
+    pub async fn run_one(
+        &self,
+        conn: &mut Conn<'_>,
+        values: &[Value<'_>],
+        only_if_changed: bool,
+    ) -> Result<Vec<u64>, DbError> {
+        let mut changed = Vec::with_capacity(self.statements.len());
+        for sql in &self.statements {
+            changed.push(sql.run(conn, values).await?);
+            if only_if_changed && changed == [0] {
                 break;
             }
         }
         if self.statements.iter().any(Sql::may_commit) {
             conn.expect_open().await?;
         }
-        Ok(ran_all)
+        Ok(changed)
     }
 
     /// Installs the function in a PostgreSQL session, unless that was already tried. Call it outside a transaction,
@@ -126,7 +136,10 @@ impl StatementBatch {
 
     async fn create_function(&self, db: &mut PgConnection) -> sqlx::Result<bool> {
         for sql in &self.statements {
-            let prepared = db.prepare(AssertSqlSafe(sql.on_postgres()).into_sql_str());
+            let Some(sql) = sql.on_postgres() else {
+                return Ok(false);
+            };
+            let prepared = db.prepare(AssertSqlSafe(sql).into_sql_str());
             if !prepared.await?.columns().is_empty() {
                 return Ok(false);
             }
@@ -152,9 +165,10 @@ impl Function {
         for (index, sql) in statements.iter().enumerate() {
             // A statement may end with a comment.
             let _ = write!(body, "{}\n;\n", sql.in_function());
+            body.push_str("get diagnostics sekali_changed = row_count;\n");
+            body.push_str("sekali_all = sekali_all || sekali_changed;\n");
             if index == 0 && only_if_changed {
-                body.push_str("get diagnostics sekali_changed = row_count;\n");
-                body.push_str("if sekali_changed = 0 then return false; end if;\n");
+                body.push_str("if sekali_changed = 0 then return sekali_all; end if;\n");
             }
         }
         // Two effects may have the same statements but different numbers of parameters.
@@ -162,8 +176,8 @@ impl Function {
         let name = format!("pg_temp.sekali_{hash}");
         // The quote tag contains the body's hash, so the user's SQL cannot contain the tag and end the quote.
         let create = format!(
-            "create function {name}({}) returns boolean language plpgsql as $sekali_{hash}$\n\
-             #variable_conflict use_column\ndeclare sekali_changed bigint;\nbegin\n{body}return true;\nend\n$sekali_{hash}$",
+            "create function {name}({}) returns bigint[] language plpgsql as $sekali_{hash}$\n\
+             #variable_conflict use_column\ndeclare sekali_changed bigint; sekali_all bigint[];\nbegin\n{body}return sekali_all;\nend\n$sekali_{hash}$",
             vec!["text"; parameters].join(", ")
         );
         let listed = |one: fn(usize) -> String| {
@@ -188,7 +202,7 @@ impl Function {
         &self,
         db: &mut PgConnection,
         rows: &[Vec<Value<'_>>],
-    ) -> Result<Vec<bool>, DbError> {
+    ) -> Result<Vec<Vec<u64>>, DbError> {
         let query = sqlx::query_scalar(AssertSqlSafe(self.call.clone()));
         let query = (0..self.parameters).fold(query, |query, index| {
             let column = rows
@@ -196,6 +210,8 @@ impl Function {
                 .map(|row| row.get(index).and_then(|value| value.to_text()));
             query.bind(column.collect::<Vec<Option<String>>>())
         });
-        Ok(query.fetch_all(db).await?)
+        let changed: Vec<Vec<i64>> = query.fetch_all(db).await?;
+        let unsigned = |counts: Vec<i64>| counts.into_iter().map(i64::unsigned_abs).collect();
+        Ok(changed.into_iter().map(unsigned).collect())
     }
 }

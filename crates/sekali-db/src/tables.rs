@@ -1,4 +1,4 @@
-//! Writes to the user's tables. Builds the statements of `upsert` and `delete` effects from their configuration.
+//! Writes to the user's tables. Builds the statements of `upsert`, `update` and `delete` effects from their configuration.
 //!
 //! With a version column, the statement has a guard that skips a row whose version is higher than the event's. After
 //! the gate, this only happens if another program writes to the table. It is reported as a separate error.
@@ -17,10 +17,12 @@ use crate::{Conn, Sql, Transaction, Value};
 
 mod copy;
 mod describe;
+mod find;
 mod loose;
 mod mysql;
 mod postgres;
 mod read;
+mod references;
 mod risks;
 mod setup;
 mod single;
@@ -31,16 +33,20 @@ mod targets;
 pub use copy::{CopyRows, TableCopy};
 pub(crate) use describe::read_columns;
 pub use describe::{ListTables, ReadTable, Table, TableColumn, UniqueIndex};
+pub use find::RowFinder;
 pub use read::ReadRow;
+pub use references::{ForeignKey, is_same_table, read_referrers};
 pub use setup::{CheckAll, Setup};
 pub use state::StateColumn;
-pub use targets::{ConvertedRow, ExpectedValue};
+pub use targets::{ConvertedRow, ExpectedValue, KeySpeller};
 
 /// The operation of a [`Write`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteKind {
     /// Updates the row, or inserts it if it is absent.
     Upsert,
+    /// Updates the row if it exists.
+    Update,
     /// Deletes the row.
     Delete,
 }
@@ -50,7 +56,7 @@ impl WriteKind {
     pub fn inserts(self) -> bool {
         match self {
             Self::Upsert => true,
-            Self::Delete => false,
+            Self::Update | Self::Delete => false,
         }
     }
 
@@ -58,18 +64,33 @@ impl WriteKind {
     pub fn deletes(self) -> bool {
         match self {
             Self::Delete => true,
-            Self::Upsert => false,
+            Self::Upsert | Self::Update => false,
         }
     }
 }
 
 /// Whether a write touched its rows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
     /// The rows were written, or there was nothing to delete.
-    Done,
+    Done {
+        /// The indexes of the rows that had to exist and did not.
+        absent: Vec<usize>,
+    },
     /// A row had a higher version than its event.
     BlockedByGuard,
+}
+
+impl WriteOutcome {
+    const ALL_WRITTEN: Self = Self::Done { absent: Vec::new() };
+
+    /// Creates the outcome of a write of `all` rows, of which some were absent.
+    fn without(all: &[ConvertedRow<'_>], absent: &[&ConvertedRow<'_>]) -> Self {
+        let absent = absent.iter().filter_map(|row| all.element_offset(row));
+        Self::Done {
+            absent: absent.collect(),
+        }
+    }
 }
 
 /// A write to a user's table.
@@ -83,7 +104,7 @@ pub struct Write {
 }
 
 /// The columns of a user's table that an effect writes.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Columns {
     /// The table's name, with its schema if the user wrote one.
     pub table: String,
@@ -97,12 +118,20 @@ pub struct Columns {
     pub value_sources: Vec<String>,
     /// The columns that an event need not have a value for.
     pub optional: Vec<String>,
+    /// The columns that are written only when a row is created.
+    pub insert_only: Vec<String>,
 }
 
 impl Columns {
     /// Names the columns in the order of a row's values.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.keys.iter().chain(&self.others)
+    }
+
+    /// Lists the columns that an update sets, each with its index among a row's values.
+    fn updated(&self) -> impl Iterator<Item = (usize, &String)> {
+        let others = (self.keys.len()..).zip(&self.others);
+        others.filter(|(_, name)| !self.insert_only.contains(name))
     }
 
     /// Returns the index of the version among a row's values.
@@ -125,7 +154,7 @@ impl Write {
         }
     }
 
-    /// Writes rows with distinct keys, and returns whether the version guard blocked one.
+    /// Writes rows with distinct keys, and returns which were absent, or that the version guard blocked one.
     ///
     /// The values of a row are those of the keys, then of the other columns (upsert) or of the version (delete).
     pub async fn run(
@@ -163,12 +192,14 @@ impl Write {
                 .within(self.mysql.run(self, db, rows, uses_guard))
                 .await;
         }
-        for row in rows {
-            if self.sqlite.run(self, conn, row, uses_guard).await? == WriteOutcome::BlockedByGuard {
-                return Ok(WriteOutcome::BlockedByGuard);
+        let mut absent = Vec::new();
+        for (index, row) in rows.iter().enumerate() {
+            match self.sqlite.run(self, conn, row, uses_guard).await? {
+                WriteOutcome::BlockedByGuard => return Ok(WriteOutcome::BlockedByGuard),
+                WriteOutcome::Done { absent: own } => absent.extend(own.first().map(|_| index)),
             }
         }
-        Ok(WriteOutcome::Done)
+        Ok(WriteOutcome::Done { absent })
     }
 
     /// Returns the same write for another table with the same columns.
@@ -209,6 +240,10 @@ impl Write {
     }
 
     async fn check(&self, conn: &mut Conn<'_>) -> Result<(), DbError> {
+        if self.kind == WriteKind::Update {
+            let sql = self.update_to_check(quote(conn));
+            return conn.check(&sql).await;
+        }
         match conn {
             Conn::Sqlite { .. } => {
                 for sql in self.sqlite.all() {
@@ -228,6 +263,30 @@ impl Write {
             }
         }
         Ok(())
+    }
+
+    /// Returns a statement that needs the same columns and privileges as an update.
+    fn update_to_check(&self, quote: char) -> String {
+        let table = quoted(self.table(), quote);
+        let same = |names: &[String], prefix: &str| -> Vec<String> {
+            let names = names.iter().map(|name| quoted(name, quote));
+            names
+                .map(|name| format!("{prefix}{name} = {table}.{name}"))
+                .collect()
+        };
+        format!(
+            "update {table} set {} where {}",
+            same(&self.columns.others, "").join(", "),
+            same(&self.columns.keys, &format!("{table}.")).join(" and ")
+        )
+    }
+}
+
+fn quote(conn: &Conn<'_>) -> char {
+    if vendor(conn) == Vendor::MySql {
+        '`'
+    } else {
+        '"'
     }
 }
 
@@ -269,9 +328,13 @@ pub enum Checked {
     /// A write to a table, with the samples for each of its columns.
     Write(Box<Write>, Vec<Vec<ExpectedValue>>),
     /// A user-written statement.
-    Sql(Sql),
+    Sql(Box<Sql>),
     /// A column that holds a state.
     State(StateColumn),
+    /// A lookup, or the row that statements write.
+    Find(RowFinder),
+    /// The rows of a list: a write whose key lacks the parent's columns, one whose key has them, and the samples.
+    List(Box<[Write; 2]>, Vec<Vec<ExpectedValue>>),
 }
 
 /// Checks the statements of an effect against the schema, without running them.
@@ -287,14 +350,49 @@ impl Check {
         Self { field, checked }
     }
 
+    /// Returns the write that a list uses on this table, or else the check's own.
+    async fn write(
+        &self,
+        conn: &mut Conn<'_>,
+    ) -> Result<Option<(&Write, &[Vec<ExpectedValue>])>, DbError> {
+        Ok(match &self.checked {
+            Checked::Write(write, samples) => Some((write, samples)),
+            Checked::List(writes, samples) => {
+                let table = describe::read_table(conn, writes[0].table())
+                    .await?
+                    .unwrap_or_default();
+                Some((
+                    &writes[usize::from(table.needs_parent_in_key(&writes[0], &writes[1]))],
+                    samples,
+                ))
+            }
+            Checked::Sql(_) | Checked::State(_) | Checked::Find(_) => None,
+        })
+    }
+
     /// Fails if the database refuses the statement, and returns the risks if it does not.
     async fn warnings(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>> {
+        if let Checked::Sql(sql) = &self.checked
+            && let Some(problem) = sql.problem(conn)
+        {
+            return Err(Error::config(&self.field, problem));
+        }
         // First, because a refusal aborts the transaction on PostgreSQL.
         let warnings = self.risks(conn).await.step(Self::STEP)?;
-        let checked = match &self.checked {
-            Checked::Write(write, _) => write.check(conn).await,
-            Checked::Sql(sql) => sql.check(conn).await,
-            Checked::State(column) => column.check(conn).await,
+        let write = self.write(conn).await.step(Self::STEP)?;
+        if let Checked::Find(finder) = &self.checked
+            && let Some(problem) = risks::unusable_lookup(conn, finder)
+                .await
+                .step(Self::STEP)?
+        {
+            return Err(Error::config(&self.field, problem));
+        }
+        let checked = match (&self.checked, write) {
+            (_, Some((write, _))) => write.check(conn).await,
+            (Checked::Sql(sql), _) => sql.check(conn).await,
+            (Checked::State(column), _) => column.check(conn).await,
+            (Checked::Find(finder), _) => finder.check(conn).await,
+            (Checked::Write(..) | Checked::List(..), None) => Ok(()),
         };
         match checked {
             Ok(()) => Ok(warnings),
@@ -312,10 +410,17 @@ impl Check {
     }
 
     async fn risks(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>, DbError> {
-        let (table, keys) = match &self.checked {
-            Checked::Write(write, _) => (write.table(), &write.columns.keys[..]),
-            Checked::State(column) => (column.table(), column.keys()),
-            Checked::Sql(sql) => return sql.risks(conn).await,
+        let write = self.write(conn).await?;
+        let (table, keys) = match (&self.checked, write) {
+            (_, Some((write, _))) => (write.table(), &write.columns.keys[..]),
+            (Checked::State(column), _) => (column.table(), column.keys()),
+            (Checked::Find(finder), _) => {
+                return Ok(Vec::from_iter(
+                    risks::row_security(conn, finder.key().table()).await?,
+                ));
+            }
+            (Checked::Sql(sql), _) => return sql.risks(conn).await,
+            (Checked::Write(..) | Checked::List(..), None) => return Ok(Vec::new()),
         };
         let loose = loose::find(conn, table, keys).await?;
         let mut warnings: Vec<_> = loose
@@ -323,7 +428,7 @@ impl Check {
             .map(|key| Warning::new(WarningCode::LooseKey, key.message(conn, table)))
             .collect();
         warnings.extend(risks::row_security(conn, table).await?);
-        if let Checked::Write(write, samples) = &self.checked {
+        if let Some((write, samples)) = write {
             if write.kind.inserts() {
                 warnings.extend(risks::of_upsert(conn, &write.columns).await?);
             }

@@ -24,29 +24,36 @@ use crate::store::{LeasedRows, Leases, ReadLeasedEvents};
 
 mod batch;
 mod chain;
-mod columns;
+
 mod decide;
 mod fail;
 mod filtering;
 mod forward;
 mod gate;
 mod inherit;
+mod lookups;
 mod messages;
+mod order;
 mod outcome;
+mod past_rows;
 mod prepare;
+mod ready;
 mod replay;
 mod rounds;
 mod schedule;
+mod steps;
 pub mod stored;
 mod synchronous;
 mod tie;
 mod transaction;
 mod transitions;
+mod waiting;
 mod watchdog;
 mod worker;
 mod writes;
 
 use filtering::{Filtering, PreparedEvents, WorkerTurn};
+pub(crate) use order::Owners;
 use prepare::{Prepared, source_of};
 pub use synchronous::Applier;
 pub(crate) use synchronous::LeasedEvent;

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::admit::admission::{Admission, AdmissionTasks};
-use crate::apply::{Applier, Watchdog, Worker, longest_lease, source_queues};
+use crate::apply::{Applier, Owners, Watchdog, Worker, longest_lease, source_queues};
 use crate::deliver::{self, Pull, Relay};
 use crate::queue::claims::{FairScheduler, IdleWorkers, QueueConsumer, SourceQueue};
 use crate::queue::poller::Poller;
@@ -374,6 +374,7 @@ fn worker(
         .iter()
         .filter(|destination| destination.in_order);
     Worker {
+        owners: Owners::default(),
         claims: QueueConsumer {
             queue: &EVENTS,
             scheduler: FairScheduler::new(

@@ -18,6 +18,7 @@ mod inbox;
 mod leases;
 pub mod markers;
 mod next_due;
+pub mod origins;
 pub mod outbox;
 pub mod past;
 mod positions;
@@ -39,7 +40,7 @@ pub(crate) use answers::{DeliveryAnswer, ReadAnswers, StoreAnswers};
 pub(crate) use attempts::{Attempt, ReadWaitingSince};
 pub(crate) use claim::{
     Claim, FairShare, QueueBounds, QueueHead, ReadQueueBounds, ReleaseLeases, Renew,
-    expire_all_leases,
+    WORKER_TIMEOUT, expire_all_leases,
 };
 pub(crate) use deliveries::WriteRejected;
 pub use destinations::{PausedDestinations, PausedRow};
@@ -54,8 +55,8 @@ pub(crate) use outbox::{
     SettledMessage, write_messages,
 };
 pub use past::{
-    AppliedEffects, MAX_BODY_BYTES, PastEvent, ReadAppliedEffects, ReadPast, find_event,
-    find_event_seq,
+    AppliedEffects, MAX_BODY_BYTES, PastEvent, ReadAppliedEffects, ReadPast, find_entity,
+    find_event, find_event_seq,
 };
 pub(crate) use positions::{
     PositionRow, conflicting, is_any_waiting, missing_versions, record_positions, waiting_since,
@@ -71,9 +72,7 @@ pub use rejected::KeepRejected;
 pub use replays::{ChangeReplay, ListReplays, ReplayRow};
 pub(crate) use replays::{ReplayProgress, advance_replay, count_replayed, deliver_again};
 pub use scan::{EventFilter, FindSpan, NextEvents, WhereClause};
-pub(crate) use settle::{
-    AttemptResults, EncodedAnswer, RecordFailure, Settlement, mark_overtaken, settle,
-};
+pub(crate) use settle::{AttemptResults, EncodedAnswer, RecordFailure, Settlement, settle};
 pub use signatures::{ReadWrongSignatures, WrongSignatures};
 pub(crate) use stalls::{ReadDue, RecordStall, is_idle};
 pub use stalls::{Stall, read_stalls};

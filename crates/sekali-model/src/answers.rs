@@ -135,6 +135,8 @@ struct StoredAnswerHead {
 }
 
 impl StoredAnswer {
+    const EARLY: &[u8] = b"early ";
+
     /// Returns whether the status is a 2xx.
     #[doc(hidden)]
     pub fn is_success(&self) -> bool {
@@ -214,6 +216,19 @@ impl StoredAnswer {
             base64: text.is_none().then(|| BASE64_STANDARD.encode(&self.body)),
         };
         serde_json::to_vec(&stored).unwrap_or_default()
+    }
+
+    /// Encodes a refusal whose event still has effects to run. In the usual form it would say that they have run, so this one
+    /// is unreadable to [`Self::from_bytes`], and an older node asks the application again.
+    #[doc(hidden)]
+    pub fn to_early_bytes(&self) -> Vec<u8> {
+        [Self::EARLY, &self.to_bytes()].concat()
+    }
+
+    /// Decodes what [`Self::to_early_bytes`] wrote.
+    #[doc(hidden)]
+    pub fn from_early_bytes(bytes: &[u8]) -> Option<Self> {
+        Self::from_bytes(bytes.strip_prefix(Self::EARLY)?)
     }
 
     /// Decodes a stored answer.

@@ -88,6 +88,8 @@ pub struct NewEvent {
     pub key_form: KeyForm,
     /// Allowed headers as a JSON object.
     pub headers: String,
+    /// The values that effects read from other parts of the request, as a JSON object.
+    pub context: Option<String>,
     /// The raw body.
     pub body: Bytes,
     /// W3C trace context of the request.
@@ -225,12 +227,17 @@ pub struct ClaimedEvent {
     pub traceparent: Option<String>,
     /// The stored headers, as a JSON object.
     pub headers: String,
+    /// The values that effects read from other parts of the request, as a JSON object.
+    pub context: Option<String>,
     /// `None` if the payload is gone or unreadable.
     pub body: Option<Vec<u8>>,
     /// The values to redact from error messages.
     pub private: Private,
     /// The answer that an earlier attempt stored.
     pub stored_answer: Option<StoredAnswer>,
+    /// The application's final refusal, if it was stored while the event's effects were still to run.
+    #[doc(hidden)]
+    pub early_refusal: Option<StoredAnswer>,
 }
 
 impl ClaimedEvent {
@@ -264,9 +271,11 @@ impl ClaimedEvent {
             token: token.map(str::to_owned),
             traceparent: event.traceparent.clone(),
             headers: event.headers.clone(),
+            context: event.context.clone(),
             body: Some(event.body.to_vec()),
             private: Private::default(),
             stored_answer: None,
+            early_refusal: None,
         }
     }
 

@@ -26,6 +26,12 @@ impl KeptHeaders {
         }
     }
 
+    /// Returns whether a header is stored.
+    #[doc(hidden)]
+    pub fn has(&self, name: &HeaderName) -> bool {
+        self.names.iter().any(|(known, _)| known == name)
+    }
+
     /// Encodes the allowed headers of a delivery as a JSON object.
     #[doc(hidden)]
     pub fn write(&self, headers: &HeaderMap) -> String {

@@ -6,6 +6,7 @@
 pub mod answers;
 pub mod backoff;
 pub mod clock;
+pub mod edition;
 pub mod error;
 pub mod event;
 pub mod facts;

@@ -19,10 +19,13 @@ use serde::{Deserialize, Serialize};
 use crate::reason::Reason;
 
 pub mod origins;
+pub mod owner;
+pub mod row;
+pub mod shared;
 pub mod tick;
 
 /// An event's position in its entity's order.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Position {
     /// The sender's version of the entity.
     pub version: Option<i64>,

@@ -178,11 +178,11 @@ codes! {
         // Order.
         OlderVersion = "older_version", "The entity already has a higher version.";
         EqualVersion = "equal_version", "The entity already has this version.";
-        OlderTime = "older_time", "An event with a later time was already applied to the entity.";
+        OlderTime = "older_time", "An event with a later time was already applied to the entity, or wrote the row.";
         LowerRank = "lower_rank", "The entity's last event has the same time, and its type ranks higher.";
         LowerEventId = "lower_event_id", "The entity's last event has the same time and rank, and a higher id.";
         EarlierInSequence = "earlier_in_sequence", "The entity's last event has the same time and rank, and comes later in the sender's sequence.";
-        EarlierArrival = "earlier_arrival", "The entity's last event has the same time and rank, and was received later.";
+        EarlierArrival = "earlier_arrival", "An event that was received later was already applied, and nothing else orders the two.";
         AlreadyApplied = "already_applied", "This event was already applied to the entity.";
         Unversioned = "unversioned", "The entity is ordered by versions and the event has none.";
         VersionConflict = "version_conflict", "Another event has the same version and different content.";
@@ -191,7 +191,7 @@ codes! {
         WaitingForTime = "waiting_for_time", "The event is dated in the future and waits until that time.";
         GapTimedOut = "gap_timed_out", "Earlier versions did not arrive within the time limit.";
         WaitingForTransition = "waiting_for_transition", "The event is waiting for earlier transitions of the state machine.";
-        WaitingForRow = "waiting_for_row", "A row that the event needs does not exist yet, or other rows still refer to one that it deletes.";
+        WaitingForRow = "waiting_for_row", "A row that the event needs does not exist yet, or other rows still refer to one that it deletes, or still have a unique value that it writes.";
         TransitionTimedOut = "transition_timed_out", "The earlier transitions did not arrive within the time limit.";
         StateReached = "state_reached", "The entity is already in the target state.";
         StateClosed = "state_closed", "The target state cannot be reached from the current state.";

@@ -7,6 +7,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::edition::Edition;
+
 /// A risk in the configuration or in the database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -15,6 +17,8 @@ pub struct Warning {
     pub code: WarningCode,
     /// What may go wrong and what to do about it.
     pub message: String,
+    /// The name of the effect that it is about, by which `check.accept` can single it out.
+    pub effect: Option<String>,
 }
 
 impl Warning {
@@ -23,6 +27,26 @@ impl Warning {
         Self {
             code,
             message: message.into(),
+            effect: None,
+        }
+    }
+
+    /// Names the effect that it is about.
+    #[must_use]
+    pub fn about(self, effect: &str) -> Self {
+        Self {
+            effect: Some(effect.to_owned()),
+            ..self
+        }
+    }
+
+    /// Puts the id of its source in front of the message.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_source(self, id: &str) -> Self {
+        Self {
+            message: format!("source {id}: {}", self.message),
+            ..self
         }
     }
 }
@@ -82,7 +106,7 @@ pub enum WarningCode {
     NoSource,
     /// An effect may take more than half of a lease.
     ShortLease,
-    /// A late event skips an `sql` or `transition` effect.
+    /// A late event skips a transition, or a statement that adds to a column.
     LateEventSkipped,
     /// The order of arrival decides in which state an entity ends.
     TransitionRace,
@@ -92,14 +116,35 @@ pub enum WarningCode {
     LongApplyBudget,
     /// On MySQL, a statement compares a text column with a number parameter.
     NumberAgainstText,
+    /// The parser does not know a statement's syntax, so what it writes is a guess.
+    UnparsedStatement,
+    /// An `sql` effect has no `order`, so it also runs for late events.
+    ImplicitOrder,
+    /// An `sql` effect has no `no_row`, so its update or delete is lost if the row does not exist yet.
+    ImplicitNoRow,
+    /// A waiting statement guards itself, and would wait although its row exists.
+    GuardedWait,
+    /// Two `sql` effects write overlapping columns, so skipping one of them loses values.
+    OverlappingStatements,
+    /// Two effects write one column through different keys, so they cannot be ordered.
+    DifferentKeys,
+    /// The rows of a list are not deleted with their parent.
+    UnknownParent,
+    /// A path can never have a value.
+    UnreadablePath,
+    /// The role may not use the tables that hold the order of rows.
+    MissingGrant,
+    /// The provider cut a list short, so rows that left it were not deleted.
+    ListCutShort,
 }
 
 impl WarningCode {
     /// Returns whether `check --strict` fails on it.
     ///
-    /// People start with `check --strict && serve`, so only the codes of 0.1.1 are strict. A newer one would stop a file that worked.
+    /// People start with `check --strict && serve`, so in a file without `edition` only the codes of 0.1.1 are strict. A newer one would
+    /// stop a file that worked.
     #[doc(hidden)]
-    pub fn is_strict(self) -> bool {
+    pub fn is_strict(self, edition: Edition) -> bool {
         match self {
             Self::DatabaseTls
             | Self::TornPages
@@ -127,7 +172,17 @@ impl WarningCode {
             | Self::TransitionRace
             | Self::UnusedConcurrency
             | Self::LongApplyBudget => true,
-            Self::NumberAgainstText => false,
+            Self::NumberAgainstText
+            | Self::UnparsedStatement
+            | Self::ImplicitOrder
+            | Self::ImplicitNoRow
+            | Self::GuardedWait
+            | Self::OverlappingStatements
+            | Self::DifferentKeys
+            | Self::UnknownParent
+            | Self::UnreadablePath
+            | Self::MissingGrant
+            | Self::ListCutShort => edition >= Edition::Second,
         }
     }
 }

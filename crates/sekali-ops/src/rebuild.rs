@@ -1,26 +1,37 @@
 //! Rebuilds a table from stored events, while workers continue to update the original.
 //!
-//! Each entity is locked, its events are merged from the newest backwards (`merge`), and its row is written once. The
-//! next pass picks up only the entities that changed in the meantime.
+//! A pass first finds the events of each row (`index`). It then takes the entities in turn (`build`), folds the writes of each of
+//! their rows (`fold`), and writes that row once (`write`). The next pass picks up only the entities that changed meanwhile.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::{Check, Checked, Conn, CopyRows, Store, TableCopy, Transaction, Write};
-use sekali_engine::sources::effect::{Effect, check_name};
+use sekali_db::{
+    Check, Checked, Columns, Conn, CopyRows, ForeignKey, ReadTable, RowFinder, Store, TableCopy,
+    Transaction, Write, WriteKind,
+};
+use sekali_engine::apply::stored::{Owners, may_write};
+use sekali_engine::sources::effect::{
+    Effect, OrderedTable, RowEffect, WrittenTable, check_name, table_identity,
+};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::order::EffectOrder;
+use sekali_model::order::shared::Origin;
 
 mod build;
-mod merge;
+mod fold;
+mod history;
+mod index;
+mod report;
 mod sort;
 mod store;
+mod write;
 
 use build::Build;
+use index::Index;
+pub use report::{Report, Tally};
 use store::NextEntities;
-pub use store::SwapTables;
+pub use store::{FindReferrers, SwapTables};
 
 /// The number of entities per transaction. It is small so that workers do not wait long for their locks.
 const ENTITIES_PER_TRANSACTION: i64 = 50;
@@ -30,27 +41,56 @@ const MARGIN_MS: i64 = 120_000;
 /// Rebuilds a table from stored events.
 #[derive(Clone)]
 pub struct Rebuild {
-    store: Store,
-    writers: Vec<Arc<SourceWriter>>,
-    /// Set when rebuilding into another table. Copies the values that no event provides from the old one.
-    copy: Option<Arc<TableCopy>>,
-    copied_rows: Arc<AtomicU64>,
-    is_in_place: bool,
+    job: Job,
+    /// What the passes so far have found. Clones share it.
+    progress: Arc<Mutex<Progress>>,
 }
 
-/// The writes that rebuild the table for one source.
-struct SourceWriter {
-    source: Arc<Source>,
+#[derive(Default)]
+struct Progress {
+    index: Arc<Index>,
+    report: Report,
+    copied_rows: u64,
+}
+
+/// What to rebuild, and how.
+#[derive(Clone)]
+struct Job {
+    store: Store,
+    sources: Sources,
+    owners: Owners,
     /// The table as the effects name it.
     table: String,
-    /// Keyed by the index of the effect.
-    writes: BTreeMap<usize, EffectWrites>,
+    /// The sources whose events concern it.
+    readers: Vec<Arc<Source>>,
+    writes: Vec<(Arc<RowEffect>, EffectWrites)>,
+    /// The columns in which state machines keep their states.
+    state_columns: Vec<String>,
+    /// The table's foreign keys, each with what finds its parent.
+    parents: Vec<(ForeignKey, RowFinder)>,
+    /// Set when rebuilding into another table. Copies the values that no event provides from the old one.
+    copy: Option<Arc<TableCopy>>,
+    mode: Mode,
+    /// Whether the values that cannot be computed again hold older events back.
+    keeps_newer: bool,
+    /// If set, events after this time do not count. It is in nanoseconds UTC.
+    until: Option<i64>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// It writes the table itself, and stores the new origins.
+    InPlace,
+    Into,
+    DryRun,
+}
+
+/// The writes for the rows that one effect names.
+#[derive(Clone)]
 struct EffectWrites {
-    own: Write,
-    /// An upsert with the same key and the columns of all effects.
-    merged: Write,
+    /// An upsert with its key and the columns of all effects. It has no version guard.
+    upsert: Write,
+    delete: Write,
 }
 
 /// The result of a pass.
@@ -69,170 +109,394 @@ impl Rebuild {
     /// Finds the effects that write a table, and checks that they can write `into` another one.
     pub async fn new(store: &Store, sources: &Sources, table: &str, into: &str) -> Result<Self> {
         check_name(into).map_err(|problem| Error::config("into", problem))?;
-        let effects = || sources.iter().flat_map(|source| &source.effects);
-        let is_unordered = |effect: &&Effect| {
-            effect.order() == EffectOrder::None
-                && effect.row().is_some_and(|row| row.write.table() == table)
+        let mode = if into == table {
+            Mode::InPlace
+        } else {
+            Mode::Into
         };
-        if let Some(effect) = effects().find(is_unordered) {
-            return Err(Error::config(
+        let effects: Vec<&Effect> = sources
+            .iter()
+            .flat_map(|source| &source.effects)
+            .filter(|effect| may_write(effect, table))
+            .collect();
+        let rows = || effects.iter().filter(|effect| effect.any_row().is_some());
+        let written = sources
+            .tables()
+            .get(&table_identity(table))
+            .filter(|_| rows().next().is_some());
+        let written = written.ok_or_else(|| {
+            Error::config(
                 "table",
-                format!(
-                    "{} depends on when events arrived, so its table cannot be rebuilt",
-                    effect.name()
-                ),
-            ));
+                format!("no upsert or delete effect writes to {table}"),
+            )
+        })?;
+        if let Some(effect) = rows().find(|effect| effect.order() == EffectOrder::None) {
+            let problem = format!(
+                "{} depends on when events arrived, so its table cannot be rebuilt",
+                effect.name()
+            );
+            return Err(Error::config("table", problem));
         }
-        let is_in_place = into == table;
-        if !is_in_place
-            && effects()
-                .filter_map(state_table)
-                .any(|other| other == table)
-        {
+        let states = effects
+            .iter()
+            .filter_map(|effect| effect.transition()?.column.as_ref());
+        let state_columns: Vec<String> = states
+            .filter(|state| table_identity(state.table()) == table_identity(table))
+            .map(|state| state.column().to_owned())
+            .collect();
+        if mode == Mode::Into && !state_columns.is_empty() {
             let problem =
                 format!("{into} would lack the states that a state machine keeps in {table}");
             return Err(Error::config("into", problem));
         }
-        let writers: Vec<_> = sources
-            .iter()
-            .filter_map(|source| SourceWriter::new(source, table, into))
-            .map(Arc::new)
-            .collect();
-        let writes: Vec<Write> = writers
-            .iter()
-            .flat_map(|writer| writer.writes.values())
-            .map(|writes| writes.own.clone())
-            .collect();
-        for write in &writes {
-            let check = Checked::Write(Box::new(write.clone()), Vec::new());
-            store.write(Check::new("into".to_owned(), check)).await?;
-        }
-        let copy = match writes.into_iter().next() {
-            None => {
-                return Err(Error::config(
-                    "table",
-                    format!("no upsert or delete effect writes to {table}"),
-                ));
-            }
-            Some(_) if is_in_place => None,
-            Some(write) => store
-                .read(CompareTables {
-                    old: table.to_owned(),
-                    write,
+        let copy = check_target(store, rows().copied().collect(), table, into).await?;
+        let keys = store
+            .read(ReadTable::new(table))
+            .await?
+            .unwrap_or_default()
+            .foreign_keys;
+        // A delete in any table may be that of a list's parent.
+        let concerns = |effect: &Effect| {
+            may_write(effect, table) || (!written.lists.is_empty() && effect.key().is_some())
+        };
+        let job = Job {
+            store: store.clone(),
+            sources: sources.clone(),
+            owners: Owners::default(),
+            table: table.to_owned(),
+            readers: sources
+                .iter()
+                .filter(|source| source.effects.iter().any(concerns))
+                .cloned()
+                .collect(),
+            writes: written
+                .rows()
+                .map(|row| {
+                    (
+                        row.clone(),
+                        EffectWrites::new(written, row, &state_columns, into),
+                    )
                 })
-                .await?
-                .map(Arc::new),
+                .collect(),
+            state_columns,
+            parents: keys
+                .into_iter()
+                .map(|key| (key.clone(), parent_finder(key)))
+                .collect(),
+            copy,
+            mode,
+            keeps_newer: true,
+            until: None,
         };
         Ok(Self {
-            store: store.clone(),
-            writers,
-            copy,
-            is_in_place,
-            copied_rows: Arc::default(),
+            job,
+            progress: Arc::default(),
         })
     }
 
     /// Leaves out the rows and values of the old table that no stored event has.
     #[must_use]
-    pub fn events_only(self) -> Self {
-        Self { copy: None, ..self }
+    pub fn events_only(mut self) -> Self {
+        (self.job.copy, self.job.keeps_newer) = (None, self.job.mode == Mode::InPlace);
+        self
+    }
+
+    /// Uses only the events up to a time, in milliseconds UTC. It has no effect on a rebuild in place.
+    #[must_use]
+    pub fn until(mut self, time_ms: i64) -> Self {
+        if self.job.mode != Mode::InPlace {
+            (self.job.until, self.job.keeps_newer) = (
+                Some(time_ms.saturating_mul(1_000_000).saturating_add(999_999)),
+                false,
+            );
+        }
+        self
+    }
+
+    /// Changes nothing, and notes in the [report](Self::report) what a pass would do to the table that it writes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn dry_run(mut self) -> Self {
+        (self.job.mode, self.job.copy) = (Mode::DryRun, None);
+        self
+    }
+
+    /// Continues with what another rebuild of the same table has read, so that its events are not read again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after(self, other: &Self) -> Self {
+        self.progress().index = other.progress().index.clone();
+        self
+    }
+
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns how many rows the last full pass took from the old table, because no event wrote them.
     pub fn copied_rows(&self) -> u64 {
-        self.copied_rows.load(Ordering::Relaxed)
+        self.progress().copied_rows
+    }
+
+    /// Returns what the last pass has found.
+    #[doc(hidden)]
+    pub fn report(&self) -> Report {
+        self.progress().report.clone()
+    }
+
+    /// Returns how many of the events so far have statements, transitions or handlers that write the table.
+    #[doc(hidden)]
+    pub fn opaque_events(&self) -> u64 {
+        self.progress().index.opaque_events
+    }
+
+    /// Names the effects whose statements write mapped columns of unknown rows. They hold back all older events.
+    #[doc(hidden)]
+    pub fn effects_of_unknown_rows(&self) -> Vec<String> {
+        let progress = self.progress();
+        let holds_back = progress.index.unnamed.iter().filter(|(_, opaque)| {
+            self.job.keeps_newer && !opaque.write.among(&self.job.written().columns).is_empty()
+        });
+        let mut names: Vec<String> = holds_back
+            .map(|(_, opaque)| opaque.effect.clone())
+            .collect();
+        names.dedup();
+        names
     }
 
     /// Writes the rows of the entities that changed after `since_ms`, or of all entities if it is `None`.
     ///
-    /// `progress` is called with the number of entities so far.
-    pub async fn pass(
+    /// `progress` is called with the number of entities so far. A row that the database refuses is skipped, and the pass fails
+    /// once it has written the others.
+    pub async fn pass(&self, since_ms: Option<i64>, progress: impl FnMut(u64)) -> Result<Rebuilt> {
+        let rebuilt = self.write_all(since_ms, progress).await?;
+        let refused = self.report().refused;
+        match refused.examples.first() {
+            None => Ok(rebuilt),
+            Some(first) if refused.count == 1 => Err(Error::config(
+                "into",
+                format!("the database refuses the row {first}"),
+            )),
+            Some(first) => Err(Error::config(
+                "into",
+                format!(
+                    "the database refuses {} rows, such as {first}",
+                    refused.count
+                ),
+            )),
+        }
+    }
+
+    /// Like [`Self::pass`], but leaves the refused rows to the report.
+    #[doc(hidden)]
+    pub async fn write_all(
         &self,
         since_ms: Option<i64>,
         mut progress: impl FnMut(u64),
     ) -> Result<Rebuilt> {
-        let (Some(copy), None) = (&self.copy, since_ms) else {
-            return self.write_entities(since_ms, true, &mut progress).await;
+        let (job, store) = (&Arc::new(self.job.clone()), &self.job.store);
+        let began_ms = store.read(Now).await?;
+        let mut index = Arc::unwrap_or_clone(std::mem::take(&mut self.progress().index));
+        let caught_up = index.catch_up(job).await;
+        self.progress().index = Arc::new(index);
+        caught_up?;
+        let (Some(copy), None) = (&job.copy, since_ms) else {
+            return self
+                .write_entities(job, since_ms, true, &mut progress)
+                .await
+                .map(|all| Rebuilt { began_ms, ..all });
         };
-        self.store.write(CopyRows::Again(copy.clone())).await?;
+        store.write(CopyRows::Again(copy.clone())).await?;
         // Write events before copying whole rows: the old values that they replace may not fit the new table.
-        let first = self
-            .write_entities(None, !copy.has_counter(), &mut progress)
+        let mut all = self
+            .write_entities(job, None, !copy.has_counter(), &mut progress)
             .await?;
-        let copied = self.store.write(CopyRows::Absent(copy.clone())).await?;
-        self.copied_rows.store(copied, Ordering::Relaxed);
-        if copied == 0 && !copy.has_counter() {
-            return Ok(first);
+        let copied = store.write(CopyRows::Absent(copy.clone())).await?;
+        self.progress().copied_rows = copied;
+        if copied > 0 || copy.has_counter() {
+            // Events may delete rows that were just copied, and new rows can now get their generated ids.
+            all = self.write_entities(job, None, true, &mut progress).await?;
         }
-        // Events may delete rows that were just copied, and new rows can now get their generated ids.
-        self.write_entities(None, true, &mut progress).await
+        Ok(Rebuilt { began_ms, ..all })
     }
 
     async fn write_entities(
         &self,
+        job: &Arc<Job>,
         since_ms: Option<i64>,
         adds_rows: bool,
         progress: &mut impl FnMut(u64),
     ) -> Result<Rebuilt> {
-        let mut all = Rebuilt {
-            began_ms: self.store.read(Now).await?,
-            ..Rebuilt::default()
-        };
-        for writer in &self.writers {
+        let (mut all, mut report, index) = (
+            Rebuilt::default(),
+            Report::default(),
+            self.progress().index.clone(),
+        );
+        for source in job.readers.iter().filter(|source| job.has_rows_in(source)) {
             let mut after = None;
             loop {
                 let next = NextEntities {
-                    source: writer.source.id.to_string(),
+                    source: source.id.to_string(),
                     after,
                     since_ms: since_ms.map_or(0, |since| since.saturating_sub(MARGIN_MS)),
                     limit: ENTITIES_PER_TRANSACTION,
                 };
-                let keys = self.store.read(next).await?;
+                let keys = job.store.read(next).await?;
                 if keys.is_empty() {
                     break;
                 }
-                let built = self
-                    .store
-                    .write(Build {
-                        rebuild: self.clone(),
-                        writer: writer.clone(),
-                        keys,
-                        adds_rows,
-                    })
-                    .await?;
+                let build = Build {
+                    job: job.clone(),
+                    index: index.clone(),
+                    keys,
+                    adds_rows,
+                    is_full_pass: since_ms.is_none(),
+                };
+                let built = job.store.write(build).await?;
                 all.entities += built.entities;
                 all.incomplete += built.incomplete;
+                report.merge(built.report);
                 progress(all.entities);
                 after = built.last;
             }
         }
+        self.progress().report = report;
         Ok(all)
     }
 }
 
-impl SourceWriter {
-    fn new(source: &Arc<Source>, table: &str, into: &str) -> Option<Self> {
-        let ordered = source.ordered_table(table)?;
-        let writes = ordered.rows(&source.effects).map(|(index, row)| {
-            (
-                index,
-                EffectWrites {
-                    own: row.write.to(into),
-                    merged: ordered.upsert_of_all(row, &source.effects).to(into),
-                },
-            )
-        });
-        Some(Self {
-            source: source.clone(),
-            table: table.to_owned(),
-            writes: writes.collect(),
+/// Checks that effects can write `into`. If that is another table, returns what copies the old one's values to it.
+async fn check_target(
+    store: &Store,
+    effects: Vec<&Effect>,
+    table: &str,
+    into: &str,
+) -> Result<Option<Arc<TableCopy>>> {
+    let mut copy = None;
+    for (index, effect) in effects.into_iter().enumerate() {
+        let write = store.read(ChooseWrite(effect.clone())).await?.to(into);
+        let checked = Checked::Write(Box::new(write.clone()), Vec::new());
+        store.write(Check::new("into".to_owned(), checked)).await?;
+        if index == 0 && into != table {
+            let old = table.to_owned();
+            copy = store.read(CompareTables { old, write }).await?;
+        }
+    }
+    Ok(copy.map(Arc::new))
+}
+
+impl Job {
+    fn written(&self) -> &WrittenTable {
+        static NONE: WrittenTable = WrittenTable::NONE;
+        self.sources
+            .tables()
+            .get(&table_identity(&self.table))
+            .unwrap_or(&NONE)
+    }
+
+    fn ordered_table(&self, source: &str) -> Option<(&Source, &OrderedTable)> {
+        let source = self.sources.get(source)?;
+        Some((
+            source,
+            source
+                .ordered_tables()
+                .iter()
+                .find(|table| table_identity(&table.name) == table_identity(&self.table))?,
+        ))
+    }
+
+    /// Returns whether a source's entities lead to rows of the table: by writing them, or by deleting their parent.
+    fn has_rows_in(&self, source: &Source) -> bool {
+        !self.written().lists.is_empty()
+            || source
+                .effects
+                .iter()
+                .any(|effect| effect.any_row().is_some() && may_write(effect, &self.table))
+    }
+
+    fn writes_of(&self, effect: &Arc<RowEffect>) -> Option<&EffectWrites> {
+        self.writes
+            .iter()
+            .find(|(other, _)| Arc::ptr_eq(other, effect))
+            .map(|(_, writes)| writes)
+    }
+
+    /// Returns whether an event counts.
+    fn includes(&self, event: &Origin) -> bool {
+        self.until.is_none_or(|until| event.time <= until)
+    }
+
+    /// Returns whether a column may hold a private value.
+    fn is_private(&self, column: &str) -> bool {
+        self.readers.iter().any(|source| {
+            let mut columns = self
+                .written()
+                .rows()
+                .flat_map(|row| row.names().zip(row.columns()));
+            columns.any(|(name, value)| name == column && value.may_read(&source.private))
         })
     }
 }
 
-/// Returns the table in which a state machine keeps its states.
-fn state_table(effect: &Effect) -> Option<&str> {
-    Some(effect.transition()?.column.as_ref()?.table())
+impl EffectWrites {
+    fn new(table: &WrittenTable, row: &RowEffect, state_columns: &[String], into: &str) -> Self {
+        let mut columns = Columns {
+            table: into.to_owned(),
+            version: None,
+            ..table.widened(row).columns().clone()
+        };
+        // Newer events leave the version as it is if their effects have no `version_column`.
+        for version in table
+            .rows()
+            .filter_map(|other| other.write.columns().version.as_ref())
+        {
+            if !columns.others.contains(version) {
+                columns.others.push(version.clone());
+                columns.value_sources.push("event:version".to_owned());
+            }
+        }
+        // A state is the table's own, even if an upsert gives a new row its first one.
+        columns.insert_only.extend(state_columns.iter().cloned());
+        let key = Columns {
+            others: Vec::new(),
+            ..columns.clone()
+        };
+        Self {
+            upsert: Write::new(WriteKind::Upsert, columns),
+            delete: Write::new(WriteKind::Delete, key),
+        }
+    }
+}
+
+fn parent_finder(key: ForeignKey) -> RowFinder {
+    RowFinder::new(
+        key.parent,
+        key.columns
+            .into_iter()
+            .map(|(own, theirs)| (theirs, own))
+            .collect(),
+        None,
+    )
+}
+
+/// Returns the write of an effect on rows. That of a list depends on the table's unique index.
+struct ChooseWrite(Effect);
+
+impl Transaction for ChooseWrite {
+    type Output = Write;
+    const STEP: &'static str = "read a table's definition";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Write> {
+        match self.0.list() {
+            Some(list) => list.rows(conn).await.map(|rows| rows.upsert.write.clone()),
+            None => self
+                .0
+                .row()
+                .map(|row| row.write.clone())
+                .ok_or(sekali_db::error::DbError::Gone),
+        }
+        .step(Self::STEP)
+    }
 }
 
 /// Reads the database's clock.

@@ -14,6 +14,7 @@ mod null_columns;
 mod outcome;
 mod rejected;
 mod replay_preview;
+mod row_order;
 
 pub use alert_conditions::{AlertCondition, AlertConditions, ReadAlertConditions};
 pub use changes::{ColumnChange, changes};
@@ -32,7 +33,8 @@ pub use history::{
 };
 pub use latency::{AnswerLatency, ReadLatency};
 pub use missing::{Completeness, read_completeness};
-pub use null_columns::null_columns;
+pub use null_columns::{event_warnings, null_columns};
 pub use outcome::{BulkOutcome, ReadReplayOutcome, RetryReceipt};
 pub use rejected::{FindRejected, ListRejected, RejectedRow};
 pub use replay_preview::ReplayPreview;
+pub use row_order::row_order_warnings;

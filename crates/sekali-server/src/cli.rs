@@ -12,6 +12,7 @@ use crate::run;
 
 mod audit;
 mod capture;
+mod check;
 mod completions;
 mod demo;
 mod destinations;
@@ -113,19 +114,10 @@ enum Command {
     /// Create a config file
     ///
     /// Without arguments, prompts for a provider, a database and a table. If there is no terminal, writes a file with
-    /// every key and its default. Never overwrites existing files.
+    /// every key and its default. Changes an existing file only with --add.
     Init(init::Init),
     /// Validate the config file against your tables, before you start or reload
-    Check {
-        /// Fail on any warning whose code is not listed in `check.accept`, except `number_against_text`
-        #[arg(long)]
-        strict: bool,
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-        #[command(flatten)]
-        config: ConfigArgs,
-    },
+    Check(check::CheckArgs),
     /// Say whether all is well (exit code 0), or list the problems (exit code 1)
     ///
     /// It reads the database, and so covers all nodes. To test whether one process is up, ask its /readyz.
@@ -232,11 +224,7 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
         Command::Serve { config, role } => serve(config, role).await,
         Command::Demo(demo) => demo.run().await,
         Command::Init(init) => init.run().await,
-        Command::Check {
-            config,
-            strict,
-            json,
-        } => store::check(&config, strict, json).await,
+        Command::Check(check) => check.run().await,
         Command::Status(status) => status.run().await,
         Command::Doctor { config, json } => doctor::doctor(&config, json).await,
         Command::Migrate { config } => store::migrate(config.load()?).await,

@@ -15,14 +15,17 @@ use sekali_engine::sources::effect::FilterSandbox;
 use sekali_engine::sources::source::{
     Addresses, RateLimit, Source, SourceDefinition, Sources, Span,
 };
+use sekali_model::edition::Edition;
 use sekali_model::limits::Limits;
 use sekali_ops::health::ALERTS;
 use sekali_verify::Pointer;
 use serde::Deserialize;
 
+mod accept;
 mod admin;
 mod alerts;
 mod destination;
+mod edition;
 mod explain;
 pub(crate) mod files;
 mod keys;
@@ -38,6 +41,7 @@ mod trace;
 mod units;
 mod warnings;
 
+pub(crate) use accept::CheckConfig;
 pub(crate) use admin::AdminConfig;
 pub(crate) use alerts::AlertsConfig;
 pub(crate) use destination::DestinationConfig;
@@ -51,7 +55,6 @@ pub(crate) use store::{StoreConfig, parse_database};
 pub(crate) use tls::TlsConfig;
 pub(crate) use trace::{TraceConfig, TraceFormat};
 pub(crate) use units::{Keep, Size};
-use warnings::CheckConfig;
 
 /// The file that is read unless another is named.
 pub(crate) const DEFAULT_FILE: &str = "sekali.toml";
@@ -165,6 +168,8 @@ pub(crate) struct LogConfig {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Config {
+    /// The defaults that the file has chosen.
+    pub(crate) edition: Edition,
     pub(crate) server: ServerConfig,
     pub(crate) store: StoreConfig,
     pub(crate) worker: WorkerConfig,
@@ -230,6 +235,7 @@ impl Config {
             toml::from_str(text).map_err(|error| anyhow::anyhow!(explain(&error, text, name)))?;
         config.file = (name.to_owned(), text.to_owned());
         config.check()?;
+        config.apply_edition();
         Ok(config)
     }
 
@@ -270,6 +276,16 @@ impl Config {
 
     fn check(&self) -> anyhow::Result<()> {
         self.check_retention()?;
+        if let Some(source) = self.source.iter().find(|source| source.edition.is_some()) {
+            let problem =
+                "edition is for the whole file; write it in the first line, before any [table]";
+            return Err(self
+                .placed(Error::config(
+                    format!("source.{}.edition", source.id),
+                    problem,
+                ))
+                .into());
+        }
         if self.server.max_head.0 < 8 << 10 {
             bail!("server.max_head: must be at least 8KiB");
         }
@@ -429,14 +445,15 @@ mod tests {
         );
         let text = format!("{start}[source.effect.parameters]\nid = \"/id\"\nat = 5\n");
         assert!(
-            problem(&text).starts_with("sekali.toml:8: a field"),
+            problem(&text)
+                .starts_with("sekali.toml:8: invalid type: integer `5`, expected a field"),
             "{}",
             problem(&text)
         );
-        let config = Config::parse(&format!("{start}table = \"docs\"\n"), "sekali.toml").unwrap();
+        let config = Config::parse(&format!("{start}to = \"docs\"\n"), "sekali.toml").unwrap();
         assert_eq!(
             config.sources().unwrap_err().to_string(),
-            "sekali.toml:4: source.a.effect[0]: table does not apply to kind = \"sql\""
+            "sekali.toml:4: source.a.effect[0]: to does not apply to kind = \"sql\""
         );
     }
 

@@ -230,6 +230,11 @@ impl<'v> View<'v> {
         self.lineage.last().copied()
     }
 
+    /// Returns the embedded document.
+    pub fn inner(&self) -> Option<&'v Json<'v>> {
+        self.inner
+    }
+
     /// Returns the JSON value of any type that a value source selects.
     pub fn json_at(&self, source: &ValueSource) -> Result<Option<&'v Json<'v>>, Ambiguous> {
         let (document, path) = match source {

@@ -4,6 +4,6 @@ pub use sekali_engine::compat::{
     ColumnConfig, ColumnSettings, EffectConfig, EffectKind, EffectSettings, ParameterConfig,
 };
 pub use sekali_engine::sources::effect::{
-    Effect, EventField, FieldRef, FieldRefs, Filter, FilterSandbox, Missing, ParameterKind,
-    check_name, matches_pattern,
+    Effect, EffectDefinition, EventField, FieldRef, FieldRefs, Filter, FilterSandbox, Missing,
+    ParameterKind, check_name, matches_pattern,
 };

@@ -102,4 +102,4 @@ pub use sekali_ops::reports::{
     ColumnChange, CurrentEntity, CurrentRow, CurrentValue, RowLookup, changes, current_entity,
     null_columns,
 };
-pub use source::{Source, SourceConfig, SourceSettings, Sources};
+pub use source::{Source, SourceConfig, SourceDefinition, SourceSettings, Sources};

@@ -3,6 +3,7 @@
 pub use sekali_engine::compat::{SourceConfig, SourceSettings};
 pub use sekali_engine::sources::source::{
     Addresses, Answers, ApiSettings, FingerprintRule, Mode, Network, Ordering, RateLimit,
-    ReconcileSettings, Resolve, RetryConfig, SchemeRef, SecretRef, Source, Sources, Span, Unusable,
-    Work, default_status,
+    ReconcileSettings, Resolve, RetryConfig, SchemeRef, SecretRef, Source, SourceDefinition,
+    Sources, Span, Unusable, Work, default_status,
 };
+pub use sekali_model::edition::Edition;

@@ -9,7 +9,7 @@ use super::Vendor;
 use crate::{Kind, Value};
 
 /// A value to write.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Cell {
     /// No value. A row that exists keeps the one it has, and a new row gets the column's default.
     Keep,

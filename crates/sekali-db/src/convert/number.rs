@@ -37,6 +37,27 @@ pub(super) fn is_number(text: &str) -> bool {
     split_decimal(text.trim()).is_some()
 }
 
+/// Writes a number without an exponent and without needless zeros.
+pub(super) fn plain_decimal(text: &str) -> Option<String> {
+    shift_decimal(text, 0)
+}
+
+/// Divides a number by ten to the power of `places`, exactly. The result has at least that many decimals: `1990` and 2 give
+/// `19.90`. Returns `None` if the text is no number, or is too long to write out.
+pub fn shift_decimal(text: &str, places: u8) -> Option<String> {
+    const MAX_ZEROS: u64 = 1000;
+    let (digits, exponent) =
+        split_decimal(text.trim()).filter(|(_, exponent)| exponent.unsigned_abs() <= MAX_ZEROS)?;
+    let sign = if digits.starts_with('-') { "-" } else { "" };
+    let digits = digits.trim_start_matches(['+', '-', '0']);
+    let zeros = "0".repeat(usize::try_from(exponent).unwrap_or(0));
+    let decimals = usize::from(places) + usize::try_from(-exponent).unwrap_or(0);
+    let all = format!("{:0>1$}", format!("{digits}{zeros}"), decimals + 1);
+    let (whole, fraction) = all.split_at(all.len() - decimals);
+    let point = if fraction.is_empty() { "" } else { "." };
+    Some(format!("{sign}{whole}{point}{fraction}"))
+}
+
 /// Splits a number into its digits without trailing zeros and their power of ten: `-1.50e3` is `-15` and 2.
 fn split_decimal(text: &str) -> Option<(String, i64)> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
@@ -74,5 +95,26 @@ pub(super) fn parse_boolean(text: &str) -> Option<bool> {
         "true" | "t" | "yes" | "y" | "on" | "1" => Some(true),
         "false" | "f" | "no" | "n" | "off" | "0" => Some(false),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::shift_decimal;
+
+    #[test]
+    fn a_shift_loses_no_digit() {
+        for (text, places, expected) in [
+            ("1990", 2, "19.90"),
+            ("-5", 3, "-0.005"),
+            ("0", 2, "0.00"),
+            ("500", 0, "500"),
+            ("12.5", 2, "0.125"),
+            ("1e3", 2, "10.00"),
+            ("92233720368547758079", 2, "922337203685477580.79"),
+        ] {
+            assert_eq!(shift_decimal(text, places).as_deref(), Some(expected));
+        }
+        assert_eq!(shift_decimal("12 EUR", 2), None);
     }
 }

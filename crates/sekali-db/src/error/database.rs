@@ -150,6 +150,22 @@ impl DbError {
         }
     }
 
+    /// Returns whether a unique index refused the write.
+    #[doc(hidden)]
+    pub fn violates_unique(&self) -> bool {
+        use rusqlite::ffi::{SQLITE_CONSTRAINT_PRIMARYKEY, SQLITE_CONSTRAINT_UNIQUE};
+        match self {
+            Self::Sqlite(rusqlite::Error::SqliteFailure(error, _)) => {
+                matches!(
+                    error.extended_code,
+                    SQLITE_CONSTRAINT_UNIQUE | SQLITE_CONSTRAINT_PRIMARYKEY
+                )
+            }
+            Self::Network(sqlx::Error::Database(error)) => error.is_unique_violation(),
+            _ => false,
+        }
+    }
+
     /// Returns whether a `not null` column got no value.
     #[doc(hidden)]
     pub fn violates_not_null(&self) -> bool {

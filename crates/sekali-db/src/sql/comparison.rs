@@ -6,11 +6,16 @@
 //!
 //! Only a plain column is recognised. In `where trim(id) = :order`, the types are the user's choice.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use sekali_model::warning::{Warning, WarningCode};
 
-use super::tokens::Token::{self, Blank, Name, Other, Parameter};
+use sqlparser::ast::{
+    BinaryOperator, Expr, Ident, InTarget, ObjectName, Statement, TableFactor, Value, Visit as _,
+    Visitor,
+};
+
+use super::changes::{column_name, is_called, named, parts};
 use crate::error::DbError;
 use crate::exact::is_rounded;
 use crate::tables::read_columns;
@@ -18,13 +23,6 @@ use crate::{Cell, ColumnType, Conn};
 
 /// Below this, a float tells every whole number from its neighbours.
 const EXACT_FLOATS: f64 = 1e15;
-
-const OPERATORS: [&str; 4] = ["=", "<=>", "<>", "!="];
-const BEFORE_CONDITION: [&str; 7] = ["where", "on", "when", "and", "or", "not", "("];
-const ARITHMETIC: [&str; 12] = [
-    "+", "-", "*", "/", "%", "|", "&", "^", "<<", ">>", "div", "mod",
-];
-const BEFORE_TABLE: [&str; 5] = ["from", "join", "update", "using", ","];
 
 /// A number parameter that is compared with a column.
 #[derive(Clone, Debug)]
@@ -43,28 +41,17 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    /// Returns the comparison of the parameter `tokens[at]`, if it is in one.
-    pub(super) fn find(
-        tokens: &[Token<'_>],
-        at: usize,
-        placeholder: usize,
-        span: Range<usize>,
-    ) -> Option<Self> {
-        let [before, after] = [&tokens[..at], &tokens[at..]].map(without_blanks);
-        let [Parameter(parameter), after @ ..] = &after[..] else {
-            return None;
+    /// Lists the comparisons of a statement, in the order of its placeholders. `numbers` has an entry for each placeholder: the
+    /// parameter's name and its place in the SQL for MySQL, or `None` if it is no number.
+    pub(super) fn all(tree: &Statement, numbers: &[Option<(&str, Range<usize>)>]) -> Vec<Self> {
+        let mut search = Search {
+            numbers,
+            tables: Vec::new(),
+            found: Vec::new(),
         };
-        let listed = list_subject(&before, after);
-        let name = listed.or(operand(&before, after))?.replace('`', "");
-        let (qualifier, column) = name.rsplit_once('.').unwrap_or(("", &name));
-        Some(Self {
-            parameter: (*parameter).to_owned(),
-            column: column.to_owned(),
-            tables: tables(&before, qualifier),
-            placeholder,
-            span,
-            is_in_list: listed.is_some(),
-        })
+        let _ = tree.visit(&mut search);
+        search.found.sort_by_key(|found| found.placeholder);
+        search.found
     }
 
     /// Replaces the number by its text if a float could not tell it from its neighbours.
@@ -109,66 +96,88 @@ impl Comparison {
     }
 }
 
-fn without_blanks<'t>(tokens: &[Token<'t>]) -> Vec<Token<'t>> {
-    let mut tokens = tokens.to_vec();
-    tokens.retain(|token| !matches!(token, Blank(_)));
-    tokens
+/// A walk through a statement.
+struct Search<'s> {
+    numbers: &'s [Option<(&'s str, Range<usize>)>],
+    /// The tables so far, with their aliases.
+    tables: Vec<(ObjectName, Option<Ident>)>,
+    found: Vec<Comparison>,
 }
 
-fn is(token: &Token<'_>, words: &[&str]) -> bool {
-    matches!(token, Name(text) | Other(text) if words.iter().any(|word| word.eq_ignore_ascii_case(text)))
-}
+impl Visitor for Search<'_> {
+    type Break = ();
 
-/// Returns `id` for the parameter in `where id = :a` or `and :a = id`.
-fn operand<'t>(before: &[Token<'t>], after: &[Token<'t>]) -> Option<&'t str> {
-    match (before, after) {
-        ([.., start, Name(name), operator], rest)
-        | ([.., start], [operator, Name(name), rest @ ..])
-            if is(operator, &OPERATORS) =>
-        {
-            is_whole_condition(start, rest).then_some(name)
+    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
+        self.tables
+            .extend(named(factor).map(|(name, alias)| (name.clone(), alias.cloned())));
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expression: &Expr) -> ControlFlow<()> {
+        use BinaryOperator::{Eq, NotEq, Spaceship};
+        match expression {
+            Expr::BinaryOp {
+                left,
+                op: Eq | NotEq | Spaceship,
+                right,
+            } => {
+                self.compare(left, right, false);
+                self.compare(right, left, false);
+            }
+            Expr::In {
+                expr,
+                target: InTarget::List(list),
+                ..
+            } => {
+                list.iter().for_each(|item| self.compare(expr, item, true));
+            }
+            _ => {}
         }
-        _ => None,
+        ControlFlow::Continue(())
     }
 }
 
-/// Returns `id` for the parameter in `where id in (1, :a)` or `or id not in (:a)`.
-fn list_subject<'t>(before: &[Token<'t>], after: &[Token<'t>]) -> Option<&'t str> {
-    let open = before
-        .iter()
-        .rposition(|token| is(token, &["(", ")", "select"]))?;
-    let subject = match &before[..=open] {
-        [subject @ .., not, word, Other("(")] if is(not, &["not"]) && is(word, &["in"]) => subject,
-        [subject @ .., word, Other("(")] if is(word, &["in"]) => subject,
-        _ => return None,
-    };
-    let [.., start, Name(name)] = subject else {
-        return None;
-    };
-    (is(before.last()?, &["(", ","]) && is_whole_condition(start, after)).then_some(name)
-}
+impl Search<'_> {
+    fn compare(&mut self, column: &Expr, value: &Expr, is_in_list: bool) {
+        match (column, value) {
+            (Expr::Nested(column), value) => self.compare(column, value, is_in_list),
+            (column, Expr::Nested(value)) => self.compare(column, value, is_in_list),
+            (Expr::Tuple(columns), Expr::Tuple(values)) => {
+                for (column, value) in columns.iter().zip(values) {
+                    self.compare(column, value, is_in_list);
+                }
+            }
+            _ => self.found.extend(self.of(column, value, is_in_list)),
+        }
+    }
 
-/// Returns whether a comparison between these tokens is neither an assignment nor part of a calculation.
-fn is_whole_condition(start: &Token<'_>, rest: &[Token<'_>]) -> bool {
-    // `(` follows the name of a function.
-    let goes_on = |next: &Token<'_>| is(next, &ARITHMETIC) || is(next, &["("]);
-    is(start, &BEFORE_CONDITION) && !rest.first().is_some_and(goes_on)
-}
-
-/// Lists the names that may be tables, the last first. With a qualifier, only those of that name or alias.
-fn tables(before: &[Token<'_>], qualifier: &str) -> Vec<String> {
-    let table_at = |at: usize| {
-        let [start, Name(name), rest @ ..] = &before[at..] else {
+    fn of(&self, column: &Expr, value: &Expr, is_in_list: bool) -> Option<Comparison> {
+        let Expr::Value(value) = value else {
             return None;
         };
-        let name = name.replace('`', "");
-        let alias = rest.iter().find(|token| !is(token, &["as"]));
-        let is_meant = qualifier.is_empty()
-            || name.rsplit('.').next() == qualifier.rsplit('.').next()
-            || matches!(alias, Some(Name(alias)) if alias.trim_matches('`') == qualifier);
-        (is(start, &BEFORE_TABLE) && is_meant).then_some(name)
-    };
-    (0..before.len()).rev().filter_map(table_at).collect()
+        let Value::Placeholder(name) = &value.value else {
+            return None;
+        };
+        let placeholder: usize = name.parse().ok()?;
+        let (parameter, span) = self.numbers.get(placeholder)?.clone()?;
+        let (column, qualifiers) = column_name(column)?.split_last()?;
+        let tables = self.tables.iter().rev().filter(|(table, alias)| {
+            let qualifier = qualifiers.last();
+            qualifier.is_none_or(|qualifier| is_called(qualifier, table, alias.as_ref()))
+        });
+        let dotted = |table: &ObjectName| {
+            let parts: Vec<_> = parts(table).iter().map(|part| &*part.value).collect();
+            parts.join(".")
+        };
+        Some(Comparison {
+            parameter: parameter.to_owned(),
+            column: column.value.clone(),
+            tables: tables.map(|(table, _)| dotted(table)).collect(),
+            placeholder,
+            span,
+            is_in_list,
+        })
+    }
 }
 
 #[cfg(test)]
@@ -179,7 +188,7 @@ mod tests {
     fn compared(text: &str) -> String {
         let sql = Sql::parse(text, &[("n".into(), ParameterKind::Integer)]).unwrap();
         let named = sql.comparisons.iter().map(|found| {
-            assert_eq!(&sql.mysql[found.span.clone()], "?");
+            assert_eq!(&sql.mysql.as_ref().unwrap().sql[found.span.clone()], "?");
             format!("{}.{}", found.tables[0], found.column)
         });
         named.collect::<Vec<_>>().join(" ")
@@ -189,6 +198,8 @@ mod tests {
     fn a_condition_on_a_plain_column_is_found() {
         for (text, expected) in [
             ("update t set a = :n where id=:n", "t.id"),
+            ("delete from t where (a, b) = (:n, :n)", "t.a t.b"),
+            ("select a from t group by a having a = :n", "t.a"),
             ("DELETE FROM `s`.`t` WHERE (/* é */ :n <=> `id`)", "s.t.id"),
             (
                 "delete from t where a in (:n, 1) or b not in ('x', :n)",

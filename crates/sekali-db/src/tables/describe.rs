@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::vendor;
+use super::references::{ForeignKey, read_foreign_keys};
+use super::{Write, vendor};
 use crate::convert::{ColumnType, Vendor};
 use crate::error::{DbError, Result, StepContext as _};
-use crate::{Conn, NamedRow, Transaction, Value, quoted};
+use crate::{Conn, Database, NamedRow, Transaction, Value, quoted};
 
 /// A user's table.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +18,30 @@ pub struct Table {
     pub unique: Vec<UniqueIndex>,
     /// Whether it is a view, whose constraints are those of other tables.
     pub is_view: bool,
+    /// Its foreign keys.
+    #[doc(hidden)]
+    pub foreign_keys: Vec<ForeignKey>,
+}
+
+impl Table {
+    /// Returns whether a unique index that an upsert can rely on has exactly these columns.
+    #[doc(hidden)]
+    pub fn is_unique(&self, columns: &[String]) -> bool {
+        let has = |name: &String| {
+            columns
+                .iter()
+                .any(|column| column.eq_ignore_ascii_case(name))
+        };
+        self.unique.iter().any(|index| {
+            index.is_usable && index.columns.len() == columns.len() && index.columns.iter().all(has)
+        })
+    }
+
+    /// Returns whether the rows of a list are unique only with their parent's columns, which the second write has in its key.
+    #[doc(hidden)]
+    pub fn needs_parent_in_key(&self, plain: &Write, with_parent: &Write) -> bool {
+        !self.is_unique(&plain.columns.keys) && self.is_unique(&with_parent.columns.keys)
+    }
 }
 
 /// A column of a user's table.
@@ -53,6 +78,38 @@ impl TableColumn {
             || self.is_row_number(vendor)
             // MySQL takes an enum's first label.
             || (vendor == Vendor::MySql && self.type_name.starts_with("enum")))
+    }
+
+    /// Returns whether a new row needs a value for it in this database.
+    #[doc(hidden)]
+    pub fn is_required_in(&self, database: &Database) -> bool {
+        self.is_required(match database {
+            Database::Sqlite(_) => Vendor::Sqlite,
+            Database::Postgres(_) => Vendor::Postgres,
+            Database::MySql(_) => Vendor::MySql,
+        })
+    }
+
+    /// Returns the path of a value with which a new row can start, as an application would fill it. Returns `None` if there is
+    /// no such value, as for a column that refers to another table.
+    #[doc(hidden)]
+    pub fn starting_value(&self) -> Option<&'static str> {
+        let is_id = self.name.to_ascii_lowercase().ends_with("_id") || self.name.ends_with("Id");
+        Some(match &self.column_type {
+            ColumnType::Uuid if !is_id => "uuid:v4",
+            ColumnType::Text { max_chars }
+                if self.is_primary && max_chars.is_none_or(|max| max >= 32) =>
+            {
+                "uuid:v4"
+            }
+            _ if self.is_primary || is_id => return None,
+            ColumnType::Integer(_) | ColumnType::Number { .. } => "literal:0",
+            ColumnType::Boolean | ColumnType::Flag(_) => "literal:false",
+            ColumnType::Timestamp { .. } | ColumnType::Date => "event:received_at",
+            ColumnType::Text { .. } => "literal:",
+            ColumnType::Json => "literal:{}",
+            _ => return None,
+        })
     }
 
     /// SQLite auto-increments an `integer` primary key implicitly.
@@ -276,6 +333,7 @@ pub(super) async fn read_table(conn: &mut Conn<'_>, name: &str) -> Result<Option
     Ok(Some(Table {
         columns,
         unique: unique.into_values().collect(),
+        foreign_keys: read_foreign_keys(conn, name).await?,
         is_view: !query_catalogue(conn, name, VIEW, |_| Ok(()))
             .await?
             .is_empty(),

@@ -13,11 +13,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use sqlx::MySqlConnection;
 
+use super::find::{self, MYSQL_KEYS_PER_STATEMENT};
 use super::single::SingleRow;
 use super::{ConvertedRow, Write, WriteKind, WriteOutcome, equal, list, quoted};
 use crate::Cell;
 use crate::conn::{PACKET_BYTES, literal_rows, push_literal, rendered, run_several};
 use crate::error::{DbError, DbErrorKind};
+
+/// Up to this many rows get a statement each, which is sure to use the index and so locks no other row.
+const FEW_ROWS: usize = 8;
 
 /// Writes the rows of one effect.
 #[derive(Clone, Debug, Default)]
@@ -34,12 +38,26 @@ impl MySqlRowWriter {
         rows: &[ConvertedRow<'_>],
         uses_guard: bool,
     ) -> Result<WriteOutcome, DbError> {
+        if write.kind.deletes() && !uses_guard && rows.len() > FEW_ROWS {
+            delete_together(write, db, rows).await?;
+            return Ok(WriteOutcome::ALL_WRITTEN);
+        }
         let may_batch = write.kind.inserts()
-            && !write.columns.others.is_empty()
+            && write.columns.updated().next().is_some()
             && !self.is_row_by_row.load(Ordering::Relaxed);
-        let (batched, mut separate): (Vec<_>, Vec<_>) = rows
+        let (mut batched, mut separate): (Vec<_>, Vec<_>) = rows
             .iter()
             .partition(|row| may_batch && row.is_insertable());
+        if may_batch && separate.len() > FEW_ROWS {
+            // The statement cannot be kept from inserting, so it only gets rows that are known to exist.
+            let found = find::on_mysql(write, None, db, &separate).await?;
+            let mut found = found.iter();
+            batched.extend(separate.extract_if(.., |row| {
+                found.next().is_some_and(Option::is_some)
+                    && !row.keeps_version
+                    && row.lacking().next().is_none()
+            }));
+        }
         let is_refused = !batched.is_empty()
             && match run_batched(write, db, &batched, uses_guard).await {
                 Ok(is_written) => !is_written,
@@ -51,13 +69,35 @@ impl MySqlRowWriter {
         if is_refused {
             separate = rows.iter().collect();
         }
-        let outcome = run_row_by_row(single(write, uses_guard), db, &separate).await?;
-        if is_refused && outcome == WriteOutcome::Done {
+        let Some(absent) = run_row_by_row(single(write, uses_guard), db, &separate).await? else {
+            return Ok(WriteOutcome::BlockedByGuard);
+        };
+        if is_refused {
             // Nothing is wrong with the rows, so the cause is the table: it numbers its rows itself, for example.
             self.is_row_by_row.store(true, Ordering::Relaxed);
         }
-        Ok(outcome)
+        Ok(WriteOutcome::without(rows, &absent))
     }
+}
+
+/// Deletes rows with few statements.
+async fn delete_together(
+    write: &Write,
+    db: &mut MySqlConnection,
+    rows: &[ConvertedRow<'_>],
+) -> Result<(), DbError> {
+    let (table, one) = (
+        quoted(write.table(), '`'),
+        equal(&write.columns.keys, '`', " and "),
+    );
+    let statements = rows.chunks(MYSQL_KEYS_PER_STATEMENT).map(|some| {
+        let conditions: Vec<String> = some
+            .iter()
+            .map(|row| rendered(&one, &write.key_of(row)))
+            .collect();
+        format!("delete from {table} where {}", conditions.join(" or "))
+    });
+    run_several(db, statements.collect()).await.map(drop)
 }
 
 fn single(write: &Write, uses_guard: bool) -> SingleRow<'_> {
@@ -84,23 +124,28 @@ pub(super) fn to_check(write: &Write) -> Vec<String> {
     let insert = single(write, false).insert_into(&names);
     match write.kind {
         WriteKind::Delete => vec![format!("delete from {table} where {compared}")],
-        WriteKind::Upsert if columns.others.is_empty() => vec![insert],
-        WriteKind::Upsert => vec![
+        _ if columns.updated().next().is_none() => vec![insert],
+        WriteKind::Upsert | WriteKind::Update => vec![
             format!(
                 "update {table} set {} where {compared}",
-                equal(&columns.others, '`', ", ")
+                equal(
+                    &Vec::from_iter(columns.updated().map(|(_, name)| name.clone())),
+                    '`',
+                    ", "
+                )
             ),
             insert,
         ],
     }
 }
 
-/// Changes the rows that exist and inserts the others, in at most three round trips.
-async fn run_row_by_row(
+/// Changes the rows that exist and inserts the others, in at most three round trips. Returns the rows that had to exist and
+/// did not, or `None` if the version guard blocked one.
+async fn run_row_by_row<'r, 'c>(
     single: SingleRow<'_>,
     db: &mut MySqlConnection,
-    rows: &[&ConvertedRow<'_>],
-) -> Result<WriteOutcome, DbError> {
+    rows: &[&'r ConvertedRow<'c>],
+) -> Result<Option<Vec<&'r ConvertedRow<'c>>>, DbError> {
     let changes: Vec<_> = rows.iter().map(|row| single.change(row)).collect();
     let texts = changes
         .iter()
@@ -115,22 +160,24 @@ async fn run_row_by_row(
             continue;
         }
         let (is_guarded, insert) = (single.uses_guard && change.is_some(), single.insert(row));
-        if is_guarded || insert.is_some() {
+        if is_guarded || insert.is_some() || row.must_exist {
             let (sql, key) = single.find(row);
             finds.push(rendered(&sql, &key) + " for update");
-            untouched.push((is_guarded, insert));
+            untouched.push((*row, is_guarded, insert));
         }
     }
-    let mut inserts = Vec::new();
-    for (result, (is_guarded, insert)) in run_several(db, finds).await?.iter().zip(&untouched) {
+    let (mut inserts, mut absent) = (Vec::new(), Vec::new());
+    for (result, (row, is_guarded, insert)) in run_several(db, finds).await?.iter().zip(&untouched)
+    {
         if result.found == 0 {
             inserts.extend(insert.iter().map(|(sql, values)| rendered(sql, values)));
+            absent.extend(row.must_exist.then_some(*row));
         } else if *is_guarded {
-            return Ok(WriteOutcome::BlockedByGuard);
+            return Ok(None);
         }
     }
     run_several(db, inserts).await?;
-    Ok(WriteOutcome::Done)
+    Ok(Some(absent))
 }
 
 /// Writes all rows. Returns whether each one was inserted or updated the intended row.
@@ -173,12 +220,12 @@ fn upsert_sql(write: &Write, rows: &[&ConvertedRow<'_>], uses_guard: bool) -> St
         may_update.push(format!("({} > {}) is not true", old(version), new(version)));
     }
     let (may_update, row) = (may_update.join(" and "), new(&columns.keys[0]));
-    let set = |(index, name): (usize, &String)| {
+    let set = |(place, (index, name)): (usize, (usize, &String))| {
         let (old, mut new) = (old(name), new(name));
         // The inserted row cannot say which of its values are only defaults, so the rows that keep theirs are named by key.
         let keeping: Vec<_> = rows
             .iter()
-            .filter(|row| *row.cell(write.key_len() + index) == Cell::Keep)
+            .filter(|row| *row.cell(index) == Cell::Keep)
             .map(|row| write.key_of(row))
             .collect();
         if !keeping.is_empty() {
@@ -188,14 +235,14 @@ fn upsert_sql(write: &Write, rows: &[&ConvertedRow<'_>], uses_guard: bool) -> St
                 list(&columns.keys, '`')
             );
         }
-        let kept = match index {
+        let kept = match place {
             // A constant would be evaluated before any row is looked at.
             0 => format!("if(last_insert_id(1 + ifnull(length({row}), 0)) = 0, null, {old})"),
             _ => old,
         };
         format!("`{name}` = if({may_update}, {new}, {kept})")
     };
-    let sets: Vec<String> = columns.others.iter().enumerate().map(set).collect();
+    let sets: Vec<String> = columns.updated().enumerate().map(set).collect();
     let names = list(&[&columns.keys[..], &columns.others].concat(), '`');
     format!(
         "insert into {table} ({names}) values {} on duplicate key update {}",

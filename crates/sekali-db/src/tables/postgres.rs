@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 
-use sqlx::{AssertSqlSafe, Executor as _, PgConnection, SqlSafeStr as _};
+use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _, SqlSafeStr as _};
 
 use super::{ConvertedRow, Write, WriteKind, WriteOutcome, list, quoted};
-use crate::Value;
 use crate::conn::ColumnTypes;
 use crate::error::DbError;
+use crate::{Cell, Value};
 
 mod partial;
 
@@ -33,17 +33,17 @@ impl<'w> PostgresWrite<'w> {
     ) -> Result<WriteOutcome, DbError> {
         let names = self.names();
         let column_types = types.of(db, &self.write.columns.table).await?;
-        let rows = &rows.iter().collect::<Vec<_>>();
-        if !rows.iter().all(|row| row.is_whole()) {
+        if !rows.iter().all(ConvertedRow::is_whole) {
             return self.run_partial(db, &column_types, rows).await;
         }
+        let rows = &rows.iter().collect::<Vec<_>>();
         let changed = bound(&self.text(&names, &column_types)?, names.len(), rows)
             .execute(&mut *db)
             .await?
             .rows_affected();
         let changed_all = usize::try_from(changed).is_ok_and(|changed| changed == rows.len());
         if changed_all || !self.uses_guard {
-            return Ok(WriteOutcome::Done);
+            return Ok(WriteOutcome::ALL_WRITTEN);
         }
         // A delete may also have found no row.
         let exists =
@@ -51,7 +51,7 @@ impl<'w> PostgresWrite<'w> {
         Ok(if exists {
             WriteOutcome::BlockedByGuard
         } else {
-            WriteOutcome::Done
+            WriteOutcome::ALL_WRITTEN
         })
     }
 
@@ -71,7 +71,7 @@ impl<'w> PostgresWrite<'w> {
     fn names(&self) -> Vec<&'w String> {
         let columns = &self.write.columns;
         let others: Vec<&String> = match self.write.kind {
-            WriteKind::Upsert => columns.others.iter().collect(),
+            WriteKind::Upsert | WriteKind::Update => columns.others.iter().collect(),
             WriteKind::Delete => columns.version.iter().filter(|_| self.uses_guard).collect(),
         };
         columns.keys.iter().chain(others).collect()
@@ -111,16 +111,44 @@ impl<'w> PostgresWrite<'w> {
             values?.join(", "),
             list(&columns.keys, '"')
         );
-        if columns.others.is_empty() {
+        let set = |(_, name): (usize, &String)| format!("{0} = excluded.{0}", quoted(name, '"'));
+        let sets: Vec<String> = columns.updated().map(set).collect();
+        if sets.is_empty() {
             return Ok(format!("{head} do nothing"));
         }
-        let set = |name: &String| format!("{0} = excluded.{0}", quoted(name, '"'));
-        let sets: Vec<String> = columns.others.iter().map(set).collect();
         let guard = match version {
             Some(version) => format!(" where ({table}.{version} > excluded.{version}) is not true"),
             None => String::new(),
         };
         Ok(format!("{head} do update set {}{guard}", sets.join(", ")))
+    }
+
+    /// Finds the row of each key, and reads its column `take`.
+    pub(super) async fn find(
+        &self,
+        db: &mut PgConnection,
+        types: &ColumnTypes,
+        take: Option<&str>,
+        rows: &[&ConvertedRow<'_>],
+    ) -> Result<Vec<Option<Cell>>, DbError> {
+        let types = types.of(db, self.write.table()).await?;
+        let (table, keys) = (quoted(self.write.table(), '"'), self.write.key_len());
+        let taken = take.map_or("null".to_owned(), |name| {
+            format!("{table}.{}", quoted(name, '"'))
+        });
+        // The limit keeps the planner from joining the whole table to a few keys.
+        let sql = format!(
+            "select webhook_rows.number, taken from {} cross join lateral (select {taken}::text as taken from {table} where {} limit 1) found",
+            rows_of(keys),
+            self.matching(&types)?
+        );
+        let mut found = vec![None; rows.len()];
+        for result in bound(&sql, keys, rows).fetch_all(db).await? {
+            let number =
+                usize::try_from(result.try_get::<i64, _>(0)?).map_err(|_| DbError::Gone)?;
+            found[number - 1] = Some(super::find::cell(result.try_get(1)?, false));
+        }
+        Ok(found)
     }
 
     async fn any_row_exists(

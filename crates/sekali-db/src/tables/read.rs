@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{Write, quoted, vendor};
+use super::{ConvertedRow, Write, quoted, vendor};
 use crate::convert::{Cell, ColumnType};
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::{Conn, Transaction};
@@ -31,7 +31,6 @@ impl Transaction for ReadRow {
     type Output = Option<Vec<StoredValue>>;
     const STEP: &'static str = "read an entity's row";
 
-    #[expect(clippy::disallowed_methods, reason = "the columns are the user's")]
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let (write, offset) = (&self.write, self.time_offset.as_deref());
         let mut expected = write
@@ -48,41 +47,66 @@ impl Transaction for ReadRow {
                 .step(Self::STEP)?;
         }
         let expected = expected.map_err(|problem| Error::Conflict { problem })?;
-        let sql = self.sql(conn).await.step(Self::STEP)?;
-        let key: Vec<Cell> = expected
-            .cells()
-            .take(write.key_len())
-            .map(|cell| cell.bound_on(vendor(conn)))
-            .collect();
-        let key: Vec<_> = key.iter().map(Cell::as_value).collect();
-        conn.fetch_one(&sql, &key, |row| {
-            let mut values = Vec::new();
-            for index in 0..self.expected.len() {
-                values.push(match row.opt_text(index)? {
-                    Some(text) if text.chars().count() >= MAX_CHARS => StoredValue {
-                        text: Some(text + "…"),
-                        differs: false,
-                    },
-                    text => StoredValue {
-                        differs: differs(
-                            expected.column_type(index),
-                            expected.cell(index),
-                            text.as_deref(),
-                        ),
-                        text,
-                    },
-                });
-            }
-            Ok(values)
-        })
-        .await
-        .step(Self::STEP)
+        let texts = write
+            .select_texts(conn, &expected, Some(MAX_CHARS))
+            .await
+            .step(Self::STEP)?;
+        let value = |(index, text): (usize, Option<String>)| match text {
+            Some(text) if text.chars().count() >= MAX_CHARS => StoredValue {
+                text: Some(text + "…"),
+                differs: false,
+            },
+            text => StoredValue {
+                differs: differs(
+                    expected.column_type(index),
+                    expected.cell(index),
+                    text.as_deref(),
+                ),
+                text,
+            },
+        };
+        Ok(texts.map(|texts| texts.into_iter().enumerate().map(value).collect()))
     }
 }
 
-impl ReadRow {
-    async fn sql(&self, conn: &mut Conn<'_>) -> Result<String, DbError> {
-        let columns = self.write.columns();
+impl Write {
+    /// Reads its columns as text, from the row that has the key of `row`.
+    pub async fn read_texts(
+        &self,
+        conn: &mut Conn<'_>,
+        row: &ConvertedRow<'_>,
+    ) -> Result<Option<Vec<Option<String>>>, DbError> {
+        self.select_texts(conn, row, None).await
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "the columns are the user's")]
+    async fn select_texts(
+        &self,
+        conn: &mut Conn<'_>,
+        row: &ConvertedRow<'_>,
+        max_chars: Option<usize>,
+    ) -> Result<Option<Vec<Option<String>>>, DbError> {
+        let sql = self.select_sql(conn, max_chars).await?;
+        let key: Vec<Cell> = row
+            .cells()
+            .take(self.key_len())
+            .map(|cell| cell.bound_on(vendor(conn)))
+            .collect();
+        let key: Vec<_> = key.iter().map(Cell::as_value).collect();
+        conn.fetch_one(&sql, &key, |found| {
+            (0..found.len())
+                .map(|index| found.opt_text(index))
+                .collect()
+        })
+        .await
+    }
+
+    async fn select_sql(
+        &self,
+        conn: &mut Conn<'_>,
+        max_chars: Option<usize>,
+    ) -> Result<String, DbError> {
+        let columns = self.columns();
         let (quote, text, types) = match conn {
             Conn::Sqlite { .. } => ('"', "text", None),
             Conn::MySql { .. } => ('`', "char", None),
@@ -93,11 +117,10 @@ impl ReadRow {
         // Without `t.`, SQLite would read the name of a missing column as a string.
         let values: Vec<String> = columns
             .names()
-            .map(|name| {
-                format!(
-                    "substr(cast(t.{} as {text}), 1, {MAX_CHARS})",
-                    quoted(name, quote)
-                )
+            .map(|name| format!("cast(t.{} as {text})", quoted(name, quote)))
+            .map(|value| match max_chars {
+                Some(max) => format!("substr({value}, 1, {max})"),
+                None => value,
             })
             .collect();
         let equal = |name: &String| match types.as_ref().and_then(|types| types.get(name)) {

@@ -4,9 +4,9 @@
 use sekali_model::warning::{Warning, WarningCode};
 
 use super::describe::{Table, TableColumn, read_table};
-use super::{Columns, list, quoted, vendor};
+use super::{Columns, RowFinder, list, quoted, vendor};
 use crate::error::DbError;
-use crate::{Conn, Value};
+use crate::{ColumnType, Conn, Value};
 
 /// Returns the role if row-level security applies to it and no policy gives it every row.
 const HIDDEN_FROM: &str = "select quote_ident(current_user) from pg_class c \
@@ -97,32 +97,85 @@ fn unfilled(conn: &Conn<'_>, table: &Table, written: &Columns) -> Vec<Warning> {
             continue;
         }
         let TableColumn {
-            name: column,
-            type_name,
-            is_primary,
-            ..
+            name: column_name, ..
         } = column;
-        let remedy = match conn {
-            // Such as `created_at`, which every event would overwrite if it were mapped.
-            Conn::Postgres { .. } if type_name.starts_with("timestamp") => format!(
-                "run: alter table {} alter \"{column}\" set default now();",
-                quoted(name, '"')
-            ),
-            Conn::Postgres { .. } if !is_primary => format!(
-                "run: alter table {} alter \"{column}\" drop not null;",
-                quoted(name, '"')
-            ),
-            Conn::MySql { .. } if !is_primary => format!(
-                "run: alter table {} modify `{column}` {type_name} null;",
-                quoted(name, '`')
-            ),
-            _ => "give it a default".to_owned(),
-        };
         let message = format!(
-            "{name}.{column} is not null and this effect does not fill it, so an event waits until its row exists; map it if \
-             events may overwrite it, or {remedy}"
+            "{name}.{column_name} is not null and this effect does not fill it, so an event waits until its row exists; {}",
+            remedy(conn, name, column)
         );
         warnings.push(Warning::new(WarningCode::UnfilledColumn, message));
     }
     warnings
+}
+
+/// Says how a required column gets a value in a new row. It never advises NULL, which would turn `credits + 100` into NULL.
+fn remedy(conn: &Conn<'_>, table: &str, column: &TableColumn) -> String {
+    let name = &column.name;
+    let Some(start) = column.starting_value() else {
+        return format!(
+            "map it, with a lookup if it refers to another table, or write columns.{name} = {{ from = …, insert_only = true }}"
+        );
+    };
+    let setting = format!(
+        "map it if events may overwrite it, or write columns.{name} = {{ from = {start:?}, insert_only = true }}"
+    );
+    let default = match (start, conn) {
+        (_, Conn::Sqlite { .. }) | ("uuid:v4", _) => return setting,
+        // MySQL gives these types a default only if the whole column is declared again.
+        (_, Conn::MySql { .. })
+            if ["text", "json"]
+                .iter()
+                .any(|name| column.type_name.ends_with(name)) =>
+        {
+            return setting;
+        }
+        ("event:received_at", Conn::Postgres { .. }) => "now()".to_owned(),
+        ("event:received_at", Conn::MySql { .. }) => "(now())".to_owned(),
+        ("literal:false", _) => "false".to_owned(),
+        (literal, _) => format!("'{}'", literal.trim_start_matches("literal:")),
+    };
+    let quote = super::quote(conn);
+    let (table, name) = (quoted(table, quote), quoted(name, quote));
+    format!("{setting}, or run: alter table {table} alter {name} set default {default};")
+}
+
+/// Returns why a lookup cannot work although the database accepts its query. A missing table is left to that query.
+pub(super) async fn unusable_lookup(
+    conn: &mut Conn<'_>,
+    finder: &RowFinder,
+) -> Result<Option<String>, DbError> {
+    let Columns {
+        table: name, keys, ..
+    } = &finder.key().columns;
+    let (Some(take), Some(table)) = (finder.take(), read_table(conn, name).await?) else {
+        return Ok(None);
+    };
+    let column = |name: &str| {
+        table
+            .columns
+            .iter()
+            .find(|column| column.is_named(name, vendor(conn)))
+    };
+    let (quote, by) = (super::quote(conn), &keys[0]);
+    // A partial index, such as Rails' `where stripe_id is not null`, still makes the value unique.
+    let is_unique = table
+        .unique
+        .iter()
+        .any(|index| matches!(&index.columns[..], [only] if only.eq_ignore_ascii_case(by)));
+    Ok(if column(by).is_some() && !is_unique && !table.is_view {
+        Some(format!(
+            "a lookup needs a unique index on {name}.{by}, or it could find the wrong row; run: create unique index {}_{by}_sekali on {} ({});",
+            name.replace('.', "_"),
+            quoted(name, quote),
+            quoted(by, quote)
+        ))
+    } else if !matches!(conn, Conn::Postgres { .. })
+        && column(take).is_some_and(|take| take.column_type == ColumnType::Bytes)
+    {
+        Some(format!(
+            "a lookup cannot take {name}.{take}, which holds bytes; write this column with an sql effect"
+        ))
+    } else {
+        None
+    })
 }

@@ -24,7 +24,7 @@ impl SingleRow<'_> {
         let (columns, table) = (&self.write.columns, self.table());
         let (mut sql, mut values) = match self.write.kind {
             WriteKind::Delete => (format!("delete from {table}"), Vec::new()),
-            WriteKind::Upsert => self.update(row)?,
+            WriteKind::Upsert | WriteKind::Update => self.update(row)?,
         };
         sql.extend([" where ", &equal(&columns.keys, self.quote, " and ")]);
         values.extend(self.write.key_of(row));
@@ -42,9 +42,9 @@ impl SingleRow<'_> {
     fn update<'r>(self, row: &'r ConvertedRow<'_>) -> Option<BoundStatement<'r>> {
         let (columns, q) = (&self.write.columns, self.quote);
         let (mut sets, mut values) = (Vec::new(), Vec::new());
-        for (index, name) in columns.names().enumerate().skip(columns.keys.len()) {
+        for (index, name) in columns.updated() {
             match row.cell(index) {
-                _ if row.is_late && Some(index) == columns.version_index() => {}
+                _ if row.keeps_version && Some(index) == columns.version_index() => {}
                 Cell::Keep => {}
                 Cell::Default => sets.push(format!(
                     "{q}{name}{q} = {}",
@@ -74,7 +74,7 @@ impl SingleRow<'_> {
 
     /// `None` if the row is not to be inserted.
     pub(super) fn insert<'r>(self, row: &'r ConvertedRow<'_>) -> Option<BoundStatement<'r>> {
-        if row.is_late || !self.write.kind.inserts() {
+        if row.must_exist || !self.write.kind.inserts() {
             return None;
         }
         let (names, values): (Vec<_>, Vec<_>) = self

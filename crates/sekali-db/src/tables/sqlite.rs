@@ -16,7 +16,7 @@ pub(super) struct SqliteWrites {
 impl SqliteWrites {
     pub(super) fn new(kind: WriteKind, columns: &Columns) -> Self {
         let build = |version: Option<&str>| match kind {
-            WriteKind::Upsert => upsert(columns, version),
+            WriteKind::Upsert | WriteKind::Update => upsert(columns, version),
             WriteKind::Delete => delete(columns, version),
         };
         Self {
@@ -62,20 +62,22 @@ impl SqliteWrites {
             None
         };
         if changed > Some(0) {
-            return Ok(WriteOutcome::Done);
+            return Ok(WriteOutcome::ALL_WRITTEN);
         }
         let (find, key) = single.find(row);
         if conn.fetch_one(&find, &key, |_| Ok(())).await?.is_some() {
             return Ok(if uses_guard && changed.is_some() {
                 WriteOutcome::BlockedByGuard
             } else {
-                WriteOutcome::Done
+                WriteOutcome::ALL_WRITTEN
             });
         }
         if let Some((sql, values)) = single.insert(row).filter(|_| !row.is_whole()) {
             conn.execute(&sql, &values).await?;
         }
-        Ok(WriteOutcome::Done)
+        Ok(WriteOutcome::Done {
+            absent: if row.must_exist { vec![0] } else { Vec::new() },
+        })
     }
 }
 
@@ -113,11 +115,11 @@ fn upsert(columns: &Columns, version: Option<&str>) -> String {
         list(&names, '"'),
         list(&columns.keys, '"')
     );
-    if columns.others.is_empty() {
+    let set = |(_, name): (usize, &String)| format!("{0} = excluded.{0}", quoted(name, '"'));
+    let sets: Vec<String> = columns.updated().map(set).collect();
+    if sets.is_empty() {
         return format!("{head} do nothing");
     }
-    let set = |name: &String| format!("{0} = excluded.{0}", quoted(name, '"'));
-    let sets: Vec<String> = columns.others.iter().map(set).collect();
     let sets = sets.join(", ");
     match version.map(|name| quoted(name, '"')) {
         Some(version) => format!(

@@ -31,9 +31,8 @@ impl StateColumn {
             table,
             keys,
             others: vec![column],
-            version: None,
             value_sources,
-            optional: Vec::new(),
+            ..Columns::default()
         };
         Self {
             write: Box::new(Write::new(WriteKind::Upsert, columns)),
@@ -43,6 +42,11 @@ impl StateColumn {
     /// Returns the table's name.
     pub fn table(&self) -> &str {
         &self.write.columns.table
+    }
+
+    /// Returns a write with its key columns and the state column. It is never run.
+    pub fn write(&self) -> &Write {
+        &self.write
     }
 
     pub(super) fn keys(&self) -> &[String] {

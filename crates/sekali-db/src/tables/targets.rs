@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use sekali_model::warning::{Warning, WarningCode};
 
-use super::describe::{TableColumn, read_columns};
-use super::{Write, vendor};
+use super::describe::{Table, TableColumn, read_columns, read_table};
+use super::{Write, WriteKind, vendor};
 use crate::convert::{Cell, ColumnType, Conversion, Converter, Vendor};
 use crate::error::DbError;
 use crate::{Conn, Value};
@@ -110,17 +110,51 @@ struct Targets {
     read_at: Instant,
 }
 
-/// The targets that were read last.
+/// What was last read about a write's table.
 #[derive(Clone, Debug, Default)]
-pub(super) struct TargetCache(Arc<Mutex<Option<Arc<Targets>>>>);
+pub(super) struct TargetCache {
+    targets: Arc<Mutex<Option<Arc<Targets>>>>,
+    table: Arc<Mutex<Option<DescribedTable>>>,
+}
+
+/// A table's description, and when it was read.
+type DescribedTable = (Arc<Table>, Instant);
 
 impl TargetCache {
     fn lock(&self) -> MutexGuard<'_, Option<Arc<Targets>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.targets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn table(&self) -> MutexGuard<'_, Option<DescribedTable>> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn forget(&self) {
-        *self.lock() = None;
+        (*self.lock(), *self.table()) = (None, None);
+    }
+}
+
+/// Spells the values of a write's columns, so that equal values are equal text.
+pub struct KeySpeller<'o> {
+    targets: Arc<Targets>,
+    converter: Converter<'o>,
+}
+
+impl KeySpeller<'_> {
+    /// Returns the spelling of a value in the column with this index, or `None` for null.
+    pub fn spell(&self, column: usize, cell: &Cell) -> Option<String> {
+        self.converter
+            .spell(cell, &self.targets.columns[column].column_type)
+    }
+
+    /// Returns whether a new row needs a value for the column with this index.
+    pub fn is_required(&self, column: usize) -> bool {
+        self.targets.columns[column].is_required
+    }
+
+    /// Returns whether the column with this index may be set to null.
+    pub fn is_nullable(&self, column: usize) -> bool {
+        self.targets.columns[column].is_nullable
     }
 }
 
@@ -129,8 +163,10 @@ pub struct ConvertedRow<'c> {
     targets: Arc<Targets>,
     received: Cow<'c, [Cell]>,
     conversions: Vec<Conversion>,
-    /// Whether the event is late. It then only updates an existing row, and its version is checked but not written.
-    pub is_late: bool,
+    /// Whether it only updates an existing row. The outcome of the write says if there is none.
+    pub must_exist: bool,
+    /// Whether its version is only checked, and not written.
+    pub keeps_version: bool,
 }
 
 impl<'c> ConvertedRow<'c> {
@@ -138,6 +174,7 @@ impl<'c> ConvertedRow<'c> {
         targets: Arc<Targets>,
         received: Cow<'c, [Cell]>,
         converter: Converter<'_>,
+        kind: WriteKind,
     ) -> Result<Self, String> {
         let conversions = targets
             .columns
@@ -149,7 +186,8 @@ impl<'c> ConvertedRow<'c> {
             targets,
             received,
             conversions,
-            is_late: false,
+            must_exist: kind == WriteKind::Update,
+            keeps_version: false,
         };
         let refusals: Vec<String> = row
             .columns()
@@ -174,7 +212,7 @@ impl<'c> ConvertedRow<'c> {
     }
 
     /// Returns the converted value of a column.
-    pub(super) fn cell(&self, column: usize) -> &Cell {
+    pub fn cell(&self, column: usize) -> &Cell {
         match &self.conversions[column] {
             Conversion::Becomes(converted) => converted,
             _ => &self.received[column],
@@ -187,6 +225,11 @@ impl<'c> ConvertedRow<'c> {
 
     pub(super) fn cells(&self) -> impl Iterator<Item = &Cell> {
         (0..self.conversions.len()).map(|column| self.cell(column))
+    }
+
+    /// Returns the cells that it was converted from.
+    pub fn received(&self) -> &[Cell] {
+        &self.received
     }
 
     /// Returns the values to bind, with null for a column that gets none.
@@ -223,12 +266,30 @@ impl<'c> ConvertedRow<'c> {
 
     /// Returns whether the row may be inserted and has every required column.
     pub(crate) fn is_insertable(&self) -> bool {
-        !self.is_late && self.lacking().next().is_none()
+        !self.must_exist && self.lacking().next().is_none()
     }
 
     /// Returns whether a plain upsert writes it.
     pub(super) fn is_whole(&self) -> bool {
         self.is_insertable() && self.cells().all(Cell::is_value)
+    }
+
+    /// Describes its key, for messages.
+    pub fn describe_key(&self) -> String {
+        let keys = self.columns().filter(|((target, _), _)| target.is_key);
+        let pairs: Vec<String> = keys
+            .map(|((target, cell), _)| format!("{} = {cell}", target.name))
+            .collect();
+        pairs.join(" and ")
+    }
+
+    /// Returns whether a database's message may be about one of its values.
+    pub fn is_quoted_in(&self, message: &str) -> bool {
+        self.columns().any(|((_, cell), conversion)| {
+            *conversion == Conversion::Doubtful
+                && (!message.contains(['\'', '"'])
+                    || cell.to_text().is_some_and(|text| message.contains(&*text)))
+        })
     }
 
     /// Adds the values that may have caused the database's error to its message.
@@ -285,23 +346,61 @@ impl Write {
             vendor: vendor(conn),
             time_offset,
         };
-        let cached = self.targets.lock().clone();
         // A refusal is final, so it is never based on cached types.
-        if let Some(cached) = cached
-            .clone()
-            .filter(|cached| cached.read_at.elapsed() < TYPE_CACHE_TTL)
-            && let Ok(row) = ConvertedRow::new(cached, cells.clone(), converter)
+        if let Some(cached) = self.cached()
+            && let Ok(row) = ConvertedRow::new(cached, cells.clone(), converter, self.kind)
         {
             return Ok(Ok(row));
         }
+        let fresh = self.refresh(conn).await?;
+        Ok(ConvertedRow::new(fresh, cells, converter, self.kind))
+    }
+
+    /// Returns what spells the values of its columns.
+    pub async fn speller<'o>(
+        &self,
+        conn: &mut Conn<'_>,
+        time_offset: Option<&'o str>,
+    ) -> Result<KeySpeller<'o>, DbError> {
+        let targets = match self.cached() {
+            Some(cached) => cached,
+            None => self.refresh(conn).await?,
+        };
+        let vendor = vendor(conn);
+        Ok(KeySpeller {
+            targets,
+            converter: Converter {
+                vendor,
+                time_offset,
+            },
+        })
+    }
+
+    /// Returns the description of its table, which is empty if there is no such table.
+    pub async fn described_table(&self, conn: &mut Conn<'_>) -> Result<Arc<Table>, DbError> {
+        let cached = self.targets.table().clone();
+        if let Some((table, _)) = cached.filter(|(_, read_at)| read_at.elapsed() < TYPE_CACHE_TTL) {
+            return Ok(table);
+        }
+        let table = Arc::new(read_table(conn, self.table()).await?.unwrap_or_default());
+        *self.targets.table() = Some((table.clone(), Instant::now()));
+        Ok(table)
+    }
+
+    fn cached(&self) -> Option<Arc<Targets>> {
+        let cached = self.targets.lock().clone();
+        cached.filter(|cached| cached.read_at.elapsed() < TYPE_CACHE_TTL)
+    }
+
+    async fn refresh(&self, conn: &mut Conn<'_>) -> Result<Arc<Targets>, DbError> {
         let fresh = Arc::new(self.read_targets(conn).await?);
+        let former = self.targets.lock().replace(fresh.clone());
         if let Conn::Postgres { types, .. } = conn
-            && cached.is_none_or(|cached| cached.columns != fresh.columns)
+            && former.is_none_or(|former| former.columns != fresh.columns)
         {
             types.forget();
         }
-        *self.targets.lock() = Some(fresh.clone());
-        Ok(ConvertedRow::new(fresh, cells, converter))
+        Ok(fresh)
     }
 
     /// Warns about each column that accepts none of its samples. A column without samples may get any value.

@@ -275,6 +275,7 @@ fn map_event(
         allowed_effects: AllowedEffects::All,
         key_form: source.key_form,
         headers: source.kept_headers.write(arrival.headers),
+        context: source.context.capture(&lookup),
         body: Bytes::clone(body),
         traceparent: traceparent(arrival.headers),
         initial_state,

@@ -10,19 +10,19 @@ use sekali_model::event::{ClaimedEvent, EntityKey, StoredAnswer};
 use sekali_model::order::TieRule;
 use sekali_model::reason::{Reason, Status};
 
-use super::columns::EntityUpdate;
 use super::decide::{
     Decision, attempt_rows, dead_letter, decide, encode_answers, settlement, waiting,
 };
-use super::gate::{Comparison, Gate, LockedEntity, gate};
+use super::gate::{Comparison, Gate, gate};
 use super::inherit::inherit;
 use super::messages::PendingMessage;
+use super::order::{EventOrder, Ledger, Target};
 use super::outcome::{EventOutcome, RolledBack};
 use super::prepare::Prepared;
-use super::tie::PositionedEvent;
-use super::transitions::{Readiness, check_transitions};
-use super::writes::{EventEffect, Writes};
-use crate::sources::effect::{Effect, PlannedStatements};
+use super::ready::{NotReady, Readying};
+use super::steps::Step;
+use super::transitions::{Readiness, check_transitions, take_transition};
+use super::writes::{EffectResult, EventEffect, RowsChanged, Writes};
 use crate::sources::handler::Event;
 use crate::store::{
     Attempt, PositionRow, Settlement, conflicting, record_positions, settle, wake_followers,
@@ -30,18 +30,17 @@ use crate::store::{
 };
 
 mod answers;
-mod overtaken;
-mod ready;
+
 mod savepoints;
 mod successors;
-
-use ready::{ReadyPlan, ReadyPlans, ready_plans};
 
 /// How a batch runs its effects.
 #[derive(Clone, Copy)]
 pub(super) struct BatchOptions {
     /// Whether each event runs in a savepoint.
     pub(super) uses_savepoints: bool,
+    /// Whether the events are readied [carefully](super::ready), because a first try has failed.
+    pub(super) is_careful: bool,
     /// The default timeout for the statements of one event.
     pub(super) effect_timeout: Duration,
     /// After this time an effect is interrupted if deliveries are waiting.
@@ -72,9 +71,14 @@ impl From<Settlement> for EventDecision<'_> {
 /// The events of one transaction and their results so far.
 pub(super) struct Batch<'e> {
     events: &'e [Prepared],
+    /// The entity of each event.
+    keys: &'e [Option<EntityKey>],
+    /// What each of its plans writes.
+    targets: &'e [Vec<Target<'e>>],
+    pub(super) ledger: Ledger<'e>,
     now: i64,
-    /// Whether writes are flushed after each event, instead of being grouped across events.
-    flushes_each_event: bool,
+    /// Whether each event is readied carefully. Its writes are then flushed at once, instead of being grouped with others'.
+    is_careful: bool,
     /// Whether each event runs in a savepoint.
     uses_savepoints: bool,
     /// The events that have an entity, in batch order.
@@ -112,6 +116,8 @@ impl<'e> Batch<'e> {
         conn: &mut Conn<'_>,
         events: &'e [Prepared],
         keys: &'e [Option<EntityKey>],
+        targets: &'e [Vec<Target<'e>>],
+        ledger: Ledger<'e>,
         now: i64,
     ) -> Result<Self> {
         let entity_events: Vec<(&EntityKey, &ClaimedEvent)> = keys
@@ -134,16 +140,21 @@ impl<'e> Batch<'e> {
         if positions_saved {
             record_positions(conn, entity_events.iter().map(position_row)).await?;
         }
+        // SQLite has no round trips to save.
+        let is_careful = conn.is_local() || options.is_careful;
         Ok(Self {
             events,
+            keys,
+            targets,
+            ledger,
             now,
-            flushes_each_event: conn.is_local() || options.uses_savepoints,
+            is_careful,
             uses_savepoints: options.uses_savepoints,
             entity_events,
             conflicts,
             handler_answers: Vec::new(),
             positions_saved,
-            writes: Writes::new(options.effect_timeout, options.preempt_after),
+            writes: Writes::new(options.effect_timeout, options.preempt_after, is_careful),
             done: Vec::with_capacity(events.len()),
             rolled_back: Vec::new(),
             pending_attempts: Vec::with_capacity(events.len()),
@@ -155,24 +166,19 @@ impl<'e> Batch<'e> {
     }
 
     /// Applies the event at `index`, records its outcome, and wakes the events that waited for it.
-    pub(super) async fn process(
-        &mut self,
-        conn: &mut Conn<'_>,
-        index: usize,
-        entity: Option<LockedEntity<'e, '_>>,
-    ) -> Result<()> {
+    pub(super) async fn process(&mut self, conn: &mut Conn<'_>, index: usize) -> Result<()> {
         let began = Instant::now();
         let prepared = &self.events[index];
-        let key = entity.as_ref().map(|entity| entity.key);
+        let key = self.keys[index].as_ref();
         let is_contiguous = prepared.source.ordering.contiguous;
         if is_contiguous {
             // The gate asks the database for gaps, so the earlier events must be written first.
             self.settle(conn).await?;
         }
         let decided = if self.uses_savepoints {
-            self.apply_in_savepoint(conn, index, entity).await?
+            self.apply_in_savepoint(conn, index).await?
         } else {
-            Some(self.apply(conn, index, entity).await?)
+            Some(self.apply(conn, index).await?)
         };
         let Some(decided) = decided else {
             return Ok(());
@@ -219,7 +225,7 @@ impl<'e> Batch<'e> {
     /// Runs the buffered writes and creates the attempt rows of their events.
     pub(super) async fn flush(&mut self, conn: &mut Conn<'_>) -> Result<()> {
         self.writes.flush(conn).await?;
-        let unchanged = self.writes.take_unchanged();
+        let mut results = self.writes.take_results();
         let share = self.writes.take_unattributed()
             / u32::try_from(self.pending_attempts.len().max(1)).unwrap_or(u32::MAX);
         let first = self.done.len() - self.pending_attempts.len();
@@ -229,21 +235,17 @@ impl<'e> Batch<'e> {
         {
             let prepared = &self.events[done.index];
             let mut decisions = attempt.decisions;
-            let is_unchanged = |effect: &Effect| {
-                unchanged
-                    .iter()
-                    .any(|other| other.index == done.index && std::ptr::eq(other.effect, effect))
-            };
-            let unchanged_count = decisions
-                .iter_mut()
-                .zip(&prepared.plans)
-                .filter(|(_, (effect, _))| is_unchanged(&prepared.source.effects[*effect]))
-                .map(|(decision, _)| decision.mark_unchanged())
-                .count();
-            if let Some(comparison) = attempt.comparison
-                && unchanged_count > 0
-            {
-                done.settlement = settlement(prepared, &decisions, comparison);
+            let mut has_results = false;
+            for result in results.extract_if(.., |result| result.index == done.index) {
+                has_results = true;
+                note_result(prepared, &mut decisions, result);
+            }
+            if let Some(comparison) = attempt.comparison.filter(|_| has_results) {
+                let settled = settlement(prepared, &decisions, comparison);
+                done.settlement = Settlement {
+                    message: settled.message.or(done.settlement.message.take()),
+                    ..settled
+                };
             }
             let decisions_json = serde_json::to_string(&decisions).unwrap_or_default();
             done.took = attempt.took + share;
@@ -285,56 +287,51 @@ impl<'e> Batch<'e> {
     }
 
     /// Runs all checks that can make the event wait or fail, then its effects, and finally updates its entity.
-    async fn apply(
-        &mut self,
-        conn: &mut Conn<'_>,
-        index: usize,
-        mut entity: Option<LockedEntity<'e, '_>>,
-    ) -> Result<EventDecision<'e>> {
-        let prepared = &self.events[index];
-        if let Some(LockedEntity { key, state }) = &mut entity {
+    async fn apply(&mut self, conn: &mut Conn<'_>, index: usize) -> Result<EventDecision<'e>> {
+        let (prepared, key, targets) = (
+            &self.events[index],
+            self.keys[index].as_ref(),
+            &self.targets[index],
+        );
+        if let Some((key, state)) =
+            key.and_then(|key| Some((key, self.ledger.entities.get_mut(key)?)))
+        {
             inherit(conn, prepared, key, state).await?;
         }
-        let locked = entity.as_ref();
-        let has_conflict = self.has_conflict(prepared);
-        let comparison = match gate(conn, prepared, locked, has_conflict, self.now).await? {
+        let entity = key.map(|key| (key, &self.ledger.entities[key]));
+        let comparison = match gate(
+            conn,
+            prepared,
+            entity,
+            self.has_conflict(prepared),
+            self.now,
+        )
+        .await?
+        {
             Gate::Open(comparison) => comparison,
             Gate::WaitsUntil(until) => {
                 return Ok(waiting(prepared, Reason::WaitingForVersion, until).into());
             }
         };
-        if let Some(LockedEntity { key, .. }) = locked
-            && let Some(failure) = self.overtaken(conn, prepared, key).await?
-        {
-            return Ok(dead_letter(prepared, &failure).into());
-        }
-        let mut decisions = decide(prepared, &comparison);
-        let mut update = None;
-        if let Some(LockedEntity { key, state }) = locked {
-            let begun = EntityUpdate::begin(
-                conn,
-                prepared,
-                &PositionedEvent::of(prepared, key),
-                state,
-                comparison.standing,
-            )
-            .await?;
-            update.insert(begun).limit(&mut decisions);
-        }
-        let plans = match ready_plans(conn, prepared, &decisions, update.as_ref()).await? {
-            Ok(plans) => plans,
-            Err(failure) => {
-                return Ok(EventDecision {
-                    comparison: Some(comparison),
-                    ..dead_letter(prepared, &failure).into()
-                });
-            }
+        let refused = |not_ready| match not_ready {
+            NotReady::Refused(failure) => Ok(EventDecision {
+                comparison: Some(comparison),
+                ..dead_letter(prepared, &failure).into()
+            }),
+            NotReady::Store(error) => Err(error),
         };
-        let state = locked.map(|entity| &*entity.state);
-        let writes = &mut self.writes;
+        let mut decisions = decide(prepared, &comparison);
+        let mut order =
+            EventOrder::begin(conn, &self.ledger, prepared, key, comparison.standing).await?;
+        let mut readying = Readying::new(prepared, &mut order, &mut self.ledger, self.is_careful);
+        let steps = match readying.all(conn, targets, &mut decisions).await {
+            Ok(steps) => steps,
+            Err(not_ready) => return refused(not_ready),
+        };
+        let state = key.map(|key| &readying.ledger.entities[key]);
         match check_transitions(
             conn,
-            writes,
+            &mut self.writes,
             index,
             prepared,
             &mut decisions,
@@ -349,18 +346,18 @@ impl<'e> Batch<'e> {
             }
             Readiness::Fails(failure) => return Ok(dead_letter(prepared, &failure).into()),
         }
-        self.run_effects(conn, index, locked, &decisions, plans)
-            .await?;
-        let mut settlement = settlement(prepared, &decisions, comparison);
-        if settlement.status == Status::Processed
-            && let (Some(entity), Some(update)) = (&mut entity, update)
-        {
-            update.finish(&decisions, entity.state);
+        if let Err(not_ready) = readying.record_transitions(conn, targets, &decisions).await {
+            return refused(not_ready);
         }
-        if comparison.tie == Some(TieRule::Sequence)
-            && let Some(LockedEntity { key, state }) = entity
-        {
-            let note = self.write_successors(conn, index, key, state).await?;
+        self.run_effects(conn, index, &decisions, steps).await?;
+        let mut settlement = settlement(prepared, &decisions, comparison);
+        order.finish(
+            &mut self.ledger,
+            settlement.status == Status::Processed,
+            kept_state(prepared, &decisions),
+        );
+        if let Some(key) = key.filter(|_| comparison.tie == Some(TieRule::Sequence)) {
+            let note = self.write_successors(conn, index, key).await?;
             settlement.message = settlement.message.or(note);
         }
         Ok(EventDecision {
@@ -378,59 +375,57 @@ impl<'e> Batch<'e> {
         &mut self,
         conn: &mut Conn<'_>,
         index: usize,
-        entity: Option<&LockedEntity<'e, '_>>,
         decisions: &[Decision<'_>],
-        plans: ReadyPlans<'e>,
+        steps: Vec<Vec<Step<'e>>>,
     ) -> Result<()> {
         let prepared = &self.events[index];
-        let is_guarded = !entity.is_some_and(|entity| entity.state.was_reset);
-        self.writes
-            .begin(conn, entity.map(|entity| entity.key))
-            .await?;
-        for ((decision, (effect, _)), plan) in decisions.iter().zip(&prepared.plans).zip(plans) {
-            // A transition can be ignored after its plan was made ready.
-            if let Some(plan) = plan.filter(|_| decision.runs()) {
-                let effect = &prepared.source.effects[*effect];
-                let owner = EventEffect { index, effect };
-                self.run_plan(conn, owner, plan, decision.is_stale(), is_guarded)
-                    .await?;
+        self.writes.begin(conn, self.keys[index].as_ref()).await?;
+        for (place, (decision, steps)) in decisions.iter().zip(steps).enumerate() {
+            let effect = &prepared.source.effects[prepared.plans[place].0];
+            for step in steps {
+                self.run_step(
+                    conn,
+                    EventEffect {
+                        index,
+                        place,
+                        effect,
+                        prepared,
+                    },
+                    step,
+                    decision,
+                )
+                .await?;
             }
         }
-        if self.flushes_each_event {
+        if self.is_careful {
             self.writes.flush_event(conn).await?;
         }
         Ok(())
     }
 
-    /// Runs or buffers one effect. `is_guarded` says whether a row's version column may block its write.
-    async fn run_plan(
+    async fn run_step(
         &mut self,
         conn: &mut Conn<'_>,
         owner: EventEffect<'e>,
-        plan: ReadyPlan<'e>,
-        is_stale: bool,
-        is_guarded: bool,
+        step: Step<'e>,
+        decision: &Decision<'_>,
     ) -> Result<()> {
-        let (prepared, effect) = (&self.events[owner.index], owner.effect);
-        match plan {
-            ReadyPlan::Row(row) => self.writes.add_row(conn, owner, row, is_guarded).await?,
-            ReadyPlan::Statements(PlannedStatements { statements, cells }) => {
-                self.writes
-                    .add_statements(conn, owner, &statements.statement_batch, cells)
-                    .await?;
+        let (prepared, is_stale) = (owner.prepared, decision.is_stale());
+        match step {
+            Step::Row(row) => self.writes.add_row(conn, owner, row).await?,
+            Step::Statements(run) => self.writes.add_statements(conn, owner, run).await?,
+            // A transition can be ignored after it was readied.
+            Step::Transition(..) if !decision.runs() => {}
+            Step::Transition(planned, on) => {
+                take_transition(conn, &mut self.writes, owner, planned, on).await?
             }
-            ReadyPlan::Transition(transition) => {
-                let began = self.writes.begin_unbuffered(conn, effect).await?;
-                let result = transition.run(conn, prepared.source.time_offset()).await;
-                self.writes.end_unbuffered(conn, owner, began, result)?;
-            }
-            ReadyPlan::Message(planned) => self.messages.push(PendingMessage {
+            Step::Message(planned) => self.messages.push(PendingMessage {
                 prepared,
-                effect: effect.name(),
+                effect: owner.effect.name(),
                 planned,
                 is_stale,
             }),
-            ReadyPlan::Handler(handler) => {
+            Step::Handler(handler) => {
                 let (headers, body) = prepared.payload.clone().unwrap_or_default();
                 let event = Event::of(&prepared.event, is_stale, headers, body);
                 let answer = self.writes.run_handler(conn, owner, handler, event).await?;
@@ -465,6 +460,31 @@ impl<'e> Batch<'e> {
                     && !is_same_content(event, other)
             })
     }
+}
+
+/// Adds what a write has found out to the decision about its effect.
+fn note_result(prepared: &Prepared, decisions: &mut [Decision<'_>], result: EffectResult) {
+    let (decision, effect) = (
+        &mut decisions[result.place],
+        &prepared.source.effects[prepared.plans[result.place].0],
+    );
+    match result.rows {
+        RowsChanged::OneAbsent => decision.miss_row(),
+        RowsChanged::OneDeleted => {
+            decision.lacks_deleted_row(effect.key().map_or("", |key| key.table()))
+        }
+        RowsChanged::ByStatement(rows) => decision.count_statements(rows),
+        RowsChanged::Unknown => {}
+    }
+}
+
+/// Returns the new state of the machine that keeps its state with the entity. A state in a user's column is not copied there.
+fn kept_state<'d>(prepared: &Prepared, decisions: &'d [Decision<'_>]) -> Option<&'d str> {
+    let mut effects = decisions.iter().zip(&prepared.plans);
+    effects
+        .find(|(_, (index, _))| prepared.source.effects[*index].keeps_state())?
+        .0
+        .new_state()
 }
 
 fn position_row<'e>((key, event): &(&'e EntityKey, &'e ClaimedEvent)) -> PositionRow<'e> {

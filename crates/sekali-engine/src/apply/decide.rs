@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use sekali_model::error::{Failure, storable};
 use sekali_model::event::StoredAnswer;
-use sekali_model::order::origins::WriteExtent;
+use sekali_model::order::row::{RowChange, WriteExtent};
+use sekali_model::order::shared::Origin;
 use sekali_model::order::{EffectOrder, Standing, TieRule};
 use sekali_model::reason::{Outcome, Reason, Status};
 use serde::Serialize;
@@ -19,7 +20,7 @@ use crate::store::{Attempt, DeliveryAnswer, EncodedAnswer, Settlement};
 #[serde(rename_all = "snake_case")]
 enum EffectDecision {
     Applied,
-    /// Its first statement changed nothing, so the others did not run.
+    /// It ran, and changed no row.
     Unchanged,
     /// Newer events replaced all that it would write.
     Skipped,
@@ -44,17 +45,109 @@ pub(super) struct Decision<'a> {
     step: Option<[String; 2]>,
     /// The columns that a late event writes or resets.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) columns: Option<Vec<&'a str>>,
+    columns: Option<Vec<&'a str>>,
+    /// How many rows it changed. An upsert or delete of one row has no number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rows: Option<u64>,
+    /// The same for each statement that ran, if there are several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    statement_rows: Option<Vec<u64>>,
+    /// What else a reader should know. It quotes no value, because erasing an event leaves its decisions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    note: Option<String>,
+    /// Whether it was left out because it needs a row that Sekali deleted.
+    #[serde(skip)]
+    lacks_row: bool,
 }
 
 impl<'a> Decision<'a> {
-    /// Decides an upsert or delete by the events that wrote its row, instead of by the entity's last event.
-    pub(super) fn limit(&mut self, extent: WriteExtent<'a>) {
-        (self.decision, self.columns) = match extent {
-            WriteExtent::Row => (EffectDecision::Applied, None),
-            WriteExtent::Columns(columns) if columns.is_empty() => (EffectDecision::Skipped, None),
-            WriteExtent::Columns(columns) => (EffectDecision::Applied, Some(columns)),
+    /// Decides a write by the events that wrote its row, instead of by the entity's last event. `newer` is one of them.
+    pub(super) fn limit(
+        &mut self,
+        extent: &WriteExtent<'a>,
+        newer: Option<&Origin>,
+        order: EffectOrder,
+    ) {
+        let is_whole = match extent.change {
+            RowChange::Update => extent.is_whole,
+            RowChange::Delete => extent.decides_presence,
+            RowChange::Upsert | RowChange::Replace => extent.decides_presence && extent.is_whole,
         };
+        self.decision = EffectDecision::Applied;
+        if !is_whole {
+            self.columns = Some(extent.columns.clone());
+            self.blame(newer, order);
+        }
+    }
+
+    /// Decides statements by the events that wrote what they write.
+    pub(super) fn decide(&mut self, runs: bool, newer: Option<&Origin>) {
+        if runs {
+            self.decision = EffectDecision::Applied;
+        } else {
+            self.skip(newer.map(|newer| (newer, EffectOrder::LatestWins)));
+        }
+    }
+
+    /// Records that newer events have replaced all of it.
+    pub(super) fn skip(&mut self, newer: Option<(&Origin, EffectOrder)>) {
+        (self.decision, self.columns) = (EffectDecision::Skipped, None);
+        if let Some((newer, order)) = newer {
+            self.blame(Some(newer), order);
+        }
+        self.reason.get_or_insert(Reason::OlderTime);
+    }
+
+    /// Names the newer event, unless the entity's own order explains the decision.
+    fn blame(&mut self, newer: Option<&Origin>, order: EffectOrder) {
+        if let Some(newer) = newer.filter(|_| self.reason.is_none() || order == EffectOrder::None) {
+            let (reason, is) = match order {
+                EffectOrder::LatestWins => (Reason::OlderTime, "is newer"),
+                EffectOrder::None => (Reason::EarlierArrival, "was received later"),
+            };
+            self.reason = Some(reason);
+            self.note(format!(
+                "the event {} of {} wrote the row, and {is}",
+                newer.position.event_id, newer.entity.source
+            ));
+        }
+    }
+
+    /// Records that it is left out, because the row that it needs in a table was deleted.
+    pub(super) fn lacks_deleted_row(&mut self, table: &str) {
+        (self.decision, self.columns, self.rows, self.lacks_row) =
+            (EffectDecision::Skipped, None, None, true);
+        self.note(format!("the row in {table} that it needs was deleted"));
+    }
+
+    /// Records how many rows it changes.
+    pub(super) fn count_rows(&mut self, rows: u64) {
+        self.rows = Some(rows);
+        self.decision = if rows == 0 {
+            EffectDecision::Unchanged
+        } else {
+            EffectDecision::Applied
+        };
+    }
+
+    /// Records that one of the rows that it was to change is not there.
+    pub(super) fn miss_row(&mut self) {
+        if self.runs() {
+            self.count_rows(self.rows.unwrap_or(1).saturating_sub(1));
+        }
+    }
+
+    /// Records how many rows each statement changed.
+    pub(super) fn count_statements(&mut self, rows: Vec<u64>) {
+        // A transition has changed a state, whatever its statements do.
+        if self.step.is_none() {
+            self.count_rows(rows.iter().sum());
+        }
+        self.statement_rows = (rows.len() > 1 || self.step.is_some()).then_some(rows);
+    }
+
+    pub(super) fn note(&mut self, note: String) {
+        self.note = Some(note);
     }
 
     pub(super) fn runs(&self) -> bool {
@@ -67,11 +160,6 @@ impl<'a> Decision<'a> {
     /// Returns whether a newer event of the entity was already applied.
     pub(super) fn is_stale(&self) -> bool {
         self.stale
-    }
-
-    /// Records that the first statement changed nothing, so the others did not run.
-    pub(super) fn mark_unchanged(&mut self) {
-        self.decision = EffectDecision::Unchanged;
     }
 
     pub(super) fn ignore(&mut self, reason: Reason) {
@@ -119,6 +207,10 @@ pub(super) fn decide<'p>(prepared: &'p Prepared, comparison: &Comparison) -> Vec
             tie: comparison.tie,
             step: None,
             columns: None,
+            rows: None,
+            statement_rows: None,
+            note: None,
+            lacks_row: false,
         }
     };
     prepared.plans.iter().map(decide).collect()
@@ -131,9 +223,14 @@ pub(super) fn settlement(
     comparison: Comparison,
 ) -> Settlement {
     let find = |wanted| decisions.iter().find(|effect| effect.decision == wanted);
+    let notes = decisions
+        .iter()
+        .filter_map(|decision| Some(format!("{}: {}", decision.effect, decision.note.as_ref()?)));
+    let message = Some(notes.collect::<Vec<_>>().join("; ")).filter(|notes| !notes.is_empty());
     let settle = |status, reason| Settlement {
         status,
         reason,
+        message: message.as_deref().map(storable),
         ..processed(prepared)
     };
     if let Some(code) = refusal(prepared) {
@@ -143,7 +240,9 @@ pub(super) fn settlement(
         }
     } else if find(EffectDecision::Applied).is_some() || prepared.answer.is_some() {
         settle(Status::Processed, comparison.reason())
-    } else if find(EffectDecision::Unchanged).is_some() {
+    } else if find(EffectDecision::Unchanged).is_some()
+        || decisions.iter().any(|decision| decision.lacks_row)
+    {
         let reason = comparison.reason().unwrap_or(Reason::Unchanged);
         settle(Status::Processed, Some(reason))
     } else if decisions.is_empty() {
@@ -160,7 +259,10 @@ pub(super) fn settlement(
     } else if comparison.standing == Standing::Stale(Reason::AlreadyApplied) {
         settle(Status::Processed, Some(Reason::AlreadyApplied))
     } else {
-        settle(Status::IgnoredOutOfOrder, comparison.reason())
+        settle(
+            Status::IgnoredOutOfOrder,
+            comparison.reason().or(decisions[0].reason),
+        )
     }
 }
 

@@ -53,21 +53,26 @@ impl Worker {
                 }
             }
         }
-        self.store_successes(&answered).await;
+        self.store_answers(&answered).await;
         answered
     }
 
-    /// Stores each new 2xx of an event that has effects, so that the application is not called again if they fail.
-    async fn store_successes(&self, events: &[Prepared]) {
+    /// Stores each new answer to an event that has effects, so that the application is not called again if they fail or wait.
+    async fn store_answers(&self, events: &[Prepared]) {
         let answers: BTreeMap<_, _> = events
             .iter()
-            .filter(|prepared| !prepared.plans.is_empty() && prepared.event.stored_answer.is_none())
+            .filter(|prepared| !prepared.plans.is_empty())
+            .filter(|Prepared { event, .. }| {
+                event.stored_answer.is_none() && event.early_refusal.is_none()
+            })
             .filter_map(|prepared| {
-                let answer = prepared
-                    .answer
-                    .as_ref()
-                    .filter(|answer| answer.is_success())?;
-                Some((prepared.event.seq, answer.to_bytes()))
+                let answer = prepared.answer.as_ref()?;
+                let bytes = if answer.is_success() {
+                    answer.to_bytes()
+                } else {
+                    answer.to_early_bytes()
+                };
+                Some((prepared.event.seq, bytes))
             })
             .collect();
         if !answers.is_empty()
@@ -86,6 +91,10 @@ impl Worker {
             }
             // A refused event was redriven. Its effects committed with the refusal, so only the application is left.
             Some(_) => prepared.plans.clear(),
+            None if prepared.event.early_refusal.is_some() => {
+                prepared.answer.clone_from(&prepared.event.early_refusal);
+                return Ok(prepared);
+            }
             None => {}
         }
         let (Some(forward), Some((headers, body))) = (&source.forward, &prepared.payload) else {

@@ -13,12 +13,6 @@ use crate::store::{
     EntityState, find_event, find_event_seq, is_any_waiting, missing_versions, waiting_since,
 };
 
-/// An entity whose row this transaction has locked.
-pub(super) struct LockedEntity<'e, 's> {
-    pub(super) key: &'e EntityKey,
-    pub(super) state: &'s mut EntityState,
-}
-
 /// The gate's decision about an event.
 pub(super) enum Gate {
     /// The event may be applied.
@@ -42,12 +36,12 @@ pub(super) struct Comparison {
 pub(super) async fn gate(
     conn: &mut Conn<'_>,
     prepared: &Prepared,
-    entity: Option<&LockedEntity<'_, '_>>,
+    entity: Option<(&EntityKey, &EntityState)>,
     has_version_conflict: bool,
     now_ms: i64,
 ) -> Result<Gate> {
     let mut comparison = Comparison::NEWER;
-    let Some(LockedEntity { key, state }) = entity else {
+    let Some((key, state)) = entity else {
         return Ok(Gate::Open(comparison));
     };
     let event = &prepared.event;

@@ -19,7 +19,7 @@ pub(super) async fn inherit(
     key: &EntityKey,
     state: &mut EntityState,
 ) -> Result<()> {
-    if state.position.is_none() && !state.was_reset {
+    if state.position.is_none() && state.reset_at.is_none() {
         for former in &prepared.remapped.former_entities {
             if let Some(found) = last_under(conn, prepared, key, former).await?
                 && found
@@ -29,6 +29,7 @@ pub(super) async fn inherit(
             {
                 *state = EntityState {
                     has_moved: true,
+                    is_shared: state.is_shared,
                     ..found
                 };
             }
@@ -93,15 +94,6 @@ async fn is_about(
     let Some(seq) = seq else { return Ok(None) };
     let stored = prepare_stored(conn, &prepared.source, seq, |_| false).await?;
     Ok(stored.map(|stored| stored.remapped.new_entity.as_ref() == Some(key)))
-}
-
-/// Returns whether a stored event was followed by a newer one under the entity that it would have today.
-pub(super) async fn is_superseded(conn: &mut Conn<'_>, stored: &Prepared) -> Result<bool> {
-    let Some(entity) = &stored.remapped.new_entity else {
-        return Ok(false);
-    };
-    let last = read_entity(conn, entity).await?.position;
-    Ok(last.is_some_and(|last| is_newer(stored, &last, Some(&stored.event.position))))
 }
 
 fn is_newer(prepared: &Prepared, one: &Position, other: Option<&Position>) -> bool {

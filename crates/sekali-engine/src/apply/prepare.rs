@@ -84,7 +84,7 @@ pub(super) async fn prepare_stored(
         event.event_type = event_type;
         if let Some(entity) = new_entity
             .clone()
-            .filter(|_| mapping.rules.revision == Revision::NEWEST)
+            .filter(|_| mapping.rules.revision > Revision::First)
         {
             (event.entity_type, event.entity_id) = (entity.entity_type, entity.entity_id);
         }

@@ -3,9 +3,11 @@
 //! [`Schedule`] chooses the events of each round. This module runs the round and handles its outcome.
 
 use std::collections::HashSet;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use sekali_db::Transaction as _;
 use sekali_db::error::Error;
 use sekali_model::error::Failure;
 use sekali_model::event::{Answered, ClaimedEvent};
@@ -18,11 +20,12 @@ use super::outcome::EventOutcome;
 use super::prepare::{Prepared, source_of};
 use super::schedule::{Round, Schedule};
 use super::transaction::{Applied, Apply};
+use super::waiting::NoteWaiting;
 use super::worker::{Worker, settled};
-use super::writes::blame_deferred_constraint;
+use super::writes::{blame_deferred_constraint, time_limit};
 use crate::queue::claims::{ERROR_BACKOFF, held};
 use crate::queue::wake::Wake;
-use crate::sources::effect::Effect;
+use crate::sources::effect::{Effect, Plan};
 use crate::store::{Leases, ReadLeasedEvents};
 
 /// How a transaction ended.
@@ -36,12 +39,16 @@ enum RoundOutcome {
 }
 
 impl RoundOutcome {
-    fn of(result: Result<Applied, Error>, events: usize) -> Self {
+    fn of(result: Result<Applied, Error>, round: &Round) -> Self {
         match result.map_err(blame_deferred_constraint) {
             Ok(applied) => Self::Applied(applied),
             Err(
                 error @ (Error::Effect { .. } | Error::Together { .. } | Error::LostLease { .. }),
-            ) if events > 1 => Self::FailedTogether(error),
+            ) if round.range.len() > 1 => Self::FailedTogether(error),
+            // A row was absent, which may mean something else to a careful try.
+            Err(Error::Together { places, failure }) if !round.is_careful && !places.is_empty() => {
+                Self::FailedTogether(Error::Together { places, failure })
+            }
             Err(Error::Effect { failure, .. } | Error::Together { failure, .. }) => {
                 Self::FailedAlone(failure)
             }
@@ -59,15 +66,19 @@ impl Worker {
         while let Some(round) = schedule.next(&self.claims, leases) {
             let batch = &events[round.range.clone()];
             let began = Instant::now();
-            let transaction = self.transaction(events, &round, held(leases).clone());
-            let result = self.claims.store.write(transaction).await;
+            let result = loop {
+                let transaction = self.transaction(events, &round, held(leases).clone());
+                if let Some(result) = self.claims.store.write(transaction).await.transpose() {
+                    break result;
+                }
+            };
             let took = began.elapsed();
-            match RoundOutcome::of(result, batch.len()) {
+            match RoundOutcome::of(result, &round) {
                 RoundOutcome::Applied(applied) => {
                     let finished = applied.done.len() + applied.rolled_back.len();
                     let attempted = &batch[..finished];
                     self.record_cost(attempted, applied.took + forward_time(attempted));
-                    self.finish(batch, &applied, leases).await;
+                    self.finish(events, round.range, &applied, leases).await;
                     schedule.advance(finished, applied.took);
                 }
                 RoundOutcome::FailedTogether(error) => {
@@ -77,7 +88,8 @@ impl Worker {
                 }
                 RoundOutcome::FailedAlone(failure) => {
                     self.record_cost(batch, took);
-                    self.effects_failed(&batch[0], leases, &failure, took).await;
+                    self.effects_failed(events, round.range.start, leases, &failure, took)
+                        .await;
                     schedule.advance(1, took);
                 }
                 RoundOutcome::LeaseLost => {
@@ -101,11 +113,26 @@ impl Worker {
     /// Records an event whose effects failed. For a while, its source shares no transaction with other sources.
     async fn effects_failed(
         &self,
-        prepared: &Prepared,
+        events: &Arc<[Prepared]>,
+        index: usize,
         leases: &Mutex<Leases>,
         failure: &Failure,
         took: Duration,
     ) {
+        let prepared = &events[index];
+        let note = NoteWaiting {
+            sources: self.sources.clone(),
+            owners: self.owners.clone(),
+            events: events.clone(),
+            index,
+        };
+        if failure.reason == Reason::WaitingForRow
+            && note.is_useful()
+            && let Err(error) = self.claims.store.write(note).await
+        {
+            // The next attempt notes it.
+            self.claims.store_failed(NoteWaiting::STEP, &error);
+        }
         self.claims.scheduler.record_failure(source_of(prepared));
         self.fail(&prepared.event, leases, failure, took).await;
     }
@@ -151,6 +178,7 @@ impl Worker {
         };
         let options = BatchOptions {
             uses_savepoints: round.has_savepoints,
+            is_careful: round.is_careful,
             effect_timeout: self.claims.limits.effect_timeout,
             preempt_after: if is_last_try {
                 // On the last attempt, deliveries wait longer. Otherwise a slow event could never be applied under
@@ -160,23 +188,39 @@ impl Worker {
                 self.claims.limits.apply_budget
             },
         };
+        let plans = events[range.clone()]
+            .iter()
+            .flat_map(|prepared| &prepared.plans);
+        let rows = plans.flat_map(|(_, plan)| plan).map(Plan::len).sum();
         Apply {
             events: events.clone(),
             range,
+            sources: self.sources.clone(),
+            owners: self.owners.clone(),
             leases,
             options,
             budget,
             effects_budget: self.claims.scheduler.claim_time_limit(),
             lease_ms: self.claims.lease_ms(),
-            longest_effect: longest
-                .unwrap_or_default()
-                .max(self.claims.limits.effect_timeout),
+            longest_effect: time_limit(
+                longest
+                    .unwrap_or_default()
+                    .max(self.claims.limits.effect_timeout),
+                rows,
+            ),
             in_order: self.in_order.clone(),
         }
     }
 
     /// Follows up on a commit: drops the leases, wakes consumers, reports the events and records those that failed.
-    async fn finish(&self, events: &[Prepared], applied: &Applied, leases: &Mutex<Leases>) {
+    async fn finish(
+        &self,
+        all: &Arc<[Prepared]>,
+        range: Range<usize>,
+        applied: &Applied,
+        leases: &Mutex<Leases>,
+    ) {
+        let events = &all[range.clone()];
         self.claims.observer.applied_batch(applied.done.len());
         let done: HashSet<i64> = applied
             .done
@@ -218,9 +262,14 @@ impl Worker {
         }
         self.report(events, &applied.done);
         for rolled_back in &applied.rolled_back {
-            let prepared = &events[rolled_back.index];
-            self.effects_failed(prepared, leases, &rolled_back.failure, rolled_back.took)
-                .await;
+            self.effects_failed(
+                all,
+                range.start + rolled_back.index,
+                leases,
+                &rolled_back.failure,
+                rolled_back.took,
+            )
+            .await;
         }
     }
 

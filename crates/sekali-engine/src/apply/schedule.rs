@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use sekali_db::error::Error;
+use sekali_model::reason::Reason;
 
 use super::prepare::{Prepared, source_of};
 use crate::queue::claims::{QueueConsumer, held};
@@ -30,6 +31,8 @@ pub(super) struct Schedule<'e> {
 pub(super) struct Round {
     pub(super) range: Range<usize>,
     pub(super) has_savepoints: bool,
+    /// Whether the events have failed before, and so are [readied](super::ready) carefully.
+    pub(super) is_careful: bool,
 }
 
 impl<'e> Schedule<'e> {
@@ -63,6 +66,10 @@ impl<'e> Schedule<'e> {
                 return Some(Round {
                     range: self.next..self.next + len,
                     has_savepoints: len > 1 && self.next < self.savepoints_end,
+                    is_careful: self.next < self.savepoints_end
+                        || self.suspects.contains(&self.next)
+                        || (len == 1
+                            && remaining[0].event.waited_for == Some(Reason::WaitingForRow)),
                 });
             }
             self.next += 1;

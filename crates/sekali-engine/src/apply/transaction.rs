@@ -1,6 +1,6 @@
 //! The apply transaction: effects, entity positions, attempt rows and inbox marks of a batch commit together.
 //!
-//! Entity rows are locked first, in key order. Each event is then compared with its entity's state after the previous
+//! Entities and shared rows are locked first, in key order. Each event is then compared with its entity's state after the previous
 //! one. On a networked database, the writes of independent events share a round trip.
 //!
 //! A failing effect rolls the whole transaction back. The worker then runs it again with a savepoint per event.
@@ -18,13 +18,15 @@ use sekali_model::reason::Reason;
 
 use super::batch::{Batch, BatchOptions};
 use super::decide::encode_answers;
-use super::gate::LockedEntity;
+
 use super::messages::PendingMessage;
+use super::order::{Ledger, Owners, targets};
 use super::outcome::{EventOutcome, RolledBack};
 use super::prepare::Prepared;
 use super::writes::APPLY_STEP;
 use crate::sources::effect::Effect;
-use crate::store::{AttemptResults, Leases, lock_entities, write_messages};
+use crate::sources::source::Sources;
+use crate::store::{AttemptResults, Leases, write_messages};
 
 /// The time allowed for Sekali's own statements in one transaction, including lock waits.
 const OWN_STATEMENTS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,6 +35,8 @@ const OWN_STATEMENTS_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Apply {
     pub(super) events: Arc<[Prepared]>,
     pub(super) range: Range<usize>,
+    pub(super) sources: Sources,
+    pub(super) owners: Owners,
     /// All leases of the worker, including those on these events.
     pub(super) leases: Leases,
     pub(super) options: BatchOptions,
@@ -67,7 +71,8 @@ pub(super) struct Applied {
 }
 
 impl Transaction for Apply {
-    type Output = Applied;
+    /// `None` if it has only stored the owner of a table, and has to run again.
+    type Output = Option<Applied>;
     const STEP: &'static str = APPLY_STEP;
 
     fn within(&self) -> Duration {
@@ -92,7 +97,7 @@ impl Transaction for Apply {
             .flat_map(Effect::statement_batches)
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Applied> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<Applied>> {
         let started = Instant::now();
         let now = conn.now_ms().await.step(Self::STEP)?;
         let events = &self.events[self.range.clone()];
@@ -100,21 +105,29 @@ impl Transaction for Apply {
             .iter()
             .map(|prepared| prepared.event.entity())
             .collect();
-        let mut states = lock_entities(conn, keys.iter().flatten().cloned(), now).await?;
-        let mut batch = Batch::begin(self.options, conn, events, &keys, now).await?;
-        for (index, key) in keys.iter().enumerate() {
+        let mut all_targets = Vec::with_capacity(events.len());
+        for prepared in events {
+            all_targets.push(targets(conn, prepared, self.sources.tables()).await?);
+        }
+        let mut ledger = Ledger::new(&self.sources, &self.owners, now);
+        // A new owner is committed first. Otherwise a slow effect would hold up every other writer of its table.
+        if !conn.is_local()
+            && ledger
+                .claim_owners(conn, events, &keys, &all_targets)
+                .await?
+        {
+            return Ok(None);
+        }
+        ledger.lock_batch(conn, events, &keys, &all_targets).await?;
+        let mut batch =
+            Batch::begin(self.options, conn, events, &keys, &all_targets, ledger, now).await?;
+        for index in 0..events.len() {
             let is_full =
                 started.elapsed() >= self.budget || batch.writes.took() >= self.effects_budget;
             if index > 0 && is_full {
                 break;
             }
-            let entity = key.as_ref().and_then(|key| {
-                Some(LockedEntity {
-                    key,
-                    state: states.get_mut(key)?,
-                })
-            });
-            batch.process(conn, index, entity).await?;
+            batch.process(conn, index).await?;
         }
         batch.flush(conn).await?;
         let done: HashSet<i64> = batch
@@ -139,13 +152,14 @@ impl Transaction for Apply {
             messages: &messages,
             settlements: batch.unsettled().collect(),
             attempts: &batch.attempts,
-            entities: Some(&states),
+            entities: Some(&batch.ledger.entities),
+            origins: &batch.ledger.changed(),
             positions: batch.unsaved_positions(),
             left: &self.leases.remainders_after(|seq| done.contains(&seq)),
             until: now.saturating_add(self.lease_ms),
         };
         results.write(conn, now).await?;
-        Ok(Applied {
+        Ok(Some(Applied {
             answers,
             has_messages: !messages.is_empty(),
             has_woken: batch.woken > 0,
@@ -157,7 +171,7 @@ impl Transaction for Apply {
             took: batch.writes.took(),
             rolled_back: batch.rolled_back,
             done: batch.done,
-        })
+        }))
     }
 }
 

@@ -8,6 +8,7 @@ use sekali_model::event::ClaimedEvent;
 use sekali_model::observer::Settled;
 use sekali_model::reason::Status;
 
+use super::order::Owners;
 use crate::queue::claims::QueueConsumer;
 use crate::queue::wake::Wake;
 use crate::sources::forward::Forwarder;
@@ -18,6 +19,7 @@ use crate::sources::source::Sources;
 pub(crate) struct Worker {
     pub(crate) claims: QueueConsumer,
     pub(crate) sources: Sources,
+    pub(crate) owners: Owners,
     pub(crate) clock: Clock,
     /// Sends events to applications.
     pub(crate) forwarder: Option<Arc<dyn Forwarder>>,

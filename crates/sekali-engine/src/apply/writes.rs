@@ -1,7 +1,7 @@
 //! Buffers a batch's writes to the user's tables, and groups them as long as their order does not matter.
 //!
 //! Writes for different entities and different rows have no guaranteed order, so they can be grouped. A second write
-//! for the same entity or row flushes the buffer first.
+//! for the same entity or row flushes the buffer first. One event's writes keep their order.
 //!
 //! The user's own statements may touch any row. They are grouped in event order, and no write is moved in front of them.
 
@@ -10,118 +10,121 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use sekali_db::error::{DbError, DbErrorKind, Error, Result};
-use sekali_db::{
-    Cell, Conn, ConvertedRow, Interruption, StatementBatch, Value, Write, WriteOutcome,
-};
+use sekali_db::{Conn, Interruption};
 use sekali_model::error::Failure;
 use sekali_model::event::{EntityKey, StoredAnswer};
 use sekali_model::reason::Reason;
 
-use crate::sources::effect::{Effect, values};
+use super::lookups::Unresolvable;
+
+use super::steps::{RowWrite, StatementsRun};
+use crate::sources::effect::{Effect, RowId};
 use crate::sources::handler::{Event, HandlerOutcome, Run, run};
+
+mod outcome;
+mod rows;
+mod statements;
+
+use outcome::GroupError;
+pub(super) use outcome::{EffectResult, EventEffect, RowsChanged};
 
 /// The name of the apply transaction in errors.
 pub(super) const APPLY_STEP: &str = "apply events";
-
-/// One effect of one event. Identifies the owner of a write, so that a failure can be attributed.
-#[derive(Clone, Copy)]
-pub(super) struct EventEffect<'e> {
-    /// The event's index in the batch.
-    pub(super) index: usize,
-    pub(super) effect: &'e Effect,
-}
-
-/// A write and the converted values of one row.
-pub(super) struct RowWrite<'e> {
-    pub(super) write: &'e Write,
-    pub(super) row: ConvertedRow<'e>,
-}
 
 /// Buffered writes and statements.
 pub(super) struct Writes<'e> {
     timeout: Duration,
     preempt_after: Duration,
+    /// Whether the steps were readied carefully, so that an absent row is no reason to ready them again.
+    is_careful: bool,
     groups: Vec<Group<'e>>,
+    /// The index of the first group that the current event's next write may join.
+    first_open: usize,
     /// The current event's entity. It stays in `entities`, those with buffered writes, across a flush.
     entity: Option<&'e EntityKey>,
     entities: HashSet<&'e EntityKey>,
-    rows: HashSet<(&'e str, Vec<String>)>,
-    /// The batch indexes of the events with buffered writes.
-    events: Vec<usize>,
-    /// The effects whose first statement changed nothing, so that their other statements were skipped.
-    unchanged: Vec<EventEffect<'e>>,
+    rows: HashSet<RowId>,
+    results: Vec<EffectResult>,
     took: Duration,
     /// Time not yet attributed to events.
     unattributed: Duration,
 }
 
-/// The buffered work of one effect for several events.
-struct Group<'e> {
-    effect: &'e Effect,
-    work: PendingWrite<'e>,
-    /// The batch index of each event.
-    indexes: Vec<usize>,
+/// The buffered work of one effect for several events. It is never empty.
+enum Group<'e> {
+    Rows(Vec<(EventEffect<'e>, RowWrite<'e>)>),
+    Statements(Vec<(EventEffect<'e>, StatementsRun<'e>)>),
 }
 
-/// A write or a statement batch, with a row of values for each event.
-enum PendingWrite<'e> {
-    Write {
-        write: &'e Write,
-        is_guarded: bool,
-        rows: Vec<ConvertedRow<'e>>,
-    },
-    Statements(&'e StatementBatch, Vec<Vec<Value<'e>>>),
-}
-
-impl Group<'_> {
-    fn is_of(&self, effect: &Effect) -> bool {
-        std::ptr::eq(self.effect, effect)
+impl From<DbError> for GroupError {
+    fn from(error: DbError) -> Self {
+        Self::Database(error, None)
     }
+}
 
-    /// Explains an error. A database does not know where a value came from, and PostgreSQL does not name the column.
-    fn failure(&self, conn: &mut Conn<'_>, error: DbError) -> Result<Failure> {
-        let (is_about_value, lacks_value) = (error.is_about_value(), error.violates_not_null());
-        let mut failure = failure(conn, self.effect, error)?;
-        if let PendingWrite::Write { rows, .. } = &self.work
-            && let [row] = &rows[..]
-        {
-            if is_about_value {
-                failure.message = row.explain(&failure.message);
-            } else if lacks_value
-                && !row.is_late
-                && row.lacks_column_named_in(&failure.message[self.effect.name().len()..])
-            {
-                let effect = self.effect.name();
-                let lacking = row.lacking().collect::<Vec<_>>().join(", ");
-                failure.message = format!(
-                    "{effect}: the row does not exist, and a new one needs a value for {lacking}"
-                );
-                (failure.reason, failure.is_permanent) = (Reason::WaitingForRow, false);
-            }
+impl From<Unresolvable> for GroupError {
+    fn from(problem: Unresolvable) -> Self {
+        Self::Unresolvable(problem)
+    }
+}
+
+impl<'e> Group<'e> {
+    fn owners(&self) -> Vec<EventEffect<'e>> {
+        match self {
+            Self::Rows(rows) => rows.iter().map(|(owner, _)| *owner).collect(),
+            Self::Statements(runs) => runs.iter().map(|(owner, _)| *owner).collect(),
         }
-        Ok(failure)
     }
+
+    /// Returns whether a write can be run with its rows.
+    fn takes(&self, owner: EventEffect<'_>, step: &RowWrite<'_>) -> bool {
+        let Self::Rows(rows) = self else { return false };
+        let (other, first) = &rows[0];
+        std::ptr::eq(first.write, step.write)
+            && std::ptr::eq(other.effect, owner.effect)
+            && first.is_guarded == step.is_guarded
+    }
+
+    /// Returns whether a write of another event must not be run before it.
+    fn must_precede(&self, step: &RowWrite<'_>) -> bool {
+        let Self::Rows(rows) = self else {
+            return true;
+        };
+        let (first, write) = (&rows[0].1, step.write);
+        // Another key may find the same row, and a delete may free a unique value that an upsert needs.
+        first.write.table() == write.table()
+            && (first.write.columns().keys != write.columns().keys
+                || (first.write.kind() != write.kind() && !step.has_left_list))
+    }
+}
+
+/// Returns the time limit for writing this many rows.
+pub(super) fn time_limit(timeout: Duration, rows: usize) -> Duration {
+    const ROWS_PER_TIMEOUT: usize = 1000;
+    timeout
+        .saturating_mul(u32::try_from(rows.div_ceil(ROWS_PER_TIMEOUT).max(1)).unwrap_or(u32::MAX))
 }
 
 impl<'e> Writes<'e> {
-    pub(super) fn new(timeout: Duration, preempt_after: Duration) -> Self {
+    pub(super) fn new(timeout: Duration, preempt_after: Duration, is_careful: bool) -> Self {
         Self {
             timeout,
             preempt_after,
+            is_careful,
             groups: Vec::new(),
+            first_open: 0,
             entity: None,
             entities: HashSet::new(),
             rows: HashSet::new(),
-            events: Vec::new(),
-            unchanged: Vec::new(),
+            results: Vec::new(),
             took: Duration::ZERO,
             unattributed: Duration::ZERO,
         }
     }
 
-    /// Creates an empty buffer with the same limits.
+    /// Creates an empty buffer with the same limits, for steps that are readied carefully.
     pub(super) fn empty_copy<'o>(&self) -> Writes<'o> {
-        Writes::new(self.timeout, self.preempt_after)
+        Writes::new(self.timeout, self.preempt_after, true)
     }
 
     /// Returns the time spent on effects so far.
@@ -134,9 +137,9 @@ impl<'e> Writes<'e> {
         std::mem::take(&mut self.unattributed)
     }
 
-    /// Returns the effects whose first statement changed nothing, since the last call.
-    pub(super) fn take_unchanged(&mut self) -> Vec<EventEffect<'e>> {
-        std::mem::take(&mut self.unchanged)
+    /// Returns what the writes have found out since the last call.
+    pub(super) fn take_results(&mut self) -> Vec<EffectResult> {
+        std::mem::take(&mut self.results)
     }
 
     /// Starts the next event. Flushes first if its entity may already have buffered writes.
@@ -145,56 +148,54 @@ impl<'e> Writes<'e> {
         conn: &mut Conn<'_>,
         entity: Option<&'e EntityKey>,
     ) -> Result<()> {
-        self.entity = entity;
+        (self.entity, self.first_open) = (entity, 0);
         if entity.is_some_and(|entity| !self.entities.insert(entity)) {
             self.flush(conn).await?;
         }
         Ok(())
     }
 
-    /// Buffers a row write.
+    /// Buffers a row write. It joins a group that lies after all that must come first, or else starts one.
     pub(super) async fn add_row(
         &mut self,
         conn: &mut Conn<'_>,
         owner: EventEffect<'e>,
-        row_write: RowWrite<'e>,
-        is_guarded: bool,
+        mut step: RowWrite<'e>,
     ) -> Result<()> {
-        let RowWrite { write, row } = row_write;
-        let key_values = row
-            .values()
-            .take(write.key_len())
-            .map(|value| format!("{value:?}"));
-        let key = (write.table(), key_values.collect::<Vec<_>>());
-        let is_same = |group: &Group<'_>| match group.work {
-            PendingWrite::Write {
-                write: other,
-                is_guarded: same,
-                ..
-            } => std::ptr::eq(other, write) && same == is_guarded,
-            PendingWrite::Statements(..) => false,
-        };
-        let may_conflict = |group: &Group<'_>| match group.work {
-            // Another key may find the same row, and a delete may free a unique value that an upsert needs.
-            PendingWrite::Write { write: other, .. } => {
-                other.table() == write.table()
-                    && (other.kind() != write.kind()
-                        || other.columns().keys != write.columns().keys)
-            }
-            PendingWrite::Statements(..) => true,
-        };
-        if self.rows.contains(&key) || self.groups.iter().any(may_conflict) {
+        let is_repeated = step.id.as_ref().is_none_or(|id| self.rows.contains(id));
+        if is_repeated
+            || self
+                .groups
+                .iter()
+                .any(|group| matches!(group, Group::Statements(_)))
+        {
             self.flush(conn).await?;
         }
-        self.rows.insert(key);
-        let group = self.groups.iter().position(is_same);
-        let work = PendingWrite::Write {
-            write,
-            is_guarded,
-            rows: Vec::new(),
+        self.rows.extend(step.id.take());
+        let after = self
+            .groups
+            .iter()
+            .rposition(|group| group.must_precede(&step));
+        let first = after.map_or(0, |after| after + 1).max(self.first_open);
+        let joined = self.groups[first..]
+            .iter()
+            .position(|group| group.takes(owner, &step));
+        self.first_open = match joined {
+            Some(joined) => first + joined,
+            None => {
+                // The list's upserts follow, and can then join those of earlier events.
+                let is_of_effect = |group: &Group<'_>| matches!(group, Group::Rows(rows) if std::ptr::eq(rows[0].0.effect, owner.effect) && rows[rows.len() - 1].0.index != owner.index);
+                let upserts = self.groups[first..]
+                    .iter()
+                    .position(is_of_effect)
+                    .filter(|_| step.has_left_list);
+                let place = upserts.map_or(self.groups.len(), |upserts| first + upserts);
+                self.groups.insert(place, Group::Rows(Vec::new()));
+                place
+            }
         };
-        if let PendingWrite::Write { rows, .. } = self.join(group, owner, work) {
-            rows.push(row);
+        if let Group::Rows(rows) = &mut self.groups[self.first_open] {
+            rows.push((owner, step));
         }
         Ok(())
     }
@@ -204,53 +205,25 @@ impl<'e> Writes<'e> {
         &mut self,
         conn: &mut Conn<'_>,
         owner: EventEffect<'e>,
-        statement_batch: &'e StatementBatch,
-        cells: &'e [Cell],
+        run: StatementsRun<'e>,
     ) -> Result<()> {
-        let can_batch = statement_batch.is_kept(conn);
+        let can_batch = run.statements.statement_batch.is_kept(conn);
         if !can_batch {
             // Buffering gains nothing here, and after a flush any error must be this event's.
             self.flush(conn).await?;
         }
         // Only the last group can be joined, because the statements must stay in order.
-        let last = self
-            .groups
-            .len()
-            .checked_sub(1)
-            .filter(|last| self.groups[*last].is_of(owner.effect));
-        let work = PendingWrite::Statements(statement_batch, Vec::new());
-        if let PendingWrite::Statements(_, rows) = self.join(last, owner, work) {
-            rows.push(values(cells));
+        match self.groups.last_mut() {
+            Some(Group::Statements(runs)) if std::ptr::eq(runs[0].1.statements, run.statements) => {
+                runs.push((owner, run))
+            }
+            _ => self.groups.push(Group::Statements(vec![(owner, run)])),
         }
         if can_batch {
             Ok(())
         } else {
             self.flush(conn).await
         }
-    }
-
-    /// Adds an event to a group, or to a new one with `work`. Returns the work that takes the event's row.
-    fn join(
-        &mut self,
-        group: Option<usize>,
-        owner: EventEffect<'e>,
-        work: PendingWrite<'e>,
-    ) -> &mut PendingWrite<'e> {
-        let EventEffect { index, effect } = owner;
-        if self.events.last() != Some(&index) {
-            self.events.push(index);
-        }
-        let group = group.unwrap_or_else(|| {
-            self.groups.push(Group {
-                effect,
-                work,
-                indexes: Vec::new(),
-            });
-            self.groups.len() - 1
-        });
-        let group = &mut self.groups[group];
-        group.indexes.push(index);
-        &mut group.work
     }
 
     /// Flushes and starts the timeout for an effect that runs directly. Call [`Self::end_unbuffered`] afterwards.
@@ -294,7 +267,7 @@ impl<'e> Writes<'e> {
         handler: &dyn Run,
         event: Event<()>,
     ) -> Result<StoredAnswer> {
-        let EventEffect { index, effect } = owner;
+        let EventEffect { index, effect, .. } = owner;
         let began = self.begin_unbuffered(conn, effect).await?;
         let timeout = effect.timeout().unwrap_or(self.timeout);
         let handled = if conn.is_local() {
@@ -336,52 +309,72 @@ impl<'e> Writes<'e> {
             return Ok(());
         }
         self.rows.clear();
-        let events = std::mem::take(&mut self.events);
-        let began = Instant::now();
-        let timeout = self
-            .groups
+        self.first_open = 0;
+        let (groups, began) = (std::mem::take(&mut self.groups), Instant::now());
+        let owners: Vec<Vec<EventEffect<'e>>> = groups.iter().map(Group::owners).collect();
+        let timeout = owners
             .iter()
-            .map(|group| group.effect.timeout())
-            .map(|own| own.unwrap_or(self.timeout))
+            .map(|owners| owners[0].effect.timeout().unwrap_or(self.timeout))
             .max();
-        conn.guard(timeout.unwrap_or(self.timeout), self.preempt_after);
-        for group in std::mem::take(&mut self.groups) {
-            let result = match &group.work {
-                PendingWrite::Write {
-                    write,
-                    is_guarded,
-                    rows,
-                } => write.run(conn, rows, *is_guarded).await,
-                PendingWrite::Statements(statement_batch, rows) => {
-                    statement_batch.run(conn, rows).await.map(|changed| {
-                        for (&index, has_changed) in group.indexes.iter().zip(changed) {
-                            if !has_changed {
-                                let effect = group.effect;
-                                self.unchanged.push(EventEffect { index, effect });
-                            }
-                        }
-                        WriteOutcome::Done
-                    })
-                }
+        let rows = owners.iter().map(Vec::len).sum();
+        conn.guard(
+            time_limit(timeout.unwrap_or(self.timeout), rows),
+            self.preempt_after,
+        );
+        let is_one_event = owners
+            .iter()
+            .flatten()
+            .all(|owner| owner.index == owners[0][0].index);
+        for (group, owners) in groups.into_iter().zip(owners) {
+            let written = match group {
+                Group::Rows(rows) => rows::run(conn, rows, &mut self.results).await,
+                Group::Statements(runs) => statements::run(conn, &runs, &mut self.results).await,
             };
-            let failure = match result {
-                Ok(WriteOutcome::Done) => continue,
-                Ok(WriteOutcome::BlockedByGuard) => guard_failure(group.effect),
-                Err(error) => group.failure(conn, error)?,
-            };
-            return Err(match events[..] {
-                [index] => Error::Effect { index, failure },
-                _ => Error::Together {
-                    places: group.indexes,
-                    failure,
-                },
-            });
+            if let Err(error) = written {
+                let needs_care = !self.is_careful
+                    && matches!(error, GroupError::Unresolvable(Unresolvable::Absent(_)));
+                let failure = error.into_failure(conn, owners[0].effect)?;
+                return Err(if is_one_event && !needs_care {
+                    Error::Effect {
+                        index: owners[0].index,
+                        failure,
+                    }
+                } else {
+                    Error::Together {
+                        places: owners.iter().map(|owner| owner.index).collect(),
+                        failure,
+                    }
+                });
+            }
         }
         conn.unguard();
         let took = began.elapsed();
         self.took += took;
         self.unattributed += took;
         Ok(())
+    }
+}
+
+impl GroupError {
+    fn into_failure(self, conn: &mut Conn<'_>, effect: &Effect) -> Result<Failure> {
+        let interruption = conn.unguard();
+        Ok(match self {
+            Self::Database(error, explained) => {
+                let failure = classify(effect.name(), error, interruption)?;
+                let message = explained.map(|explained| format!("{}: {explained}", effect.name()));
+                Failure {
+                    message: message.unwrap_or(failure.message),
+                    ..failure
+                }
+            }
+            Self::Unresolvable(Unresolvable::Refused(problem)) => refused(effect, &problem),
+            Self::Unresolvable(Unresolvable::Absent(problem)) | Self::Waits(problem) => Failure {
+                reason: Reason::WaitingForRow,
+                is_permanent: false,
+                ..refused(effect, &problem)
+            },
+            Self::BlockedByGuard => guard_failure(effect),
+        })
     }
 }
 
@@ -441,7 +434,11 @@ pub(super) fn blame_deferred_constraint(error: Error) -> Error {
     }
 }
 
-fn classify(culprit: &str, error: DbError, interruption: Option<Interruption>) -> Result<Failure> {
+pub(super) fn classify(
+    culprit: &str,
+    error: DbError,
+    interruption: Option<Interruption>,
+) -> Result<Failure> {
     let (reason, is_permanent) = match (error.kind(), interruption) {
         (DbErrorKind::Contended, _) => {
             return Err(Error::Store {

@@ -3,21 +3,26 @@
 use std::collections::BTreeMap;
 
 use sekali_db::{ParameterKind, WriteKind};
+use sekali_model::edition::Edition;
 use sekali_model::order::EffectOrder;
 use sekali_verify::{Missing, Span};
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, de};
 
 use super::predecessor::predecessor;
 use crate::sources::effect::{
     ColumnDefinition, Effect, EffectAction, EffectDefinition, FieldRefs, Kind, ParameterDefinition,
-    ValueDefinition,
+    ValueDefinition, ValuePath,
 };
 
 impl Effect {
     /// Validates the settings and creates the effect. The caller prefixes the error with the effect's configuration
     /// path.
     pub fn new(config: &EffectSettings) -> Result<Self, String> {
-        Self::from_definition(&definition(config.clone())?)
+        Self::from_settings(config, Edition::First)
+    }
+
+    pub(super) fn from_settings(config: &EffectSettings, edition: Edition) -> Result<Self, String> {
+        Self::from_definition(&definition(config.clone())?, edition)
     }
 
     /// Like [`Effect::new`], but takes the older [`EffectConfig`].
@@ -25,13 +30,14 @@ impl Effect {
         Self::new(&config.clone().into())
     }
 
-    /// Returns the kind of effect.
+    /// Returns the kind of effect. An update and a list count as upserts.
     pub fn kind(&self) -> EffectKind {
         match self.action() {
             EffectAction::Row(row) => match row.write.kind() {
-                WriteKind::Upsert => EffectKind::Upsert,
+                WriteKind::Upsert | WriteKind::Update => EffectKind::Upsert,
                 WriteKind::Delete => EffectKind::Delete,
             },
+            EffectAction::List(_) => EffectKind::Upsert,
             EffectAction::Statements(_) => EffectKind::Sql,
             EffectAction::Transition(_) => EffectKind::Transition,
             EffectAction::Message(_) => EffectKind::Message,
@@ -204,10 +210,12 @@ fn definition(settings: EffectSettings) -> Result<EffectDefinition, String> {
         columns: map_values(settings.columns, |column| ColumnDefinition {
             value: value(column.value),
             missing: column.missing,
+            insert_only: false,
+            if_null: None,
         }),
         parameters: map_values(settings.parameters, |parameter| ParameterDefinition {
             value: value(parameter.column),
-            kind: parameter.kind,
+            kind: Some(parameter.kind),
         }),
         name: settings.name,
         when: settings.when,
@@ -221,7 +229,12 @@ fn definition(settings: EffectSettings) -> Result<EffectDefinition, String> {
         to: settings.to,
         transform: settings.transform,
         topic: settings.topic,
-        state: settings.state,
+        state: settings
+            .state
+            .map(|from| ValueDefinition::new(from.into(), false)),
+        each: None,
+        parent: BTreeMap::new(),
+        no_row: None,
         values: settings.values,
         initial: settings.initial,
         transitions: settings.transitions,
@@ -238,26 +251,54 @@ fn map_values<T, U>(map: BTreeMap<String, T>, convert: fn(T) -> U) -> BTreeMap<S
 }
 
 fn value(ColumnConfig { from, optional }: ColumnConfig) -> ValueDefinition {
-    ValueDefinition { from, optional }
+    ValueDefinition::new(from.into(), optional)
 }
 
 // The released types are read as the engine's own. The patterns below name every field, so that a new one does not
 // compile until it is refused here. A released type cannot hold it.
 
-fn column_config(ValueDefinition { from, optional }: ValueDefinition) -> ColumnConfig {
-    ColumnConfig { from, optional }
+fn column_config<E: de::Error>(value: ValueDefinition) -> Result<ColumnConfig, E> {
+    let ValueDefinition {
+        from,
+        optional,
+        minor_units: None,
+        lookup: None,
+    } = value
+    else {
+        return Err(too_new());
+    };
+    let field = |path| match path {
+        ValuePath::Field(field) => Ok(field),
+        _ => Err(too_new()),
+    };
+    let from = FieldRefs(from.0.into_iter().map(field).collect::<Result<_, E>>()?);
+    Ok(ColumnConfig { from, optional })
+}
+
+fn too_new<E: de::Error>() -> E {
+    E::custom(
+        "this type cannot hold the setting; read a SourceDefinition, and use Source::from_definition",
+    )
 }
 
 impl<'de> Deserialize<'de> for ColumnConfig {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        ValueDefinition::deserialize(deserializer).map(column_config)
+        column_config(ValueDefinition::deserialize(deserializer)?)
     }
 }
 
 impl<'de> Deserialize<'de> for ColumnSettings {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let ColumnDefinition { value, missing } = Deserialize::deserialize(deserializer)?;
-        let value = column_config(value);
+        let ColumnDefinition {
+            value,
+            missing,
+            insert_only: false,
+            if_null: None,
+        } = Deserialize::deserialize(deserializer)?
+        else {
+            return Err(too_new());
+        };
+        let value = column_config(value)?;
         Ok(Self { value, missing })
     }
 }
@@ -265,7 +306,10 @@ impl<'de> Deserialize<'de> for ColumnSettings {
 impl<'de> Deserialize<'de> for ParameterConfig {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let ParameterDefinition { value, kind } = Deserialize::deserialize(deserializer)?;
-        let column = column_config(value);
-        Ok(Self { column, kind })
+        let column = column_config(value)?;
+        Ok(Self {
+            column,
+            kind: kind.unwrap_or_default(),
+        })
     }
 }

@@ -94,14 +94,37 @@ pub struct Held {
     pub received_at: i64,
 }
 
+/// The released type has no field for an event's context, so it is carried under this name in its headers.
+const CONTEXT: &str = ":context";
+
+fn with_context(headers: String, context: Option<String>) -> String {
+    let joined = context.and_then(|context| {
+        let mut all: serde_json::Map<_, _> = serde_json::from_str(&headers).ok()?;
+        all.insert(CONTEXT.to_owned(), context.into());
+        serde_json::to_string(&all).ok()
+    });
+    joined.unwrap_or(headers)
+}
+
+fn split_context(headers: &str) -> (String, Option<String>) {
+    let split = || {
+        let mut all: serde_json::Map<_, _> = serde_json::from_str(headers).ok()?;
+        let context = all.remove(CONTEXT)?.as_str().map(str::to_owned);
+        Some((serde_json::to_string(&all).ok()?, context))
+    };
+    split().unwrap_or_else(|| (headers.to_owned(), None))
+}
+
 impl From<NewEvent> for event::NewEvent {
     fn from(event: NewEvent) -> Self {
+        let (headers, context) = split_context(&event.headers);
         Self {
             origin: markers::origin(None, event.signature_valid, &event.payload_hash),
             is_signed: event.signature_valid == Some(true),
             allowed_effects: markers::allowed_effects(None, &event.headers),
             key_form: markers::key_form(None, &event.headers),
-            headers: event.headers,
+            context,
+            headers,
             scope: event.scope,
             event_id: event.event_id,
             event_type: event.event_type,
@@ -128,7 +151,7 @@ impl From<event::NewEvent> for NewEvent {
     fn from(event: event::NewEvent) -> Self {
         Self {
             signature_valid: markers::signature_valid(&event),
-            headers: markers::headers(&event).into_owned(),
+            headers: with_context(markers::headers(&event).into_owned(), event.context),
             scope: event.scope,
             event_id: event.event_id,
             event_type: event.event_type,

@@ -19,7 +19,7 @@ use crate::sources::source::{
 pub type SourceSettings = SourceDefinition<EffectSettings>;
 
 predecessor! {
-    SourceConfig of SourceSettings, without [wait_for_row, revision, api, reconcile] {
+    SourceConfig of SourceSettings, without [wait_for_row, revision, edition, api, reconcile] {
         id: String,
         path: Option<String>,
         preset: Option<String>,
@@ -64,7 +64,7 @@ predecessor! {
 impl Source {
     /// Validates the settings and creates the source.
     pub fn new(config: SourceSettings, resolve: Resolve<'_>) -> Result<Self> {
-        Self::with_effects(config, Effect::new, resolve)
+        Self::with_effects(config, Effect::from_settings, resolve)
     }
 
     /// Like [`Source::new`], but takes the older [`SourceConfig`].

@@ -3,13 +3,14 @@
 //! An effect is validated once, when its source is built. For each event it is then planned, which reads its values
 //! from the payload and needs no database. The worker runs the plan in the apply transaction.
 //!
-//! To add a kind, add it to `definition::Kind` and follow the compiler. No match on a kind, an action or a plan has a
-//! wildcard, so each place that has to decide something stops compiling.
+//! To add a kind, add it to `definition::Kind` and follow the compiler. No match that decides by kind has a wildcard,
+//! so each such place stops compiling.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::{Cell, Checked, StatementBatch, Value};
+use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
 use sekali_model::event::ClaimedEvent;
 use sekali_model::machine::Machine;
@@ -22,12 +23,22 @@ use crate::sources::handler::Run;
 use crate::sources::mapping::{Lookup, Rules};
 
 mod column;
+mod computed;
+mod context;
 mod definition;
 mod field;
 mod filter;
+mod key;
+mod list;
 mod message;
+mod money;
+mod needs;
+mod parameter;
+mod path;
 mod plan;
 mod privacy;
+mod readable;
+mod risks;
 mod row;
 mod samples;
 mod statements;
@@ -37,22 +48,29 @@ mod value;
 
 pub(crate) use column::ParameterDefinition;
 pub use column::{ColumnDefinition, ValueDefinition};
+pub(crate) use context::ContextPaths;
 use definition::ActionSettings;
 pub use definition::EffectDefinition;
 pub(crate) use definition::Kind;
 pub use field::{EventField, FieldRef, FieldRefs};
 use filter::FilterError;
 pub use filter::{Filter, FilterSandbox};
+pub use key::{KeyShape, RowId, RowKey, RowLookup, table_identity};
+pub(crate) use key::{Lookups, column_signature, digest};
+pub use list::{ListEffect, ListRows, MAX_LIST_LEN, ParentRow, PlannedList};
 pub(crate) use message::{MessageEffect, PlannedMessage};
-pub(crate) use plan::Plan;
-pub use row::{PlannedRow, RowEffect};
+pub(crate) use needs::{SourceEffects, check_needs};
+pub use path::{ValuePath, ValuePaths};
+pub use plan::Plan;
+pub(crate) use risks::between as risk_between;
+pub use row::{NoRow, PlannedRow, RowEffect};
 pub use sekali_db::ParameterKind;
 pub use sekali_model::pattern::matches_pattern;
 pub use sekali_verify::Missing;
-pub(crate) use statements::{PlannedStatements, Statements};
-pub use tables::OrderedTable;
-pub(crate) use transition::PlannedTransition;
-pub use transition::Transition;
+pub use statements::{PlannedStatements, Statements, TableWrite};
+pub use tables::{OrderedTable, Tables, WrittenTable};
+pub use transition::{PlannedTransition, Transition};
+use value::Reader;
 
 /// A validated effect with its SQL statements.
 #[derive(Clone, Debug)]
@@ -61,6 +79,8 @@ pub struct Effect {
     when: Vec<String>,
     condition: Option<Filter>,
     order: EffectOrder,
+    /// Whether the configuration says which order it wants.
+    has_written_order: bool,
     timeout: Option<Duration>,
     act: EffectAction,
 }
@@ -68,8 +88,10 @@ pub struct Effect {
 /// The part of an effect that depends on its kind.
 #[derive(Clone, Debug)]
 pub enum EffectAction {
-    /// Upserts or deletes a row.
+    /// Upserts, updates or deletes a row.
     Row(Arc<RowEffect>),
+    /// Keeps the rows of a list.
+    List(Arc<ListEffect>),
     /// Runs the user's SQL.
     Statements(Arc<Statements>),
     /// Advances a state machine.
@@ -88,20 +110,23 @@ pub(crate) fn values(cells: &[Cell]) -> Vec<Value<'_>> {
 impl Effect {
     /// Validates a definition and creates the effect. The caller prefixes the error with the effect's configuration
     /// path.
-    pub(crate) fn from_definition(config: &EffectDefinition) -> Result<Self, String> {
+    pub(crate) fn from_definition(
+        config: &EffectDefinition,
+        edition: Edition,
+    ) -> Result<Self, String> {
         let settings = config.action()?;
         if config.timeout.is_some_and(|timeout| timeout.0.is_zero()) {
             return Err("timeout must be greater than 0".into());
         }
         let act = match settings {
-            ActionSettings::Upsert(settings) => {
-                EffectAction::Row(RowEffect::upsert(&settings)?.into())
+            ActionSettings::Row(settings) => {
+                EffectAction::Row(RowEffect::build(&settings, false, edition)?.into())
             }
-            ActionSettings::Delete(settings) => {
-                EffectAction::Row(RowEffect::delete(&settings)?.into())
+            ActionSettings::List(from, settings) => {
+                EffectAction::List(ListEffect::build(&from, &settings, edition)?.into())
             }
             ActionSettings::Sql(settings) => {
-                EffectAction::Statements(Statements::build(&settings)?.into())
+                EffectAction::Statements(Statements::build(&settings, edition)?.into())
             }
             ActionSettings::Transition(settings) => {
                 EffectAction::Transition(Transition::build(&settings)?.into())
@@ -111,7 +136,7 @@ impl Effect {
             }
         };
         let order = config.order.unwrap_or(match act {
-            EffectAction::Row(_) => EffectOrder::LatestWins,
+            EffectAction::Row(_) | EffectAction::List(_) => EffectOrder::LatestWins,
             EffectAction::Statements(_)
             | EffectAction::Transition(_)
             | EffectAction::Message(_)
@@ -122,14 +147,46 @@ impl Effect {
                 "version_column cannot be used with order = \"none\"; remove one of them".into(),
             );
         }
-        Ok(Self {
+        let effect = Self {
+            has_written_order: config.order.is_some(),
             name: config.name.clone().unwrap_or_else(|| config.default_name()),
             when: config.when.clone(),
             condition: config.condition.as_deref().map(Filter::parse).transpose()?,
             order,
             timeout: config.timeout.map(Duration::from),
             act,
-        })
+        };
+        effect.check_items()?;
+        if edition >= Edition::Second {
+            effect.check_explicit()?;
+        }
+        Ok(effect)
+    }
+
+    /// Refuses a path into an element if there is no list.
+    fn check_items(&self) -> Result<(), String> {
+        match self.paths().into_iter().find(|path| path.reads_item()) {
+            Some(path) if self.list().is_none() => Err(format!(
+                "{path} reads an element of a list, so the effect needs each"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses statements that leave open how they are ordered, or what a missing row means.
+    fn check_explicit(&self) -> Result<(), String> {
+        let Some(statements) = self.statements() else {
+            return Ok(());
+        };
+        let order =
+            (!self.has_written_order).then(|| format!("order is missing; {}", risks::ORDER_ADVICE));
+        let no_row = statements
+            .lacks_no_row()
+            .then(|| format!("no_row is missing; {}", risks::NO_ROW_ADVICE));
+        match Vec::from_iter(order.into_iter().chain(no_row)) {
+            problems if problems.is_empty() => Ok(()),
+            problems => Err(problems.join(". Also, ")),
+        }
     }
 
     /// Wraps a handler in an effect, which also runs for stale events.
@@ -139,6 +196,7 @@ impl Effect {
             when,
             condition: None,
             order: EffectOrder::None,
+            has_written_order: true,
             timeout: None,
             act: EffectAction::Handler(handler),
         }
@@ -200,9 +258,13 @@ impl Effect {
             .is_some_and(|transition| transition.column.is_none())
     }
 
-    /// Returns whether it is an upsert or delete that follows the order of events. Running one again is harmless.
+    /// Returns whether it writes rows in the order of events. Running it again is harmless.
     pub(crate) fn is_ordered_row(&self) -> bool {
-        self.row().is_some() && self.order == EffectOrder::LatestWins
+        self.any_row().is_some() && self.order == EffectOrder::LatestWins
+    }
+
+    fn condition(&self) -> Option<&str> {
+        self.condition.as_ref().map(Filter::text)
     }
 
     /// Returns the part of the effect that depends on its kind.
@@ -211,11 +273,20 @@ impl Effect {
         &self.act
     }
 
-    /// Returns the row that it upserts or deletes.
+    /// Returns the one row that it upserts, updates or deletes.
     #[doc(hidden)]
     pub fn row(&self) -> Option<&RowEffect> {
+        self.any_row()
+            .filter(|_| self.list().is_none())
+            .map(Arc::as_ref)
+    }
+
+    /// Returns its one row, or the row of each element of its list.
+    #[doc(hidden)]
+    pub fn any_row(&self) -> Option<&Arc<RowEffect>> {
         match &self.act {
             EffectAction::Row(row) => Some(row),
+            EffectAction::List(list) => Some(list.row()),
             EffectAction::Statements(_)
             | EffectAction::Transition(_)
             | EffectAction::Message(_)
@@ -223,64 +294,109 @@ impl Effect {
         }
     }
 
+    /// Returns the list whose rows it keeps.
+    #[doc(hidden)]
+    pub fn list(&self) -> Option<&Arc<ListEffect>> {
+        if let EffectAction::List(list) = &self.act {
+            Some(list)
+        } else {
+            None
+        }
+    }
+
+    /// Returns the statements of an `sql` effect.
+    #[doc(hidden)]
+    pub fn statements(&self) -> Option<&Statements> {
+        if let EffectAction::Statements(statements) = &self.act {
+            Some(statements)
+        } else {
+            None
+        }
+    }
+
     /// Returns the transition that it takes.
     #[doc(hidden)]
     pub fn transition(&self) -> Option<&Transition> {
-        match &self.act {
-            EffectAction::Transition(transition) => Some(transition),
-            EffectAction::Row(_)
-            | EffectAction::Statements(_)
-            | EffectAction::Message(_)
-            | EffectAction::Handler(_) => None,
+        if let EffectAction::Transition(transition) = &self.act {
+            Some(transition)
+        } else {
+            None
         }
     }
 
     fn message(&self) -> Option<&MessageEffect> {
-        match &self.act {
-            EffectAction::Message(message) => Some(message),
-            EffectAction::Row(_)
-            | EffectAction::Statements(_)
-            | EffectAction::Transition(_)
-            | EffectAction::Handler(_) => None,
+        if let EffectAction::Message(message) = &self.act {
+            Some(message)
+        } else {
+            None
         }
     }
 
     /// Returns whether it runs Rust code, which gets the raw payload and may write any table.
-    pub(crate) fn is_handler(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_handler(&self) -> bool {
+        matches!(self.act, EffectAction::Handler(_))
+    }
+
+    /// Returns the key by which it names rows.
+    #[doc(hidden)]
+    pub fn key(&self) -> Option<&RowKey> {
         match &self.act {
-            EffectAction::Handler(_) => true,
-            EffectAction::Row(_)
-            | EffectAction::Statements(_)
-            | EffectAction::Transition(_)
-            | EffectAction::Message(_) => false,
+            EffectAction::Row(row) => Some(&row.key),
+            EffectAction::List(list) => Some(&list.row().key),
+            EffectAction::Statements(statements) => statements.row.as_ref().map(|(key, _)| key),
+            EffectAction::Transition(transition) => transition.key.as_ref(),
+            EffectAction::Message(_) | EffectAction::Handler(_) => None,
         }
     }
 
-    /// Returns the user-written SQL that the effect runs.
+    /// Lists the user-written SQL that the effect may run.
+    #[doc(hidden)]
+    pub fn all_statements(&self) -> impl Iterator<Item = &Statements> {
+        let steps = self
+            .transition()
+            .into_iter()
+            .flat_map(Transition::statements);
+        self.statements().into_iter().chain(steps)
+    }
+
     pub(crate) fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> {
-        let (own, steps) = match &self.act {
-            EffectAction::Statements(statements) => (Some(&statements.statement_batch), None),
-            EffectAction::Transition(transition) => (None, Some(transition.statement_batches())),
-            EffectAction::Row(_) | EffectAction::Message(_) | EffectAction::Handler(_) => {
-                (None, None)
+        self.all_statements()
+            .map(|statements| &statements.statement_batch)
+    }
+
+    /// Lists every value that it reads.
+    fn values(&self) -> Vec<&ValueDefinition> {
+        match &self.act {
+            EffectAction::Row(row) => row.columns().collect(),
+            EffectAction::List(list) => list.row().columns().chain([list.from()]).collect(),
+            EffectAction::Statements(statements) => statements.columns().collect(),
+            EffectAction::Transition(transition) => {
+                transition.columns().chain([&transition.state]).collect()
             }
-        };
-        own.into_iter().chain(steps.into_iter().flatten())
+            EffectAction::Message(message) => message.values().collect(),
+            EffectAction::Handler(_) => Vec::new(),
+        }
+    }
+
+    fn paths(&self) -> Vec<&ValuePath> {
+        self.values()
+            .into_iter()
+            .flat_map(ValueDefinition::paths)
+            .collect()
     }
 
     /// Returns the checks to run against the schema, each with the path of its setting.
     pub(crate) fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, Checked)> {
         match &self.act {
             EffectAction::Row(row) => {
-                let samples = row
-                    .columns()
-                    .map(|column| samples::samples(column, payloads))
-                    .collect();
-                vec![(
-                    String::new(),
-                    Checked::Write(Box::new(row.write.clone()), samples),
-                )]
+                let write = Checked::Write(Box::new(row.write.clone()), row.samples(payloads));
+                [(String::new(), write)]
+                    .into_iter()
+                    .chain(row.lookup_checks())
+                    .collect()
             }
+            EffectAction::List(list) => list.checks(payloads),
             EffectAction::Statements(statements) => statements.checks(),
             EffectAction::Transition(transition) => transition.checks(),
             EffectAction::Message(_) | EffectAction::Handler(_) => Vec::new(),
@@ -324,15 +440,20 @@ impl Effect {
     pub(crate) fn has_filter(&self) -> bool {
         self.condition.is_some()
             || self
+                .paths()
+                .iter()
+                .any(|path| matches!(path, ValuePath::Jq(_)))
+            || self
                 .message()
                 .is_some_and(|message| message.transform.is_some())
     }
 
     /// Returns whether a column would get text that cannot be stored, because it has an unpaired surrogate or a NUL.
     pub(crate) fn has_unwritable_text(&self, lookup: &Lookup<'_>) -> bool {
-        let is_unwritable = |column: &ValueDefinition| value::is_unwritable(lookup, column);
+        let is_unwritable = |value: &ValueDefinition| value.is_unwritable(lookup);
         match &self.act {
             EffectAction::Row(row) => row.columns().any(is_unwritable),
+            EffectAction::List(list) => list.row().columns().any(is_unwritable),
             EffectAction::Statements(statements) => statements.columns().any(is_unwritable),
             EffectAction::Transition(transition) => transition.columns().any(is_unwritable),
             EffectAction::Message(_) | EffectAction::Handler(_) => false,
@@ -342,18 +463,13 @@ impl Effect {
     /// Returns the keys, columns, parameters and states that are read from the body, each with its configured paths.
     #[doc(hidden)]
     pub fn body_fields(&self) -> Vec<(String, &ValueDefinition)> {
-        let columns: Vec<_> = match &self.act {
-            EffectAction::Row(row) => row.columns().collect(),
-            EffectAction::Statements(statements) => statements.columns().collect(),
-            EffectAction::Transition(transition) => {
-                transition.columns().chain([&transition.state]).collect()
-            }
-            EffectAction::Message(_) | EffectAction::Handler(_) => Vec::new(),
-        };
-        columns
+        let values = self
+            .values()
             .into_iter()
-            .filter(|column| column.reads_body())
-            .map(|column| (value::describe_sources(column), column))
+            .filter(|_| self.message().is_none());
+        values
+            .filter(|value| value.reads_body())
+            .map(|value| (value.from.to_string(), value))
             .collect()
     }
 
@@ -368,20 +484,24 @@ impl Effect {
                 retry_after: None,
             });
         }
-        match &self.act {
-            EffectAction::Row(row) => row.plan(event, lookup).map(Plan::Row),
-            EffectAction::Statements(statements) => {
-                statements.plan(event, lookup).map(Plan::Statements)
+        let reader = &Reader::new(event, lookup);
+        let planned = match &self.act {
+            EffectAction::Row(row) => row.plan(reader).map(Plan::Row),
+            EffectAction::List(list) => list.plan(reader).map(Plan::List),
+            EffectAction::Statements(statements) => statements.plan(reader).map(Plan::Statements),
+            EffectAction::Transition(transition) => transition.plan(reader).map(Plan::Transition),
+            EffectAction::Message(message) => {
+                return message
+                    .plan(reader)
+                    .map(Plan::Message)
+                    .map_err(|error| self.filter_failed(&error));
             }
-            EffectAction::Transition(transition) => {
-                transition.plan(event, lookup).map(Plan::Transition)
-            }
-            EffectAction::Message(message) => message
-                .plan(event, lookup)
-                .map(Plan::Message)
-                .map_err(|error| self.filter_failed(&error)),
             EffectAction::Handler(handler) => Ok(Plan::Handler(handler.clone())),
-        }
+        };
+        planned.map_err(|failure| Failure {
+            message: format!("{}: {}", self.name, failure.message),
+            ..failure
+        })
     }
 }
 

@@ -46,7 +46,7 @@ pub struct ForwardConfig {
 
 /// The settings of a forward.
 #[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(from = "WrittenForward")]
 #[non_exhaustive]
 pub struct ForwardSettings {
     /// The application's URL.
@@ -56,17 +56,58 @@ pub struct ForwardSettings {
     /// How long the application may take (10s).
     pub timeout: Option<Span>,
     /// Whether the URL's host name may resolve to a private address.
-    #[serde(default)]
     pub allow_private: bool,
     /// The 4xx statuses that are permanent refusals. Any other status except 2xx is then a failed attempt. Without a
     /// list, most 4xx statuses are final.
-    #[serde(rename = "final")]
     pub final_statuses: Option<Vec<u16>>,
     /// How the `Idempotency-Key` of new events is derived.
-    #[serde(default)]
     pub idempotency_key: IdempotencyKey,
     /// How header values are encoded (UTF-8 by default).
     pub header_encoding: Option<HeaderEncoding>,
+    /// Whether `idempotency_key` is written, so that an edition does not replace it.
+    has_written_key: bool,
+}
+
+/// The keys of [`ForwardSettings`] as they are written.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WrittenForward {
+    url: String,
+    secret: String,
+    timeout: Option<Span>,
+    #[serde(default)]
+    allow_private: bool,
+    #[serde(rename = "final")]
+    final_statuses: Option<Vec<u16>>,
+    idempotency_key: Option<IdempotencyKey>,
+    header_encoding: Option<HeaderEncoding>,
+}
+
+impl From<WrittenForward> for ForwardSettings {
+    fn from(written: WrittenForward) -> Self {
+        Self {
+            url: written.url,
+            secret: written.secret,
+            timeout: written.timeout,
+            allow_private: written.allow_private,
+            final_statuses: written.final_statuses,
+            idempotency_key: written.idempotency_key.unwrap_or_default(),
+            header_encoding: written.header_encoding,
+            has_written_key: written.idempotency_key.is_some(),
+        }
+    }
+}
+
+impl ForwardSettings {
+    /// Fills in the defaults of edition 2.
+    #[doc(hidden)]
+    pub fn apply_second_edition(&mut self) {
+        self.final_statuses.get_or_insert_default();
+        self.header_encoding.get_or_insert(HeaderEncoding::Percent);
+        if !self.has_written_key {
+            self.idempotency_key = IdempotencyKey::Scoped;
+        }
+    }
 }
 
 impl From<ForwardConfig> for ForwardSettings {
@@ -79,6 +120,7 @@ impl From<ForwardConfig> for ForwardSettings {
             final_statuses: None,
             idempotency_key: IdempotencyKey::default(),
             header_encoding: None,
+            has_written_key: false,
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Maps a source's payloads to event fields such as id, type, entity and version.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
 use sekali_model::event::Provenance;
@@ -36,6 +38,8 @@ pub struct Mapping {
     pub(crate) source_url: Vec<ValueSource>,
     pub(crate) content_hash: Vec<ValueSource>,
     pub(crate) times: TimeFormats,
+    /// The currencies in which the provider's minor units differ from ISO 4217.
+    pub(crate) currency_exponents: BTreeMap<String, u8>,
     pub decode: Decode,
     pub(crate) batch: Vec<Pattern>,
     pub(crate) batch_when: Vec<Condition>,
@@ -143,6 +147,7 @@ impl Mapping {
         read(Lookup {
             view: view.with_json(lineage, inner.as_ref()),
             times: &self.times,
+            currency_exponents: &self.currency_exponents,
         })
     }
 

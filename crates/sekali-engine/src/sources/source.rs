@@ -16,12 +16,13 @@ use sekali_model::headers::KeptHeaders;
 use sekali_model::order::{EqualVersion, RULES, Rule, Tie};
 use sekali_model::reason::Outcome;
 use sekali_model::retry::Retry;
+use sekali_model::warning::{Warning, WarningCode};
 use sekali_verify::{
     Handshake, KeyDocuments, Pointer, Preset, Rejection, Request, Scheme, Sequence, Verified,
     Verifier, Verify, Window, signs_places,
 };
 
-use crate::sources::effect::{Effect, OrderedTable};
+use crate::sources::effect::{ContextPaths, Effect, OrderedTable};
 use crate::sources::forward::Forward;
 use crate::sources::handler::Handler;
 use crate::sources::mapping::Mapping;
@@ -36,6 +37,7 @@ mod verification;
 
 pub use addresses::{Addresses, Network};
 pub use api::{ApiSettings, ReconcileSettings};
+use config::BuildEffect;
 pub use config::SourceDefinition;
 pub use sekali_model::answers::{Answers, default_status};
 pub use sekali_model::fingerprint::FingerprintRule;
@@ -118,6 +120,8 @@ pub struct Source {
     pub(crate) sync_lease: Option<Duration>,
     /// How long an event waits for a row that it needs.
     pub(crate) wait_for_row: Duration,
+    /// The values that its effects read from parts of the request that are not stored.
+    pub(crate) context: ContextPaths,
     ordered_tables: OnceLock<Vec<OrderedTable>>,
     max_body: Option<usize>,
     methods: Vec<Method>,
@@ -130,18 +134,18 @@ pub struct Source {
 }
 
 impl Source {
-    /// Validates a definition and creates the source.
-    #[doc(hidden)]
+    /// Validates a definition and creates the source. Unlike [`Source::new`], it takes every key of the config file.
     pub fn from_definition(config: SourceDefinition, resolve: Resolve<'_>) -> Result<Self> {
         Self::with_effects(config, Effect::from_definition, resolve)
     }
 
     /// Creates a source whose effects are validated by `build`.
     pub(crate) fn with_effects<E>(
-        config: SourceDefinition<E>,
-        build: fn(&E) -> std::result::Result<Effect, String>,
+        mut config: SourceDefinition<E>,
+        build: BuildEffect<E>,
         resolve: Resolve<'_>,
     ) -> Result<Self> {
+        config.apply_edition();
         config.check_names()?;
         let preset = config.preset()?;
         let rules = config.rules(preset)?;
@@ -155,7 +159,9 @@ impl Source {
         let effects = config.effects(build, &rules)?;
         config.check_order(&effects, &rules)?;
         let has_transitions = effects.iter().any(|effect| effect.machine().is_some());
-        let mapping = config.mapping(rules);
+        let mapping = config.mapping(rules, preset);
+        let kept_headers = config.kept_headers(&mapping)?;
+        config.check_paths(&effects, &mapping, &kept_headers)?;
         let id: Arc<str> = config.id.as_str().into();
         let sync_lease = config.sync_lease(mapping.has_batches())?;
         let sender = Arc::new(Sender {
@@ -177,6 +183,7 @@ impl Source {
             id,
             sender,
             path: config.path.clone().unwrap_or_else(|| config.id.clone()),
+            context: ContextPaths::of(&effects, &kept_headers),
             effects,
             unusable: config.unusable.unwrap_or_default(),
             strict_expiry: config.strict_expiry,
@@ -189,7 +196,7 @@ impl Source {
             work: config.work()?,
             retry: config.retry(),
             rate_limit: config.rate_limit,
-            kept_headers: config.kept_headers(&mapping)?,
+            kept_headers,
             mapping,
             handshakes: config.handshake.clone().unwrap_or_default(),
             confirm_handshakes: config.confirm_handshakes,
@@ -393,17 +400,40 @@ impl Source {
 
     /// Returns the checks of all effects' statements against the database.
     pub fn checks(&self) -> impl Iterator<Item = Check> {
+        self.checks_by_effect().map(|(_, check)| check)
+    }
+
+    /// Returns each of those checks with its effect.
+    #[doc(hidden)]
+    pub fn checks_by_effect(&self) -> impl Iterator<Item = (&Effect, Check)> {
         let payloads = self.preset.map(Preset::payloads);
         self.effects
             .iter()
             .enumerate()
             .flat_map(move |(index, effect)| {
                 let field = format!("source.{}.effect[{index}]", self.id);
-                effect
-                    .checks(payloads.as_ref())
-                    .into_iter()
-                    .map(move |(setting, checked)| Check::new(format!("{field}{setting}"), checked))
+                let checks = effect.checks(payloads.as_ref()).into_iter();
+                checks.map(move |(setting, checked)| {
+                    (effect, Check::new(format!("{field}{setting}"), checked))
+                })
             })
+    }
+
+    /// Lists the risks of each of its effects that need no database to be seen.
+    pub(crate) fn risks(&self) -> impl Iterator<Item = Warning> {
+        self.effects.iter().flat_map(|effect| {
+            let unreadable = effect
+                .unreadable_paths(&self.mapping, &self.kept_headers)
+                .into_iter()
+                .map(|problem| {
+                    Warning::new(
+                        WarningCode::UnreadablePath,
+                        format!("{}: {problem}", effect.name()),
+                    )
+                    .about(effect.name())
+                });
+            effect.risks().into_iter().chain(unreadable)
+        })
     }
 
     /// Returns the tables that its effects write in the order of events.

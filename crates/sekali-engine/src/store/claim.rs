@@ -17,7 +17,7 @@ use super::queue::{EVENTS, MESSAGES, Queue};
 use super::scheduled::ScheduledRow;
 
 /// Timeout for a worker's bookkeeping transactions. Much shorter than a lease.
-pub(super) const WORKER_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const WORKER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of chunks that a claim considers per source.
 const MAX_CHUNKS: i64 = 64;
 

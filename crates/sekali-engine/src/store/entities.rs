@@ -7,6 +7,7 @@ use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
 use sekali_db::{Conn, Kind, Value};
 use sekali_model::event::EntityKey;
 use sekali_model::order::Position;
+use sekali_model::order::origins::Origins;
 
 /// An entity's stored state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,14 +16,38 @@ pub struct EntityState {
     pub position: Option<Position>,
     /// Whether its last effect was a delete.
     pub is_deleted: bool,
-    /// Whether an operator cleared its position and no event has been applied since.
-    pub(crate) was_reset: bool,
+    /// When an operator cleared its position, if no event has been applied since.
+    pub reset_at: Option<i64>,
+    /// Whether its own rows have origins of their own, because another entity wrote one.
+    pub is_shared: bool,
     /// Its state machine's current state, if that is stored in this row.
     pub machine_state: Option<String>,
-    /// Which events gave the columns their values, as [`Origins`](sekali_model::order::origins::Origins) stores it.
+    /// Which events gave the columns their values, as [`Origins`] stores it.
     pub origins: Option<String>,
     /// Whether this transaction changed it, so that it must be saved.
     pub has_moved: bool,
+}
+
+impl EntityState {
+    /// Decodes its origins.
+    pub fn origins(&self) -> Origins {
+        let mut origins = Origins::decode(
+            self.origins.as_deref(),
+            self.position.as_ref(),
+            self.is_deleted,
+        );
+        origins.epoch = self.reset_at.or(origins.epoch);
+        origins
+    }
+
+    /// Replaces its origins. `tables` names the tables that its source writes in order.
+    pub fn set_origins<'t>(&mut self, origins: Origins, tables: impl Iterator<Item = &'t str>) {
+        self.origins = self
+            .position
+            .as_ref()
+            .and_then(|last| origins.encode(last, self.is_deleted, tables));
+        self.has_moved = true;
+    }
 }
 
 const KEY: &[Kind] = &[Kind::Key, Kind::Key, Kind::Key, Kind::Key];
@@ -43,7 +68,7 @@ static LOCK: Select = by_key().locking();
 
 const fn by_key() -> Select {
     Select::new(
-        "version, occurred_at, type_rank, last_event_id, deleted, reset_at, state, origins",
+        "version, occurred_at, type_rank, last_event_id, deleted, reset_at, state, origins, shared_at",
         "webhook_entities",
         "source = {0} and scope = {1} and entity_type = {2} and entity_id = {3}",
         KEY,
@@ -112,9 +137,10 @@ async fn select(
         let state = EntityState {
             position,
             is_deleted: row.get("deleted")?,
-            was_reset: row.get::<Option<i64>>("reset_at")?.is_some(),
+            reset_at: row.get("reset_at")?,
             machine_state: row.get("state")?,
             origins: row.get("origins")?,
+            is_shared: row.get::<Option<i64>>("shared_at")?.is_some(),
             has_moved: false,
         };
         Ok((index, state))

@@ -391,15 +391,21 @@ static PAYLOADS: Insert = Insert::new(
         ("seq", Kind::Int),
         ("headers", Kind::Text),
         ("body", Kind::Bytes),
+        ("context", Kind::Text),
     ],
     OnConflict::Fail,
 );
 
 fn payloads<'d>(stored: &[(i64, &'d Delivery)], headers: &'d [Cow<'_, str>]) -> BulkWrite<'d> {
-    let mut rows = Rows::with_capacity(3, stored.len());
+    let mut rows = Rows::with_capacity(4, stored.len());
     for ((seq, delivery), headers) in stored.iter().zip(headers) {
         let body = Value::Bytes(&delivery.event.body);
-        rows.push([(*seq).into(), Value::Text(headers), body]);
+        rows.push([
+            (*seq).into(),
+            Value::Text(headers),
+            body,
+            delivery.event.context.as_deref().into(),
+        ]);
     }
     BulkWrite::insert(&PAYLOADS, rows)
 }

@@ -251,7 +251,7 @@ static EVENTS: Select = Select::new(
     "i.processing_status, i.lease_token, i.next_attempt_at, i.source_version, i.occurred_at, i.type_rank, i.event_id, \
      p.headers, i.seq, i.received_at, i.source, i.scope, i.event_type, i.entity_type, i.entity_id, i.content_hash, \
      i.fingerprint, i.payload_hash, i.attempts, i.status_reason, i.bypass_equal, i.allowed_effects, i.key_form, \
-     i.traceparent, p.body, i.response",
+     i.traceparent, p.body, p.context, i.response",
     "webhook_inbox i left join webhook_payloads p on p.seq = i.seq",
     "i.seq = {0}",
     &[Kind::Int],
@@ -324,6 +324,7 @@ fn claimed(
     let marked = headers.as_deref().unwrap_or_default();
     let (seq, received_at): (i64, i64) = (row.get("seq")?, row.get("received_at")?);
     let due_at = taken.due_at.get(&seq).copied().unwrap_or(received_at);
+    let response: Option<Vec<u8>> = row.get("response")?;
     Ok(ClaimedEvent {
         seq,
         source: row.get("source")?,
@@ -358,10 +359,9 @@ fn claimed(
             .get::<Option<Vec<u8>>>("body")?
             .filter(|_| headers.is_some()),
         headers: headers.unwrap_or_default(),
+        context: row.get("context")?,
         private: Private::default(),
-        stored_answer: row
-            .get::<Option<Vec<u8>>>("response")?
-            .as_deref()
-            .and_then(StoredAnswer::from_bytes),
+        stored_answer: response.as_deref().and_then(StoredAnswer::from_bytes),
+        early_refusal: response.as_deref().and_then(StoredAnswer::from_early_bytes),
     })
 }

@@ -104,13 +104,10 @@ macro_rules! overtaken_message {
     };
 }
 
-/// The error of an overtaken event.
-pub(crate) const OVERTAKEN_MESSAGE: &str = overtaken_message!();
-
 /// The SQL condition that a row of `webhook_inbox` is a dead letter because it was overtaken. It is never null.
 ///
-/// Nothing clears `overtaken_at`, since an old node would not. But every node sets `processed_at` when it finishes an
-/// event, so the two differ after any later attempt.
+/// Only older nodes make such dead letters. Nothing clears `overtaken_at`, but every node sets `processed_at` when it finishes
+/// an event, so the two differ after any later attempt.
 pub const IS_OVERTAKEN: &str = concat!(
     "(processing_status = 'dead_letter' and coalesce(overtaken_at = processed_at or error_message = '",
     overtaken_message!(),

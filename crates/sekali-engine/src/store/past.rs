@@ -28,6 +28,25 @@ pub async fn find_event_seq(
         .step("find an event by its id")
 }
 
+/// Returns an event's entity and status. The entity's id is empty if it has none.
+pub async fn find_entity(
+    conn: &mut Conn<'_>,
+    seq: i64,
+) -> Result<Option<(EntityKey, Option<Status>)>> {
+    const ENTITY: &str = "select source, scope, entity_type, entity_id, processing_status from webhook_inbox where seq = ?";
+    let values = [seq.into()];
+    let found = conn.query_one(ENTITY, &values, |row| {
+        let key = EntityKey {
+            source: row.get::<String>("source")?.into(),
+            scope: row.get("scope")?,
+            entity_type: row.get("entity_type")?,
+            entity_id: row.get("entity_id")?,
+        };
+        Ok((key, row.get("processing_status")?))
+    });
+    found.await.step("read an event")
+}
+
 /// Reads an event and its body, regardless of status. Returns `None` if it was pruned.
 pub async fn find_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<ClaimedEvent>> {
     Ok(event(conn, seq).await?.map(|(_, event)| event))

@@ -18,6 +18,7 @@ use super::attempts::{self, Attempt};
 use super::chunks::{ChunkRemainder, EncodedChunk};
 use super::claim::WORKER_TIMEOUT;
 use super::entities::{self, EntityState};
+use super::origins::{self, ChangedOrigins};
 use super::outbox;
 use super::positions::{self, PositionRow, wake_followers};
 use super::queue::EVENTS;
@@ -137,29 +138,14 @@ pub(crate) async fn settle<'s>(
     }
 }
 
-/// Records that an event was overtaken. The same transaction must settle it as a dead letter, with the same `now_ms`.
-pub(crate) async fn mark_overtaken(conn: &mut Conn<'_>, seq: i64, now_ms: i64) -> Result<()> {
-    const STEP: &str = "mark an event as overtaken";
-    const MARK: &str = "update webhook_inbox set overtaken_at = ? where seq = ?";
-    // A role that was created with the grants of 0.1.1 may lack the column. Then the event's marker has to do.
-    if conn
-        .may_update("webhook_inbox", "overtaken_at")
-        .await
-        .step(STEP)?
-    {
-        conn.execute(MARK, &[now_ms.into(), seq.into()])
-            .await
-            .step(STEP)?;
-    }
-    Ok(())
-}
-
 /// Everything to write after an attempt to apply a batch of events.
 pub(crate) struct AttemptResults<'e> {
     pub(crate) settlements: Vec<&'e Settlement>,
     pub(crate) attempts: &'e [Attempt],
     /// The entities' new states, or `None` if nothing was applied.
     pub(crate) entities: Option<&'e BTreeMap<EntityKey, EntityState>>,
+    /// The shared rows and lists that have changed.
+    pub(crate) origins: &'e [ChangedOrigins<'e>],
     /// Events to add to the position index.
     pub(crate) positions: Vec<PositionRow<'e>>,
     /// The remainders of the events' chunks. Their leases are extended to `until`.
@@ -185,6 +171,7 @@ impl AttemptResults<'_> {
             positions::record(self.positions.into_iter()),
             answers::complete(self.answers),
             outbox::queue(self.messages),
+            origins::save(self.origins, now_ms),
         ];
         changes.extend(self.entities.map(|states| entities::save(states, now_ms)));
         let changed = conn.change_all(&changes).await.step("settle events")?;
@@ -242,6 +229,7 @@ impl Transaction for RecordFailure {
             settlements: vec![&settlement],
             attempts: self.attempt.as_slice(),
             entities: None,
+            origins: &[],
             positions: position.into_iter().collect(),
             left: &self.left,
             until: now.saturating_add(self.lease_ms),

@@ -1,8 +1,9 @@
-//! Tracks the origin of each column: the event that set its value. Pure.
+//! The origins of the rows that one entity writes, as `webhook_entities.origins` stores them. Pure.
 //!
-//! Each column has the newest value that any event gave it. By default, its origin is the newest event that wrote the
-//! row, and that event is the entity's last. Only exceptions are stored, so nothing is stored if the last event set
-//! every column.
+//! They decide about the entity's own rows. They are kept for its other rows too, since older nodes know no other order.
+//!
+//! By default, a column's origin is the newest event that wrote the row, and that event is the entity's last. Only exceptions
+//! are stored, so nothing is stored if the last event set every column.
 //!
 //! # Example
 //!
@@ -30,38 +31,57 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Position;
+use super::row::{RowChange, RowOrigins, WriteExtent};
 
 /// The index of an event in [`Origins`], or `None` if no event gave the value.
-type Origin = Option<usize>;
+type Index = Option<usize>;
 
 /// The entity's last event, which comes first in stored origins.
-const LAST: Origin = Some(0);
+const LAST: Index = Some(0);
 
 /// The origins of one entity's columns.
 #[derive(Debug, Default)]
 pub struct Origins {
     events: Vec<Position>,
-    /// The origin of every column in the tables that are not listed.
-    unlisted: Origin,
-    tables: BTreeMap<String, RowOrigins>,
+    /// The row of each table that is not listed.
+    unlisted: TableRow,
+    tables: BTreeMap<String, TableRow>,
+    /// The tables whose rows have origins of their own, each with the newest event that wrote it before they had.
+    ///
+    /// An older node drops this field when it applies an event, so that all events up to its own count as unrecorded again.
+    shared: BTreeMap<String, Index>,
+    /// When the entity was last reset.
+    pub epoch: Option<i64>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
-struct RowOrigins {
+/// The origins of the row in one table.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct TableRow {
     /// The newest event that wrote or deleted the row.
-    newest: Origin,
+    newest: Index,
     /// The origins of the columns that `newest` did not set.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    older: BTreeMap<String, Origin>,
+    older: BTreeMap<String, Index>,
+    presence: Index,
+    is_deleted: bool,
+    /// The newest delete. It is the origin of the columns that only other sources write.
+    wiped: Index,
 }
 
-impl RowOrigins {
-    fn of_column(&self, column: &str) -> Origin {
-        self.older.get(column).copied().unwrap_or(self.newest)
+impl TableRow {
+    fn all_from(origin: Index, is_deleted: bool) -> Self {
+        Self {
+            newest: origin,
+            older: BTreeMap::new(),
+            presence: origin,
+            is_deleted: is_deleted && origin.is_some(),
+            wiped: origin.filter(|_| is_deleted),
+        }
     }
 
-    fn iter_mut(&mut self) -> impl Iterator<Item = &mut Origin> {
-        self.older.values_mut().chain([&mut self.newest])
+    fn iter_mut(&mut self) -> impl Iterator<Item = &mut Index> {
+        self.older
+            .values_mut()
+            .chain([&mut self.newest, &mut self.presence, &mut self.wiped])
     }
 }
 
@@ -70,8 +90,53 @@ impl RowOrigins {
 struct StoredOrigins {
     events: Vec<StoredPosition>,
     #[serde(rename = "rest")]
-    unlisted: Origin,
-    tables: BTreeMap<String, RowOrigins>,
+    unlisted: Index,
+    /// Whether the rows of unlisted tables are deleted, if the entity's tombstone does not say so.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rest_deleted: Option<bool>,
+    tables: BTreeMap<String, StoredRow>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    shared: BTreeMap<String, Index>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    epoch: Option<i64>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredRow {
+    newest: Index,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    older: BTreeMap<String, Index>,
+    /// The newest upsert or delete, and whether it is a delete. By default it is `newest`, and the entity's tombstone decides.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    presence: Option<(Index, bool)>,
+    /// The newest delete, if the row was created again after it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    wiped: Index,
+}
+
+impl StoredRow {
+    fn of(row: TableRow, is_deleted: bool) -> Self {
+        let usual = TableRow::all_from(row.newest, is_deleted);
+        let presence = (row.presence, row.is_deleted);
+        Self {
+            newest: row.newest,
+            older: row.older,
+            presence: (presence != (usual.presence, usual.is_deleted)).then_some(presence),
+            wiped: row.wiped.filter(|_| !row.is_deleted),
+        }
+    }
+
+    fn into_row(self, is_deleted: bool) -> TableRow {
+        let usual = TableRow::all_from(self.newest, is_deleted);
+        let (presence, is_deleted) = self.presence.unwrap_or((usual.presence, usual.is_deleted));
+        TableRow {
+            newest: self.newest,
+            older: self.older,
+            presence,
+            is_deleted,
+            wiped: if is_deleted { presence } else { self.wiped },
+        }
+    }
 }
 
 /// Version, time, rank and id.
@@ -102,7 +167,7 @@ struct Renumbering<'e> {
 }
 
 impl Renumbering<'_> {
-    fn renumber(&mut self, origin: Origin) -> Origin {
+    fn renumber(&mut self, origin: Index) -> Index {
         let event = self.old.get(origin?)?;
         let known = self.new.iter().position(|known| *known == event);
         known.or_else(|| {
@@ -117,48 +182,41 @@ pub struct IncomingEvent(Vec<bool>);
 
 impl IncomingEvent {
     /// Returns the event as an origin. It comes directly after the events that it was compared with.
-    fn origin(&self) -> Origin {
-        Some(self.0.len())
+    fn origin(&self) -> usize {
+        self.0.len()
     }
 
     /// Returns whether it may overwrite a value. That includes its own values, since its effects run in sequence.
-    fn overwrites(&self, origin: Origin) -> bool {
-        origin
-            .and_then(|index| self.0.get(index))
-            .is_none_or(|is_newer| *is_newer)
+    pub fn overwrites(&self, origin: &usize) -> bool {
+        self.0.get(*origin).is_none_or(|is_newer| *is_newer)
     }
-}
-
-/// How much of a row an event may write.
-#[derive(Debug, PartialEq, Eq)]
-pub enum WriteExtent<'t> {
-    /// All its columns, since no newer event wrote the row.
-    Row,
-    /// These columns only, which may be none.
-    Columns(Vec<&'t str>),
 }
 
 impl Origins {
-    /// Decodes the stored origins of an entity whose last event is `last`.
-    pub fn decode(json: Option<&str>, last: Option<&Position>) -> Self {
+    /// Decodes the stored origins of an entity whose last event is `last`. `is_deleted` is its tombstone.
+    pub fn decode(json: Option<&str>, last: Option<&Position>, is_deleted: bool) -> Self {
         json.and_then(|json| serde_json::from_str::<StoredOrigins>(json).ok())
             .map(|stored| Self {
                 events: stored.events.into_iter().map(Position::from).collect(),
-                unlisted: stored.unlisted,
-                tables: stored.tables,
+                unlisted: TableRow::all_from(
+                    stored.unlisted,
+                    stored.rest_deleted.unwrap_or(is_deleted),
+                ),
+                tables: stored
+                    .tables
+                    .into_iter()
+                    .map(|(table, row)| (table, row.into_row(is_deleted)))
+                    .collect(),
+                shared: stored.shared,
+                epoch: stored.epoch,
             })
             // A reset, or a node of an earlier release, changes the position without updating the origins.
             .filter(|origins| origins.events.first() == last)
-            .unwrap_or_else(|| Self::all_from(last))
-    }
-
-    /// Creates the default origins, in which the last event set every column.
-    fn all_from(last: Option<&Position>) -> Self {
-        Self {
-            events: last.cloned().into_iter().collect(),
-            unlisted: last.and(LAST),
-            tables: BTreeMap::new(),
-        }
+            .unwrap_or_else(|| Self {
+                events: last.cloned().into_iter().collect(),
+                unlisted: TableRow::all_from(last.and(LAST), is_deleted),
+                ..Self::default()
+            })
     }
 
     /// Encodes the origins of an entity whose last event is now `last`. Returns `None` if that event set every column.
@@ -167,6 +225,7 @@ impl Origins {
     pub fn encode<'t>(
         mut self,
         last: &Position,
+        is_deleted: bool,
         mut all_tables: impl Iterator<Item = &'t str>,
     ) -> Option<String> {
         let mut events = Renumbering {
@@ -174,24 +233,40 @@ impl Origins {
             new: vec![last],
         };
         // If every table is listed, any origin will do for the others. The last event costs nothing to store.
+        let usual = TableRow::all_from(LAST, is_deleted);
         let unlisted = if all_tables.all(|table| self.tables.contains_key(table)) {
-            LAST
+            usual.clone()
         } else {
-            events.renumber(self.unlisted)
+            TableRow::all_from(
+                events.renumber(self.unlisted.newest),
+                self.unlisted.is_deleted,
+            )
         };
-        for origin in self.tables.values_mut().flat_map(RowOrigins::iter_mut) {
+        let origins = self.tables.values_mut().flat_map(TableRow::iter_mut);
+        for origin in origins.chain(self.shared.values_mut()) {
             *origin = events.renumber(*origin);
         }
         // A table is listed only if it differs from the unlisted ones.
-        self.tables
-            .retain(|_, row| row.newest != unlisted || !row.older.is_empty());
-        if unlisted == LAST && self.tables.is_empty() {
+        self.tables.retain(|_, row| *row != unlisted);
+        if unlisted == usual
+            && self.tables.is_empty()
+            && self.shared.is_empty()
+            && self.epoch.is_none()
+        {
             return None;
         }
         let stored = StoredOrigins {
             events: events.new.into_iter().map(StoredPosition::from).collect(),
-            unlisted,
-            tables: self.tables,
+            unlisted: unlisted.newest,
+            rest_deleted: (unlisted != TableRow::all_from(unlisted.newest, is_deleted))
+                .then_some(unlisted.is_deleted),
+            tables: self
+                .tables
+                .into_iter()
+                .map(|(table, row)| (table, StoredRow::of(row, is_deleted)))
+                .collect(),
+            shared: self.shared,
+            epoch: self.epoch,
         };
         serde_json::to_string(&stored).ok()
     }
@@ -208,71 +283,118 @@ impl Origins {
         IncomingEvent(is_newer)
     }
 
-    /// Decides which of a table's `mapped` columns an event may write, and records it as their origin. `replaces`
-    /// returns whether the event sets a column.
-    pub fn assign<'t>(
+    /// Returns the origins of the row in a table, as indexes into [`Self::events`].
+    pub fn row(&self, table: &str) -> RowOrigins<usize> {
+        let row = self.tables.get(table).unwrap_or(&self.unlisted);
+        RowOrigins {
+            newest: row.newest,
+            presence: row.presence,
+            is_deleted: row.is_deleted,
+            rest: row.newest,
+            columns: row.older.clone(),
+        }
+    }
+
+    /// Returns the origins of the row in a table, for the events of any source. The entity's own source writes only `mapped`.
+    pub fn row_for_all(&self, table: &str, mapped: &[String]) -> RowOrigins<usize> {
+        let row = self.row(table);
+        let columns = mapped
+            .iter()
+            .map(|name| (name.clone(), row.of_column(name).copied()));
+        RowOrigins {
+            rest: self.wiped(table),
+            columns: columns.collect(),
+            ..row
+        }
+    }
+
+    fn wiped(&self, table: &str) -> Index {
+        self.tables.get(table).unwrap_or(&self.unlisted).wiped
+    }
+
+    /// Replaces the origins of the row in a table. Only the `mapped` columns can have another origin than its newest event.
+    fn set_row(&mut self, table: &str, mapped: &[String], row: &RowOrigins<usize>, wiped: Index) {
+        let origins = mapped
+            .iter()
+            .map(|column| (column, row.of_column(column).copied()));
+        let stored = TableRow {
+            newest: row.newest,
+            older: origins
+                .filter(|(_, origin)| *origin != row.newest)
+                .map(|(column, origin)| (column.clone(), origin))
+                .collect(),
+            presence: row.presence,
+            is_deleted: row.is_deleted,
+            wiped,
+        };
+        self.tables.insert(table.to_owned(), stored);
+    }
+
+    /// Decides how much of the row in a table an event may write.
+    pub fn extent<'c>(
+        &self,
+        event: &IncomingEvent,
+        table: &str,
+        change: RowChange,
+        columns: &[&'c str],
+    ) -> WriteExtent<'c> {
+        self.row(table)
+            .extent(|origin| event.overwrites(origin), change, columns)
+    }
+
+    /// Records an event as the origin of what it wrote in a table. Returns whether it became the origin of anything.
+    pub fn record(
         &mut self,
         event: &IncomingEvent,
         table: &str,
-        mapped: &'t [String],
-        replaces: impl Fn(&str) -> bool,
-    ) -> WriteExtent<'t> {
-        let own = event.origin();
-        let row = self.tables.entry(table.to_owned()).or_insert(RowOrigins {
-            newest: self.unlisted,
-            ..RowOrigins::default()
+        mapped: &[String],
+        extent: &WriteExtent<'_>,
+    ) -> bool {
+        let mut row = self.row(table);
+        row.record(&event.origin(), |origin| event.overwrites(origin), extent);
+        let wiped = self.wiped(table);
+        let wipes = extent.change == RowChange::Delete
+            && wiped.is_none_or(|origin| event.overwrites(&origin));
+        self.set_row(
+            table,
+            mapped,
+            &row,
+            if wipes { Some(event.origin()) } else { wiped },
+        );
+        wipes || !extent.is_superseded()
+    }
+
+    /// Replaces the origins of the row in a table with those that a rebuild found.
+    pub fn replace(&mut self, table: &str, mapped: &[String], row: &RowOrigins<Position>) {
+        let row = row.map(|position| {
+            self.events.push(position.clone());
+            Some(self.events.len() - 1)
         });
-        if event.overwrites(row.newest) {
-            // The event becomes the row's newest. The columns that it leaves alone keep their origins, as exceptions.
-            row.older = mapped
-                .iter()
-                .filter(|column| !replaces(column) && row.of_column(column) != own)
-                .map(|column| (column.clone(), row.of_column(column)))
-                .collect();
-            row.newest = own;
-            return WriteExtent::Row;
-        }
-        // The event is late. It can only set columns that the row's newest event left alone.
-        let mut assigned = Vec::new();
-        for column in mapped {
-            if let Some(origin) = row.older.get_mut(column)
-                && event.overwrites(*origin)
-                && replaces(column)
-            {
-                *origin = own;
-                assigned.push(column.as_str());
-            }
-        }
-        WriteExtent::Columns(assigned)
+        self.set_row(table, mapped, &row, row.rest);
     }
 
-    /// Lists the origins of a table's row, starting with the newest. A column without a value yields `None`.
-    pub fn of_table(&self, table: &str) -> impl Iterator<Item = Option<&Position>> {
-        let row = self.tables.get(table);
-        std::iter::once(row.map_or(self.unlisted, |row| row.newest))
-            .chain(row.into_iter().flat_map(|row| row.older.values().copied()))
-            .map(|origin| self.events.get(origin?))
+    /// Returns whether each of the entity's writes to a table is recorded with its row.
+    pub fn is_shared(&self, table: &str) -> bool {
+        self.shared.contains_key(table)
     }
 
-    /// Returns the event that set a column.
-    pub fn of_column(&self, table: &str, column: &str) -> Option<&Position> {
-        let origin = self
-            .tables
-            .get(table)
-            .map_or(self.unlisted, |row| row.of_column(column));
-        self.events.get(origin?)
-    }
-
-    /// Replaces the origins of the tables that `other` lists.
-    pub fn adopt(&mut self, other: Self) {
-        let offset = self.events.len();
-        self.events.extend(other.events);
-        for (table, mut row) in other.tables {
-            for index in row.iter_mut().flatten() {
-                *index += offset;
-            }
-            self.tables.insert(table, row);
+    /// Notes that from now on, the entity's writes to a table are recorded with their rows.
+    pub fn share(&mut self, table: &str) {
+        if !self.is_shared(table) {
+            self.shared.insert(table.to_owned(), self.row(table).newest);
         }
+    }
+
+    /// Notes that the entity wrote a table without recording it with a row.
+    pub fn unshare(&mut self, table: &str) {
+        self.shared.remove(table);
+    }
+
+    /// Returns whether an event is newer than all of the entity's writes to a table that no row has recorded.
+    pub fn follows_unrecorded(&self, event: &IncomingEvent, table: &str) -> bool {
+        let newest = self.tables.get(table).unwrap_or(&self.unlisted).newest;
+        let unrecorded = self.shared.get(table).copied().unwrap_or(newest);
+        unrecorded.is_none_or(|origin| event.overwrites(&origin))
     }
 }
 
@@ -288,48 +410,71 @@ mod tests {
         }
     }
 
+    fn mapped() -> [String; 2] {
+        ["email".into(), "name".into()]
+    }
+
+    fn write<'c>(
+        origins: &mut Origins,
+        event: &IncomingEvent,
+        change: RowChange,
+        columns: &[&'c str],
+    ) -> WriteExtent<'c> {
+        let extent = origins.extent(event, "people", change, columns);
+        origins.record(event, "people", &mapped(), &extent);
+        extent
+    }
+
+    fn encode(origins: Origins, version: i64) -> Option<String> {
+        origins.encode(&at(version), false, ["people"].into_iter())
+    }
+
     /// Applies the next version, which has these columns.
-    fn next(text: Option<&str>, version: i64, columns: &[&str]) -> Option<String> {
-        let mut origins = Origins::decode(text, Some(&at(version - 1)));
+    fn next(
+        text: Option<&str>,
+        version: i64,
+        change: RowChange,
+        columns: &[&str],
+    ) -> Option<String> {
+        let mut origins = Origins::decode(text, Some(&at(version - 1)), false);
         let event = origins.add(at(version), vec![true; origins.events().len()]);
-        origins.assign(
-            &event,
-            "people",
-            &["email".into(), "name".into()],
-            |column| columns.contains(&column),
-        );
-        origins.encode(&at(version), ["people"].into_iter())
+        write(&mut origins, &event, change, columns);
+        encode(origins, version)
     }
 
     #[test]
     fn only_exceptions_are_stored() {
-        let partial = next(None, 2, &["name"]);
+        let partial = next(None, 2, RowChange::Upsert, &["name"]);
         assert_eq!(
             partial.as_deref(),
             Some(
                 r#"{"events":[[2,null,0,"e2"],[1,null,0,"e1"]],"rest":0,"tables":{"people":{"newest":0,"older":{"email":1}}}}"#
             )
         );
-        assert_eq!(next(partial.as_deref(), 3, &["email", "name"]), None);
+        assert_eq!(
+            next(partial.as_deref(), 3, RowChange::Upsert, &["email", "name"]),
+            None
+        );
     }
 
     /// The example in the module's documentation.
     #[test]
     fn a_late_event_writes_the_columns_that_newer_ones_left_alone() {
-        let columns = ["email".to_owned(), "name".to_owned()];
-        let mut origins = Origins::decode(None, Some(&at(1)));
+        let mut origins = Origins::decode(None, Some(&at(1)), false);
         let newest = origins.add(at(3), vec![true]);
-        let extent = origins.assign(&newest, "people", &columns, |column| column == "name");
-        assert_eq!(extent, WriteExtent::Row);
-        let stored = origins.encode(&at(3), ["people"].into_iter());
+        assert!(write(&mut origins, &newest, RowChange::Upsert, &["name"]).is_whole);
+        let stored = encode(origins, 3);
 
-        let mut origins = Origins::decode(stored.as_deref(), Some(&at(3)));
+        let mut origins = Origins::decode(stored.as_deref(), Some(&at(3)), false);
         assert_eq!(origins.events(), [at(3), at(1)]);
         let late = origins.add(at(2), vec![false, true]);
-        let extent = origins.assign(&late, "people", &columns, |_| true);
-        assert_eq!(extent, WriteExtent::Columns(vec!["email"]));
+        let extent = write(&mut origins, &late, RowChange::Upsert, &["email", "name"]);
         assert_eq!(
-            origins.encode(&at(3), ["people"].into_iter()).as_deref(),
+            (extent.decides_presence, extent.columns),
+            (false, vec!["email"])
+        );
+        assert_eq!(
+            encode(origins, 3).as_deref(),
             Some(
                 r#"{"events":[[3,null,0,"e3"],[2,null,0,"e2"]],"rest":0,"tables":{"people":{"newest":0,"older":{"email":1}}}}"#
             )
@@ -337,8 +482,20 @@ mod tests {
     }
 
     #[test]
+    fn an_update_is_stored_beside_the_upsert_before_it() {
+        let stored = next(None, 2, RowChange::Update, &["email", "name"]);
+        let origins = Origins::decode(stored.as_deref(), Some(&at(2)), false);
+        let row = origins
+            .row("people")
+            .map(|index| origins.events()[*index].version);
+        assert_eq!((row.newest, row.presence), (Some(2), Some(1)));
+    }
+
+    #[test]
     fn origins_that_an_older_node_left_behind_are_dropped() {
-        let origins = Origins::decode(next(None, 2, &["name"]).as_deref(), Some(&at(7)));
-        assert!(origins.of_table("people").eq([Some(&at(7))]));
+        let stored = next(None, 2, RowChange::Upsert, &["name"]);
+        let origins = Origins::decode(stored.as_deref(), Some(&at(7)), false);
+        assert_eq!(origins.events(), [at(7)]);
+        assert_eq!(origins.row("people").of_column("email"), Some(&0));
     }
 }

@@ -76,14 +76,37 @@ pub fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
+/// Says what became of an effect, from its decision: `applied`, `applied, changed 2 rows` or `changed no row`.
+pub fn decision_text(decision: &Value) -> String {
+    let word = decision["decision"].as_str().unwrap_or_default();
+    let counts = decision["statement_rows"]
+        .as_array()
+        .map(|counts| counts.iter().filter_map(Value::as_u64));
+    let total = decision["rows"]
+        .as_u64()
+        .or_else(|| Some(counts.clone()?.sum()));
+    let each: Vec<String> = counts
+        .into_iter()
+        .flatten()
+        .map(|count| count.to_string())
+        .collect();
+    match total {
+        _ if word == "unchanged" => "changed no row".to_owned(),
+        None => word.to_owned(),
+        Some(0) => format!("{word}, and its statements changed no row"),
+        Some(1) if each.len() < 2 => format!("{word}, changed 1 row"),
+        Some(rows) if each.len() < 2 => format!("{word}, changed {rows} rows"),
+        Some(_) => format!("{word}, changed {} rows", each.join(" + ")),
+    }
+}
+
 /// Names the columns that a late event wrote, from an effect's decision. Empty if it wrote all of its columns or none.
 pub fn columns_note(decision: &Value) -> String {
-    decision["columns"]
-        .as_array()
-        .map_or_else(String::new, |columns| {
-            let names: Vec<&str> = columns.iter().filter_map(Value::as_str).collect();
-            format!(" (only {})", names.join(", "))
-        })
+    let names = decision["columns"].as_array().into_iter().flatten();
+    match names.filter_map(Value::as_str).collect::<Vec<_>>() {
+        names if names.is_empty() => String::new(),
+        names => format!(" (only {})", names.join(", ")),
+    }
 }
 
 #[cfg(test)]

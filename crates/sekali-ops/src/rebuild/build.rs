@@ -1,263 +1,516 @@
 //! The transaction that rebuilds the rows of some entities.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sekali_db::error::{DbError, Error, Result, StepContext as _};
-use sekali_db::{Conn, ConvertedRow, Transaction, Write};
-use sekali_engine::apply::stored::PlannedEvent;
-use sekali_engine::store::{
-    EntityState, EventSummary, ReadAppliedEffects, history, lock_entities, save_entities,
-};
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Transaction};
+use sekali_engine::apply::stored::{Ledger, ListId, OpaqueWrite, Reach};
+use sekali_engine::sources::effect::{RowId, TableWrite};
 use sekali_model::event::EntityKey;
-use sekali_model::order::origins::Origins;
-use sekali_model::order::{EqualVersion, Position, Standing, compare};
-use sekali_model::reason::Status;
-use sekali_verify::Revision;
+use sekali_model::order::row::{RowChange, RowOrigins};
+use sekali_model::order::shared::{Child, Origin, SharedRow};
 
-use super::merge::Merge;
-use super::sort::sort;
-use super::{Rebuild, SourceWriter};
+use super::fold::{Folded, Kept, RowEvent, Values, fold};
+use super::history::{EntityEvents, History, Known};
+use super::index::Index;
+use super::report::Report;
+use super::write::{RowWriter, Written};
+use super::{Job, Mode};
 
 /// After this time a transaction starts no more entities, because workers wait for its locks.
 const BUDGET: Duration = Duration::from_millis(500);
 
 pub(super) struct Build {
-    pub(super) rebuild: Rebuild,
-    pub(super) writer: Arc<SourceWriter>,
+    pub(super) job: Arc<Job>,
+    pub(super) index: Arc<Index>,
     pub(super) keys: Vec<EntityKey>,
     /// Whether it inserts rows that the old table lacks.
     pub(super) adds_rows: bool,
+    /// Whether all entities are rebuilt. A row that several of them write is then left to the first.
+    pub(super) is_full_pass: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Built {
     pub(super) entities: u64,
     pub(super) incomplete: u64,
+    pub(super) report: Report,
     /// The last entity that was written.
     pub(super) last: Option<EntityKey>,
-}
-
-/// Why a merge ended. It cannot continue past an unknown event, because older values may be out of date.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum MergeEnd {
-    /// Older events have nothing to add.
-    Complete,
-    /// A value may come from an event that is pruned, is stored under another entity, or ran the user's own SQL.
-    Unknown,
-    /// An event's body is gone, it lacks what an effect needs, or no effect matches it any more.
-    Unusable,
 }
 
 impl Transaction for Build {
     type Output = Built;
     const STEP: &'static str = "rebuild rows";
 
+    fn within(&self) -> Duration {
+        // One entity may have a long list.
+        Duration::from_mins(5)
+    }
+
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Built> {
         let (now, began) = (conn.now_ms().await.step(Self::STEP)?, Instant::now());
-        let mut states = lock_entities(conn, self.keys.iter().cloned(), now).await?;
-        let mut built = Built::default();
+        let mut pass = Pass {
+            build: self,
+            ledger: Ledger::new(&self.job.sources, &self.job.owners, now),
+            history: History::new(&self.job),
+            built: Built::default(),
+        };
+        if self.job.mode == Mode::InPlace {
+            pass.ledger
+                .lock_owners(conn, self.keys.clone(), &[])
+                .await?;
+        }
         for key in &self.keys {
-            let state = states.entry(key.clone()).or_default();
-            built.incomplete += u64::from(!self.entity(conn, key, state).await?);
-            built.entities += 1;
-            built.last = Some(key.clone());
+            pass.entity(conn, key).await?;
+            pass.built.last = Some(key.clone());
             if began.elapsed() > BUDGET {
                 break;
             }
         }
-        save_entities(conn, &states, now).await?;
-        Ok(built)
+        if self.job.mode == Mode::InPlace {
+            pass.ledger.save(conn).await?;
+        }
+        Ok(pass.built)
     }
 }
 
-impl Build {
-    /// Writes an entity's rows. Returns `false` if they may be incomplete.
-    async fn entity(
-        &self,
-        conn: &mut Conn<'_>,
-        key: &EntityKey,
-        state: &mut EntityState,
-    ) -> Result<bool> {
-        let source = &self.writer.source;
-        let mut origins = Origins::decode(state.origins.as_deref(), state.position.as_ref());
-        let (mut merge, end) = self.merge(conn, key, &origins).await?;
-        let mut is_complete = end != MergeEnd::Unusable;
-        for row in &merge.rows {
-            let (write, cells) = row.write();
-            let refused = |problem| Error::config("into", merge.redact(problem));
-            let row = write
-                .convert(conn, cells.into(), source.time_offset())
-                .await
-                .step(Self::STEP)?
-                .map_err(refused)?;
-            is_complete &= match self.write(conn, write, row).await {
-                Err(error) if error.kind().refuses_row() => return Err(refused(error.to_string())),
-                written => written.step(Self::STEP)?,
-            };
-        }
-        // Store the new origins, so that late events are compared with the rebuilt row.
-        if let (Some(row), Some(last)) = (merge.rows.pop(), &state.position)
-            && merge.rows.is_empty()
-            && end == MergeEnd::Complete
-            && self.rebuild.is_in_place
-        {
-            origins.adopt(row.origins);
-            let text = origins.encode(last, source.ordered_table_names());
-            state.has_moved = text != state.origins;
-            state.origins = text;
-        }
-        Ok(is_complete)
-    }
+/// The state of one transaction.
+struct Pass<'b> {
+    build: &'b Build,
+    ledger: Ledger<'b>,
+    history: History<'b>,
+    built: Built,
+}
 
-    async fn merge(
-        &self,
-        conn: &mut Conn<'_>,
-        key: &EntityKey,
-        origins: &Origins,
-    ) -> Result<(Merge<'_>, MergeEnd)> {
-        let SourceWriter {
-            source,
-            table,
-            writes,
-        } = &*self.writer;
-        let events = history(conn, key).await?;
-        let is_pruned = |origin: &&Position| {
-            events
-                .iter()
-                .all(|event| event.position.event_id != origin.event_id)
-        };
-        let pruned: Vec<&Position> = origins
-            .of_table(table)
-            .flatten()
-            .filter(is_pruned)
-            .collect();
-        // Set if a revision divides the entity. Older events may then be about other rows.
-        let mut is_split = false;
-        let mut merge = Merge::new(&self.writer);
-        let mut end = if pruned.is_empty() {
-            MergeEnd::Complete
-        } else {
-            MergeEnd::Unknown
-        };
-        for event in sort(conn, source, key, events, origins.events().first())
-            .await?
+impl Pass<'_> {
+    async fn entity(&mut self, conn: &mut Conn<'_>, key: &EntityKey) -> Result<()> {
+        let events = self.history.entity(conn, &mut self.ledger, key).await?;
+        let mut rows = BTreeMap::new();
+        for writes in events
+            .events
             .iter()
-            .rev()
+            .filter_map(|known| known.writes.as_ref())
         {
-            if pruned.iter().any(|gone| {
-                compare(
-                    source.rules,
-                    &event.position,
-                    Some(gone),
-                    EqualVersion::Ignore,
-                ) != Standing::Newer
-            }) {
-                break;
-            }
-            let stored = PlannedEvent::read(conn, source, event.seq).await?;
-            let has_effect = match &stored {
-                Some(stored) => stored
-                    .effects()
-                    .any(|(index, _)| writes.contains_key(&index)),
-                None => writes
-                    .keys()
-                    .any(|index| source.effects[*index].matches(&event.event_type)),
-            };
-            if !has_effect {
-                // The user's SQL for this event may have erased what older events wrote.
-                let is_opaque = |index: &usize| {
-                    source
-                        .ordered_table(table)
-                        .is_some_and(|table| table.opaque.contains(index))
-                };
-                if !merge.rows.is_empty()
-                    && stored
-                        .iter()
-                        .flat_map(PlannedEvent::effects)
-                        .any(|(index, _)| is_opaque(&index))
-                {
-                    return Ok((merge, end.max(MergeEnd::Unknown)));
-                }
-                if event.status == Some(Status::Processed) && self.wrote_table(conn, event).await? {
-                    end = MergeEnd::Unusable;
-                }
+            rows.extend(writes.rows.keys().map(|id| (id, writes)));
+        }
+        if self.build.job.mode == Mode::InPlace {
+            self.advance(key, &events);
+        }
+        let is_unusable = |known: &Known| known.writes.is_none();
+        let mut is_complete =
+            !events.has_unmatched && !events.events.last().is_some_and(is_unusable);
+        for (id, writes) in &rows {
+            if self.build.is_full_pass && self.is_left_to_another(conn, id, &events).await? {
                 continue;
             }
-            if let Some(stored) = stored.as_ref().filter(|stored| stored.has_new_entity()) {
-                is_split = source.mapping.rules.revision == Revision::NEWEST;
-                if stored.is_superseded(conn).await? {
-                    end = end.max(MergeEnd::Unknown);
-                    continue;
+            if self.build.job.mode == Mode::InPlace {
+                self.ledger
+                    .claim(conn, &writes.source, &writes.rows[*id][0].effect, key, id)
+                    .await?;
+            }
+            is_complete &= self.row(conn, key, &events, id, rows.len() == 1).await?;
+        }
+        if self.build.job.mode == Mode::InPlace {
+            self.record_lists(conn, &events).await?;
+        }
+        self.built.entities += u64::from(events.exists);
+        self.built.incomplete += u64::from(!is_complete);
+        Ok(())
+    }
+
+    /// Returns whether another entity has the first event that writes a row.
+    async fn is_left_to_another(
+        &mut self,
+        conn: &mut Conn<'_>,
+        id: &RowId,
+        own: &EntityEvents,
+    ) -> Result<bool> {
+        for seq in self.build.index.events(id) {
+            let known = self.history.event(conn, &mut self.ledger, seq).await?;
+            if known
+                .and_then(|known| known.writes)
+                .is_some_and(|writes| writes.rows.contains_key(id))
+            {
+                return Ok(own.events.iter().all(|known| known.origin.seq != seq));
+            }
+        }
+        Ok(false)
+    }
+
+    /// Rebuilds a row that an entity writes. Returns `false` if it may be incomplete.
+    async fn row(
+        &mut self,
+        conn: &mut Conn<'_>,
+        key: &EntityKey,
+        own: &EntityEvents,
+        id: &RowId,
+        is_only_row: bool,
+    ) -> Result<bool> {
+        let job = &*self.build.job;
+        let mut events: BTreeMap<i64, Known> = own
+            .events
+            .iter()
+            .map(|known| (known.origin.seq, known.clone()))
+            .collect();
+        self.add_events(conn, &mut events, self.build.index.events(id).collect())
+            .await?;
+        let is_own = is_only_row
+            && events
+                .values()
+                .all(|known| known.origin.entity == *key || !known.writes_row(id))
+            && self.ledger.find_owner(conn, id).await?.as_ref() == Some(key)
+            && self
+                .ledger
+                .entities
+                .get(key)
+                .is_some_and(|state| !state.is_shared);
+        let current = if job.mode == Mode::InPlace && !is_own {
+            self.ledger.row(conn, id).await?
+        } else {
+            self.ledger.peek(conn, id).await?
+        };
+        self.add_events(
+            conn,
+            &mut events,
+            current.origins.events().map(|origin| origin.seq).collect(),
+        )
+        .await?;
+        let (mut writes, later): (Vec<_>, Vec<_>) = events
+            .values()
+            .flat_map(|known| known.row_events(id, job.keeps_newer))
+            .partition(|write| job.includes(&write.origin));
+        if job.keeps_newer {
+            writes.extend(self.unreadable_origins(&current.origins));
+            writes.extend(
+                self.build
+                    .index
+                    .unnamed
+                    .iter()
+                    .map(|(origin, write)| kept(Arc::new(origin.clone()), write, false)),
+            );
+        }
+        let folded = fold(writes, &job.written().columns, |one, other| {
+            self.history.is_after(one, other)
+        });
+        let list = ListId::of_child(job.written(), &folded.child);
+        let has_left = self.has_left(conn, list.as_ref(), &folded).await?;
+        // As of an earlier time, a row that only later events create is absent.
+        let unborn = later
+            .iter()
+            .filter(|_| folded.presence().is_none())
+            .find_map(|write| {
+                write
+                    .values
+                    .computed()
+                    .filter(|(_, write)| write.effect.write.kind().inserts())
+            });
+        let writer = RowWriter {
+            job,
+            folded: &folded,
+            unborn,
+            has_left,
+            adds_rows: self.build.adds_rows,
+        };
+        let written = writer
+            .write(conn, &mut self.ledger, &mut self.built.report)
+            .await?;
+        if job.mode == Mode::InPlace
+            && written != Written::Refused
+            && let Some(origins) = folded.origins()
+        {
+            if is_own {
+                self.record_own(key, &origins);
+            } else {
+                let child = Child {
+                    has_left,
+                    ..folded.child.clone()
+                };
+                let row = SharedRow {
+                    origins,
+                    child,
+                    ..current
+                };
+                self.record_shared(conn, id, row, list).await?;
+            }
+        }
+        let is_lost = |column: &String| {
+            folded.of_column(column).is_some_and(|write| {
+                events
+                    .get(&write.origin.seq)
+                    .is_some_and(|known| known.writes.is_none())
+            })
+        };
+        Ok(written != Written::Incomplete && !job.written().columns.iter().any(is_lost))
+    }
+
+    /// Adds events, and those events of their entities that may have written any of their rows.
+    async fn add_events(
+        &mut self,
+        conn: &mut Conn<'_>,
+        events: &mut BTreeMap<i64, Known>,
+        seqs: BTreeSet<i64>,
+    ) -> Result<()> {
+        for seq in seqs {
+            if !events.contains_key(&seq)
+                && let Some(known) = self.history.event(conn, &mut self.ledger, seq).await?
+            {
+                events.extend(
+                    self.history
+                        .relatives(seq)
+                        .map(|other| (other.origin.seq, other.clone())),
+                );
+                events.insert(seq, known);
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the values of a row that come from events which are pruned, erased, pending again or dead letters.
+    fn unreadable_origins(&self, origins: &RowOrigins<Arc<Origin>>) -> Vec<RowEvent<'static>> {
+        let is_unreadable = |origin: &&Arc<Origin>| !self.history.is_readable(origin.seq);
+        let write = |origin: &Arc<Origin>, change, columns| RowEvent {
+            origin: origin.clone(),
+            values: Values::Kept(Kept {
+                write: TableWrite { change, columns },
+                is_unordered: false,
+                is_certain: true,
+            }),
+        };
+        let change = if origins.is_deleted {
+            RowChange::Delete
+        } else {
+            RowChange::Upsert
+        };
+        let presence = origins
+            .presence
+            .as_ref()
+            .filter(is_unreadable)
+            .map(|origin| write(origin, change, Vec::new()));
+        let columns = self
+            .build
+            .job
+            .written()
+            .columns
+            .iter()
+            .filter_map(|column| {
+                Some(write(
+                    origins.of_column(column).filter(is_unreadable)?,
+                    RowChange::Update,
+                    vec![column.clone()],
+                ))
+            });
+        presence.into_iter().chain(columns).collect()
+    }
+
+    /// Returns whether a list of the row's parent is newer than the row's newest upsert.
+    async fn has_left(
+        &mut self,
+        conn: &mut Conn<'_>,
+        list: Option<&ListId>,
+        folded: &Folded<'_>,
+    ) -> Result<bool> {
+        let Some((list, presence)) = list.zip(folded.presence()) else {
+            return Ok(false);
+        };
+        let stored = self
+            .ledger
+            .newest_of_list(conn, list, self.build.job.mode == Mode::InPlace)
+            .await?;
+        let mut newest = Vec::new();
+        for seq in self
+            .build
+            .index
+            .events(list)
+            .chain(stored.as_ref().map(|origin| origin.seq))
+        {
+            let known = self.history.event(conn, &mut self.ledger, seq).await?;
+            newest.extend(
+                known
+                    .filter(|known| {
+                        known
+                            .writes
+                            .as_ref()
+                            .is_some_and(|writes| writes.lists.contains(list))
+                    })
+                    .map(|known| known.origin),
+            );
+        }
+        // A list is also emptied if its parent leaves another list, which no stored event says by itself.
+        newest.extend(stored.map(Arc::new));
+        newest.retain(|origin| self.build.job.includes(origin));
+        Ok(newest.iter().any(|origin| {
+            !origin.is(&presence.origin) && self.history.is_after(origin, &presence.origin)
+        }))
+    }
+
+    /// Stores the new origins of an own row, so that late events are compared with the rebuilt row.
+    fn record_own(&mut self, key: &EntityKey, row: &RowOrigins<Arc<Origin>>) {
+        let Some((source, table)) = self.build.job.ordered_table(&key.source) else {
+            return;
+        };
+        if let Some(state) = self
+            .ledger
+            .entities
+            .get_mut(key)
+            .filter(|state| state.position.is_some())
+        {
+            let mut origins = state.origins();
+            origins.replace(
+                &table.name,
+                &table.columns,
+                &row.map(|origin| Some(origin.position.clone())),
+            );
+            let former = state.origins.clone();
+            let has_moved = state.has_moved;
+            state.set_origins(origins, source.ordered_table_names());
+            state.has_moved = has_moved || state.origins != former;
+        }
+    }
+
+    async fn record_shared(
+        &mut self,
+        conn: &mut Conn<'_>,
+        id: &RowId,
+        row: SharedRow,
+        list: Option<ListId>,
+    ) -> Result<()> {
+        if let Some(list) = list {
+            let is_member = !row.child.has_left && !row.origins.is_deleted;
+            self.ledger
+                .change_list(conn, &list, |list| {
+                    list.place(&id.shape.columns, &id.values, is_member)
+                })
+                .await?;
+        }
+        self.ledger.set_row(id, row);
+        Ok(())
+    }
+
+    /// Stores the newest event of each of an entity's lists, so that a late event does not bring older rows back.
+    async fn record_lists(&mut self, conn: &mut Conn<'_>, events: &EntityEvents) -> Result<()> {
+        for (known, writes) in events
+            .events
+            .iter()
+            .filter_map(|known| Some((known, known.writes.as_ref()?)))
+        {
+            for list in &writes.lists {
+                let history = &self.history;
+                let change = self.ledger.change_list(conn, list, |list| {
+                    if list
+                        .newest
+                        .as_ref()
+                        .is_none_or(|newest| history.is_after(&known.origin, newest))
+                    {
+                        list.newest = Some(Origin::clone(&known.origin));
+                    }
+                });
+                change.await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves an entity to an event that matched no effect when it arrived, and has now written rows.
+    fn advance(&mut self, key: &EntityKey, events: &EntityEvents) {
+        let (Some(source), Some(state)) = (
+            self.build.job.sources.get(&key.source),
+            self.ledger.entities.get_mut(key),
+        ) else {
+            return;
+        };
+        let newest = events.events.iter().rev().find(|known| {
+            known
+                .writes
+                .as_ref()
+                .is_some_and(|writes| !writes.rows.is_empty())
+        });
+        if let Some(newest) = newest.filter(|known| {
+            !known.has_run
+                && self.history.follows_position(known.origin.seq)
+                && state.reset_at.is_none()
+        }) {
+            let origins = state.origins();
+            state.position = Some(newest.origin.position.clone());
+            state.set_origins(origins, source.ordered_table_names());
+        }
+    }
+}
+
+impl Known {
+    fn writes_row(&self, id: &RowId) -> bool {
+        self.writes
+            .as_ref()
+            .is_some_and(|writes| writes.rows.contains_key(id))
+    }
+
+    /// Lists what it does to a row. Without `keeps`, only the writes that can be computed count.
+    fn row_events(&self, id: &RowId, keeps: bool) -> Vec<RowEvent<'_>> {
+        let guess = |write| RowEvent {
+            origin: self.origin.clone(),
+            values: Values::Kept(Kept {
+                write,
+                is_unordered: false,
+                is_certain: false,
+            }),
+        };
+        let Some(event) = self.writes.as_deref() else {
+            return Vec::from_iter(keeps.then(|| guess(TableWrite::ANYTHING)));
+        };
+        let computed = event.rows.get(id).into_iter().flatten();
+        let mut all: Vec<_> = computed
+            .map(|write| RowEvent {
+                origin: self.origin.clone(),
+                values: Values::Computed(event, write),
+            })
+            .collect();
+        // Another key may find the same row. Its own rebuild writes these columns.
+        let by_other_key = event
+            .rows
+            .iter()
+            .filter(|(other, _)| other.shape != id.shape && all.is_empty())
+            .flat_map(|(_, writes)| writes);
+        let by_other_key: Vec<_> = by_other_key
+            .map(|write| {
+                let change = if write.effect.change() == RowChange::Delete {
+                    RowChange::Delete
+                } else {
+                    RowChange::Update
+                };
+                guess(TableWrite {
+                    change,
+                    columns: write
+                        .effect
+                        .given(Some(&write.cells))
+                        .into_iter()
+                        .map(str::to_owned)
+                        .collect(),
+                })
+            })
+            .collect();
+        all.extend(by_other_key);
+        for write in event.opaque.iter().filter(|_| keeps && self.has_run) {
+            match &write.reach {
+                Reach::Row(row) if row == id => all.push(kept(self.origin.clone(), write, true)),
+                Reach::Row(row) if row.shape == id.shape => {}
+                Reach::Row(_) | Reach::Entity | Reach::Table => {
+                    all.push(kept(self.origin.clone(), write, false))
                 }
             }
-            if !stored.is_some_and(|stored| merge.add(&stored, &event.position)) {
-                return Ok((merge, MergeEnd::Unusable));
-            }
-            if merge.is_complete() && !is_split {
-                break;
-            }
         }
-        Ok((merge, end))
+        all
     }
+}
 
-    /// Returns whether an event that has no effect on the table today had one when it was applied.
-    async fn wrote_table(&self, conn: &mut Conn<'_>, event: &EventSummary) -> Result<bool> {
-        let SourceWriter {
-            source,
-            table,
-            writes,
-        } = &*self.writer;
-        let applied = ReadAppliedEffects {
-            seqs: vec![event.seq],
-        }
-        .run(conn)
-        .await?
-        .remove(&event.seq)
-        .unwrap_or_default();
-        // If the attempts are pruned, or the effect had a custom name, we only know that the event had some effect.
-        let does_nothing =
-            source.forward.is_none() && source.effects_for(&event.event_type).next().is_none();
-        let is_of_table = |name: &String| {
-            if source.effects.iter().any(|effect| effect.name() == name) {
-                return writes
-                    .keys()
-                    .any(|index| source.effects[*index].name() == name);
-            }
-            // The effect is no longer configured. A default name still shows its kind and table.
-            match name.split_once(' ') {
-                Some(("upsert" | "delete", other)) => other == table,
-                Some(("insert" | "update" | "message", _)) => false,
-                _ => does_nothing,
-            }
-        };
-        Ok(applied.keys().any(is_of_table) || (applied.is_empty() && does_nothing))
-    }
-
-    /// Writes a row. Returns `false` if it does not exist and lacks a value that an insert needs.
-    async fn write(
-        &self,
-        conn: &mut Conn<'_>,
-        write: &Write,
-        mut row: ConvertedRow<'_>,
-    ) -> Result<bool, DbError> {
-        if write.kind().inserts() {
-            if let Some(copy) = &self.rebuild.copy
-                && copy.insert(conn, write, &row).await?
-            {
-                return Ok(true);
-            }
-            row.is_late = !self.adds_rows;
-        }
-        let may_lack = row.lacking().next().is_some();
-        if may_lack {
-            conn.savepoint(true).await?;
-        }
-        match write.run(conn, &[row], false).await {
-            Err(error) if may_lack && error.violates_not_null() => {
-                conn.roll_back_to_savepoint().await.map(|()| false)
-            }
-            result => result.map(|_| true),
-        }
+fn kept(origin: Arc<Origin>, write: &OpaqueWrite, is_certain: bool) -> RowEvent<'static> {
+    RowEvent {
+        origin,
+        values: Values::Kept(Kept {
+            write: write.write.clone(),
+            is_unordered: write.is_unordered,
+            is_certain,
+        }),
     }
 }

@@ -9,6 +9,19 @@ use sekali_model::event::EntityKey;
 use sekali_model::order::{Position, Standing};
 use sekali_model::reason::{Reason, Status};
 
+/// Returns whether an event with this status has had its turn. A dead letter has not.
+pub(super) fn is_applied(status: Option<Status>) -> bool {
+    matches!(
+        status,
+        Some(
+            Status::Processed
+                | Status::IgnoredOutOfOrder
+                | Status::IgnoredUnmatched
+                | Status::IgnoredTransition
+        )
+    )
+}
+
 /// Sorts events from oldest to newest. `events` is in arrival order, and `last` is the entity's position.
 ///
 /// This is an insertion sort because it reuses the workers' comparison. That comparison may query the database, and it
@@ -27,17 +40,15 @@ pub(super) async fn sort(
         |event: &EventSummary| last.is_some_and(|last| last.event_id == event.position.event_id);
     for mut event in events {
         let precedes_reset = event.precedes_reset;
-        if matches!(
-            event.status,
-            Some(Status::Processed | Status::IgnoredOutOfOrder | Status::IgnoredUnmatched)
-        ) {
+        if is_applied(event.status) || event.status == Some(Status::Erased) {
             let positioned = PositionedEvent::of_stored(source, key, &event);
             let mut index = sorted.len();
             while index > reset_at {
                 let other = &sorted[index - 1];
                 // Workers do not apply events strictly in arrival order, so their decision takes precedence.
-                let were_compared =
-                    ![event.status, other.status].contains(&Some(Status::IgnoredUnmatched));
+                let were_compared = [event.status, other.status].iter().all(|status| {
+                    matches!(status, Some(Status::Processed | Status::IgnoredOutOfOrder))
+                });
                 let is_newer = if were_compared && (is_last(&event) || is_last(other)) {
                     is_last(&event)
                 } else {

@@ -1,7 +1,7 @@
 //! The statements of a rebuild: listing a source's entities, and swapping two tables.
 
-use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Transaction, Value, quoted};
+use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_db::{Conn, Transaction, Value, is_same_table, quoted, read_referrers};
 use sekali_model::event::EntityKey;
 
 /// Reads the next page of a source's entities, in key order.
@@ -63,6 +63,31 @@ impl Transaction for NextEntities {
     }
 }
 
+/// Fails if other tables refer to a table. After a swap, their foreign keys would refer to the old one.
+pub struct FindReferrers {
+    /// The table to replace.
+    pub table: String,
+}
+
+impl Transaction for FindReferrers {
+    type Output = ();
+    const STEP: &'static str = "read the foreign keys to a table";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        let table = &self.table;
+        let mut referrers = read_referrers(conn, table).await.step(Self::STEP)?;
+        referrers.retain(|other| !is_same_table(&other.replace('"', ""), table));
+        if referrers.is_empty() {
+            return Ok(());
+        }
+        let problem = format!(
+            "{table} cannot be swapped, because the foreign keys of {} would go on referring to the old table; rebuild it in place",
+            referrers.join(", ")
+        );
+        Err(Error::Conflict { problem })
+    }
+}
+
 /// Replaces a table with another one, and keeps the original under a new name.
 #[derive(Clone, Debug)]
 pub struct SwapTables {
@@ -80,6 +105,11 @@ impl Transaction for SwapTables {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let Self { table, fresh, old } = self;
+        FindReferrers {
+            table: table.clone(),
+        }
+        .run(conn)
+        .await?;
         let sql = match conn {
             // A single statement, because MySQL commits each rename statement separately.
             Conn::MySql { .. } => {

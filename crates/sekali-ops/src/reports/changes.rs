@@ -98,7 +98,7 @@ fn written_rows<'s, 'h>(
             let effect = &source.effects[index];
             let (row, only) = effect.row().zip(applied.get(effect.name()))?;
             let shown = match shown.iter().find(|(other, _)| *other == index) {
-                Some((_, shown)) => shown.cells.clone(),
+                Some((_, shown)) => without_context(source, row, shown.cells.clone()),
                 // The redacted body lacks a value that the effect needs.
                 None => vec![Cell::Text(HIDDEN.to_owned()); cells.len()],
             };
@@ -109,6 +109,16 @@ fn written_rows<'s, 'h>(
                 shown,
             })
         })
+}
+
+/// Hides the private values that were read beside a batch element. Redacting the element leaves them in.
+fn without_context(source: &Source, row: &RowEffect, mut cells: Vec<Cell>) -> Vec<Cell> {
+    for (cell, value) in cells.iter_mut().zip(row.columns()) {
+        if value.reads_context() && value.may_read(&source.private) && cell.is_value() {
+            *cell = Cell::Text(HIDDEN.to_owned());
+        }
+    }
+    cells
 }
 
 /// Applies a write to `rows` and returns the columns that changed.
@@ -133,6 +143,7 @@ fn apply_write<'e>(
     );
     let is_deleted = row.write.kind().deletes();
     let before = rows.entry(key).or_default();
+    let is_new = before.is_empty();
     let is_written = |name: &str| only.is_none_or(|only| only.iter().any(|column| column == name));
     let change =
         |column: &str, before: Option<ShownValue>, after: Option<ShownValue>| ColumnChange {
@@ -150,7 +161,13 @@ fn apply_write<'e>(
     }
     let mut changes = Vec::new();
     for (name, (value, text)) in row.names().zip(cells.into_iter().zip(shown)) {
-        if value == Cell::Keep || !is_written(name) {
+        let is_insert_only = row
+            .write
+            .columns()
+            .insert_only
+            .iter()
+            .any(|own| own == name);
+        if value == Cell::Keep || !is_written(name) || (is_insert_only && !is_new) {
             continue;
         }
         let after = ShownValue {

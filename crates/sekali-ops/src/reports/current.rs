@@ -11,13 +11,15 @@ use sekali_db::error::Result;
 use sekali_db::{Cell, ReadRow, Store};
 use sekali_engine::apply::stored::plan_rows;
 use sekali_engine::sources::effect::{
-    Effect, EventField, FieldRef, OrderedTable, PlannedRow, RowEffect, Transition, ValueDefinition,
+    Effect, EventField, FieldRef, OrderedTable, PlannedRow, RowEffect, Tables, Transition,
+    ValueDefinition, ValuePath,
 };
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::ReadPast;
 use sekali_model::error::chain;
 use sekali_model::event::EntityKey;
-use sekali_model::order::origins::Origins;
+use sekali_model::order::Position;
+use sekali_model::order::row::RowOrigins;
 use sekali_model::private::HIDDEN;
 use sekali_verify::ValueSource;
 
@@ -92,7 +94,7 @@ pub async fn current_entity(
     entity: &EntityKey,
 ) -> Result<CurrentEntity> {
     let (state, seqs) = store.read(ReadOrigins(entity.clone())).await?;
-    let origins = Origins::decode(state.origins.as_deref(), state.position.as_ref());
+    let (origins, tables) = (state.origins(), Tables::new(source.effects.iter()));
     let events = origin_events(store, source, seqs).await?;
     let mut rows = Vec::new();
     for table in source.ordered_tables() {
@@ -100,7 +102,11 @@ pub async fn current_entity(
             source,
             entity,
             table,
-            origins: &origins,
+            tables: &tables,
+            origins: origins
+                .row(&table.name)
+                .map(|index| origins.events().get(*index)),
+            is_shared: state.is_shared || origins.is_shared(&table.name),
             events: &events,
         };
         rows.extend(reader.read(store).await);
@@ -162,24 +168,39 @@ struct RowReader<'a> {
     source: &'a Source,
     entity: &'a EntityKey,
     table: &'a OrderedTable,
-    origins: &'a Origins,
+    tables: &'a Tables,
+    /// The origins among the entity's own events.
+    origins: RowOrigins<&'a Position>,
+    /// Whether the events of other entities may have written the row, too.
+    is_shared: bool,
     events: &'a HashMap<String, OriginEvent>,
 }
 
 impl<'a> RowReader<'a> {
     /// Returns `None` if the entity's events do not write the table.
     async fn read(&self, store: &Store) -> Option<CurrentRow> {
-        self.origins.of_table(&self.table.name).next()??;
+        self.origins.newest?;
+        self.table.rows(&self.source.effects).next()?;
         let table = self.table.name.clone();
-        let Some((row, key)) = self.key_from_events().or_else(|| self.key_from_entity()) else {
-            let lookup = RowLookup::Unreadable("no stored event has its key".to_owned());
-            return Some(CurrentRow {
-                table,
-                lookup,
-                values: Vec::new(),
-            });
+        let named = match self.key_from_events().or_else(|| self.key_from_entity()) {
+            None => Err("no stored event has its key"),
+            Some((row, key)) if row.lookups[..key.len()].iter().any(Option::is_some) => {
+                Err("its key is looked up")
+            }
+            Some(named) => Ok(named),
         };
-        let write = self.table.upsert_of_all(row, &self.source.effects);
+        let (row, key) = match named {
+            Ok(named) => named,
+            Err(why) => {
+                let lookup = RowLookup::Unreadable(why.to_owned());
+                return Some(CurrentRow {
+                    table,
+                    lookup,
+                    values: Vec::new(),
+                });
+            }
+        };
+        let write = self.tables.get(&row.key.shape.table)?.widened(row).clone();
         let names: Vec<String> = write.columns().names().cloned().collect();
         let mut expected = key.clone();
         expected.extend(
@@ -213,17 +234,19 @@ impl<'a> RowReader<'a> {
                 None => continue,
             };
             let is_shared = self.has_other_writers(&column);
+            let is_foreign = self.is_shared && differs;
             // A statement or handler may have copied a private value into any column.
             let is_hidden = self.is_private(&column)
                 || (has_private && !self.table.opaque.is_empty() && value != written);
             let event = self.origin_event(&column);
             // The column was mapped later, or an earlier release recorded only the entity's last event.
-            let is_unset =
-                cell == Cell::Keep && !is_shared && event.is_some_and(|event| event.rows.is_some());
-            let origin = self
-                .origins
-                .of_column(&table, &column)
-                .filter(|_| index >= key.len() && !is_unset);
+            let is_unset = cell == Cell::Keep
+                && !is_shared
+                && !self.is_looked_up(&column)
+                && event.is_some_and(|event| event.rows.is_some());
+            let origin = self.origins.of_column(&column).filter(|_| {
+                index >= key.len() && !is_unset && !is_foreign && !self.is_insert_only(&column)
+            });
             values.push(CurrentValue {
                 value: if is_hidden {
                     Some(HIDDEN.to_owned())
@@ -245,8 +268,7 @@ impl<'a> RowReader<'a> {
     }
 
     fn origin_event(&self, column: &str) -> Option<&'a OriginEvent> {
-        self.events
-            .get(&self.origins.of_column(&self.table.name, column)?.event_id)
+        self.events.get(&self.origins.of_column(column)?.event_id)
     }
 
     /// Lists an event's writes to the table, the last one first.
@@ -263,6 +285,9 @@ impl<'a> RowReader<'a> {
 
     /// Returns what a column's origin wrote to the row with this key, or [`Cell::Keep`].
     fn written(&self, column: &str, key: &[Cell]) -> Cell {
+        if self.is_looked_up(column) || self.is_insert_only(column) {
+            return Cell::Keep;
+        }
         self.writes(self.origin_event(column))
             .into_iter()
             .filter(|(row, cells)| {
@@ -278,8 +303,7 @@ impl<'a> RowReader<'a> {
 
     fn key_from_events(&self) -> Option<(&'a RowEffect, Vec<Cell>)> {
         self.origins
-            .of_table(&self.table.name)
-            .flatten()
+            .events()
             .flat_map(|origin| self.writes(self.events.get(&origin.event_id)))
             .map(|(row, cells)| (row, row.key(cells).to_vec()))
             .next()
@@ -303,8 +327,8 @@ impl<'a> RowReader<'a> {
                 parts
                     .iter()
                     .find(|(field, sources, _)| match &column.from.0[..] {
-                        [FieldRef::Event(read)] => read == field,
-                        [FieldRef::Place(read)] => sources.first() == Some(read),
+                        [ValuePath::Field(FieldRef::Event(read))] => read == field,
+                        [ValuePath::Field(FieldRef::Place(read))] => sources.first() == Some(read),
                         _ => false,
                     })?;
             Some(Cell::Text((*value).to_owned()))
@@ -333,6 +357,23 @@ impl<'a> RowReader<'a> {
         })
     }
 
+    fn is_looked_up(&self, column: &str) -> bool {
+        self.table
+            .rows(&self.source.effects)
+            .any(|(_, row)| row.lookup(column).is_some())
+    }
+
+    fn is_insert_only(&self, column: &str) -> bool {
+        let mut rows = self.table.rows(&self.source.effects);
+        rows.any(|(_, row)| {
+            row.write
+                .columns()
+                .insert_only
+                .iter()
+                .any(|name| name == column)
+        })
+    }
+
     fn has_other_writers(&self, column: &str) -> bool {
         !self.table.opaque.is_empty() || self.transition(column).is_some()
     }
@@ -344,9 +385,12 @@ impl<'a> RowReader<'a> {
                 .transition(column)
                 .is_some_and(|transition| transition.state.may_read(private))
             || self
-                .table
-                .rows(&self.source.effects)
-                .flat_map(|(_, row)| row.names().zip(row.columns()))
+                .source
+                .effects
+                .iter()
+                .filter_map(Effect::any_row)
+                .filter(|row| row.write.table() == self.table.name)
+                .flat_map(|row| row.names().zip(row.columns()))
                 .any(|(name, config)| name == column && config.may_read(private))
     }
 }

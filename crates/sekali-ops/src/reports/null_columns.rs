@@ -1,11 +1,12 @@
-//! Finds mapped columns that no event fills. Nothing else reveals a mistyped path in an optional column.
+//! Finds what only stored events reveal about effects: a mistyped path in an optional column, and a list that the provider
+//! cut short.
 
 use std::collections::BTreeMap;
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::{Conn, Store, Transaction, Value};
+use sekali_db::{Cell, Conn, Store, Transaction, Value};
 use sekali_engine::apply::stored::PlannedEvent;
-use sekali_engine::sources::effect::PlannedRow;
+use sekali_engine::sources::effect::{Effect, Plan, RowEffect};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::read_event;
 use sekali_model::warning::{Warning, WarningCode};
@@ -21,83 +22,105 @@ const CHUNK: usize = 20;
 ///
 /// The stored payloads are read with the present configuration, so a correction ends the warning at once.
 pub async fn null_columns(store: &Store, sources: &Sources) -> Result<Vec<Warning>> {
+    let mut warnings = event_warnings(store, sources).await?;
+    warnings.retain(|warning| warning.code == WarningCode::AlwaysNull);
+    Ok(warnings)
+}
+
+/// Warns of what [`null_columns`] does, and of lists that recent events had only in part.
+pub async fn event_warnings(store: &Store, sources: &Sources) -> Result<Vec<Warning>> {
     let mut warnings = Vec::new();
     for source in sources.iter() {
         for (index, tally) in tallies(store, sources, source).await? {
-            if let Some(row) = source.effects[index].row()
-                && tally.events >= MIN_EVENTS
-            {
-                for ((name, sources), _) in row
-                    .names()
-                    .zip(row.value_sources())
-                    .zip(tally.is_filled)
-                    .filter(|(_, is_filled)| !is_filled)
-                {
-                    let message = format!(
-                        "source {}: {}.{name} got NULL from all of the last {} events, which have no value at {sources}",
-                        source.id,
-                        row.write.table(),
-                        tally.events
-                    );
-                    warnings.push(Warning::new(WarningCode::AlwaysNull, message));
-                }
-            }
+            let effect = &source.effects[index];
+            let found = tally.warnings(effect).into_iter();
+            warnings
+                .extend(found.map(|warning| warning.about(effect.name()).of_source(&source.id)));
         }
     }
     Ok(warnings)
 }
 
-/// Tracks which columns one effect filled.
+/// What some events gave one effect.
 #[derive(Default)]
-struct NullCount {
+struct Tally {
     events: usize,
     /// For each column, whether any event had a value.
     is_filled: Vec<bool>,
+    /// How many of their lists were cut short.
+    cut_short: usize,
 }
 
-/// Returns a tally for each upsert of a source, by its index.
+impl Tally {
+    fn fill(&mut self, has_values: Vec<bool>) {
+        self.is_filled
+            .resize(has_values.len().max(self.is_filled.len()), false);
+        for (is_filled, has_value) in self.is_filled.iter_mut().zip(has_values) {
+            *is_filled |= has_value;
+        }
+    }
+
+    fn warnings(&self, effect: &Effect) -> Vec<Warning> {
+        let Some(row) = effect.any_row() else {
+            return Vec::new();
+        };
+        let (table, events) = (row.write.table(), self.events);
+        let columns = row.names().zip(row.value_sources()).zip(&self.is_filled);
+        let empty = columns.filter(|(_, is_filled)| !**is_filled && events >= MIN_EVENTS).map(|((name, paths), _)| {
+            let message = format!("{table}.{name} got NULL from all of the last {events} events, which have no value at {paths}");
+            Warning::new(WarningCode::AlwaysNull, message)
+        });
+        let cut_short = (self.cut_short > 0).then(|| {
+            let message = format!(
+                "the provider cut the list short in {} of the last {events} events, so {table} may lack rows, and may keep some that \
+                 left the list", self.cut_short
+            );
+            Warning::new(WarningCode::ListCutShort, message)
+        });
+        empty.chain(cut_short).collect()
+    }
+}
+
+/// Returns a tally for each effect of a source that writes columns, by its index.
 async fn tallies(
     store: &Store,
     sources: &Sources,
     source: &Source,
-) -> Result<BTreeMap<usize, NullCount>> {
-    let mut tallies: BTreeMap<usize, NullCount> = (0..source.effects.len())
-        .filter(|index| {
-            source.effects[*index]
-                .row()
-                .is_some_and(|row| !row.write.kind().deletes())
-        })
-        .map(|index| (index, NullCount::default()))
+) -> Result<BTreeMap<usize, Tally>> {
+    let writes = |index: &usize| {
+        source.effects[*index]
+            .any_row()
+            .is_some_and(|row| !row.write.kind().deletes())
+    };
+    let mut tallies: BTreeMap<usize, Tally> = (0..source.effects.len())
+        .filter(writes)
+        .map(|index| (index, Tally::default()))
         .collect();
     if tallies.is_empty() {
         return Ok(tallies);
     }
-    for seqs in store
+    let has_lists = source.effects.iter().any(|effect| effect.list().is_some());
+    let newest = store
         .read(ReadNewest {
             source: source.id.to_string(),
         })
-        .await?
-        .chunks(CHUNK)
-    {
-        for (index, has_values) in store
-            .read(ReadFilled {
-                sources: sources.clone(),
-                seqs: seqs.to_vec(),
-            })
-            .await?
-        {
-            let Some(tally) = tallies.get_mut(&index) else {
-                continue;
-            };
-            tally.events += 1;
-            tally.is_filled.resize(has_values.len(), false);
-            for (is_filled, has_value) in tally.is_filled.iter_mut().zip(has_values) {
-                *is_filled |= has_value;
+        .await?;
+    for seqs in newest.chunks(CHUNK) {
+        let read = ReadTallies {
+            sources: sources.clone(),
+            seqs: seqs.to_vec(),
+        };
+        for (index, found) in store.read(read).await? {
+            if let Some(tally) = tallies.get_mut(&index) {
+                tally.events += found.events;
+                tally.cut_short += found.cut_short;
+                tally.fill(found.is_filled);
             }
         }
-        if tallies
-            .values()
-            .all(|tally| tally.events > 0 && !tally.is_filled.contains(&false))
+        if !has_lists
+            && tallies
+                .values()
+                .all(|tally| tally.events > 0 && !tally.is_filled.contains(&false))
         {
             break;
         }
@@ -121,18 +144,18 @@ impl Transaction for ReadNewest {
     }
 }
 
-struct ReadFilled {
+struct ReadTallies {
     sources: Sources,
     seqs: Vec<i64>,
 }
 
-impl Transaction for ReadFilled {
-    /// For each row of the events: the index of its effect, and which columns have a value.
-    type Output = Vec<(usize, Vec<bool>)>;
+impl Transaction for ReadTallies {
+    /// A tally for each effect, by its index.
+    type Output = BTreeMap<usize, Tally>;
     const STEP: &'static str = "look for columns without values";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        let mut rows = Vec::new();
+        let mut tallies = Self::Output::new();
         for seq in &self.seqs {
             // The event or its payload may have been pruned.
             let event = match read_event(conn, *seq).await {
@@ -142,23 +165,49 @@ impl Transaction for ReadFilled {
             let Some(event) = PlannedEvent::of(&self.sources, event) else {
                 continue;
             };
-            for (index, planned) in event.effects() {
-                if let Some(PlannedRow { effect, cells }) = planned
-                    && let Ok(row) = effect
-                        .write
-                        .convert(conn, cells.into(), None)
-                        .await
-                        .step(Self::STEP)?
-                {
-                    rows.push((
-                        index,
-                        row.values()
-                            .map(|value| !matches!(value, Value::Null(_)))
-                            .collect(),
-                    ));
+            for (index, plan) in event.plans() {
+                let (effect, rows, is_cut_short) = match plan {
+                    Plan::Row(row) => (&row.effect, std::slice::from_ref(&row.cells), false),
+                    Plan::List(list) => (list.effect.row(), &list.rows[..], list.is_cut_short),
+                    Plan::Statements(_)
+                    | Plan::Transition(_)
+                    | Plan::Message(_)
+                    | Plan::Handler(_) => continue,
+                };
+                let tally = tallies.entry(index).or_default();
+                let mut is_counted = is_cut_short;
+                for cells in rows {
+                    if let Some(has_values) = has_values(conn, effect, cells).await? {
+                        tally.fill(has_values);
+                        is_counted = true;
+                    }
                 }
+                tally.events += usize::from(is_counted);
+                tally.cut_short += usize::from(is_cut_short);
             }
         }
-        Ok(rows)
+        Ok(tallies)
     }
+}
+
+/// Returns which columns would get a value, or `None` if the row does not fit its table.
+async fn has_values(
+    conn: &mut Conn<'_>,
+    effect: &RowEffect,
+    cells: &[Cell],
+) -> Result<Option<Vec<bool>>> {
+    // A value that is looked up need not fit the column that the result goes into.
+    if effect.lookups.iter().any(Option::is_some) {
+        return Ok(Some(cells.iter().map(Cell::is_value).collect()));
+    }
+    let row = effect
+        .write
+        .convert(conn, cells.into(), None)
+        .await
+        .step(ReadTallies::STEP)?;
+    Ok(row.ok().map(|row| {
+        row.values()
+            .map(|value| !matches!(value, Value::Null(_)))
+            .collect()
+    }))
 }

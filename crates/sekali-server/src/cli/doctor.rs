@@ -16,7 +16,9 @@ use sekali_engine::store::{Ping, ReadWrongSignatures, WrongSignatures, read_stal
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::warning::WarningCode;
-use sekali_ops::reports::{DatabaseWarning, ReadClock, ReadDatabaseWarnings, null_columns};
+use sekali_ops::reports::{
+    DatabaseWarning, ReadClock, ReadDatabaseWarnings, event_warnings, row_order_warnings,
+};
 use sekali_verify::NoDocuments;
 use serde_json::json;
 
@@ -251,21 +253,21 @@ async fn check_database(store: &Store) -> Vec<DoctorFinding> {
 }
 
 async fn check_columns(store: &Store, sources: &Sources, config: &Config) -> Vec<DoctorFinding> {
-    if config.check.accept.contains(&WarningCode::AlwaysNull) {
-        return Vec::new();
-    }
-    match null_columns(store, sources).await {
-        Ok(warnings) => warnings
-            .iter()
-            .map(|warning| {
-                Warning(
-                    warning.to_string(),
-                    "if the path is wrong, correct it and run `sekali rebuild TABLE`; `sekali events show ID` prints a payload",
-                )
-            })
-            .collect(),
-        Err(error) => vec![Warning(chain(&error), "see docs/guide/database-roles.md")],
-    }
+    let found = match event_warnings(store, sources).await {
+        Ok(found) => found
+            .into_iter()
+            .chain(row_order_warnings(store, sources).await),
+        Err(error) => return vec![Warning(chain(&error), "see docs/guide/database-roles.md")],
+    };
+    let open = found.filter(|warning| !config.check.accepts(warning));
+    open.map(|warning| {
+let advice = match warning.code {
+WarningCode::AlwaysNull => "if the path is wrong, correct it and run `sekali rebuild TABLE`; `sekali events show ID` prints a payload",
+WarningCode::ListCutShort => "read the whole list from the provider's API, or write the rows from their own events",
+_ => "see docs/guide/warnings.md",
+};
+Warning(warning.to_string(), advice)
+}).collect()
 }
 
 fn database_finding(warning: DatabaseWarning) -> DoctorFinding {

@@ -8,20 +8,25 @@ use anyhow::{Context as _, bail};
 use clap::{ArgGroup, Args};
 use sekali_verify::Preset;
 
+use self::sample::SamplePayload;
 use super::output;
 use crate::config::{Config, DEFAULT_FILE, TEMPLATE};
 
+mod add;
+mod catalogue;
+mod children;
 mod columns;
 mod deploy;
 mod effects;
 mod file;
+mod names;
 mod new_table;
 mod object;
 mod plan;
 mod sample;
 
 #[derive(Clone, Debug, Default, Args)]
-#[command(group = ArgGroup::new("payload").args(["preset", "sample"]).multiple(true))]
+#[command(group = ArgGroup::new("payload").args(["preset", "sample", "add"]).multiple(true))]
 pub(crate) struct Init {
     /// File to create, or `-` for standard output [default: sekali.toml]
     path: Option<PathBuf>,
@@ -43,6 +48,12 @@ pub(crate) struct Init {
     /// Column that holds the provider's id [default: a column with a matching name, or the primary key]
     #[arg(long, value_name = "COLUMN", requires = "payload")]
     key: Option<String>,
+    /// Add the effects for --table to an existing file, and change nothing else in it
+    #[arg(long, requires = "table", conflicts_with_all = ["docker", "systemd"])]
+    add: bool,
+    /// Source to add the table to [default: the only one, or the one with --preset]
+    #[arg(long, value_name = "ID", requires = "add")]
+    source: Option<String>,
     /// Also create a Dockerfile and a compose file
     #[arg(long)]
     docker: bool,
@@ -54,6 +65,9 @@ pub(crate) struct Init {
 impl Init {
     pub(crate) async fn run(mut self) -> anyhow::Result<u8> {
         let path = self.path.take().unwrap_or_else(|| DEFAULT_FILE.into());
+        if self.add {
+            return add::add(self, &path).await.map(|()| super::DONE);
+        }
         let is_bare = self.is_bare();
         let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
         if is_bare && path.exists() && (self.docker || self.systemd) {
@@ -99,6 +113,20 @@ impl Init {
         write_all(&files)?;
         output::note(&format!("\n{}{}", generated.summary, generated.next_steps));
         Ok(super::DONE)
+    }
+
+    /// Returns the preset and the sample that describe the events.
+    fn payload(&self) -> anyhow::Result<(Option<&'static Preset>, Option<SamplePayload>)> {
+        let find = |name| {
+            Preset::find(name)
+                .with_context(|| format!("the preset {name} is unknown; see `sekali providers`"))
+        };
+        let preset = self.preset.as_deref().map(find).transpose()?;
+        let sample = self
+            .sample
+            .as_deref()
+            .map(|path| SamplePayload::read(path, preset));
+        Ok((preset, sample.transpose()?))
     }
 
     fn is_bare(&self) -> bool {
@@ -193,7 +221,7 @@ fn quoted(text: &str) -> String {
 fn write_all(files: &[(PathBuf, String)]) -> anyhow::Result<()> {
     if let Some((path, _)) = files.iter().find(|(path, _)| path.exists()) {
         bail!(
-            "{} already exists and was not changed; `sekali init -` prints a config file to copy from",
+            "{} already exists and was not changed; `sekali init --add --table TABLE` adds to a config file, and `sekali init -` prints one to copy from",
             path.display()
         );
     }

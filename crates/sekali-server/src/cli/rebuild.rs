@@ -1,11 +1,12 @@
 //! `sekali rebuild`: rebuilds a table from stored events, either in place or in a second table that then replaces it.
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use clap::Args;
 use indicatif::ProgressBar;
-use sekali_db::Store;
+use sekali_db::{ReadTable, Store};
 use sekali_engine::sources::source::Sources;
-use sekali_ops::rebuild::{Rebuild, Rebuilt, SwapTables};
+use sekali_ops::display::format::parse_time;
+use sekali_ops::rebuild::{FindReferrers, Rebuild, Rebuilt, Report, SwapTables};
 
 use super::{ConfigArgs, DONE, audit, output};
 use crate::run;
@@ -16,10 +17,11 @@ const MAX_PASSES: usize = 5;
 const MAX_CHANGES_BEFORE_SWAP: u64 = 200;
 
 #[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("elsewhere").multiple(true).args(["into", "dry_run"]))]
 pub(crate) struct RebuildArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Table to rebuild, which `upsert` and `delete` effects maintain
+    /// Table to rebuild, which `upsert`, `update` and `delete` effects maintain
     table: String,
     /// Write to this table instead. It must exist and have the columns and keys that the effects need
     #[arg(long, value_name = "TABLE")]
@@ -33,18 +35,102 @@ pub(crate) struct RebuildArgs {
     /// Use only stored events; do not copy other rows and values from the original table
     #[arg(long, requires = "into")]
     events_only: bool,
+    /// Change nothing; print how many rows of the table would be created, changed and deleted
+    #[arg(long, conflicts_with = "swap")]
+    dry_run: bool,
+    /// Fail, and change nothing, if more than this many rows would be created, changed or deleted
+    #[arg(long, value_name = "N")]
+    max_changes: Option<u64>,
+    /// Use only the events up to this time, such as 2026-01-02T03:04:05Z or 2d (ago)
+    #[arg(
+        long,
+        value_name = "TIME",
+        requires = "elsewhere",
+        conflicts_with = "swap", value_parser = parse_time)]
+    until: Option<i64>,
 }
 
 impl RebuildArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
+        let until = self.until;
         let (store, sources) = (run::open_store(&config).await?, config.sources()?);
+        if self.dry_run || self.max_changes.is_some() {
+            self.preview(&store, &sources, until).await?;
+        }
+        if self.dry_run {
+            return Ok(DONE);
+        }
         let into = self.into.as_ref().unwrap_or(&self.table);
-        let rebuilt = self.fill(&store, &sources, into).await?;
-        let entities = rebuilt.entities;
-        output::line(&format!("{into} has the rows of {entities} entities"));
-        if rebuilt.incomplete > 0 {
-            let incomplete = rebuilt.incomplete;
+        let mut rebuild = Rebuild::new(&store, &sources, &self.table, into).await?;
+        if self.events_only {
+            rebuild = rebuild.events_only();
+        }
+        if let Some(until) = until {
+            rebuild = rebuild.until(until);
+        }
+        if self.swap {
+            store
+                .read(FindReferrers {
+                    table: self.table.clone(),
+                })
+                .await?;
+        }
+        let rebuilt = self.fill(&store, &rebuild, into).await?;
+        output::line(&format!(
+            "{into} has the rows of {} entities",
+            rebuilt.entities
+        ));
+        self.report_gaps(&rebuild, rebuilt)?;
+        if self.swap {
+            self.swap(&store, &sources, &rebuild, rebuilt).await?;
+        } else if self.into.is_some() && until.is_none() {
+            output::line(
+                "repeat the command with --swap to bring the new table up to date and replace the original",
+            );
+        }
+        Ok(DONE)
+    }
+
+    /// Prints what a rebuild in place would change.
+    async fn preview(
+        &self,
+        store: &Store,
+        sources: &Sources,
+        until: Option<i64>,
+    ) -> anyhow::Result<()> {
+        let mut rebuild = Rebuild::new(store, sources, &self.table, &self.table)
+            .await?
+            .dry_run();
+        if let Some(until) = until {
+            rebuild = rebuild.until(until);
+        }
+        let rebuilt = with_progress(&rebuild).await?;
+        let report = rebuild.report();
+        print_changes(&self.table, &report);
+        if self.dry_run {
+            self.report_gaps(&rebuild, rebuilt)?;
+            output::line("nothing was changed");
+            fail_if_refused(&report)?;
+        }
+        match self.max_changes {
+            Some(max) if report.total() > max => bail!(
+                "{} rows would change, and --max-changes allows {max}",
+                report.total()
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// Says which rows could not be computed. That stops a swap without `--force`.
+    fn report_gaps(&self, rebuild: &Rebuild, rebuilt: Rebuilt) -> anyhow::Result<()> {
+        for effect in rebuild.effects_of_unknown_rows() {
+            output::note(&format!(
+                "{effect} does not say which row it writes, so what it writes stays as it is in every row that has no newer event; give \
+                 it table and key to rebuild the others"
+            ));
+        }
+        if let incomplete @ 1.. = rebuilt.incomplete {
             let result = if self.events_only {
                 "may be incomplete"
             } else {
@@ -54,79 +140,157 @@ impl RebuildArgs {
                 "events of {incomplete} entities are no longer stored, lack fields that the effects need, or no longer match any effect, \
                  so their rows {result}"
             );
-            if self.swap && !self.force {
-                bail!("{problem}; use --force to swap the tables anyway");
-            }
+            ensure!(
+                !self.swap || self.force,
+                "{problem}; use --force to swap the tables anyway"
+            );
             output::note(&problem);
         }
-        if self.into.is_none() {
-            return Ok(DONE);
-        }
-        if !self.swap {
-            output::line(
-                "repeat the command with --swap to bring the new table up to date and replace the original",
-            );
-            return Ok(DONE);
-        }
-        let old = format!("{}_old", self.table);
-        let swap = SwapTables {
-            table: self.table.clone(),
-            fresh: into.clone(),
-            old: old.clone(),
-        };
-        store.write(swap).await?;
-        // MySQL commits a rename at once, so the entry cannot share its transaction.
-        audit::record(&store, "table.swap", &format!("{} with {into}", self.table)).await;
-        output::note(&format!(
-            "the tables are swapped; if this command is interrupted now, run `sekali rebuild {}` to catch up",
-            self.table
-        ));
-        let swapped = Rebuild::new(&store, &sources, &self.table, &self.table).await?;
-        swapped.pass(Some(rebuilt.began_ms), |_| {}).await?;
-        output::line(&format!(
-            "{} is the new table; the old one is {old}, which you can drop when you no longer need it",
-            self.table
-        ));
-        Ok(DONE)
+        Ok(())
     }
 
     /// Fills the table, then runs catch-up passes until few entities have changed. Returns the counts of the first pass
     /// and the start time of the last, from which the pass after the swap continues.
-    async fn fill(&self, store: &Store, sources: &Sources, into: &str) -> anyhow::Result<Rebuilt> {
-        let mut fresh = Rebuild::new(store, sources, &self.table, into).await?;
-        if self.events_only {
-            fresh = fresh.events_only();
-        }
+    async fn fill(&self, store: &Store, rebuild: &Rebuild, into: &str) -> anyhow::Result<Rebuilt> {
         let subject = if into == self.table {
             into.to_owned()
         } else {
             format!("{} into {into}", self.table)
         };
         audit::record(store, "table.rebuild", &subject).await;
-        let progress = ProgressBar::new_spinner();
-        let on_progress = |entities| {
-            progress.set_message(format!("{entities} entities"));
-            progress.tick();
-        };
-        let mut all = fresh.pass(None, on_progress).await?;
-        if let copied @ 1.. = fresh.copied_rows() {
+        let mut all = with_progress(rebuild).await?;
+        fail_if_refused(&rebuild.report())?;
+        if let (copied @ 1.., None) = (rebuild.copied_rows(), &self.until) {
             output::note(&format!(
                 "{copied} rows that no stored event writes were copied from {}; if you changed the key, use an empty table and --events-only",
                 self.table
             ));
         }
-        if into == self.table {
+        if into == self.table || self.until.is_some() {
             // An in-place rebuild locks the entities, so it misses no changes.
             return Ok(all);
         }
+        let opaque_events = rebuild.opaque_events();
         for _ in 1..MAX_PASSES {
-            let next = fresh.pass(Some(all.began_ms), |_| {}).await?;
+            let next = rebuild.pass(Some(all.began_ms), |_| {}).await?;
             all.began_ms = next.began_ms;
             if next.entities <= MAX_CHANGES_BEFORE_SWAP {
                 break;
             }
         }
-        progress.finish_and_clear();
+        ensure!(
+            !self.swap || self.events_only || rebuild.opaque_events() == opaque_events,
+            "statements or handlers wrote to {} meanwhile, and {into} lacks that; repeat the command with worker.count = 0, or rebuild in place",
+            self.table
+        );
         Ok(all)
     }
+
+    async fn swap(
+        &self,
+        store: &Store,
+        sources: &Sources,
+        filled: &Rebuild,
+        rebuilt: Rebuilt,
+    ) -> anyhow::Result<()> {
+        let (table, fresh) = (&self.table, self.into.clone().unwrap_or_default());
+        let old = format!("{table}_old");
+        let [before, after] = [
+            store.read(ReadTable::new(table)).await?,
+            store.read(ReadTable::new(&fresh)).await?,
+        ]
+        .map(Option::unwrap_or_default);
+        for key in before.foreign_keys.iter().filter(|key| {
+            after
+                .foreign_keys
+                .iter()
+                .all(|other| other.columns != key.columns)
+        }) {
+            output::note(&format!(
+                "the new table lacks the foreign key to {}; add it if you still want it",
+                key.parent
+            ));
+        }
+        store
+            .write(SwapTables {
+                table: table.clone(),
+                fresh: fresh.clone(),
+                old: old.clone(),
+            })
+            .await?;
+        // MySQL commits a rename at once, so the entry cannot share its transaction.
+        audit::record(store, "table.swap", &format!("{table} with {fresh}")).await;
+        output::note(&format!(
+            "the tables are swapped; if this command is interrupted now, run `sekali rebuild {table}` to catch up"
+        ));
+        let swapped = Rebuild::new(store, sources, table, table)
+            .await?
+            .after(filled);
+        swapped.pass(Some(rebuilt.began_ms), |_| {}).await?;
+        output::line(&format!(
+            "{table} is the new table; the old one is {old}, which you can drop when you no longer need it"
+        ));
+        ensure!(
+            self.events_only || swapped.opaque_events() == filled.opaque_events(),
+            "statements or handlers ran during the swap, so {old} may have changes that {table} lacks; compare the two before you drop it"
+        );
+        Ok(())
+    }
+}
+
+/// Runs a full pass with a spinner.
+async fn with_progress(rebuild: &Rebuild) -> anyhow::Result<Rebuilt> {
+    let progress = ProgressBar::new_spinner().with_message("reading events");
+    progress.enable_steady_tick(std::time::Duration::from_millis(200));
+    let rebuilt = rebuild
+        .write_all(None, |entities| {
+            progress.set_message(format!("{entities} entities"))
+        })
+        .await;
+    progress.finish_and_clear();
+    Ok(rebuilt?)
+}
+
+fn print_changes(table: &str, report: &Report) {
+    let Report {
+        created,
+        deleted,
+        changed,
+        ..
+    } = report;
+    output::line(&format!(
+        "{table}: {} rows would be created, {changed} changed, {} deleted",
+        created.count, deleted.count
+    ));
+    let columns = report
+        .columns
+        .iter()
+        .map(|(name, tally)| (format!("column {name}"), tally));
+    for (title, tally) in [("created".to_owned(), created)]
+        .into_iter()
+        .chain(columns)
+        .chain([("deleted".to_owned(), deleted)])
+    {
+        if tally.count > 0 {
+            output::line(&format!("  {title}: {}", tally.count));
+            tally
+                .examples
+                .iter()
+                .for_each(|example| output::line(&format!("    {example}")));
+        }
+    }
+}
+
+fn fail_if_refused(report: &Report) -> anyhow::Result<()> {
+    let refused = &report.refused;
+    refused
+        .examples
+        .iter()
+        .for_each(|row| output::note(&format!("refused: {row}")));
+    ensure!(
+        refused.count == 0,
+        "the database refuses {} rows, which were skipped; the others are not affected, and nothing is swapped",
+        refused.count
+    );
+    Ok(())
 }

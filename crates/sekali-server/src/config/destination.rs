@@ -84,6 +84,13 @@ impl DestinationConfig {
         matches!(self.target(), Ok(Target::Http(http)) if http.header_encoding.is_none())
     }
 
+    /// Fills in the defaults of edition 2.
+    pub(super) fn apply_second_edition(&mut self) {
+        if self.lacks_header_encoding() {
+            self.header_encoding = Some(HeaderEncoding::Percent);
+        }
+    }
+
     /// Lets the kind take its keys, and refuses those that are left.
     fn target(&self) -> Result<Target, Invalid> {
         let mut rest = self.clone();

@@ -42,7 +42,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// Reads like [`read`], and fails with `InvalidData` if the content is not UTF-8.
-pub(super) fn read_to_string(path: &Path) -> io::Result<String> {
+pub(crate) fn read_to_string(path: &Path) -> io::Result<String> {
     io::read_to_string(read(path)?.as_slice())
 }
 

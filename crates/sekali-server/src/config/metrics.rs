@@ -3,17 +3,15 @@
 use serde::Deserialize;
 
 /// The settings of `/metrics`.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct MetricsConfig {
     /// Whether the histogram of timestamp drift goes below zero. OpenMetrics forbids that in a histogram with a sum.
-    pub(crate) negative_buckets: bool,
+    pub(super) negative_buckets: Option<bool>,
 }
 
-impl Default for MetricsConfig {
-    fn default() -> Self {
-        Self {
-            negative_buckets: true,
-        }
+impl MetricsConfig {
+    pub(crate) fn has_negative_buckets(&self) -> bool {
+        self.negative_buckets.unwrap_or(true)
     }
 }

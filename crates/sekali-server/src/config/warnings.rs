@@ -6,22 +6,13 @@ use sekali_engine::sources::effect::{Effect, EffectAction};
 use sekali_engine::sources::forward::IdempotencyKey;
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::machine::Machine;
-use sekali_model::order::EffectOrder;
+
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_ops::health::ALERTS;
 use sekali_verify::Preset;
-use serde::Deserialize;
 
 use super::Config;
 use super::explain::pasted;
-
-/// The `[check]` table.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(crate) struct CheckConfig {
-    /// The warnings that `check --strict` does not fail on.
-    pub(crate) accept: Vec<WarningCode>,
-}
 
 impl Config {
     /// Lists the warnings for this configuration.
@@ -36,6 +27,7 @@ impl Config {
             .chain(self.implicit_missing())
             .chain(self.old_revisions())
             .chain(self.odd_event_types())
+            .chain(sources.risks())
             .collect();
         if sources.received().next().is_none() {
             warnings.push(Warning::new(
@@ -64,18 +56,9 @@ impl Config {
                 warnings.push(Warning::new(WarningCode::ShortLease, message));
             }
             for effect in &source.effects {
-                warnings.extend(
-                    races(&source.id, effect)
-                        .map(|race| Warning::new(WarningCode::TransitionRace, race)),
-                );
-                if effect.order() == EffectOrder::LatestWins && needs_late_events(effect) {
-                    let message = format!(
-                        "source {}: {} has order = \"latest_wins\", so late events skip this effect",
-                        source.id,
-                        effect.name()
-                    );
-                    warnings.push(Warning::new(WarningCode::LateEventSkipped, message));
-                }
+                warnings.extend(races(&source.id, effect).map(|race| {
+                    Warning::new(WarningCode::TransitionRace, race).about(effect.name())
+                }));
             }
             if source
                 .work
@@ -292,20 +275,10 @@ impl Config {
     }
 }
 
-/// Returns whether skipping the effect for a late event is likely to lose something that the newer event does not bring.
-fn needs_late_events(effect: &Effect) -> bool {
-    match effect.action() {
-        EffectAction::Statements(_) | EffectAction::Transition(_) | EffectAction::Handler(_) => {
-            true
-        }
-        EffectAction::Row(_) | EffectAction::Message(_) => false,
-    }
-}
-
 /// Returns whether running the effect twice is harmless, as writing a row or reaching a state is.
 fn is_safe_to_repeat(effect: &Effect) -> bool {
     match effect.action() {
-        EffectAction::Row(_) | EffectAction::Transition(_) => true,
+        EffectAction::Row(_) | EffectAction::List(_) | EffectAction::Transition(_) => true,
         EffectAction::Statements(_) | EffectAction::Message(_) | EffectAction::Handler(_) => false,
     }
 }
@@ -325,7 +298,8 @@ fn repeating_types(source: &Source) -> impl Iterator<Item = Warning> {
                  replayed delivery can count as new; make it safe to repeat, or leave these types out of `when`",
                 source.id, effect.map_or("the forward", Effect::name), types.join(", ")
             );
-            (!types.is_empty()).then(|| Warning::new(WarningCode::RepeatingType, message))
+            let warning = Warning::new(WarningCode::RepeatingType, message);
+(!types.is_empty()).then(|| warning.about(effect.map_or("forward", Effect::name)))
         })
 }
 

@@ -48,7 +48,10 @@ impl ProcessState {
     /// Starts the lock, metrics and traces.
     pub(super) fn new(config: &Config, role: Role, store: Store) -> anyhow::Result<Self> {
         let lock = config.lock.as_ref().map(LockConfig::start).transpose()?;
-        let metrics = Arc::new(Metrics::new(config.metrics.negative_buckets, lock.as_ref()));
+        let metrics = Arc::new(Metrics::new(
+            config.metrics.has_negative_buckets(),
+            lock.as_ref(),
+        ));
         let counters = metrics.clone();
         let last_hour = LastHour::new(Clock::System, move || counters.delivery_totals());
         Ok(Self {

@@ -9,6 +9,7 @@ mod audit;
 mod bulk;
 mod check;
 mod config;
+mod editions;
 mod entities;
 mod events;
 mod files;

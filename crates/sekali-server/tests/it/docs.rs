@@ -99,8 +99,10 @@ fn metric_row(family: &str) -> String {
 #[test]
 fn the_examples_of_effects_pass_a_strict_check() {
     const TABLES: &str = "
-        create table customers (id text primary key, email text, updated_at text, version bigint);
+        create table customers (id text primary key, email text unique, updated_at text, version bigint);
         create table orders (id text primary key, sku text, status text);
+        create table order_items (order_id text references orders (id), sku text, quantity integer, place integer, primary key (order_id, sku));
+        create table invoices (id integer primary key, code text unique, customer_id text, total numeric, is_open boolean, reminders integer not null);
         create table balances (account text primary key, amount numeric);
         create table inventory (sku text primary key, stock integer);";
     let examples: String = page("effects")
@@ -111,7 +113,7 @@ fn the_examples_of_effects_pass_a_strict_check() {
     let store = "[store]\nsetup = 'schema.sql'\n";
     let printed = Start::new("")
         .file("schema.sql", TABLES)
-        .file("sekali.toml", format!("{store}{examples}"))
+        .file("sekali.toml", format!("{examples}{store}"))
         .env("SHOP_SECRET", "fake-secret-of-the-shop")
         .env("GATEWAY_SECRET", "fake-secret-of-the-gateway")
         .env("APPLICATION_SECRET", APPLICATION_SECRET)

@@ -37,12 +37,33 @@ pub(crate) fn run_all(store: &TestStore, folder: &str) {
         );
         server
     };
-    research_sync(store, &serve("research-sync"));
+    research_sync(store, &serve("research-sync"), folder == CURRENT);
     twins_pay_once(store, &serve("payments"));
     answers_are_stored(&application, &serve("response-caching"));
 }
 
-fn research_sync(store: &TestStore, server: &Server) {
+/// Lists the authors and the citations' URLs that the documents' own JSON has, as the two tables should.
+fn lists_in_documents(store: &TestStore) -> String {
+    let mut rows = Vec::new();
+    for (column, path) in [("authors", ""), ("citations", "/reference_url")] {
+        for row in store
+            .query(&format!(
+                "select entity_id, {column} from research_documents order by 1"
+            ))
+            .lines()
+        {
+            let (id, list) = row.split_once('|').unwrap();
+            let list: Vec<serde_json::Value> = serde_json::from_str(list).unwrap();
+            rows.extend(
+                list.iter()
+                    .map(|item| format!("{id}|{}", item.pointer(path).unwrap().as_str().unwrap())),
+            );
+        }
+    }
+    rows.join("\n")
+}
+
+fn research_sync(store: &TestStore, server: &Server, has_lists: bool) {
     let send = format!(
         "send --secret env:RESEARCH_WEBHOOK_SECRET events.jsonl --shuffle 1 --duplicates 1 --concurrency 8 --url {}",
         server.url("/hooks/research")
@@ -56,6 +77,18 @@ fn research_sync(store: &TestStore, server: &Server) {
     assert_eq!(expected.len(), 26);
     let documents = "select entity_id, current_source_version, last_event_id, source_content_hash from research_documents order by 1";
     assert_eq!(store.query(documents), expected.join("\n"));
+    if has_lists {
+        let rows = |column, table| {
+            store.query(&format!(
+                "select entity_id, {column} from {table} order by entity_id, position"
+            ))
+        };
+        let lists = [
+            rows("name", "research_authors"),
+            rows("reference_url", "research_citations"),
+        ];
+        assert_eq!(lists.join("\n"), lists_in_documents(store));
+    }
     store.run("delete from research_documents");
     server.start.succeeds(&["rebuild", "research_documents"]);
     assert_eq!(store.query(documents), expected.join("\n"));

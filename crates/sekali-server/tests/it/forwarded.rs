@@ -159,7 +159,9 @@ fn only_final_answers_of_an_application_are_kept() {
         // A truncated answer.
         answer("200 OK", "done").replace("Length: 4", "Length: 9"),
     ]);
-    let server = start_with(port, PATIENT, |config| config.replace("final = []", ""));
+    let server = start_with(port, PATIENT, |config| {
+        config.replace("edition = 2", "") + "idempotency_key = 'scoped'"
+    });
     let event = &event("evt_1");
     for _ in 0..2 {
         assert_eq!(send(&server, event).says(), "503 failed forward_failed");

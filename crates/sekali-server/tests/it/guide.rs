@@ -4,8 +4,9 @@
 use std::fs::File;
 use std::io::Write as _;
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use sekali_testkit::nats::Nats;
@@ -17,6 +18,7 @@ use tempfile::TempDir;
 
 use crate::reconcile::{READ_KEY, SECRET, STRIPE, StandIn};
 use crate::support::{CA, Group, PATIENCE};
+use crate::switch::installed;
 
 /// The addresses that the guide uses.
 const RECEIVER: &str = "127.0.0.1:8686";
@@ -27,7 +29,7 @@ pub(crate) struct Page {
     pub(crate) folder: TempDir,
     pub(crate) places: Vec<(&'static str, String)>,
     pub(crate) env: Vec<(&'static str, String)>,
-    /// The folder of a Python that has the brokers' client libraries.
+    /// The folder of a Python that has the page's libraries.
     clients: Option<&'static Path>,
 }
 
@@ -203,6 +205,18 @@ fn first_hour() {
 #[test]
 fn repairing_emptied_rows() {
     play_on_postgres(page!("partial-events"));
+}
+
+#[test]
+fn billing_with_django() {
+    static DJANGO: LazyLock<PathBuf> = LazyLock::new(|| installed("python/bin"));
+    let server = Postgres::start(&[]);
+    let mut page = Page {
+        clients: Some(&**DJANGO),
+        ..Page::new(APPLICATION, free_port())
+    };
+    page.env.push(("DATABASE_URL", server.database()));
+    page.play(page!("django"));
 }
 
 #[test]

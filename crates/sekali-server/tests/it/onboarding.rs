@@ -5,6 +5,7 @@ use crate::support::{Server, Start};
 mod init;
 mod input;
 mod messages;
+mod orms;
 mod tables;
 
 const SECRET: &str = "a-fake-secret-for-first-contact";

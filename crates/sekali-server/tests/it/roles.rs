@@ -222,7 +222,7 @@ fn keeps(db: &RoleDatabase) {
 }
 
 /// Has an event overtaken, skipped and erased. `marked` is the number of rows in which `overtaken_at` is then set.
-fn skips_an_overtaken_event(db: &RoleDatabase, marked: &str) {
+fn skips_an_overtaken_event(db: &RoleDatabase) {
     db.owned(overtaken::TABLE);
     db.owned(&format!(
         "grant select, insert, update on notes to {}",
@@ -235,30 +235,49 @@ fn skips_an_overtaken_event(db: &RoleDatabase, marked: &str) {
     };
     let server = with_notes(&db.receiver).serve();
     overtaken::overtake(&server, |sql| db.owned(sql));
-    assert_eq!(
-        db.owned("select count(overtaken_at) from webhook_inbox"),
-        marked
-    );
+
     let said = server.start.succeeds(&["events", "redrive", "--all"]);
     assert!(said.contains(overtaken::NOTE), "{said}");
     with_notes(&db.keeper).succeeds(&["events", "erase", "first", "--yes"]);
 }
 
 #[test]
-fn an_overtaken_event_is_skipped_with_the_grants_of_each_release_on_postgres() {
-    skips_an_overtaken_event(&RoleDatabase::postgres(), "1");
-    // This is the only grant that 0.1.1 lacks.
-    let db = RoleDatabase::postgres();
-    db.owned(&format!(
-        "revoke update (overtaken_at) on webhook_inbox from {}",
-        db.receiver_name()
-    ));
-    skips_an_overtaken_event(&db, "0");
+fn an_overtaken_event_is_skipped_with_the_grants_on_postgres() {
+    skips_an_overtaken_event(&RoleDatabase::postgres());
 }
 
 #[test]
 fn an_overtaken_event_is_skipped_with_the_grants_on_mariadb() {
-    skips_an_overtaken_event(&RoleDatabase::mysql(Flavor::MariaDb), "1");
+    skips_an_overtaken_event(&RoleDatabase::mysql(Flavor::MariaDb));
+}
+
+/// Revokes the grants that 0.1.1 lacks.
+fn orders_by_entity_without_the_grants_for_rows(db: &RoleDatabase) {
+    let start = configured(&db.receiver, "");
+    assert!(!start.succeeds(&["check"]).contains("[missing_grant]"));
+    for table in ["webhook_origins", "webhook_row_owners"] {
+        db.owned(&format!(
+            "revoke all on {table} from {}",
+            db.receiver_name()
+        ));
+    }
+    assert!(start.succeeds(&["check"]).contains("[missing_grant]"));
+    let server = start.serve();
+    for (id, version) in [("new", 2), ("old", 1)] {
+        hook(id, order("o", version, id)).send(&server);
+        db.wait_applied();
+    }
+    assert_eq!(db.owned("select status from orders"), "new");
+}
+
+#[test]
+fn the_grants_of_the_last_release_still_serve_on_postgres() {
+    orders_by_entity_without_the_grants_for_rows(&RoleDatabase::postgres());
+}
+
+#[test]
+fn the_grants_of_the_last_release_still_serve_on_mariadb() {
+    orders_by_entity_without_the_grants_for_rows(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
 #[test]

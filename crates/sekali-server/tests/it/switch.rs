@@ -95,7 +95,7 @@ fn pdo_dsn(database: &TestStore) -> String {
     )
 }
 
-fn installed(name: &str) -> PathBuf {
+pub(crate) fn installed(name: &str) -> PathBuf {
     require("script-tools");
     let path = Path::new(ROOT).join("target/lint").join(name);
     assert!(path.exists(), "run `scripts/lint.sh install` first");

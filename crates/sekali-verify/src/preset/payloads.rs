@@ -76,6 +76,8 @@ pub struct Payloads {
     pub max_body_bytes: Option<usize>,
     /// What it means if an event lacks a field.
     pub missing: Missing,
+    /// The number of decimals of each currency in which the provider's minor units differ from ISO 4217.
+    pub currency_exponents: BTreeMap<String, u8>,
     /// The main objects, by their names in the singular.
     pub objects: BTreeMap<String, PayloadObject>,
 }
@@ -145,7 +147,7 @@ pub enum FieldKind {
 }
 
 impl PayloadObject {
-    /// Lists the fields. A nested one is named like `address/city`.
+    /// Lists the fields. A nested one is named like `address/city`, and one in the elements of a list like `items/0/sku`.
     pub fn fields(&self) -> impl Iterator<Item = (&str, FieldKind)> {
         [
             (&self.text, FieldKind::Text),

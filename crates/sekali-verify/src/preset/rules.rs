@@ -39,11 +39,13 @@ pub enum Revision {
     First = 1,
     /// Each entity corresponds to one table row.
     Second,
+    /// The default of edition 2. So far it has the same rules as the second.
+    Third,
 }
 
 impl Revision {
     /// The revision that new sources should use.
-    pub const NEWEST: Self = Self::Second;
+    pub const NEWEST: Self = Self::Third;
 }
 
 impl TryFrom<i64> for Revision {
@@ -53,7 +55,8 @@ impl TryFrom<i64> for Revision {
         match number {
             1 => Ok(Self::First),
             2 => Ok(Self::Second),
-            _ => Err(format!("there is no revision {number}; write 1 or 2")),
+            3 => Ok(Self::Third),
+            _ => Err(format!("there is no revision {number}; write 1, 2 or 3")),
         }
     }
 }

@@ -26,12 +26,17 @@ const KINDS: [(&str, EffectKind, &str); 5] = [
 
 /// Each key that only some kinds take: its name, a value, the value that counts as absent, and those kinds.
 const KEYS: [(&str, &str, Option<&str>, &[&str]); 17] = [
-    ("table", "'docs'", None, &["upsert", "delete", "transition"]),
+    (
+        "table",
+        "'docs'",
+        None,
+        &["upsert", "delete", "sql", "transition"],
+    ),
     (
         "key",
         "{ id = '/id' }",
         Some("{}"),
-        &["upsert", "delete", "transition"],
+        &["upsert", "delete", "sql", "transition"],
     ),
     ("columns", "{ name = '/name' }", Some("{}"), &["upsert"]),
     ("version_column", "'version'", None, &["upsert", "delete"]),

@@ -134,7 +134,7 @@ async fn without_an_order_a_waiting_event_does_not_overwrite_a_later_one() {
         rig.settled(id, "processed").await;
     }
     rig.advance(1000);
-    rig.settled("first", "dead_letter").await;
+    rig.settled("first", "ignored_out_of_order").await;
     assert_eq!(
         rig.column("select title from docs where entity = 'c'")
             .await,

@@ -34,6 +34,7 @@ mod pull;
 mod rebuild;
 mod replays;
 mod request_logs;
+mod rows;
 mod table_names;
 
 mod effect_settings;
@@ -49,3 +50,4 @@ mod ties;
 mod unusable;
 mod version_gaps;
 mod waking;
+mod worlds;

@@ -198,23 +198,31 @@ impl Rig {
 
     /// Stops the engine and starts a new one on the same database.
     pub(crate) async fn restart(self, sources: Vec<Source>, retired: &[&str]) -> Result<Self> {
+        let options = self.engine_options(sources, retired);
         self.engine.stop(TIMEOUT).await;
-        let store = open(&self.test_db, &self.clock).await;
-        let engine = Engine::start(
-            store,
-            EngineOptions {
-                sources: Sources::new(sources).unwrap(),
-                retired: retired.iter().map(|id| (*id).to_owned()).collect(),
-                limits: self.limits,
-                clock: self.clock.clone(),
-                observer: Arc::clone(&self.batches) as Arc<dyn Observer>,
-                workers: self.workers,
-                destinations: self.destinations.clone(),
-                ..EngineOptions::new(Sources::default())
-            },
-        );
-        let engine = engine.await?;
+        let engine = Engine::start(open(&self.test_db, &self.clock).await, options).await?;
         Ok(Self { engine, ..self })
+    }
+
+    /// Starts another engine on the same database.
+    pub(crate) async fn second_node(&self, sources: Vec<Source>) -> Engine {
+        let store = open(&self.test_db, &self.clock).await;
+        Engine::start(store, self.engine_options(sources, &[]))
+            .await
+            .unwrap()
+    }
+
+    fn engine_options(&self, sources: Vec<Source>, retired: &[&str]) -> EngineOptions {
+        EngineOptions {
+            sources: Sources::new(sources).unwrap(),
+            retired: retired.iter().map(|id| (*id).to_owned()).collect(),
+            limits: self.limits,
+            clock: self.clock.clone(),
+            observer: Arc::clone(&self.batches) as Arc<dyn Observer>,
+            workers: self.workers,
+            destinations: self.destinations.clone(),
+            ..EngineOptions::new(Sources::default())
+        }
     }
 
     /// Waits until nothing is pending.
@@ -223,6 +231,17 @@ impl Rig {
             self.engine.store().read(ReadDepth).await.unwrap().pending() == 0
         })
         .await;
+    }
+
+    /// Waits until no event is due.
+    pub(crate) async fn rest(&self) {
+        let due = format!(
+            "select seq from webhook_inbox where processing_status = 'processing' \
+             or (processing_status in ('received', 'failed') and coalesce(next_attempt_at, 0) <= {}) limit 1",
+            self.clock.now_ms()
+        );
+        self.until("nothing is due", async || self.query(&due).await.is_empty())
+            .await;
     }
 
     /// Waits until an event has `status`.

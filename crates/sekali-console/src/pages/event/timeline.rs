@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use sekali_model::reason::Status;
-use sekali_ops::display::format::{columns_note, counted, duration, origin_mark};
+use sekali_ops::display::format::{columns_note, counted, decision_text, duration, origin_mark};
 use sekali_ops::messages::MessageRow;
 use sekali_ops::reports::{AttemptRow, EventHistory};
 
@@ -61,7 +61,7 @@ fn attempt(row: &AttemptRow, received_at: i64) -> Markup {
             @for decision in row.decisions.as_array().into_iter().flatten() {
                 p.about {
                     (decision["effect"].as_str().unwrap_or_default()) ": "
-                    (decision["decision"].as_str().unwrap_or_default()) (columns_note(decision))
+                    (decision_text(decision)) (columns_note(decision))
                     @if let Some(code) = decision["reason"].as_str() { ", " (reason(code)) }
                 }
             }

@@ -19,29 +19,29 @@ impl PostgresWrite<'_> {
         &self,
         db: &mut PgConnection,
         types: &TypesByColumn,
-        rows: &[&ConvertedRow<'_>],
+        rows: &[ConvertedRow<'_>],
     ) -> Result<WriteOutcome, DbError> {
-        let untouched = self.update(db, types, rows).await?;
+        let untouched = self.update(db, types, &Vec::from_iter(rows)).await?;
         let (new, incomplete): (Vec<_>, Vec<_>) =
             untouched.into_iter().partition(|row| row.is_insertable());
         if self.is_blocked_by_guard(db, types, &incomplete).await? {
             return Ok(WriteOutcome::BlockedByGuard);
         }
         // A trigger may fill what a row lacks, so the database decides whether it can be inserted.
-        let absent: Vec<_> = new
+        let (missed, absent): (Vec<_>, Vec<_>) = new
             .into_iter()
             .chain(incomplete)
-            .filter(|row| !row.is_late)
-            .collect();
+            .partition(|row| row.must_exist);
+        let done = WriteOutcome::without(rows, &missed);
         if self.insert(db, types, &absent).await? == absent.len() as u64 {
-            return Ok(WriteOutcome::Done);
+            return Ok(done);
         }
         // A row exists after all: the version guard blocked its update, or another session has just inserted it.
         let untouched = self.update(db, types, &absent).await?;
         Ok(if self.is_blocked_by_guard(db, types, &untouched).await? {
             WriteOutcome::BlockedByGuard
         } else {
-            WriteOutcome::Done
+            done
         })
     }
 
@@ -70,7 +70,7 @@ impl PostgresWrite<'_> {
             self.matching(types)?,
         );
         let mut sets = Vec::new();
-        for (index, name) in names.iter().enumerate().skip(columns.keys.len()) {
+        for (index, name) in columns.updated() {
             let kept = format!("when 'k' then {table}.\"{name}\"");
             sets.push(format!(
                 "\"{name}\" = {}",
@@ -162,7 +162,7 @@ impl PostgresWrite<'_> {
             row.cells()
                 .enumerate()
                 .map(|(index, cell)| match cell {
-                    _ if row.is_late && Some(index) == version => 'k',
+                    _ if row.keeps_version && Some(index) == version => 'k',
                     Cell::Keep => 'k',
                     Cell::Default => 'd',
                     _ => 'v',

@@ -6,7 +6,7 @@ use sekali_db::Conn;
 use sekali_db::error::{Error, Result, StepContext as _};
 
 use super::{Batch, EventDecision};
-use crate::apply::gate::LockedEntity;
+
 use crate::apply::outcome::RolledBack;
 
 impl<'e> Batch<'e> {
@@ -15,18 +15,18 @@ impl<'e> Batch<'e> {
         &mut self,
         conn: &mut Conn<'_>,
         index: usize,
-        entity: Option<LockedEntity<'e, '_>>,
     ) -> Result<Option<EventDecision<'e>>> {
         let began = Instant::now();
         let is_first = self.done.is_empty() && self.rolled_back.is_empty();
         conn.savepoint(is_first).await.step("apply events")?;
         let (messages_len, answers_len) = (self.messages.len(), self.handler_answers.len());
-        let failure = match self.apply(conn, index, entity).await {
+        let lockings = self.ledger.lockings;
+        let failure = match self.apply(conn, index).await {
             Err(Error::Effect { failure, .. }) if !failure.reason.is_interruption() => failure,
             result => return result.map(Some),
         };
-        if conn.roll_back_to_savepoint().await.is_err() {
-            // The failure aborted the whole transaction.
+        // The rollback would release what the ledger has locked since the savepoint. It fails if the whole transaction is aborted.
+        if self.ledger.lockings != lockings || conn.roll_back_to_savepoint().await.is_err() {
             return Err(Error::Effect { index, failure });
         }
         self.messages.truncate(messages_len);

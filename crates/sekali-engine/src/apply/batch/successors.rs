@@ -7,16 +7,15 @@ use sekali_model::order::Standing;
 use sekali_model::reason::Status;
 
 use super::Batch;
-use super::ready::{ReadyPlan, ready_plans};
 use crate::apply::chain::chain;
-use crate::apply::columns::EntityUpdate;
 use crate::apply::decide::decide;
 use crate::apply::gate::Comparison;
-use crate::apply::prepare::prepare_stored;
-use crate::apply::tie::PositionedEvent;
+use crate::apply::order::{EventOrder, targets};
+use crate::apply::prepare::{Prepared, prepare_stored};
+use crate::apply::ready::{NotReady, Readying};
+use crate::apply::steps::Step;
 use crate::apply::writes::EventEffect;
 use crate::sources::effect::Effect;
-use crate::store::EntityState;
 
 impl Batch<'_> {
     /// Writes the rows of the finished events that now turn out to follow the entity's last one. Their other effects are not
@@ -26,10 +25,9 @@ impl Batch<'_> {
         conn: &mut Conn<'_>,
         index: usize,
         key: &EntityKey,
-        state: &mut EntityState,
     ) -> Result<Option<String>> {
         let source = &self.events[index].source;
-        let Some(last) = state.position.clone() else {
+        let Some(last) = self.ledger.entities[key].position.clone() else {
             return Ok(None);
         };
         let chain = chain(conn, source, key, &last).await?;
@@ -55,36 +53,62 @@ impl Batch<'_> {
             else {
                 continue;
             };
-            let mut decisions = decide(&later, &Comparison::NEWER);
-            let mut update = EntityUpdate::begin(
-                conn,
-                &later,
-                &PositionedEvent::of(&later, key),
-                state,
-                Standing::Newer,
-            )
-            .await?;
-            update.limit(&mut decisions);
-            let Ok(plans) = ready_plans(conn, &later, &decisions, Some(&update)).await? else {
+            if !self.write_again(conn, index, key, &later).await? {
                 continue;
-            };
-            self.writes.flush(conn).await?;
-            let mut writes = self.writes.empty_copy();
-            for ((effect, _), plan) in later.plans.iter().zip(plans) {
-                if let Some(ReadyPlan::Row(row)) = plan {
-                    let effect = &source.effects[*effect];
-                    writes
-                        .add_row(conn, EventEffect { index, effect }, row, true)
-                        .await?;
-                }
             }
-            writes.flush(conn).await?;
-            update.finish(&decisions, state);
             note = Some(format!(
                 "this event shows that {} is newer, so the rows of that event were written again",
                 event.position.event_id
             ));
         }
         Ok(note)
+    }
+
+    /// Writes the rows of a stored event as the entity's newest. Returns `false` if one of its values is refused.
+    async fn write_again(
+        &mut self,
+        conn: &mut Conn<'_>,
+        index: usize,
+        key: &EntityKey,
+        later: &Prepared,
+    ) -> Result<bool> {
+        self.writes.flush(conn).await?;
+        let targets = [targets(conn, later, self.ledger.sources.tables()).await?];
+        self.ledger
+            .lock_batch(
+                conn,
+                std::slice::from_ref(later),
+                &[Some(key.clone())],
+                &targets,
+            )
+            .await?;
+        let mut decisions = decide(later, &Comparison::NEWER);
+        let mut order =
+            EventOrder::begin(conn, &self.ledger, later, Some(key), Standing::Newer).await?;
+        let steps = match Readying::new(later, &mut order, &mut self.ledger, true)
+            .all(conn, &targets[0], &mut decisions)
+            .await
+        {
+            Ok(steps) => steps,
+            Err(NotReady::Refused(_)) => return Ok(false),
+            Err(NotReady::Store(error)) => return Err(error),
+        };
+        let mut writes = self.writes.empty_copy();
+        for (place, ((effect, _), steps)) in later.plans.iter().zip(steps).enumerate() {
+            let owner = EventEffect {
+                index,
+                place,
+                effect: &later.source.effects[*effect],
+                prepared: later,
+            };
+            for step in steps {
+                if let Step::Row(row) = step {
+                    writes.add_row(conn, owner, row).await?;
+                }
+            }
+        }
+        writes.flush(conn).await?;
+        order.finish(&mut self.ledger, true, None);
+        Ok(true)
     }
 }

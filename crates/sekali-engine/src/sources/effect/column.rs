@@ -1,27 +1,72 @@
 //! Where the values of keys, columns and parameters come from, as written in the config file.
 
+use std::fmt;
+
 use sekali_db::ParameterKind;
 use sekali_verify::Missing;
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::{Deserialize, Deserializer, de};
 
-use super::field::FieldRefs;
+use super::computed::Computed;
+use super::path::{ValuePath, ValuePaths};
 
 /// Where a value comes from. Keys, columns, parameters and states all have one.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ValueDefinition {
-    /// The value sources, tried in order.
-    pub from: FieldRefs,
-    /// Whether the value is NULL if no source has one. Otherwise the event becomes a dead letter.
+    /// The paths, tried in order.
+    pub from: ValuePaths,
+    /// Whether the value is NULL if no path has one. Otherwise the event becomes a dead letter.
     pub optional: bool,
+    /// The path to the currency, if the value is an amount in its minor units.
+    pub minor_units: Option<ValuePaths>,
+    /// The row of another table that the value names, if a column of that row is written in its place.
+    pub lookup: Option<LookupDefinition>,
 }
 
-/// A column that an upsert writes.
+impl ValueDefinition {
+    pub(crate) fn new(from: ValuePaths, optional: bool) -> Self {
+        Self {
+            from,
+            optional,
+            ..Self::default()
+        }
+    }
+
+    /// Lists its paths, with those of its currency.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &ValuePath> {
+        let currency = self.minor_units.iter().flat_map(|paths| &paths.0);
+        self.from.0.iter().chain(currency)
+    }
+}
+
+/// Takes the column `take` of the row in `table` whose column `by` has the value.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LookupDefinition {
+    /// The table to search.
+    pub table: String,
+    /// Its column that has the event's value.
+    pub by: String,
+    /// Its column whose value is written (`id`).
+    #[serde(default = "default_take")]
+    pub take: String,
+}
+
+fn default_take() -> String {
+    "id".to_owned()
+}
+
+/// A column that an upsert or update writes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ColumnDefinition {
     /// Where its value comes from.
     pub value: ValueDefinition,
     /// What happens to the column if the event has no value. By default it becomes NULL.
     pub missing: Option<Missing>,
+    /// Whether it is written only when its row is created.
+    pub insert_only: bool,
+    /// The text that it gets in place of null.
+    pub if_null: Option<String>,
 }
 
 impl From<ValueDefinition> for ColumnDefinition {
@@ -29,6 +74,8 @@ impl From<ValueDefinition> for ColumnDefinition {
         Self {
             value,
             missing: None,
+            insert_only: false,
+            if_null: None,
         }
     }
 }
@@ -37,96 +84,148 @@ impl From<ValueDefinition> for ColumnDefinition {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ParameterDefinition {
     pub(crate) value: ValueDefinition,
-    /// The type. Defaults to text.
-    pub(crate) kind: ParameterKind,
+    /// The type, if one is written.
+    pub(crate) kind: Option<ParameterKind>,
+}
+
+impl ParameterDefinition {
+    pub(crate) fn kind(&self) -> ParameterKind {
+        match (self.kind, &self.value.minor_units) {
+            (Some(kind), _) => kind,
+            (None, Some(_)) => ParameterKind::Decimal,
+            (None, None) => ParameterKind::Text,
+        }
+    }
+}
+
+/// The keys of all three. Each refuses those that it has no use for.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Written {
+    from: Option<ValuePaths>,
+    jq: Option<String>,
+    optional: Option<bool>,
+    missing: Option<Missing>,
+    minor_units: Option<ValuePaths>,
+    lookup: Option<LookupDefinition>,
+    #[serde(default)]
+    insert_only: bool,
+    if_null: Option<String>,
+    #[serde(rename = "type")]
+    kind: Option<ParameterKind>,
+}
+
+impl Written {
+    /// Reads a path, a list of paths or a table, and lets `build` validate it.
+    fn read<'de, D: Deserializer<'de>, T>(
+        deserializer: D,
+        build: fn(Self) -> Result<T, String>,
+    ) -> Result<T, D::Error> {
+        build(deserializer.deserialize_any(WrittenVisitor)?).map_err(de::Error::custom)
+    }
+
+    fn into_value(self) -> Result<ValueDefinition, String> {
+        let from = match (self.from, self.jq) {
+            (Some(from), None) => from,
+            (None, Some(jq)) => ValuePaths(vec![ValuePath::Jq(Computed::parse(&jq)?)]),
+            _ => return Err("write either from or jq".into()),
+        };
+        if self.lookup.is_some() && self.minor_units.is_some() {
+            return Err("lookup and minor_units cannot be combined".into());
+        }
+        Ok(ValueDefinition {
+            from,
+            optional: self.optional.unwrap_or(self.missing.is_some()),
+            minor_units: self.minor_units,
+            lookup: self.lookup,
+        })
+    }
+
+    fn into_column(self) -> Result<ColumnDefinition, String> {
+        if self.kind.is_some() {
+            return Err(
+                "`type` applies only to parameters; a column's value gets the type of its column"
+                    .into(),
+            );
+        } else if self.optional == Some(false) && self.missing.is_some() {
+            return Err(
+                "setting `missing` makes a column optional; remove optional = false".into(),
+            );
+        }
+        Ok(ColumnDefinition {
+            missing: self.missing,
+            insert_only: self.insert_only,
+            if_null: self.if_null.clone(),
+            value: self.into_value()?,
+        })
+    }
+
+    /// Names the first key that only a column can have.
+    fn column_key(&self) -> Option<&'static str> {
+        self.missing
+            .map(|_| "missing")
+            .or(self.insert_only.then_some("insert_only"))
+            .or(self.if_null.as_ref().map(|_| "if_null"))
+    }
+}
+
+struct WrittenVisitor;
+
+impl<'de> de::Visitor<'de> for WrittenVisitor {
+    type Value = Written;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a field (\"/a/b\", \"header:Name\", \"event:field\"), a list of them, or a table such as { from = … }")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Written, E> {
+        let from = ValuePaths::parse(&[text.to_owned()]).map_err(E::custom)?;
+        Ok(Written {
+            from: Some(from),
+            ..Written::default()
+        })
+    }
+
+    fn visit_seq<A: de::SeqAccess<'de>>(self, list: A) -> Result<Written, A::Error> {
+        let from = ValuePaths::deserialize(SeqAccessDeserializer::new(list))?;
+        Ok(Written {
+            from: Some(from),
+            ..Written::default()
+        })
+    }
+
+    fn visit_map<A: de::MapAccess<'de>>(self, table: A) -> Result<Written, A::Error> {
+        Written::deserialize(MapAccessDeserializer::new(table))
+    }
 }
 
 impl<'de> Deserialize<'de> for ColumnDefinition {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        #[serde(deny_unknown_fields)]
-        struct ColumnTable {
-            from: FieldRefs,
-            optional: Option<bool>,
-            missing: Option<Missing>,
-        }
-        #[derive(Deserialize)]
-        #[serde(
-            untagged,
-            expecting = "a field (\"/a/b\", \"header:Name\", \"event:field\"), a list of them, or { from = …, missing = \"keep\" or \"null\" }"
-        )]
-        enum ColumnForm {
-            Plain(FieldRefs),
-            Table(ColumnTable),
-        }
-        match ColumnForm::deserialize(deserializer)? {
-            ColumnForm::Plain(from) => Ok(ValueDefinition {
-                from,
-                optional: false,
-            }
-            .into()),
-            ColumnForm::Table(ColumnTable {
-                optional: Some(false),
-                missing: Some(_),
-                ..
-            }) => Err(de::Error::custom(
-                "setting `missing` makes a column optional; remove optional = false",
-            )),
-            ColumnForm::Table(ColumnTable {
-                from,
-                optional,
-                missing,
-            }) => {
-                let optional = optional.unwrap_or(missing.is_some());
-                Ok(Self {
-                    value: ValueDefinition { from, optional },
-                    missing,
-                })
-            }
-        }
+        Written::read(deserializer, Written::into_column)
     }
 }
 
 impl<'de> Deserialize<'de> for ValueDefinition {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match ColumnDefinition::deserialize(deserializer)? {
-            ColumnDefinition {
-                value,
-                missing: None,
-            } => Ok(value),
-            _ => Err(de::Error::custom(
-                "`missing` applies only to the columns of an upsert, not to its key",
+        Written::read(deserializer, |written| match written.column_key() {
+            None => Ok(written.into_column()?.value),
+            Some(key) => Err(format!(
+                "`{key}` applies only to the columns of an upsert, not to its key"
             )),
-        }
+        })
     }
 }
 
 impl<'de> Deserialize<'de> for ParameterDefinition {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        #[serde(deny_unknown_fields)]
-        struct ParameterTable {
-            from: FieldRefs,
-            #[serde(default)]
-            optional: bool,
-            #[serde(default, rename = "type")]
-            kind: ParameterKind,
-        }
-        #[derive(Deserialize)]
-        #[serde(
-            untagged,
-            expecting = "a field (\"/a/b\", \"header:Name\", \"event:field\"), a list of them, or { from = …, \
-                type = \"text|integer|decimal|boolean|timestamp|json\", optional = true }"
-        )]
-        enum ParameterForm {
-            Plain(FieldRefs),
-            Table(ParameterTable),
-        }
-        let (from, optional, kind) = match ParameterForm::deserialize(deserializer)? {
-            ParameterForm::Plain(from) => (from, false, ParameterKind::default()),
-            ParameterForm::Table(table) => (table.from, table.optional, table.kind),
-        };
-        let value = ValueDefinition { from, optional };
-        Ok(Self { value, kind })
+        Written::read(deserializer, |written| match written.column_key() {
+            None => Ok(Self {
+                kind: written.kind,
+                value: written.into_value()?,
+            }),
+            Some(key) => Err(format!(
+                "`{key}` applies only to columns; a parameter takes optional = true"
+            )),
+        })
     }
 }

@@ -7,14 +7,15 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
+use sekali_db::WriteKind;
 use sekali_model::order::EffectOrder;
 use sekali_verify::Span;
 use serde::Deserialize;
 
 use super::column::{ColumnDefinition, ParameterDefinition, ValueDefinition};
-use super::field::FieldRefs;
+
 use super::message::MessageSettings;
-use super::row::{RowSettings, UpsertSettings};
+use super::row::{NoRow, RowSettings};
 use super::statements::SqlSettings;
 use super::transition::TransitionSettings;
 
@@ -23,6 +24,7 @@ use super::transition::TransitionSettings;
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Kind {
     Upsert,
+    Update,
     Delete,
     Sql,
     Transition,
@@ -33,6 +35,7 @@ impl Kind {
     fn name(self) -> &'static str {
         match self {
             Self::Upsert => "upsert",
+            Self::Update => "update",
             Self::Delete => "delete",
             Self::Sql => "sql",
             Self::Transition => "transition",
@@ -43,8 +46,9 @@ impl Kind {
 
 /// The settings of an effect that depend on its kind.
 pub(super) enum ActionSettings {
-    Upsert(UpsertSettings),
-    Delete(RowSettings),
+    Row(RowSettings),
+    /// The path of the list, and the row of each element.
+    List(ValueDefinition, RowSettings),
     Sql(SqlSettings),
     Transition(TransitionSettings),
     Message(MessageSettings),
@@ -56,6 +60,7 @@ macro_rules! effect_definition {
         /// One `[[source.effect]]`. The settings of each kind document the keys that it takes.
         #[derive(Clone, Debug, Deserialize)]
         #[serde(deny_unknown_fields)]
+        #[non_exhaustive]
         pub struct EffectDefinition {
             pub(crate) kind: Kind,
             /// The name in decisions and logs. By default it is derived from the action and its target.
@@ -65,7 +70,7 @@ macro_rules! effect_definition {
             pub when: Vec<String>,
             /// A jq filter on the payload. The effect runs only if it is true.
             pub(crate) condition: Option<String>,
-            /// Whether the effect runs for stale events. By default, upserts and deletes do not, and all other kinds do.
+            /// Whether the effect runs for stale events. By default, upserts, updates and deletes do not, and all other kinds do.
             pub(crate) order: Option<EffectOrder>,
             /// The statement timeout. Defaults to `worker.effect_timeout`.
             pub(crate) timeout: Option<Span>,
@@ -88,13 +93,16 @@ effect_definition! {
     key: BTreeMap<String, ValueDefinition>,
     columns: BTreeMap<String, ColumnDefinition>,
     version_column: Option<String>,
+    each: Option<ValueDefinition>,
+    parent: BTreeMap<String, ValueDefinition>,
+    no_row: Option<NoRow>,
     statements: Vec<String>,
     parameters: BTreeMap<String, ParameterDefinition>,
     only_if_changed: bool,
     to: Option<String>,
     transform: Option<String>,
     topic: Option<String>,
-    state: Option<FieldRefs>,
+    state: Option<ValueDefinition>,
     values: BTreeMap<String, String>,
     initial: Option<String>,
     transitions: BTreeMap<String, Vec<String>>,
@@ -105,28 +113,57 @@ effect_definition! {
 
 impl EffectDefinition {
     /// Returns the table that it names.
+    #[doc(hidden)]
     pub fn table(&self) -> Option<&str> {
         self.table.as_deref()
     }
 
     /// Returns the columns that it maps, besides the key.
+    #[doc(hidden)]
     pub fn columns(&self) -> &BTreeMap<String, ColumnDefinition> {
         &self.columns
+    }
+
+    /// Lists the tables in which its key, parent and columns look rows up.
+    #[doc(hidden)]
+    pub fn looked_up(&self) -> impl Iterator<Item = &str> {
+        let columns = self.columns.values().map(|column| &column.value);
+        let values = self.key.values().chain(self.parent.values()).chain(columns);
+        values.filter_map(|value| Some(&*value.lookup.as_ref()?.table))
     }
 
     /// Returns the settings of its kind, or names a key that belongs to another kind.
     pub(super) fn action(&self) -> Result<ActionSettings, String> {
         let mut keys = self.clone();
         let action = match self.kind {
-            Kind::Upsert => ActionSettings::Upsert(UpsertSettings {
-                row: keys.take_row(),
+            Kind::Upsert => {
+                let row = RowSettings {
+                    columns: take(&mut keys.columns),
+                    parent: take(&mut keys.parent),
+                    ..keys.take_row(WriteKind::Upsert)
+                };
+                match keys.each.take() {
+                    Some(each) => ActionSettings::List(each, row),
+                    None if row.parent.is_empty() => ActionSettings::Row(row),
+                    None => return Err(
+                        "parent applies only with each; for one row, write its column in columns"
+                            .into(),
+                    ),
+                }
+            }
+            Kind::Update => ActionSettings::Row(RowSettings {
                 columns: take(&mut keys.columns),
+                no_row: keys.no_row.take(),
+                ..keys.take_row(WriteKind::Update)
             }),
-            Kind::Delete => ActionSettings::Delete(keys.take_row()),
+            Kind::Delete => ActionSettings::Row(keys.take_row(WriteKind::Delete)),
             Kind::Sql => ActionSettings::Sql(SqlSettings {
                 statements: take(&mut keys.statements),
                 parameters: take(&mut keys.parameters),
                 only_if_changed: take(&mut keys.only_if_changed),
+                no_row: keys.no_row.take(),
+                table: keys.table.take(),
+                key: take(&mut keys.key),
             }),
             Kind::Transition => ActionSettings::Transition(TransitionSettings {
                 state: keys.state.take(),
@@ -155,8 +192,12 @@ impl EffectDefinition {
         }
     }
 
-    fn take_row(&mut self) -> RowSettings {
+    fn take_row(&mut self, kind: WriteKind) -> RowSettings {
         RowSettings {
+            kind,
+            parent: BTreeMap::new(),
+            columns: BTreeMap::new(),
+            no_row: None,
             table: self.table.take(),
             key: take(&mut self.key),
             version_column: self.version_column.take(),
@@ -166,7 +207,12 @@ impl EffectDefinition {
     /// Derives a name from the effect's action and target, such as `upsert orders`. Attempt rows store it.
     pub(super) fn default_name(&self) -> String {
         let kind = self.kind.name();
-        if let Some(target) = self.table.as_ref().or(self.to.as_ref()) {
+        if let Some(target) = self
+            .table
+            .as_ref()
+            .or(self.to.as_ref())
+            .filter(|_| self.statements.is_empty())
+        {
             return format!("{kind} {target}");
         }
         let keywords = ["into", "from", "or", "ignore", "only"];

@@ -84,6 +84,10 @@ impl Filter {
         })
     }
 
+    pub(super) fn text(&self) -> &str {
+        &self.text
+    }
+
     /// Evaluates the filter as a condition. `null`, `false` and no output count as false.
     pub fn holds(&self, body: &[u8]) -> Result<bool, String> {
         self.test(body).map_err(|error| error.to_string())

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use sekali_model::error::storable;
-use sekali_model::event::ClaimedEvent;
+
 use sekali_model::limits::MAX_KEY_BYTES;
 
-use super::field::FieldRef;
 use super::filter::{Filter, FilterError, MAX_OUTPUT_BYTES};
-use super::{FieldRefs, ValueDefinition, value};
-use crate::sources::mapping::Lookup;
+use super::value::Reader;
+use super::{ValueDefinition, ValuePath, ValuePaths};
 
 /// The settings of `kind = "message"`.
 pub(super) struct MessageSettings {
@@ -31,7 +30,7 @@ pub struct MessageEffect {
 
 /// The parts of a message that are computed from its event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PlannedMessage {
+pub struct PlannedMessage {
     pub(crate) to: Arc<str>,
     pub(crate) topic: Option<String>,
     /// The transformed body, which replaces the payload.
@@ -41,13 +40,13 @@ pub(crate) struct PlannedMessage {
 }
 
 /// A topic template with placeholders.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 struct Topic(Vec<TopicPart>);
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 enum TopicPart {
     Text(String),
-    Value(String, FieldRef),
+    Value(String, ValueDefinition),
 }
 
 impl MessageEffect {
@@ -77,22 +76,28 @@ impl MessageEffect {
 
     /// Returns whether payload values are copied into the topic or a transformed body.
     pub(super) fn copies_payload(&self) -> bool {
-        let copies = |part: &TopicPart| matches!(part, TopicPart::Value(_, FieldRef::Place(_)));
-        let topic = self.topic.as_ref();
-        self.transform.is_some() || topic.is_some_and(|topic| topic.0.iter().any(copies))
+        let mut paths = self.values().flat_map(ValueDefinition::paths);
+        self.transform.is_some() || paths.any(|path| path.place().is_some())
+    }
+
+    /// Lists the values in its topic.
+    pub(super) fn values(&self) -> impl Iterator<Item = &ValueDefinition> {
+        self.topic
+            .iter()
+            .flat_map(|topic| &topic.0)
+            .filter_map(|part| match part {
+                TopicPart::Value(_, value) => Some(value),
+                TopicPart::Text(_) => None,
+            })
     }
 
     /// Plans the message. Fails only if the transform did not finish. Other errors go into [`PlannedMessage::problem`].
-    pub(super) fn plan(
-        &self,
-        event: &ClaimedEvent,
-        lookup: &Lookup<'_>,
-    ) -> Result<PlannedMessage, FilterError> {
-        let topic = self.topic.as_ref().map(|topic| topic.fill(event, lookup));
+    pub(super) fn plan(&self, reader: &Reader<'_, '_>) -> Result<PlannedMessage, FilterError> {
+        let topic = self.topic.as_ref().map(|topic| topic.fill(reader));
         let body = self
             .transform
             .as_ref()
-            .map(|filter| filter.transform(lookup.view.document()));
+            .map(|filter| filter.transform(reader.lookup.view.document()));
         Ok(match (topic.transpose(), body.transpose()) {
             (_, Ok(Some(body))) if body.len() > MAX_OUTPUT_BYTES => {
                 self.problem("transform: the output is longer than 4 MiB".to_owned())
@@ -127,24 +132,28 @@ impl Topic {
                 .split_once('}')
                 .ok_or_else(|| format!("{text} has a {{ without its }}"))?;
             parts.push(TopicPart::Text(before.to_owned()));
-            parts.push(TopicPart::Value(source.to_owned(), source.parse()?));
+            if source.is_empty() {
+                return Err(format!("{text} has no path between {{ and }}"));
+            }
+            let path: ValuePath = source.parse()?;
+            parts.push(TopicPart::Value(
+                source.to_owned(),
+                ValueDefinition::new(ValuePaths(vec![path]), false),
+            ));
             rest = after;
         }
         parts.push(TopicPart::Text(rest.to_owned()));
         Ok(Self(parts))
     }
 
-    fn fill(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> Result<String, String> {
+    fn fill(&self, reader: &Reader<'_, '_>) -> Result<String, String> {
         let mut out = String::new();
         for part in &self.0 {
             match part {
                 TopicPart::Text(text) => out.push_str(text),
-                TopicPart::Value(name, source) => {
-                    let column = ValueDefinition {
-                        from: FieldRefs(vec![source.clone()]),
-                        optional: false,
-                    };
-                    let cell = value::read(event, lookup, name, &column)
+                TopicPart::Value(name, value) => {
+                    let cell = reader
+                        .column(name, value, false)
                         .map_err(|failure| format!("topic: {}", failure.message))?;
                     out.push_str(&cell.into_text().unwrap_or_default());
                 }

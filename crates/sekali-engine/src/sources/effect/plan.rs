@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use sekali_db::Cell;
+
+use super::key::RowKey;
+use super::list::PlannedList;
 use super::message::PlannedMessage;
 use super::row::PlannedRow;
 use super::statements::PlannedStatements;
@@ -10,21 +14,57 @@ use crate::sources::handler::Run;
 
 /// An effect with its values, ready to run. It holds its own action, so it cannot be run with another effect's.
 #[derive(Clone, Debug)]
-pub(crate) enum Plan {
+pub enum Plan {
+    /// One row.
     Row(PlannedRow),
+    /// The rows of a list.
+    List(PlannedList),
+    /// The user's statements.
     Statements(PlannedStatements),
+    /// A step of a state machine.
     Transition(PlannedTransition),
+    /// A message.
     Message(PlannedMessage),
     /// The handler reads the payload itself.
     Handler(Arc<dyn Run>),
 }
 
 impl Plan {
-    /// Returns the row that it upserts or deletes.
+    /// Returns the one row that it names, with cells that start with the values of its key.
+    pub fn named_row(&self) -> Option<(&RowKey, &[Cell])> {
+        match self {
+            Self::Row(row) => Some((&row.effect.key, &row.cells)),
+            Self::Statements(planned) => Some((&planned.statements.row.as_ref()?.0, &planned.key)),
+            Self::Transition(planned) => planned
+                .to
+                .as_ref()
+                .and(planned.transition.key.as_ref())
+                .map(|key| (key, &planned.key[..])),
+            Self::List(_) | Self::Message(_) | Self::Handler(_) => None,
+        }
+    }
+
+    /// Returns how many rows it may write, for time limits.
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::List(list) => list.rows.len(),
+            Self::Row(_)
+            | Self::Statements(_)
+            | Self::Transition(_)
+            | Self::Message(_)
+            | Self::Handler(_) => 1,
+        }
+    }
+
+    /// Returns the row that it upserts, updates or deletes.
     pub(crate) fn row(&self) -> Option<&PlannedRow> {
         match self {
             Self::Row(row) => Some(row),
-            Self::Statements(_) | Self::Transition(_) | Self::Message(_) | Self::Handler(_) => None,
+            Self::List(_)
+            | Self::Statements(_)
+            | Self::Transition(_)
+            | Self::Message(_)
+            | Self::Handler(_) => None,
         }
     }
 
@@ -32,7 +72,11 @@ impl Plan {
     pub(crate) fn transition(&self) -> Option<&PlannedTransition> {
         match self {
             Self::Transition(transition) => Some(transition),
-            Self::Row(_) | Self::Statements(_) | Self::Message(_) | Self::Handler(_) => None,
+            Self::Row(_)
+            | Self::List(_)
+            | Self::Statements(_)
+            | Self::Message(_)
+            | Self::Handler(_) => None,
         }
     }
 
@@ -40,7 +84,11 @@ impl Plan {
     pub(crate) fn message(&self) -> Option<&PlannedMessage> {
         match self {
             Self::Message(message) => Some(message),
-            Self::Row(_) | Self::Statements(_) | Self::Transition(_) | Self::Handler(_) => None,
+            Self::Row(_)
+            | Self::List(_)
+            | Self::Statements(_)
+            | Self::Transition(_)
+            | Self::Handler(_) => None,
         }
     }
 
@@ -48,7 +96,11 @@ impl Plan {
     pub(crate) fn problem_mut(&mut self) -> Option<&mut String> {
         match self {
             Self::Message(message) => message.problem.as_mut(),
-            Self::Row(_) | Self::Statements(_) | Self::Transition(_) | Self::Handler(_) => None,
+            Self::Row(_)
+            | Self::List(_)
+            | Self::Statements(_)
+            | Self::Transition(_)
+            | Self::Handler(_) => None,
         }
     }
 }

@@ -3,140 +3,241 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sekali_db::{Cell, Write, WriteKind};
+use sekali_db::error::DbError;
+use sekali_db::{Cell, Checked, Columns, Conn, ExpectedValue, RowFinder, Write, WriteKind};
+use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
-use sekali_model::event::ClaimedEvent;
+use sekali_model::order::row::RowChange;
+use sekali_verify::Payloads;
+use serde::Deserialize;
 
-use super::{ColumnDefinition, Missing, ValueDefinition, check_name, value};
-use crate::sources::mapping::Lookup;
+use super::key::{RowKey, RowLookup, lookup_checks};
+use super::value::{Reader, read_all};
+use super::{ColumnDefinition, Missing, ValueDefinition, ValuePath, check_name, samples};
 
-/// The row that an effect writes. These are all the settings of `kind = "delete"`.
+/// What it means if an update or a statement finds no row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NoRow {
+    /// The event waits for the row, and nothing of it is committed.
+    Wait,
+    /// The event goes on.
+    Skip,
+}
+
+/// The settings of `kind = "upsert"`, `"update"` and `"delete"`.
+#[derive(Clone)]
 pub(super) struct RowSettings {
+    pub(super) kind: WriteKind,
     pub(super) table: Option<String>,
     /// The columns that identify the row.
     pub(super) key: BTreeMap<String, ValueDefinition>,
+    /// The columns that name the parent of a list's row.
+    pub(super) parent: BTreeMap<String, ValueDefinition>,
+    /// The columns to write besides those.
+    pub(super) columns: BTreeMap<String, ColumnDefinition>,
     /// The column that stores the entity's version and guards against stale writes.
     pub(super) version_column: Option<String>,
-}
-
-/// The settings of `kind = "upsert"`.
-pub(super) struct UpsertSettings {
-    pub(super) row: RowSettings,
-    /// The columns to write besides the key.
-    pub(super) columns: BTreeMap<String, ColumnDefinition>,
+    /// What an update does if the row does not exist. By default it waits.
+    pub(super) no_row: Option<NoRow>,
 }
 
 /// A row of a user's table, and where its values come from.
 #[derive(Clone, Debug)]
 pub struct RowEffect {
-    /// In the order in which the statement binds them: the key, then the others sorted by name.
-    columns: Vec<(String, ColumnDefinition)>,
-    binds_version: bool,
+    /// In the order in which the statement binds them: the key, the parent, then the others sorted by name.
+    pub(super) columns: Vec<(String, ColumnDefinition)>,
+    /// The lookup of each column.
+    pub lookups: Vec<Option<Arc<RowLookup>>>,
+    /// The key that identifies the row.
+    pub key: RowKey,
     /// The statement that writes it.
     pub write: Write,
+    /// Tells whether the row exists.
+    pub finder: RowFinder,
+    pub(crate) no_row: NoRow,
+    /// Whether a violation of a unique index makes the event wait, since the value may be moving from another row.
+    pub(crate) waits_for_unique: bool,
 }
 
 /// The values that one event gives a row.
 #[derive(Clone, Debug)]
 pub struct PlannedRow {
-    /// The upsert or delete that writes them.
+    /// The effect that writes them.
     pub effect: Arc<RowEffect>,
-    /// The values, in the order in which the statement binds them.
+    /// The values, in the order in which the statement binds them. A column with a lookup has the value to look up.
     pub cells: Vec<Cell>,
 }
 
-impl RowEffect {
-    pub(super) fn upsert(settings: &UpsertSettings) -> Result<Self, String> {
-        Self::build(WriteKind::Upsert, &settings.row, &settings.columns)
-    }
-
-    pub(super) fn delete(settings: &RowSettings) -> Result<Self, String> {
-        Self::build(WriteKind::Delete, settings, &BTreeMap::new())
-    }
-
-    fn build(
-        kind: WriteKind,
-        config: &RowSettings,
-        mapped: &BTreeMap<String, ColumnDefinition>,
-    ) -> Result<Self, String> {
-        let table = config.table.clone().ok_or("table is missing")?;
-        let names = std::iter::once(&table).chain(config.key.keys());
-        for name in names.chain(mapped.keys()).chain(&config.version_column) {
-            check_name(name)?;
-        }
-        if config.key.is_empty() {
+impl RowSettings {
+    fn validate(&self) -> Result<&str, String> {
+        let table = self.table.as_deref().ok_or("table is missing")?;
+        let all = || {
+            self.key
+                .keys()
+                .chain(self.parent.keys())
+                .chain(self.columns.keys())
+        };
+        check_name(table)?;
+        all()
+            .chain(&self.version_column)
+            .try_for_each(|name| check_name(name))?;
+        if self.key.is_empty() {
             return Err("an effect needs at least one key column".into());
-        }
-        let mut columns = mapped.keys();
-        if let Some(name) = columns.find(|name| config.key.contains_key(*name)) {
+        } else if let Some(name) = self
+            .columns
+            .keys()
+            .find(|name| self.key.contains_key(*name))
+        {
             return Err(format!("{name} is both a key and a column"));
-        }
-        let version = config.version_column.clone();
-        let is_named = |name: &String| mapped.contains_key(name) || config.key.contains_key(name);
-        if version.as_ref().is_some_and(is_named) {
+        } else if let Some(name) = self
+            .parent
+            .keys()
+            .find(|name| all().filter(|other| other == name).count() > 1)
+        {
+            return Err(format!(
+                "{name} is written by parent; remove it from key and columns"
+            ));
+        } else if all().any(|name| self.version_column.as_ref() == Some(name)) {
             return Err(
                 "version_column is written automatically; remove that column from key and columns"
                     .into(),
             );
+        } else if self.kind == WriteKind::Update && self.columns.is_empty() {
+            return Err("an update needs columns".into());
         }
-        let columns: Vec<(String, ColumnDefinition)> = config
-            .key
-            .iter()
-            .map(|(name, key)| (name.clone(), key.clone().into()))
-            .chain(mapped.clone())
+        for (name, column) in &self.columns {
+            if column.insert_only && self.kind == WriteKind::Update {
+                return Err(format!(
+                    "columns.{name}: an update never inserts, so insert_only does not apply"
+                ));
+            } else if !column.insert_only && column.value.paths().any(ValuePath::is_random) {
+                return Err(format!(
+                    "columns.{name}: every event would write another UUID; add insert_only = true"
+                ));
+            }
+        }
+        Ok(table)
+    }
+}
+
+impl RowEffect {
+    /// Validates the settings. `parent_is_key` says whether the parent's columns are part of the key.
+    pub(super) fn build(
+        settings: &RowSettings,
+        parent_is_key: bool,
+        edition: Edition,
+    ) -> Result<Self, String> {
+        let table = settings.validate()?.to_owned();
+        let identifying = || settings.key.iter().chain(&settings.parent);
+        let columns: Vec<(String, ColumnDefinition)> = identifying()
+            .map(|(name, value)| (name.clone(), value.clone().into()))
+            .chain(settings.columns.clone())
             .collect();
-        let value_sources = columns
+        let key_len = settings.key.len()
+            + if parent_is_key {
+                settings.parent.len()
+            } else {
+                0
+            };
+        let names = |columns: &[(String, ColumnDefinition)],
+                     has: fn(&ColumnDefinition) -> bool|
+         -> Vec<String> {
+            columns
+                .iter()
+                .filter(|(_, column)| has(column))
+                .map(|(name, _)| name.clone())
+                .collect()
+        };
+        let (keys, others) = columns.split_at(key_len);
+        let version = settings.version_column.clone();
+        let write = Write::new(
+            settings.kind,
+            Columns {
+                table,
+                keys: names(keys, |_| true),
+                others: [names(others, |_| true), Vec::from_iter(version.clone())].concat(),
+                value_sources: columns
+                    .iter()
+                    .map(|(_, column)| column.value.from.to_string())
+                    .chain(version.iter().map(|_| "event:version".to_owned()))
+                    .collect(),
+                version,
+                optional: names(others, |column| column.value.optional),
+                insert_only: names(others, |column| column.insert_only),
+            },
+        );
+        let key = identifying()
+            .take(key_len)
+            .map(|(name, value)| (name.clone(), value.clone()));
+        let key = RowKey::new(key.collect(), &write)?;
+        let lookups = others
             .iter()
-            .map(|(_, column)| value::describe_sources(&column.value))
-            .chain(version.iter().map(|_| "event:version".to_owned()))
-            .collect();
+            .map(|(_, column)| RowLookup::of(&column.value));
         Ok(Self {
-            columns,
-            binds_version: version.is_some(),
-            write: Write::new(
-                kind,
-                sekali_db::Columns {
-                    table,
-                    keys: config.key.keys().cloned().collect(),
-                    others: mapped.keys().chain(&version).cloned().collect(),
-                    version,
-                    value_sources,
-                    optional: mapped
-                        .iter()
-                        .filter(|(_, column)| column.value.optional)
-                        .map(|(name, _)| name.clone())
-                        .collect(),
-                },
+            lookups: key
+                .lookups
+                .iter()
+                .cloned()
+                .map(Ok)
+                .chain(lookups)
+                .collect::<Result<_, _>>()?,
+            finder: RowFinder::new(
+                write.table().to_owned(),
+                keys.iter()
+                    .map(|(name, column)| (name.clone(), column.value.from.to_string()))
+                    .collect(),
+                None,
             ),
+            columns,
+            key,
+            write,
+            no_row: settings.no_row.unwrap_or(NoRow::Wait),
+            waits_for_unique: edition >= Edition::Second,
         })
     }
 
-    pub(super) fn plan(
-        self: &Arc<Self>,
-        event: &ClaimedEvent,
-        lookup: &Lookup<'_>,
-    ) -> Result<PlannedRow, Failure> {
-        let mut cells = value::read_all(self.columns.iter().map(|(name, column)| {
-            Ok(match value::read(event, lookup, name, &column.value)? {
-                Cell::Null
-                    if column.missing == Some(Missing::Keep)
-                        && !value::is_cleared(lookup, &column.value) =>
-                {
-                    Cell::Keep
-                }
-                cell => cell,
-            })
-        }))?;
-        if self.binds_version {
-            cells.push(event.position.version.map_or(Cell::Null, Cell::Int));
-        }
+    pub(super) fn plan(self: &Arc<Self>, reader: &Reader<'_, '_>) -> Result<PlannedRow, Failure> {
         Ok(PlannedRow {
             effect: self.clone(),
-            cells,
+            cells: self.read(reader)?,
         })
     }
 
-    /// Returns the value sources of each column.
+    pub(super) fn read(&self, reader: &Reader<'_, '_>) -> Result<Vec<Cell>, Failure> {
+        let mut cells = read_all(self.columns.iter().map(|(name, column)| {
+            let cell = reader.column(name, &column.value, column.missing == Some(Missing::Keep))?;
+            Ok(match (cell, &column.if_null) {
+                (Cell::Null, Some(text)) => Cell::Text(text.clone()),
+                (cell, _) => cell,
+            })
+        }))?;
+        if self.write.columns().version.is_some() {
+            cells.push(reader.event.position.version.map_or(Cell::Null, Cell::Int));
+        }
+        Ok(cells)
+    }
+
+    /// Returns the values that each column may get, as far as that is known before any event arrives.
+    pub(super) fn samples(&self, payloads: Option<&Payloads>) -> Vec<Vec<ExpectedValue>> {
+        self.columns()
+            .map(|column| samples::samples(column, payloads))
+            .collect()
+    }
+
+    pub(super) fn lookup_checks(&self) -> impl Iterator<Item = (String, Checked)> {
+        let setting = |(index, name): (usize, &str)| {
+            let part = if index < self.write.key_len() {
+                "key"
+            } else {
+                "columns"
+            };
+            format!("{part}.{name}")
+        };
+        lookup_checks(self.names().enumerate().map(setting), &self.lookups)
+    }
+
+    /// Returns where the value of each column comes from.
     pub fn columns(&self) -> impl Iterator<Item = &ValueDefinition> {
         self.columns.iter().map(|(_, column)| &column.value)
     }
@@ -146,32 +247,85 @@ impl RowEffect {
         self.columns.iter().map(|(name, _)| name.as_str())
     }
 
-    /// Describes the value sources of each column, for messages.
+    /// Describes the paths of each column, for messages.
     pub fn value_sources(&self) -> impl Iterator<Item = String> {
-        self.columns().map(value::describe_sources)
+        self.columns().map(|column| column.from.to_string())
     }
 
-    /// Returns whether writing `cells` overwrites a column. A delete overwrites every column. If the values could not
-    /// be read (`None`), they count as present.
-    pub fn replaces(&self, cells: Option<&[Cell]>, column: &str) -> bool {
-        let keys = self.write.key_len();
-        self.write.kind().deletes()
-            || self.columns[keys..]
-                .binary_search_by(|(name, _)| name.as_str().cmp(column))
-                .is_ok_and(|index| cells.is_none_or(|cells| cells[keys + index] != Cell::Keep))
+    /// Returns what it does to its row.
+    pub fn change(&self) -> RowChange {
+        match self.write.kind() {
+            WriteKind::Upsert => RowChange::Upsert,
+            WriteKind::Update => RowChange::Update,
+            WriteKind::Delete => RowChange::Delete,
+        }
+    }
+
+    /// Lists the columns that follow the order of events: all but the key, the version and those written only once.
+    pub fn ordered_columns(&self) -> impl Iterator<Item = &str> {
+        self.ordered().map(|(_, name)| name)
+    }
+
+    fn ordered(&self) -> impl Iterator<Item = (usize, &str)> {
+        let others = self.columns.iter().enumerate().skip(self.write.key_len());
+        others
+            .filter(|(_, (_, column))| !column.insert_only)
+            .map(|(index, (name, _))| (index, &**name))
+    }
+
+    /// Lists the ordered columns to which `cells` give a value. If the values could not be read (`None`), all count as given.
+    pub fn given(&self, cells: Option<&[Cell]>) -> Vec<&str> {
+        let given = self
+            .ordered()
+            .filter(|(index, _)| cells.is_none_or(|cells| cells[*index] != Cell::Keep));
+        given.map(|(_, name)| name).collect()
+    }
+
+    /// Returns whether an event may omit one of its columns.
+    pub(super) fn may_omit(&self) -> bool {
+        self.columns
+            .iter()
+            .any(|(_, column)| column.missing == Some(Missing::Keep))
     }
 
     /// Returns the value that `cells` assign to a column. A delete resets every column to its default.
     pub fn cell(&self, cells: &[Cell], column: &str) -> Cell {
-        match self.write.kind() {
-            WriteKind::Delete => Cell::Default,
-            WriteKind::Upsert => self
-                .write
-                .columns()
-                .names()
-                .position(|name| name == column)
-                .map_or(Cell::Keep, |index| cells[index].clone()),
+        match self.write.columns().names().position(|name| name == column) {
+            Some(index) => cells[index].clone(),
+            None if self.write.kind().deletes() => Cell::Default,
+            None => Cell::Keep,
         }
+    }
+
+    /// Returns the lookup of a column, if it has one.
+    pub fn lookup(&self, column: &str) -> Option<&Arc<RowLookup>> {
+        self.lookups[self.names().position(|name| name == column)?].as_ref()
+    }
+
+    /// Returns the one spelling of a value of a column. If the column has a lookup, it is the value that is looked up.
+    pub(crate) async fn spell(
+        &self,
+        conn: &mut Conn<'_>,
+        column: &str,
+        cell: &Cell,
+        time_offset: Option<&str>,
+    ) -> Result<Option<String>, DbError> {
+        let index = self
+            .names()
+            .position(|name| name == column)
+            .ok_or(DbError::Gone)?;
+        Ok(match &self.lookups[index] {
+            Some(lookup) => lookup
+                .identify(conn, cell, time_offset)
+                .await?
+                .values
+                .remove(0),
+            None => self
+                .write
+                .speller(conn, time_offset)
+                .await?
+                .spell(index, cell),
+        })
     }
 
     /// Returns the cells of the key columns.

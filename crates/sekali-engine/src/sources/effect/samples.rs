@@ -3,17 +3,30 @@
 use sekali_db::{Cell, ExpectedValue};
 use sekali_verify::{FieldKind, Payloads, ValueSource};
 
-use super::{EventField, FieldRef, ValueDefinition};
+use super::{EventField, FieldRef, ValueDefinition, ValuePath};
 
 const TIME: &str = "2026-01-02T03:04:05Z";
+const UUID: &str = "0000000a-0000-4000-8000-00000000000b";
 
 /// Returns a sample of each kind of value that the column may get, or none if any of its sources has an unknown type.
 pub(super) fn samples(column: &ValueDefinition, payloads: Option<&Payloads>) -> Vec<ExpectedValue> {
+    if column.lookup.is_some() {
+        return Vec::new();
+    } else if column.minor_units.is_some() {
+        return vec![ExpectedValue::Like(Cell::Raw("0.01".into()))];
+    }
     let by_source: Vec<_> = column
         .from
         .0
         .iter()
-        .map(|source| source_samples(source, payloads))
+        .map(|path| match path {
+            ValuePath::Field(source) => source_samples(source, payloads),
+            ValuePath::ItemIndex => vec![ExpectedValue::Like(Cell::Int(0))],
+            ValuePath::RandomUuid | ValuePath::TimeUuid => {
+                vec![ExpectedValue::Constant(Cell::Text(UUID.into()))]
+            }
+            ValuePath::Item(_) | ValuePath::Jq(_) => Vec::new(),
+        })
         .collect();
     if by_source.iter().any(Vec::is_empty) {
         Vec::new()

@@ -3,15 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sekali_db::{Checked, Sql, StatementBatch};
+use sekali_db::{ChangeKind, Checked, RowFinder, Sql, StatementBatch, TableChange};
+use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
-use sekali_model::event::ClaimedEvent;
+use sekali_model::order::row::RowChange;
 
-use super::value::{read_all, read_parameter};
+use super::key::{RowKey, RowLookup, lookup_checks};
+use super::row::NoRow;
+use super::value::{Reader, read_all};
 use super::{Cell, ParameterDefinition, ValueDefinition};
-use crate::sources::mapping::Lookup;
 
 /// The settings of `kind = "sql"`.
+#[derive(Default)]
 pub(super) struct SqlSettings {
     /// The statements to run in the apply transaction.
     pub(super) statements: Vec<String>,
@@ -19,101 +22,252 @@ pub(super) struct SqlSettings {
     pub(super) parameters: BTreeMap<String, ParameterDefinition>,
     /// Whether the remaining statements run only if the first one changed a row.
     pub(super) only_if_changed: bool,
+    /// What it means if the first statement changes no row.
+    pub(super) no_row: Option<NoRow>,
+    /// The table of the row that the statements write.
+    pub(super) table: Option<String>,
+    /// The key of that row.
+    pub(super) key: BTreeMap<String, ValueDefinition>,
 }
 
 /// Statements that are run one after the other.
 #[derive(Clone, Debug)]
 pub struct Statements {
     parameters: Vec<(String, ParameterDefinition)>,
+    /// The lookup of each parameter.
+    pub(crate) lookups: Vec<Option<Arc<RowLookup>>>,
     /// The configuration path of each statement.
     paths: Vec<String>,
     pub(crate) statement_batch: StatementBatch,
+    /// `None` if the configuration does not say, which acts as `skip`.
+    pub(crate) no_row: Option<NoRow>,
+    /// The row that they write, if the configuration names it, and what finds that row.
+    pub row: Option<(RowKey, RowFinder)>,
+    /// Whether `latest_wins` compares the columns that they write. Otherwise any newer event of the entity skips them.
+    pub(crate) compares_columns: bool,
 }
 
 /// Statements with the values that one event gives their parameters.
 #[derive(Clone, Debug)]
-pub(crate) struct PlannedStatements {
-    pub(crate) statements: Arc<Statements>,
-    pub(crate) cells: Vec<Cell>,
+pub struct PlannedStatements {
+    /// The statements.
+    pub statements: Arc<Statements>,
+    /// The value of each parameter.
+    pub cells: Vec<Cell>,
+    /// The key of the row that they write. Empty if they name none.
+    pub key: Vec<Cell>,
+}
+
+/// What statements do to one table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TableWrite {
+    /// [`RowChange::Replace`] if they insert, or if it is unknown.
+    pub change: RowChange,
+    /// The columns that their updates set, in lower case.
+    pub columns: Vec<String>,
+}
+
+impl TableWrite {
+    /// What a handler or an unknown statement may do.
+    pub const ANYTHING: Self = Self {
+        change: RowChange::Replace,
+        columns: Vec::new(),
+    };
+
+    /// Lists which of a table's columns it writes.
+    pub fn among<'c>(&self, columns: &'c [String]) -> Vec<&'c str> {
+        let is_written = |name: &&str| {
+            matches!(self.change, RowChange::Delete | RowChange::Replace)
+                || self
+                    .columns
+                    .iter()
+                    .any(|set| set.eq_ignore_ascii_case(name))
+        };
+        columns
+            .iter()
+            .map(String::as_str)
+            .filter(is_written)
+            .collect()
+    }
 }
 
 impl Statements {
     /// Validates an `sql` effect.
-    pub(super) fn build(config: &SqlSettings) -> Result<Self, String> {
+    pub(super) fn build(config: &SqlSettings, edition: Edition) -> Result<Self, String> {
         if config.statements.is_empty() {
             return Err("statements are missing".into());
         }
-        let statements = Self::parse(
-            "statements",
-            &config.statements,
-            &config.parameters,
-            config.only_if_changed,
-        )?;
+        let mut statements = Self::parse("statements", config)?;
         check_used(&config.parameters, &[&statements])?;
+        statements.compares_columns = edition >= Edition::Second;
+        if config.only_if_changed && config.no_row == Some(NoRow::Wait) && statements.row.is_none()
+        {
+            return Err("only_if_changed with no_row = \"wait\" needs table and key, to tell a missing row from a row that needs no change".into());
+        }
         Ok(statements)
     }
 
     /// Parses the statements at `path` in the configuration, with the effect's parameters.
-    pub(super) fn parse(
-        path: &str,
-        texts: &[String],
-        parameters: &BTreeMap<String, ParameterDefinition>,
-        only_if_changed: bool,
-    ) -> Result<Self, String> {
-        let parameters = Vec::from_iter(parameters.clone());
+    pub(super) fn parse(path: &str, config: &SqlSettings) -> Result<Self, String> {
+        let parameters = Vec::from_iter(config.parameters.clone());
+        let lookups = parameters
+            .iter()
+            .map(|(_, parameter)| RowLookup::of(&parameter.value));
+        let lookups = lookups.collect::<Result<_, _>>()?;
         let kinds: Vec<_> = parameters
             .iter()
-            .map(|(name, parameter)| (name.clone(), parameter.kind))
+            .map(|(name, parameter)| (name.clone(), parameter.kind()))
             .collect();
-        let paths: Vec<String> = (0..texts.len())
+        let like: Vec<_> = parameters
+            .iter()
+            .map(|(_, parameter)| {
+                parameter
+                    .value
+                    .lookup
+                    .as_ref()
+                    .filter(|_| parameter.kind.is_none())
+            })
+            .map(|lookup| lookup.map(|lookup| (&*lookup.table, &*lookup.take)))
+            .collect();
+        let paths: Vec<String> = (0..config.statements.len())
             .map(|index| format!("{path}[{index}]"))
             .collect();
         let parse = |(path, text): (&String, &String)| {
-            Sql::parse(text, &kinds).map_err(|problem| format!("{path}: {problem}"))
+            Sql::parse_like(text, &kinds, &like).map_err(|problem| format!("{path}: {problem}"))
         };
         let statements = paths
             .iter()
-            .zip(texts)
+            .zip(&config.statements)
             .map(parse)
             .collect::<Result<_, String>>()?;
+        let row = match (&config.table, config.key.is_empty()) {
+            (None, true) => None,
+            (Some(table), false) => Some(RowKey::with_finder(table, &config.key)?),
+            _ => return Err(
+                "table and key must be set together; they name the row that the statements write"
+                    .into(),
+            ),
+        };
+        // If the event is going to wait, a later statement could only fail in a misleading way.
+        let stops = config.only_if_changed || (config.no_row == Some(NoRow::Wait) && row.is_none());
         Ok(Self {
-            statement_batch: StatementBatch::new(statements, parameters.len(), only_if_changed),
+            statement_batch: StatementBatch::new(statements, parameters.len(), stops),
+            no_row: config
+                .no_row
+                .or(config.only_if_changed.then_some(NoRow::Skip)),
             paths,
             parameters,
+            lookups,
+            row,
+            compares_columns: false,
         })
     }
 
-    fn is_needed(&self, index: usize) -> bool {
-        self.statement_batch
-            .statements()
+    /// Returns the statements, in the order in which they run.
+    pub fn all(&self) -> &[Sql] {
+        self.statement_batch.statements()
+    }
+
+    /// Lists the changes that the statements are known to make.
+    pub fn changes(&self) -> impl Iterator<Item = &TableChange> {
+        self.all().iter().filter_map(Sql::changes).flatten()
+    }
+
+    /// Returns whether the number of rows that each statement reports is the number that it changed.
+    pub(crate) fn counts_changes(&self) -> bool {
+        self.all()
             .iter()
-            .any(|sql| sql.uses(index))
+            .all(|sql| sql.changes().is_some_and(|changes| changes.len() == 1))
+    }
+
+    /// Returns whether the first statement can only change rows that exist.
+    pub(crate) fn starts_with_existing_row(&self) -> bool {
+        self.all().first().is_some_and(Sql::needs_existing_rows)
+    }
+
+    /// Returns what they do to a table, if they may write it. A statement that cannot be parsed may write what it names.
+    pub fn write_to(&self, table: &str) -> Option<TableWrite> {
+        if self
+            .all()
+            .iter()
+            .any(|sql| sql.changes().is_none() && sql.names(table))
+        {
+            return Some(TableWrite::ANYTHING);
+        }
+        let mut write = None;
+        for change in self.changes().filter(|change| change.is_of(table)) {
+            let write = write.get_or_insert(TableWrite {
+                change: RowChange::Update,
+                columns: Vec::new(),
+            });
+            match &change.kind {
+                ChangeKind::Insert => write.change = RowChange::Replace,
+                ChangeKind::Delete => write.change = RowChange::Delete,
+                ChangeKind::Update(columns) => write.columns.extend(columns.iter().cloned()),
+            }
+        }
+        write
+    }
+
+    /// Returns the row that they name, and what they do to it. A function that they call may do anything.
+    pub fn keyed_write(&self) -> Option<(&RowKey, TableWrite)> {
+        let (key, _) = self.row.as_ref()?;
+        let is_opaque = self
+            .all()
+            .iter()
+            .any(|sql| sql.changes().is_none_or(<[_]>::is_empty));
+        Some((
+            key,
+            self.write_to(key.table())
+                .or(is_opaque.then_some(TableWrite::ANYTHING))?,
+        ))
+    }
+
+    /// Returns whether the parameter with this index may be null.
+    pub(crate) fn is_optional(&self, index: usize) -> bool {
+        self.parameters[index].1.value.optional
+    }
+
+    fn is_needed(&self, index: usize) -> bool {
+        self.all().iter().any(|sql| sql.uses(index))
     }
 
     pub(super) fn columns(&self) -> impl Iterator<Item = &ValueDefinition> {
+        let key = self.row.iter().flat_map(|(key, _)| key.values());
         self.parameters
             .iter()
             .map(|(_, parameter)| &parameter.value)
+            .chain(key)
     }
 
     pub(super) fn checks(&self) -> Vec<(String, Checked)> {
-        self.paths
+        let statements = self.paths.iter().zip(self.all());
+        let names = self
+            .parameters
             .iter()
-            .zip(self.statement_batch.statements())
-            .map(|(path, sql)| (format!(".{path}"), Checked::Sql(sql.clone())))
-            .collect()
+            .map(|(name, _)| format!("parameters.{name}"));
+        let mut checks: Vec<_> = lookup_checks(names, &self.lookups).collect();
+        checks.extend(
+            statements.map(|(path, sql)| (format!(".{path}"), Checked::Sql(sql.clone().into()))),
+        );
+        if let Some((key, finder)) = &self.row {
+            checks.extend(
+                key.checks()
+                    .chain([(".key".to_owned(), Checked::Find(finder.clone()))]),
+            );
+        }
+        checks
     }
 
     /// Reads the parameter values from an event.
     pub(super) fn plan(
         self: &Arc<Self>,
-        event: &ClaimedEvent,
-        lookup: &Lookup<'_>,
+        reader: &Reader<'_, '_>,
     ) -> Result<PlannedStatements, Failure> {
         let read = |(index, (name, parameter)): (usize, &(String, ParameterDefinition))| {
             // A parameter that these statements do not use may be missing from the event.
             if self.is_needed(index) {
-                read_parameter(event, lookup, name, parameter)
+                parameter.read(reader, name)
             } else {
                 Ok(Cell::Null)
             }
@@ -121,7 +275,26 @@ impl Statements {
         Ok(PlannedStatements {
             statements: self.clone(),
             cells: read_all(self.parameters.iter().enumerate().map(read))?,
+            key: self
+                .row
+                .as_ref()
+                .map_or(Ok(Vec::new()), |(key, _)| key.read(reader))?,
         })
+    }
+
+    /// Converts the values that were looked up to the types of their parameters.
+    pub(crate) fn convert_looked_up(
+        &self,
+        cells: &mut [Cell],
+        time_offset: Option<&str>,
+    ) -> Result<(), Failure> {
+        for ((name, parameter), cell) in self.parameters.iter().zip(cells) {
+            if parameter.value.lookup.is_some() {
+                *cell =
+                    parameter.convert(std::mem::replace(cell, Cell::Null), name, time_offset)?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -1,31 +1,46 @@
-//! A source's effects, grouped by the tables that they write in the order of events.
+//! Effects, grouped by the tables that they write: those of one source, and those of all sources.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use sekali_db::{Columns, Write, WriteKind};
+use sekali_db::{ChangeKind, Columns, Write, WriteKind, is_same_table};
+use sekali_model::order::EffectOrder;
+use sekali_model::order::row::RowChange;
 
-use super::{Effect, RowEffect};
+use super::key::table_identity;
+use super::{Effect, ListEffect, RowEffect};
 
-/// A table that at least one effect writes in the order of events.
+/// A table that at least one effect of a source writes in the order of events.
 #[derive(Debug)]
 pub struct OrderedTable {
     /// The table as the effects name it.
     pub name: String,
-    /// The columns that any upsert maps, without keys and versions.
+    /// The columns that follow the order of events.
     pub columns: Vec<String>,
-    /// The write that resets columns when a delete arrives late, by the index of the delete effect.
-    pub(crate) resets: BTreeMap<usize, Write>,
-    /// The indexes of effects whose changes Sekali cannot track: handlers, and statements that name the table.
+    /// The indexes of the handlers, statements and transitions that may write it.
     pub opaque: Vec<usize>,
+    /// Whether its effects name rows by different keys. Each entity's events then stay ordered across those keys.
+    pub(crate) has_several_keys: bool,
 }
 
 impl OrderedTable {
     pub(crate) fn all(effects: &[Effect]) -> Vec<Self> {
-        let names: BTreeSet<&str> = effects
-            .iter()
-            .filter(|effect| effect.is_ordered_row())
-            .filter_map(|effect| Some(effect.row()?.write.table()))
+        let ordered = || {
+            effects
+                .iter()
+                .filter(|effect| effect.order() == EffectOrder::LatestWins)
+        };
+        let mut names: BTreeSet<&str> = ordered()
+            .filter_map(|effect| Some(effect.key()?.table()))
             .collect();
+        let statements = ordered()
+            .filter_map(Effect::statements)
+            .filter(|sql| sql.compares_columns);
+        for change in statements.flat_map(|statements| statements.changes()) {
+            if !names.iter().any(|name| change.is_of(name)) {
+                names.insert(&change.table);
+            }
+        }
         names
             .into_iter()
             .map(|name| Self::new(name, effects))
@@ -33,86 +48,215 @@ impl OrderedTable {
     }
 
     fn new(name: &str, effects: &[Effect]) -> Self {
-        let columns: BTreeSet<&str> = rows(name, effects)
-            .flat_map(|(_, row)| row.names().skip(row.write.key_len()))
-            .collect();
-        let columns: Vec<String> = columns.into_iter().map(str::to_owned).collect();
-        let resets = rows(name, effects)
-            .filter(|(_, row)| row.write.kind().deletes())
-            .map(|(index, row)| (index, widened(row.write.columns(), &columns, effects)))
-            .collect();
         let is_opaque = |effect: &Effect| {
             effect.is_handler()
-                || effect.statement_batches().any(|statement_batch| {
-                    statement_batch
-                        .statements()
-                        .iter()
-                        .any(|sql| sql.names(name))
-                })
+                || effect
+                    .all_statements()
+                    .any(|statements| statements.write_to(name).is_some())
         };
+        // A list's key may have the parent's columns, as another effect's key then has.
+        let keys = effects
+            .iter()
+            .filter(|effect| effect.list().is_none())
+            .filter_map(Effect::key);
+        let shapes: BTreeSet<_> = keys
+            .filter(|key| key.table() == name)
+            .map(|key| &key.shape)
+            .collect();
         Self {
             name: name.to_owned(),
-            columns,
-            resets,
+            columns: ordered_columns(name, effects.iter()),
             opaque: (0..effects.len())
                 .filter(|index| is_opaque(&effects[*index]))
                 .collect(),
+            has_several_keys: shapes.len() > 1,
         }
     }
 
-    /// Lists the table's upserts and deletes, each with its index among the effects.
+    /// Lists the table's upserts, updates and deletes of single rows, each with its index among the effects.
     pub fn rows<'e>(&self, effects: &'e [Effect]) -> impl Iterator<Item = (usize, &'e RowEffect)> {
-        rows(&self.name, effects)
+        let rows = effects
+            .iter()
+            .enumerate()
+            .filter_map(|(index, effect)| Some((index, effect.row()?)));
+        rows.filter(|(_, row)| row.write.table() == self.name)
     }
+}
 
-    /// Creates an upsert with the key of `row` and the columns of all effects. It writes version columns without a
-    /// guard.
-    pub fn upsert_of_all(&self, row: &RowEffect, effects: &[Effect]) -> Write {
-        let names: BTreeSet<&String> = self
-            .rows(effects)
-            .flat_map(|(_, row)| &row.write.columns().others)
-            .collect();
-        let names: Vec<String> = names.into_iter().cloned().collect();
-        widened(
-            &Columns {
-                version: None,
-                ..row.write.columns().clone()
-            },
-            &names,
-            effects,
+/// Lists the columns of a table that rows map, and those that ordered statements set.
+fn ordered_columns<'e>(
+    table: &str,
+    effects: impl Iterator<Item = &'e Effect> + Clone,
+) -> Vec<String> {
+    let rows = effects.clone().filter_map(Effect::any_row);
+    let rows = rows.filter(|row| row.key.shape.table == table_identity(table));
+    let mut columns: BTreeSet<&str> = rows.flat_map(|row| row.ordered_columns()).collect();
+    let ordered = effects.filter(|effect| effect.order() == EffectOrder::LatestWins);
+    let statements = ordered
+        .filter_map(Effect::statements)
+        .filter(|sql| sql.compares_columns || sql.row.is_some());
+    for change in statements.flat_map(|statements| statements.changes()) {
+        if let (true, ChangeKind::Update(set)) = (change.is_of(table), &change.kind) {
+            for name in set {
+                if !columns.iter().any(|known| known.eq_ignore_ascii_case(name)) {
+                    columns.insert(name);
+                }
+            }
+        }
+    }
+    columns.into_iter().map(str::to_owned).collect()
+}
+
+/// The tables whose rows have an order, with what all sources do to each.
+#[derive(Debug, Default)]
+pub struct Tables(BTreeMap<String, WrittenTable>);
+
+/// What all sources do to one table.
+#[derive(Debug)]
+pub struct WrittenTable {
+    /// The columns that follow the order of events.
+    pub columns: Vec<String>,
+    /// The lists whose rows are in it.
+    pub lists: Vec<Arc<ListEffect>>,
+    /// Whether an effect may delete one of its rows.
+    pub(crate) has_deletes: bool,
+    /// Whether an upsert may lack a column that another event has.
+    pub(crate) has_partial_upserts: bool,
+    /// For each effect on its rows, an upsert with that effect's key and the columns of all effects.
+    widened: Vec<(Arc<RowEffect>, Write)>,
+}
+
+impl Tables {
+    /// Groups effects by their tables.
+    pub fn new<'e>(effects: impl Iterator<Item = &'e Effect> + Clone) -> Self {
+        let is_ordered = |effect: &&Effect| {
+            effect.any_row().is_some() || effect.order() == EffectOrder::LatestWins
+        };
+        let keys = effects.clone().filter(is_ordered).filter_map(Effect::key);
+        let names: BTreeSet<&String> = keys.map(|key| &key.shape.table).collect();
+        Self(
+            names
+                .into_iter()
+                .map(|name| (name.clone(), WrittenTable::new(name, effects.clone())))
+                .collect(),
         )
     }
+
+    /// Finds a table by its [identity](table_identity).
+    pub fn get(&self, identity: &str) -> Option<&WrittenTable> {
+        self.0.get(identity)
+    }
+
+    /// Lists the lists of all tables.
+    pub fn lists(&self) -> impl Iterator<Item = &Arc<ListEffect>> {
+        self.0.values().flat_map(|table| &table.lists)
+    }
+
+    /// Returns whether an effect may delete rows of a table. A foreign key may name it with a schema that the effect omits.
+    pub(crate) fn has_deletes(&self, name: &str) -> bool {
+        self.0
+            .iter()
+            .any(|(own, table)| table.has_deletes && is_same_table(own, name))
+    }
 }
 
-fn rows<'e>(table: &str, effects: &'e [Effect]) -> impl Iterator<Item = (usize, &'e RowEffect)> {
-    effects
-        .iter()
-        .enumerate()
-        .filter_map(|(index, effect)| Some((index, effect.row()?)))
-        .filter(move |(_, row)| row.write.table() == table)
+impl WrittenTable {
+    /// A table that nothing writes.
+    pub const NONE: Self = Self {
+        columns: Vec::new(),
+        lists: Vec::new(),
+        has_deletes: false,
+        has_partial_upserts: false,
+        widened: Vec::new(),
+    };
+
+    fn new<'e>(name: &str, effects: impl Iterator<Item = &'e Effect> + Clone) -> Self {
+        let own = effects
+            .clone()
+            .filter(|effect| effect.key().is_some_and(|key| key.shape.table == name));
+        let lists: Vec<_> = own.clone().filter_map(Effect::list).collect();
+        let forms = lists
+            .iter()
+            .flat_map(|list| list.forms())
+            .map(|form| &form.upsert);
+        let singles = own.clone().filter(|effect| effect.list().is_none());
+        let rows: Vec<&Arc<RowEffect>> = singles.filter_map(Effect::any_row).chain(forms).collect();
+        let mapped: BTreeSet<&str> = rows.iter().flat_map(|row| row.ordered_columns()).collect();
+        let deletes = |effect: &Effect| {
+            let write = effect
+                .statements()
+                .and_then(|statements| statements.keyed_write());
+            write
+                .map(|(_, write)| write.change)
+                .or(effect.row().map(RowEffect::change))
+                == Some(RowChange::Delete)
+        };
+        let is_partial = |row: &&Arc<RowEffect>| {
+            row.write.kind().inserts()
+                && (row.may_omit()
+                    || mapped
+                        .iter()
+                        .any(|name| row.names().all(|own| own != *name)))
+        };
+        Self {
+            columns: ordered_columns(name, effects),
+            has_deletes: !lists.is_empty() || own.clone().any(deletes),
+            has_partial_upserts: rows.iter().any(is_partial),
+            widened: rows
+                .iter()
+                .map(|row| (Arc::clone(row), widened(row, &mapped, &rows)))
+                .collect(),
+            lists: lists.into_iter().cloned().collect(),
+        }
+    }
+
+    /// Returns an upsert with an effect's key and the columns of all effects. With it, a late delete resets columns, and a new row
+    /// gets the values of other events.
+    pub fn widened<'t>(&'t self, row: &'t RowEffect) -> &'t Write {
+        let found = self
+            .widened
+            .iter()
+            .find(|(other, _)| std::ptr::eq(&**other, row));
+        found.map_or(&row.write, |(_, write)| write)
+    }
+
+    /// Lists the effects on its rows. Each list is there in both of its forms.
+    pub fn rows(&self) -> impl Iterator<Item = &Arc<RowEffect>> {
+        self.widened.iter().map(|(row, _)| row)
+    }
+
+    /// Finds a list by its name.
+    pub fn list(&self, name: &str) -> Option<&Arc<ListEffect>> {
+        self.lists.iter().find(|list| list.name == name)
+    }
 }
 
-/// Creates an upsert of these columns, with the key and the version of `base`.
-fn widened(base: &Columns, names: &[String], effects: &[Effect]) -> Write {
-    let all = || rows(&base.table, effects).map(|(_, row)| row.write.columns());
+fn widened(row: &RowEffect, mapped: &BTreeSet<&str>, all: &[&Arc<RowEffect>]) -> Write {
+    let base = row.write.columns();
+    let mut names = mapped.clone();
+    names.extend(base.insert_only.iter().map(String::as_str));
+    names.retain(|name| !base.keys.iter().chain(&base.version).any(|own| own == name));
     let others: Vec<String> = names
-        .iter()
-        .filter(|name| !base.keys.contains(name) && base.version.as_ref() != Some(name))
-        .chain(&base.version)
-        .cloned()
+        .into_iter()
+        .map(str::to_owned)
+        .chain(base.version.clone())
         .collect();
     let value_source = |name: &String| {
-        all()
-            .find_map(|columns| {
-                Some(
-                    columns.value_sources[columns.names().position(|other| other == name)?].clone(),
-                )
-            })
+        let writes = [base]
+            .into_iter()
+            .chain(all.iter().map(|row| row.write.columns()));
+        let mut sources = writes.flat_map(|columns| columns.names().zip(&columns.value_sources));
+        sources
+            .find(|(other, _)| *other == name)
+            .map(|(_, source)| source.clone())
             .unwrap_or_default()
     };
     let columns = Columns {
         value_sources: base.keys.iter().chain(&others).map(value_source).collect(),
-        optional: all().flat_map(|columns| columns.optional.clone()).collect(),
+        optional: all
+            .iter()
+            .flat_map(|row| row.write.columns().optional.clone())
+            .collect(),
         others,
         ..base.clone()
     };

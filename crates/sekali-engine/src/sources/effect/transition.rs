@@ -4,20 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sekali_db::error::DbError;
-use sekali_db::{Checked, Conn, StateColumn, StatementBatch};
+use sekali_db::{Checked, StateColumn};
 use sekali_model::error::Failure;
-use sekali_model::event::ClaimedEvent;
+
 use sekali_model::machine::Machine;
 use sekali_verify::Span;
 
-use super::statements::check_used;
-use super::value::{describe_sources, read};
+use super::key::RowKey;
+use super::statements::{SqlSettings, check_used};
+use super::value::Reader;
 use super::{
-    Cell, FieldRefs, ParameterDefinition, PlannedStatements, Statements, ValueDefinition,
-    check_name, values,
+    Cell, ParameterDefinition, PlannedStatements, Statements, ValueDefinition, check_name,
 };
-use crate::sources::mapping::Lookup;
 
 /// How long an event that arrived early waits for its transition to become possible.
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 3600);
@@ -25,7 +23,7 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 3600);
 /// The settings of `kind = "transition"`.
 pub(super) struct TransitionSettings {
     /// The field that contains the target state.
-    pub(super) state: Option<FieldRefs>,
+    pub(super) state: Option<ValueDefinition>,
     /// Maps values of `state` to states. If set, an unlisted value causes no transition.
     pub(super) values: BTreeMap<String, String>,
     /// The state of a new entity.
@@ -55,7 +53,8 @@ pub struct Transition {
     values: BTreeMap<String, String>,
     /// The user's column that stores the authoritative state, if there is one.
     pub column: Option<StateColumn>,
-    key: Vec<(String, ValueDefinition)>,
+    /// The key of the row that has that column.
+    pub key: Option<RowKey>,
     /// The statements to run on entering each state.
     on: BTreeMap<String, Arc<Statements>>,
     pub(crate) wait_ms: i64,
@@ -63,14 +62,15 @@ pub struct Transition {
 
 /// The transition that an event requests.
 #[derive(Clone, Debug)]
-pub(crate) struct PlannedTransition {
-    pub(crate) transition: Arc<Transition>,
+pub struct PlannedTransition {
+    /// The effect that takes it.
+    pub transition: Arc<Transition>,
     /// The target state, or `None` if the payload names no known state.
-    pub(crate) to: Option<String>,
+    pub to: Option<String>,
     /// The key of the row that holds the state.
-    pub(crate) key: Vec<Cell>,
+    pub key: Vec<Cell>,
     /// The target state's `on` statements, if it has any.
-    on: Option<PlannedStatements>,
+    pub on: Option<PlannedStatements>,
 }
 
 impl Transition {
@@ -90,9 +90,12 @@ impl Transition {
                 "values: {state} is not a state listed in transitions"
             ));
         }
+        if from.lookup.is_some() {
+            return Err("state: a lookup does not apply here".into());
+        }
         let state = ValueDefinition {
-            from,
             optional: true,
+            ..from
         };
         let column = state_column(config, &state)?;
         if column.is_none() && !machine.states().all(|state| state.is_ascii()) {
@@ -107,12 +110,11 @@ impl Transition {
             machine,
             state,
             values: config.values.clone(),
+            key: column
+                .as_ref()
+                .map(|column| RowKey::new(Vec::from_iter(config.key.clone()), column.write()))
+                .transpose()?,
             column,
-            key: config
-                .key
-                .iter()
-                .map(|(name, column)| (name.clone(), column.clone()))
-                .collect(),
             on,
             wait_ms: i64::try_from(wait.as_millis()).unwrap_or(i64::MAX),
         })
@@ -121,7 +123,7 @@ impl Transition {
     pub(super) fn columns(&self) -> impl Iterator<Item = &ValueDefinition> {
         self.key
             .iter()
-            .map(|(_, column)| column)
+            .flat_map(RowKey::values)
             .chain(self.on.values().flat_map(|statements| statements.columns()))
     }
 
@@ -131,24 +133,22 @@ impl Transition {
             .values()
             .flat_map(|statements| statements.checks())
             .collect();
+        checks.extend(self.key.iter().flat_map(RowKey::checks));
         let column = self.column.clone();
         checks.extend(column.map(|column| (".column".to_owned(), Checked::State(column))));
         checks
     }
 
     /// Returns the `on` statements of all states.
-    pub(super) fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> {
-        self.on
-            .values()
-            .map(|statements| &statements.statement_batch)
+    pub(super) fn statements(&self) -> impl Iterator<Item = &Statements> {
+        self.on.values().map(Arc::as_ref)
     }
 
     pub(super) fn plan(
         self: &Arc<Self>,
-        event: &ClaimedEvent,
-        lookup: &Lookup<'_>,
+        reader: &Reader<'_, '_>,
     ) -> Result<PlannedTransition, Failure> {
-        let value = read(event, lookup, "state", &self.state)?.into_text();
+        let value = reader.column("state", &self.state, false)?.into_text();
         let to = if self.values.is_empty() {
             value.filter(|state| self.machine.knows(state))
         } else {
@@ -166,44 +166,17 @@ impl Transition {
         let on = self
             .on
             .get(state)
-            .map(|statements| statements.plan(event, lookup))
+            .map(|statements| statements.plan(reader))
             .transpose()?;
-        let key = self
-            .key
-            .iter()
-            .map(|(name, column)| read(event, lookup, name, column));
         Ok(PlannedTransition {
             transition: self.clone(),
-            key: key.collect::<Result<_, _>>()?,
+            key: self
+                .key
+                .as_ref()
+                .map_or(Ok(Vec::new()), |key| key.read(reader))?,
             on,
             to,
         })
-    }
-}
-
-impl PlannedTransition {
-    /// Runs a transition that the caller validated while holding the lock on the state. The update checks the previous
-    /// state again as a safeguard.
-    pub(crate) async fn run(
-        &self,
-        conn: &mut Conn<'_>,
-        time_offset: Option<&str>,
-    ) -> Result<(), DbError> {
-        if let (Some(column), Some(to)) = (&self.transition.column, &self.to) {
-            // The caller converted the same values. If they are refused now, the next attempt says why.
-            let row = column.row(conn, &self.key, to, time_offset).await?;
-            let row = row.map_err(|_| DbError::Gone)?;
-            if !row.change(conn, &self.transition.machine).await? {
-                return Err(DbError::Gone);
-            }
-        }
-        if let Some(PlannedStatements { statements, cells }) = &self.on {
-            statements
-                .statement_batch
-                .run(conn, &[values(cells)])
-                .await?;
-        }
-        Ok(())
     }
 }
 
@@ -232,7 +205,7 @@ fn state_column(
             .key
             .values()
             .chain([state])
-            .map(describe_sources)
+            .map(|value| value.from.to_string())
             .collect(),
     )))
 }
@@ -248,14 +221,14 @@ fn on_states(
             return Err(format!("on: {state} is not a state listed in transitions"));
         }
         let path = format!("on.{state}");
+        let settings = SqlSettings {
+            statements: statements.clone(),
+            parameters: config.parameters.clone(),
+            ..SqlSettings::default()
+        };
         on.insert(
             state.clone(),
-            Arc::new(Statements::parse(
-                &path,
-                statements,
-                &config.parameters,
-                false,
-            )?),
+            Arc::new(Statements::parse(&path, &settings)?),
         );
     }
     let all: Vec<&Statements> = on.values().map(Arc::as_ref).collect();

@@ -1,159 +1,348 @@
-//! Reads the value of a column or parameter from the payload, a header or an event field.
+//! Reads the value of a column or parameter from an event.
 
-use sekali_db::{Cell, ParameterKind};
+use std::borrow::Cow;
+use std::collections::HashMap;
+
+use sekali_db::Cell;
 use sekali_model::error::Failure;
 use sekali_model::event::ClaimedEvent;
 use sekali_model::reason::Reason;
-use sekali_verify::{Json, ValueSource};
+use sekali_verify::{Json, Path, ValueSource};
+use uuid::{NoContext, Timestamp, Uuid};
 
-use super::{EventField, FieldRef, ParameterDefinition, ValueDefinition};
+use super::computed::Computed;
+use super::filter::FilterError;
+use super::path::{ValuePath, ValuePaths};
+use super::{EventField, FieldRef, ValueDefinition, context, money};
 use crate::sources::mapping::Lookup;
 
-/// Converts a cell to a parameter's type.
-fn typed(cell: Cell, kind: ParameterKind, time_offset: Option<&str>) -> Result<Cell, Reason> {
-    if cell == Cell::Null {
-        return Ok(cell);
-    }
-    let typed = match (kind, cell) {
-        (ParameterKind::Text | ParameterKind::Json, cell) => cell.into_text().map(Cell::Text),
-        (ParameterKind::Integer, Cell::Text(text) | Cell::Raw(text)) => {
-            text.parse().ok().map(Cell::Int)
+/// Reads the values of one event.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'r, 'a> {
+    pub(super) event: &'r ClaimedEvent,
+    pub(super) lookup: &'r Lookup<'a>,
+    /// The element of a list whose row is being read.
+    pub(super) item: Option<Item<'r>>,
+}
+
+/// An element of a list.
+#[derive(Clone, Copy)]
+pub(super) struct Item<'r> {
+    pub(super) index: usize,
+    pub(super) json: &'r Json<'r>,
+    /// The outputs of each filter for the whole list, by the filter's text.
+    pub(super) outputs: &'r HashMap<&'r str, Vec<Option<String>>>,
+}
+
+/// What an event has at a path.
+pub(super) enum Found<T> {
+    Value(T),
+    Null,
+    /// Nothing, because the object that would hold it is null, or its list is too short.
+    Cleared,
+    /// A field of the event that has no value, such as its version. It is null, but clears nothing.
+    Unset,
+    Missing,
+}
+
+/// Why a value cannot be read. It is worded to follow the name of its column.
+pub(super) struct Problem {
+    reason: Reason,
+    detail: Option<String>,
+}
+
+impl From<Reason> for Problem {
+    fn from(reason: Reason) -> Self {
+        Self {
+            reason,
+            detail: None,
         }
-        (ParameterKind::Integer, Cell::Int(value)) => Some(Cell::Int(value)),
-        (ParameterKind::Decimal, cell) => cell
-            .into_text()
-            .filter(|text| is_decimal(text))
-            .map(Cell::Text),
-        (ParameterKind::Boolean, cell) => match cell.into_text().as_deref() {
-            Some("true" | "1") => Some(Cell::Int(1)),
-            Some("false" | "0") => Some(Cell::Int(0)),
-            _ => None,
-        },
-        (ParameterKind::Timestamp, cell) => time(&cell, time_offset).map(Cell::Text),
-        (ParameterKind::Integer, _) => None,
-    };
-    typed.ok_or(Reason::FieldInvalid)
-}
-
-/// Returns whether the text is a number without an exponent.
-fn is_decimal(text: &str) -> bool {
-    let digits = text.strip_prefix('-').unwrap_or(text);
-    let (whole, part) = digits.split_once('.').unwrap_or((digits, "0"));
-    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    is_number(whole) && is_number(part)
-}
-
-/// Formats a time in UTC with six fractional digits, so that it also sorts correctly as text.
-fn time(cell: &Cell, offset: Option<&str>) -> Option<String> {
-    let at: jiff::Timestamp = match cell.to_time() {
-        Some(time) => format!("{}Z", time.to_utc(offset)?).parse().ok()?,
-        // The rest of ISO 8601, such as `20260102T030405Z`.
-        None => cell.to_text()?.parse().ok()?,
-    };
-    Some(at.strftime("%Y-%m-%d %H:%M:%S%.6f").to_string())
-}
-
-/// Reads a column's value from the first source that has one. A null is used only if no other source has a value.
-pub(super) fn read(
-    event: &ClaimedEvent,
-    lookup: &Lookup<'_>,
-    name: &str,
-    column: &ValueDefinition,
-) -> Result<Cell, Failure> {
-    read_as(event, lookup, column, cell).map_err(|reason| failure(reason, "column", name, column))
-}
-
-/// Reads a parameter's value and converts it to the declared type.
-pub(super) fn read_parameter(
-    event: &ClaimedEvent,
-    lookup: &Lookup<'_>,
-    name: &str,
-    parameter: &ParameterDefinition,
-) -> Result<Cell, Failure> {
-    let kind = parameter.kind;
-    let take = |json: &Json<'_>| match (kind, json) {
-        (_, Json::Null) => Ok(Cell::Null),
-        (ParameterKind::Json, json) => cell(json).map(|_| Cell::Text(json.to_string())),
-        (_, json) => cell(json),
-    };
-    let found = read_as(event, lookup, &parameter.value, take)
-        .map_err(|reason| failure(reason, "parameter", name, &parameter.value))?;
-    // Empty text becomes null only for optional parameters, since null would turn `balance + :amount` into null.
-    if parameter.value.optional
-        && !matches!(kind, ParameterKind::Text | ParameterKind::Json)
-        && found.to_text().is_some_and(|text| text.is_empty())
-    {
-        return Ok(Cell::Null);
     }
-    typed(found, kind, lookup.times.offset.as_deref()).map_err(|reason| Failure {
-        message: format!("parameter {name}: the value is not a valid {}", kind.name()),
-        ..failure(reason, "parameter", name, &parameter.value)
-    })
 }
 
-fn read_as(
-    event: &ClaimedEvent,
-    lookup: &Lookup<'_>,
-    column: &ValueDefinition,
-    take: impl Fn(&Json<'_>) -> Result<Cell, Reason>,
-) -> Result<Cell, Reason> {
-    let mut found = column.optional.then_some(Cell::Null);
-    for source in &column.from.0 {
-        match read_source(event, lookup, source, &take)? {
-            Some(Cell::Null) => found = Some(Cell::Null),
-            Some(cell) => return Ok(cell),
+impl From<FilterError> for Problem {
+    fn from(error: FilterError) -> Self {
+        let reason = match error {
+            FilterError::Failed(_) => Reason::FieldInvalid,
+            FilterError::Unfinished(_) => Reason::EffectTimeout,
+        };
+        Self {
+            reason,
+            detail: Some(error.to_string()),
+        }
+    }
+}
+
+impl Problem {
+    pub(super) fn invalid(detail: String) -> Self {
+        Self {
+            reason: Reason::FieldInvalid,
+            detail: Some(detail),
+        }
+    }
+
+    /// Turns it into the failure of its event. `subject` is such as `column email`.
+    pub(super) fn of(self, subject: &str, paths: &ValuePaths) -> Failure {
+        let Self { reason, detail } = self;
+        Failure {
+            reason,
+            message: match (detail, reason) {
+                (Some(detail), _) => format!("{subject}: {detail}"),
+                (None, Reason::FieldMissing) => {
+                    format!("{subject}: the event has no value at {paths}")
+                }
+                (None, _) => format!("{subject}: {} (read from {paths})", reason.sentence()),
+            },
+            is_permanent: reason != Reason::EffectTimeout,
+            retry_after: None,
+        }
+    }
+}
+
+/// Turns what a path selects into the caller's type.
+pub(super) trait Take<T>: Copy {
+    /// Takes a JSON value that is not null.
+    fn json(self, json: &Json<'_>) -> Result<T, Problem>;
+    /// Takes a value that does not come from JSON.
+    fn cell(self, cell: Cell) -> Result<T, Problem>;
+}
+
+/// Takes values as they are.
+#[derive(Clone, Copy)]
+pub(super) struct AsCell;
+
+impl Take<Cell> for AsCell {
+    fn json(self, json: &Json<'_>) -> Result<Cell, Problem> {
+        Ok(Cell::from_json(json).ok_or(Reason::FieldInvalid)?)
+    }
+
+    fn cell(self, cell: Cell) -> Result<Cell, Problem> {
+        Ok(cell)
+    }
+}
+
+/// Takes JSON values as their text, so that a string keeps its quotes.
+#[derive(Clone, Copy)]
+pub(super) struct AsJson;
+
+impl Take<Cell> for AsJson {
+    fn json(self, json: &Json<'_>) -> Result<Cell, Problem> {
+        AsCell.json(json).map(|_| Cell::Text(json.to_string()))
+    }
+
+    fn cell(self, cell: Cell) -> Result<Cell, Problem> {
+        Ok(cell)
+    }
+}
+
+impl<'r, 'a> Reader<'r, 'a> {
+    pub(super) fn new(event: &'r ClaimedEvent, lookup: &'r Lookup<'a>) -> Self {
+        Self {
+            event,
+            lookup,
+            item: None,
+        }
+    }
+
+    /// Reads a column's value. It is [`Cell::Keep`] if `keeps` is set and the event omits an optional value.
+    pub(super) fn column(
+        &self,
+        name: &str,
+        value: &ValueDefinition,
+        keeps: bool,
+    ) -> Result<Cell, Failure> {
+        self.value(value, AsCell, keeps)
+            .map_err(|problem| problem.of(&format!("column {name}"), &value.from))
+    }
+
+    pub(super) fn value(
+        &self,
+        value: &ValueDefinition,
+        take: impl Take<Cell>,
+        keeps: bool,
+    ) -> Result<Cell, Problem> {
+        let cell = match self.first(&value.from, take)? {
+            Found::Value(cell) => cell,
+            Found::Null => return Ok(Cell::Null),
+            Found::Cleared | Found::Missing if !value.optional => {
+                return Err(Reason::FieldMissing.into());
+            }
+            Found::Unset | Found::Missing if keeps => return Ok(Cell::Keep),
+            Found::Cleared | Found::Unset | Found::Missing => return Ok(Cell::Null),
+        };
+        let Some(paths) = &value.minor_units else {
+            return Ok(cell);
+        };
+        let Found::Value(currency) = self.first(paths, AsCell)? else {
+            return Err(Problem {
+                reason: Reason::FieldMissing,
+                detail: Some(format!(
+                    "the event has no currency at {paths} for the amount {cell}"
+                )),
+            });
+        };
+        money::to_main_units(&cell, &currency, self.lookup.currency_exponents)
+            .map_err(Problem::invalid)
+    }
+
+    /// Reads the first path that has a value. A null counts only if no other path has one.
+    pub(super) fn first<T>(
+        &self,
+        paths: &ValuePaths,
+        take: impl Take<T>,
+    ) -> Result<Found<T>, Problem> {
+        let mut best = Found::Missing;
+        for path in &paths.0 {
+            match (self.at(path, take)?, &best) {
+                (found @ Found::Value(_), _) => return Ok(found),
+                (found @ Found::Null, _)
+                | (found @ Found::Unset, Found::Cleared | Found::Missing)
+                | (found @ Found::Cleared, Found::Missing) => best = found,
+                _ => {}
+            }
+        }
+        Ok(best)
+    }
+
+    fn at<T>(&self, path: &ValuePath, take: impl Take<T>) -> Result<Found<T>, Problem> {
+        let cell = match (path, self.item) {
+            (ValuePath::Field(FieldRef::Place(place)), _) => return self.at_place(place, take),
+            (ValuePath::Field(FieldRef::Event(field)), _) => event_field(self.event, *field),
+            (ValuePath::Item(path), Some(item)) => return in_document(item.json, path, take),
+            (ValuePath::ItemIndex, Some(item)) => {
+                Cell::Int(item.index.try_into().unwrap_or(i64::MAX))
+            }
+            (ValuePath::Item(_) | ValuePath::ItemIndex, None) => return Ok(Found::Missing),
+            (ValuePath::RandomUuid, _) => Cell::Text(Uuid::new_v4().to_string()),
+            (ValuePath::TimeUuid, _) => Cell::Text(time_uuid(self.event.received_at)),
+            (ValuePath::Jq(computed), _) => return self.computed(computed, take),
+        };
+        if cell == Cell::Null {
+            Ok(Found::Unset)
+        } else {
+            take.cell(cell).map(Found::Value)
+        }
+    }
+
+    fn at_place<T>(&self, place: &ValueSource, take: impl Take<T>) -> Result<Found<T>, Problem> {
+        let view = &self.lookup.view;
+        if let (ValueSource::Body(path), Some(document)) = (place, view.json()) {
+            return in_document(document, path, take);
+        }
+        let context = self
+            .event
+            .context
+            .as_ref()
+            .and_then(|text| Json::parse(text.as_bytes()).ok());
+        match context
+            .as_ref()
+            .and_then(|context| context::find(context, place))
+        {
+            Some(None) => {
+                return Err(Problem::invalid(format!(
+                    "the value at {place} is longer than {} KiB",
+                    context::MAX_VALUE_BYTES >> 10
+                )));
+            }
+            Some(Some(json)) if matches!(place, ValueSource::Above(..)) => {
+                return found(json, take);
+            }
+            Some(Some(text)) => {
+                return take
+                    .cell(Cell::Raw(text.as_str().unwrap_or_default().to_owned()))
+                    .map(Found::Value);
+            }
             None => {}
         }
+        if let Some(json) = view.json_at(place).map_err(|_| Reason::DuplicateKey)? {
+            return found(json, take);
+        }
+        match self.lookup.scalar_at(place)? {
+            Some(scalar) => take
+                .cell(Cell::Raw(scalar.as_text().to_owned()))
+                .map(Found::Value),
+            None => Ok(Found::Missing),
+        }
     }
-    found.ok_or(Reason::FieldMissing)
+
+    fn computed<T>(&self, computed: &Computed, take: impl Take<T>) -> Result<Found<T>, Problem> {
+        let known = self.item.and_then(|item| {
+            let index = if computed.reads_item() { item.index } else { 0 };
+            item.outputs.get(computed.text())?.get(index).cloned()
+        });
+        let output = match known {
+            Some(output) => output,
+            None => computed.run(&self.document(), None)?.pop().flatten(),
+        };
+        match output.as_ref().map(|text| Json::parse(text.as_bytes())) {
+            Some(Ok(json)) => found(&json, take),
+            Some(Err(_)) => Err(Reason::FieldInvalid.into()),
+            None => Ok(Found::Missing),
+        }
+    }
+
+    /// Returns what a filter sees: the inner message if there is one, and otherwise the event's document.
+    pub(super) fn document(&self) -> Cow<'a, [u8]> {
+        match self.lookup.view.inner() {
+            Some(inner) => inner.to_string().into_bytes().into(),
+            None => self.lookup.view.document().into(),
+        }
+    }
+}
+
+fn in_document<T>(
+    document: &Json<'_>,
+    path: &Path,
+    take: impl Take<T>,
+) -> Result<Found<T>, Problem> {
+    match path.find(document).map_err(|_| Reason::DuplicateKey)? {
+        Some((_, json)) => found(json, take),
+        None if path
+            .pointer()
+            .is_some_and(|pointer| pointer.is_cleared_in(document)) =>
+        {
+            Ok(Found::Cleared)
+        }
+        None => Ok(Found::Missing),
+    }
+}
+
+fn found<T>(json: &Json<'_>, take: impl Take<T>) -> Result<Found<T>, Problem> {
+    match json {
+        Json::Null => Ok(Found::Null),
+        json => take.json(json).map(Found::Value),
+    }
 }
 
 impl ValueDefinition {
     pub(super) fn reads_body(&self) -> bool {
         use ValueSource::{Body, Form, Inner, Key, Xml};
-        self.from.0.iter().any(|source| {
-            matches!(
-                source,
-                FieldRef::Place(Body(_) | Form(_) | Inner(_) | Key(_) | Xml(_))
-            )
-        })
+        let mut places = self.from.0.iter().filter_map(ValuePath::place);
+        places.any(|place| matches!(place, Body(_) | Form(_) | Inner(_) | Key(_) | Xml(_)))
     }
 
     /// Returns whether the event has the field or one of its fallbacks. A null or an unusable value counts.
     pub fn is_present(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> bool {
-        let is_found =
-            |source: &FieldRef| read_source(event, lookup, source, |_| Ok(Cell::Null)) != Ok(None);
-        self.from.0.iter().any(is_found) || is_cleared(lookup, self)
+        !matches!(
+            Reader::new(event, lookup).first(&self.from, AsCell),
+            Ok(Found::Missing)
+        )
     }
-}
 
-/// Returns whether the event explicitly clears a column's value, as opposed to omitting it.
-pub(super) fn is_cleared(lookup: &Lookup<'_>, column: &ValueDefinition) -> bool {
-    column.from.0.iter().any(|source| {
-        let FieldRef::Place(source) = source else {
-            return false;
+    /// Returns whether its value is text that cannot be stored. Admission asks this, so it runs no filter.
+    pub(super) fn is_unwritable(&self, lookup: &Lookup<'_>) -> bool {
+        let counts = |path: &ValuePath| {
+            let Some(place) = path.place() else {
+                return Some(false);
+            };
+            match lookup.view.json_at(place) {
+                Ok(Some(json)) if *json != Json::Null => Some(Cell::from_json(json).is_none()),
+                Ok(Some(_)) | Err(_) => None,
+                Ok(None) => lookup.scalar_at(place).ok().flatten().map(|_| false),
+            }
         };
-        if let ValueSource::Body(path) = source
-            && let Some((pointer, document)) = path.pointer().zip(lookup.view.json())
-        {
-            pointer.is_cleared_in(document)
-        } else {
-            matches!(lookup.view.json_at(source), Ok(Some(Json::Null)))
-        }
-    })
-}
-
-/// Returns whether the value that a column would get is text that cannot be stored.
-pub(super) fn is_unwritable(lookup: &Lookup<'_>, column: &ValueDefinition) -> bool {
-    let counts = |source: &FieldRef| match source {
-        FieldRef::Event(_) => Some(false),
-        FieldRef::Place(source) => match lookup.view.json_at(source) {
-            Ok(Some(json)) if *json != Json::Null => Some(cell(json).is_err()),
-            Ok(Some(_)) | Err(_) => None,
-            Ok(None) => lookup.scalar_at(source).ok().flatten().map(|_| false),
-        },
-    };
-    column.from.0.iter().find_map(counts).unwrap_or(false)
+        self.from.0.iter().find_map(counts).unwrap_or(false)
+    }
 }
 
 /// Collects values. If several cannot be read, the failure names them all, so that one correction is enough.
@@ -167,6 +356,8 @@ pub(super) fn read_all(
     for value in values {
         match (value, &mut failed) {
             (Ok(cell), _) => cells.push(cell),
+            // Further filters would each take as long.
+            (Err(failure), _) if !failure.is_permanent => return Err(failure),
             (Err(failure), None) => failed = Some(failure),
             (Err(failure), Some(first)) => first.message.extend(["; ", &failure.message]),
         }
@@ -174,55 +365,10 @@ pub(super) fn read_all(
     failed.map_or(Ok(cells), Err)
 }
 
-/// Describes a column's value sources, for messages.
-pub(super) fn describe_sources(column: &ValueDefinition) -> String {
-    let names: Vec<String> = column
-        .from
-        .0
-        .iter()
-        .map(|source| match source.to_string() {
-            name if name.is_empty() => "the whole body".to_owned(),
-            name => name,
-        })
-        .collect();
-    names.join(" or ")
-}
-
-fn failure(reason: Reason, what: &str, name: &str, column: &ValueDefinition) -> Failure {
-    let sources = describe_sources(column);
-    Failure {
-        reason,
-        message: match reason {
-            Reason::FieldMissing => format!("{what} {name}: the event has no value at {sources}"),
-            _ => format!("{what} {name}: {} (read from {sources})", reason.sentence()),
-        },
-        is_permanent: true,
-        retry_after: None,
-    }
-}
-
-fn read_source(
-    event: &ClaimedEvent,
-    lookup: &Lookup<'_>,
-    source: &FieldRef,
-    take: impl Fn(&Json<'_>) -> Result<Cell, Reason>,
-) -> Result<Option<Cell>, Reason> {
-    match source {
-        FieldRef::Event(field) => Ok(Some(event_field(event, *field))),
-        FieldRef::Place(source) => {
-            let json = lookup.view.json_at(source);
-            match json.map_err(|_| Reason::DuplicateKey)? {
-                Some(json) => take(json).map(Some),
-                None => Ok(lookup
-                    .scalar_at(source)?
-                    .map(|scalar| Cell::Raw(scalar.as_text().to_owned()))),
-            }
-        }
-    }
-}
-
-fn cell(json: &Json<'_>) -> Result<Cell, Reason> {
-    Cell::from_json(json).ok_or(Reason::FieldInvalid)
+fn time_uuid(at_ms: i64) -> String {
+    let ms = at_ms.unsigned_abs();
+    let nanoseconds = u32::try_from(ms % 1000 * 1_000_000).unwrap_or(0);
+    Uuid::new_v7(Timestamp::from_unix(NoContext, ms / 1000, nanoseconds)).to_string()
 }
 
 fn event_field(event: &ClaimedEvent, field: EventField) -> Cell {
@@ -247,57 +393,4 @@ fn event_field(event: &ClaimedEvent, field: EventField) -> Cell {
 fn instant(nanoseconds: i128) -> String {
     jiff::Timestamp::from_nanosecond(nanoseconds)
         .map_or_else(|_| String::new(), |at| at.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parameters_are_converted_to_their_declared_type() {
-        use ParameterKind::{Boolean, Decimal, Integer, Text, Timestamp};
-        let text = |text: &str| Cell::Text(text.to_owned());
-        for (kind, cell, expected) in [
-            (Text, Cell::Int(7), Some(text("7"))),
-            (Text, Cell::Bool(true), Some(text("true"))),
-            (Integer, text("150000"), Some(Cell::Int(150_000))),
-            (Integer, text("1.5"), None),
-            (Integer, Cell::Bool(true), None),
-            (Decimal, text("19.90"), Some(text("19.90"))),
-            (Decimal, Cell::Int(-3), Some(text("-3"))),
-            (Decimal, text("1e3"), None),
-            (Decimal, text("."), None),
-            (Boolean, Cell::Bool(false), Some(Cell::Int(0))),
-            (Boolean, text("yes"), None),
-            (
-                Timestamp,
-                Cell::Int(0),
-                Some(text("1970-01-01 00:00:00.000000")),
-            ),
-            (
-                Timestamp,
-                Cell::Int(1_796_083_200_123),
-                Some(text("2026-12-01 00:00:00.123000")),
-            ),
-            (
-                Timestamp,
-                text("2026-12-01T07:00:00+07:00"),
-                Some(text("2026-12-01 00:00:00.000000")),
-            ),
-            (
-                Timestamp,
-                text("2026-12-01 07:00:00 +0700"),
-                Some(text("2026-12-01 00:00:00.000000")),
-            ),
-            (Timestamp, text("20260102"), None),
-            (Timestamp, text("tomorrow"), None),
-            (Timestamp, Cell::Null, Some(Cell::Null)),
-        ] {
-            assert_eq!(
-                typed(cell.clone(), kind, None).ok(),
-                expected,
-                "{kind:?} {cell:?}"
-            );
-        }
-    }
 }

@@ -1,5 +1,7 @@
 //! Reads single values from a delivery: ids, text, versions, times and the trace context.
 
+use std::collections::BTreeMap;
+
 use http::HeaderMap;
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_model::reason::Reason;
@@ -13,6 +15,7 @@ use sha2::{Digest as _, Sha256};
 pub struct Lookup<'a> {
     pub(crate) view: View<'a>,
     pub(crate) times: &'a TimeFormats,
+    pub(crate) currency_exponents: &'a BTreeMap<String, u8>,
 }
 
 /// The formats of a source's times and versions.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::{HeaderName, Method};
 use sekali_db::error::{Error, Result};
 use sekali_model::answers::Answers;
+use sekali_model::edition::Edition;
 use sekali_model::facts::KeyForm;
 use sekali_model::fingerprint::FingerprintRule;
 use sekali_model::headers::KeptHeaders;
@@ -25,6 +26,9 @@ use crate::sources::effect::{Effect, EffectDefinition};
 use crate::sources::forward::{Forward, ForwardSettings};
 use crate::sources::mapping::{Mapping, Rules};
 
+/// Validates an effect under an edition.
+pub(crate) type BuildEffect<E> = fn(&E, Edition) -> std::result::Result<Effect, String>;
+
 /// The settings of one source. `E` is the type in which its effects are written.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -38,6 +42,8 @@ pub struct SourceDefinition<E = EffectDefinition> {
     pub preset: Option<String>,
     /// The preset's revision (1). Later revisions have corrections that change event types or entity ids.
     pub revision: Option<Revision>,
+    /// The defaults that apply to it. In a config file, the line at the top sets them for all sources.
+    pub edition: Option<Edition>,
     /// How the sender signs.
     pub scheme: Option<SchemeRef>,
     /// The values that the preset or scheme needs in addition to the secrets.
@@ -137,6 +143,39 @@ impl<E> SourceDefinition<E> {
     #[doc(hidden)]
     pub fn error(&self, field: &str, problem: impl Into<String>) -> Error {
         Error::config(format!("source.{}.{field}", self.id), problem)
+    }
+
+    /// Fills in the defaults of its edition.
+    #[doc(hidden)]
+    pub fn apply_edition(&mut self) {
+        if self.edition < Some(Edition::Second) {
+            return;
+        }
+        if self.preset.is_some() {
+            self.revision.get_or_insert(Revision::Third);
+        }
+        if let Some(forward) = &mut self.forward {
+            forward.apply_second_edition();
+        }
+    }
+
+    /// Refuses a path that can never have a value. Before edition 2, that is a warning.
+    pub(super) fn check_paths(
+        &self,
+        effects: &[Effect],
+        mapping: &Mapping,
+        kept: &KeptHeaders,
+    ) -> Result<()> {
+        for (index, effect) in effects
+            .iter()
+            .enumerate()
+            .filter(|_| self.edition >= Some(Edition::Second))
+        {
+            if let Some(problem) = effect.unreadable_paths(mapping, kept).into_iter().next() {
+                return Err(self.error(&format!("effect[{index}]"), problem));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn check_names(&self) -> Result<()> {
@@ -264,12 +303,8 @@ impl<E> SourceDefinition<E> {
     }
 
     /// Validates each effect with `build`, and adds its path to an error.
-    pub(super) fn effects(
-        &self,
-        build: fn(&E) -> std::result::Result<Effect, String>,
-        rules: &Rules,
-    ) -> Result<Vec<Effect>> {
-        let build = |(index, effect)| match build(effect) {
+    pub(super) fn effects(&self, build: BuildEffect<E>, rules: &Rules) -> Result<Vec<Effect>> {
+        let build = |(index, effect)| match build(effect, self.edition.unwrap_or_default()) {
             Ok(effect) => Ok(effect.with_preset_rules(rules)),
             Err(problem) => Err(self.error(&format!("effect[{index}]"), problem)),
         };

@@ -21,7 +21,7 @@ impl<E> SourceDefinition<E> {
         }
     }
 
-    pub(super) fn mapping(&self, rules: Rules) -> Mapping {
+    pub(super) fn mapping(&self, rules: Rules, preset: Option<&Preset>) -> Mapping {
         let map = self.map.clone();
         let places = |places: Option<ValueSources>| places.unwrap_or_default().0;
         let max_future = self
@@ -48,6 +48,9 @@ impl<E> SourceDefinition<E> {
                 offset: map.time_offset.map(|offset| offset.as_str().to_owned()),
                 version_is: map.version_is.unwrap_or_default(),
             },
+            currency_exponents: preset
+                .map(|preset| preset.payloads().currency_exponents)
+                .unwrap_or_default(),
             batch: self.batch.clone().unwrap_or_default(),
             batch_when: self.batch_when.clone().unwrap_or_default(),
             rank: self.rank.clone().unwrap_or_default(),

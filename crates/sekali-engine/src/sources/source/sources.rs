@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sekali_db::error::{Error, Result};
+use sekali_model::warning::Warning;
 
 use super::Source;
+use crate::sources::effect::{Effect, SourceEffects, Tables, check_needs, risk_between};
 use crate::sources::outbox::Destination;
 
 /// The sources of a configuration, indexed by path and by id.
@@ -13,6 +15,7 @@ use crate::sources::outbox::Destination;
 pub struct Sources {
     by_path: BTreeMap<String, Arc<Source>>,
     by_id: BTreeMap<Arc<str>, Arc<Source>>,
+    tables: Arc<Tables>,
 }
 
 impl Sources {
@@ -36,7 +39,50 @@ impl Sources {
                 return Err(Error::config(field, problem));
             }
         }
+        let effects = all.by_id.values().map(|source| SourceEffects {
+            id: &source.id,
+            effects: &source.effects,
+            entity_id: &source.mapping.entity_id,
+        });
+        check_needs(&Vec::from_iter(effects))?;
+        all.tables = Arc::new(Tables::new(
+            all.by_id.values().flat_map(|source| &source.effects),
+        ));
         Ok(all)
+    }
+
+    /// Returns what all sources do to each table.
+    #[doc(hidden)]
+    pub fn tables(&self) -> &Tables {
+        &self.tables
+    }
+
+    /// Lists the risks of their effects that need no database to be seen.
+    #[doc(hidden)]
+    pub fn risks(&self) -> Vec<Warning> {
+        let of_source = |source: &Arc<Source>| {
+            source
+                .risks()
+                .map(|risk| risk.of_source(&source.id))
+                .collect::<Vec<_>>()
+        };
+        let mut risks: Vec<Warning> = self.iter().flat_map(of_source).collect();
+        let effects: Vec<_> = self
+            .iter()
+            .flat_map(|source| source.effects.iter().map(|effect| (&source.id, effect)))
+            .collect();
+        for (index, (id, effect)) in effects.iter().enumerate() {
+            let between = |(other_id, other): &(&Arc<str>, &Effect)| {
+                risk_between(other, effect, other_id == id)
+            };
+            risks.extend(
+                effects[..index]
+                    .iter()
+                    .filter_map(between)
+                    .map(|risk| risk.of_source(id)),
+            );
+        }
+        risks
     }
 
     /// Finds the source that is received at a path.

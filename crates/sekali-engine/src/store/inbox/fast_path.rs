@@ -1,7 +1,7 @@
 //! The fast path of admission. PostgreSQL stores and commits a batch, its chunks and its deliveries in one statement.
 //!
 //! It handles new events and byte-identical duplicates. Everything else is left untouched for the slow path,
-//! [`super::Admit`]: variants, replays, late retries, delayed or unusable events, and keys that another node inserted
+//! [`super::Admit`]: variants, replays, late retries, delayed or unusable events, events with a context, and keys that another node inserted
 //! concurrently. Only single-event requests use the fast path, so the events of a request still commit together.
 
 use std::collections::HashMap;
@@ -160,6 +160,7 @@ impl FastAdmit {
         (delivery.event.initial_state == InitialState::Due || is_leased(delivery))
             && delivery.only_if_known.is_none()
             && delivery.former_id().is_none()
+            && delivery.event.context.is_none()
     }
 
     /// Returns the indexes of the eligible deliveries in key order, each with whether it is the first for its event.

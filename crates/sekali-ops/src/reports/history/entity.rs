@@ -53,8 +53,11 @@ pub struct ShowEntity {
     pub entity: EntityKey,
 }
 
-const ENTITY: &str = "select version, occurred_at, last_event_id, deleted, state from webhook_entities \
-    where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+const ENTITY: &str = concat!(
+    "select version, occurred_at, last_event_id, deleted, state from webhook_entities \
+    where source = ? and scope = ? and entity_type = ? and entity_id = ? and ",
+    super::entity_list::has_events!()
+);
 
 const EVENTS: &str = concat!(
     "select ",

@@ -9,16 +9,29 @@ use serde::Serialize;
 /// Maximum number of entity types to search.
 const MAX_TYPES: usize = 100;
 
+/// The condition that leaves out entities which were stored only as the owners of a row, and never had an event.
+macro_rules! has_events {
+    () => { "(shared_at is null or last_event_id is not null or state is not null or reset_at is not null)" };
+}
+pub(super) use has_events;
+
 const NEXT_TYPE: &str = "select entity_type from webhook_entities where source = ? and scope = ? and entity_type > ? \
     order by entity_type limit 1";
 
 const FIRST_TYPE: &str = "select entity_type from webhook_entities where source = ? and scope = ? \
     order by entity_type limit 1";
 
-const EXISTS: &str = "select 1 from webhook_entities where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+const EXISTS: &str = concat!(
+    "select 1 from webhook_entities where source = ? and scope = ? and entity_type = ? and entity_id = ? and ",
+    has_events!()
+);
 
-const OF_TYPE: &str = "select entity_id, version, occurred_at, last_event_id, state, deleted from webhook_entities \
-    where source = ? and scope = ? and entity_type = ? and entity_id > ? order by entity_id limit ?";
+const OF_TYPE: &str = concat!(
+    "select entity_id, version, occurred_at, last_event_id, state, deleted from webhook_entities \
+    where source = ? and scope = ? and entity_type = ? and entity_id > ? and ",
+    has_events!(),
+    " order by entity_id limit ?"
+);
 
 /// Finds the entities with an id, whatever their type.
 #[derive(Clone, Debug)]

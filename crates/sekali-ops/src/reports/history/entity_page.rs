@@ -9,7 +9,7 @@ use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_engine::store::entities::{EntityState, columns, read_entity};
 use sekali_engine::store::past::find_event_seq;
 use sekali_model::event::EntityKey;
-use sekali_model::order::origins::Origins;
+
 use serde_json::Value as Json;
 
 use super::{EntityHistory, EventRow, GapRow, event_columns, event_row};
@@ -185,7 +185,7 @@ impl Transaction for ReadOrigins {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let state = read_entity(conn, &self.0).await?;
-        let origins = Origins::decode(state.origins.as_deref(), state.position.as_ref());
+        let origins = state.origins();
         let mut seqs = Vec::new();
         for origin in origins.events() {
             seqs.extend(find_event_seq(conn, &self.0, &origin.event_id).await?);

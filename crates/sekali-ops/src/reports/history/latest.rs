@@ -21,8 +21,10 @@ pub struct ReadLatest {
     pub source: String,
 }
 
-const VERSIONS: &str =
-    "select entity_type, entity_id, version from webhook_entities where source = ? and scope = ''";
+const VERSIONS: &str = concat!(
+    "select entity_type, entity_id, version from webhook_entities where source = ? and scope = '' and ",
+    super::entity_list::has_events!()
+);
 
 const NEWEST: &str = "select i.entity_type, i.entity_id, i.source_version, p.body \
     from (select max(seq) as seq from webhook_inbox where source = ? and scope = '' group by entity_type, entity_id) newest \

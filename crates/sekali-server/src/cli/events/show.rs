@@ -4,7 +4,7 @@ use clap::Args;
 use sekali_engine::store::VariantRow;
 use sekali_model::reason::Reason;
 use sekali_ops::display::body::without_private;
-use sekali_ops::display::format::{columns_note, signature};
+use sekali_ops::display::format::{columns_note, decision_text, signature};
 use sekali_ops::display::redact::redact_story;
 use sekali_ops::reports::{EventHistory, EventRow};
 
@@ -163,9 +163,13 @@ fn print_attempts(history: &EventHistory) {
                 let tie = decision["tie"]
                     .as_str()
                     .map(|rule| format!("(equal times: {rule} decides)"));
-                let parts = [text("decision"), text("reason"), tie.unwrap_or_default()]
-                    .into_iter()
-                    .filter(|part| !part.is_empty());
+                let parts = [
+                    decision_text(decision),
+                    text("reason"),
+                    tie.unwrap_or_default(),
+                ]
+                .into_iter()
+                .filter(|part| !part.is_empty());
                 format!(
                     "{}: {}",
                     text("effect"),

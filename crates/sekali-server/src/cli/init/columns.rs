@@ -4,11 +4,13 @@
 //! assumed to belong to the application, since writing it would destroy data.
 
 use anyhow::Context as _;
-use sekali_db::{ColumnType, Table, TableColumn};
+use sekali_db::{ColumnType, Database, Table, TableColumn};
 use sekali_engine::sources::effect::check_name;
 use sekali_verify::FieldKind;
 
-use super::object::{Field, Object, normalize};
+use super::catalogue::{Catalogue, Reference};
+use super::names::{normalize, referent, things_in};
+use super::object::{Field, Object};
 
 pub(super) const ENTITY_ID: &str = "event:entity_id";
 
@@ -16,6 +18,17 @@ pub(super) const ENTITY_ID: &str = "event:entity_id";
 pub(super) struct MappedColumn {
     pub(super) column: String,
     pub(super) from: String,
+    pub(super) lookup: Option<Lookup>,
+    /// Whether it is required text, which gets empty text in place of null, as Django's `blank=True` does.
+    pub(super) is_blank_if_null: bool,
+}
+
+/// How the provider's id of another object becomes the key of its row.
+#[derive(Clone)]
+pub(super) struct Lookup {
+    pub(super) table: String,
+    pub(super) by: String,
+    pub(super) take: String,
 }
 
 /// How events write a table.
@@ -26,8 +39,17 @@ pub(super) struct RowMap {
     /// Whether the rows mirror the provider's objects, rather than being application rows that refer to them.
     pub(super) is_mirror: bool,
     pub(super) columns: Vec<MappedColumn>,
+    /// The required columns that no event fills, each with the value that a new row starts with.
+    pub(super) starting: Vec<MappedColumn>,
     /// The remaining columns, each with the reason why it is not mapped.
     pub(super) unmapped: Vec<(String, &'static str)>,
+}
+
+impl RowMap {
+    /// Returns whether it has a key and something to write.
+    pub(super) fn is_complete(&self) -> bool {
+        self.key.is_some() && !self.columns.is_empty()
+    }
 }
 
 impl MappedColumn {
@@ -35,6 +57,18 @@ impl MappedColumn {
         Self {
             column: column.to_owned(),
             from: path.to_owned(),
+            lookup: None,
+            is_blank_if_null: false,
+        }
+    }
+}
+
+impl Lookup {
+    pub(super) fn new(reference: &Reference<'_>, by: &TableColumn) -> Self {
+        Self {
+            table: reference.name.to_owned(),
+            by: by.name.clone(),
+            take: reference.column.name.clone(),
         }
     }
 }
@@ -49,7 +83,12 @@ enum MatchStrength {
 }
 
 /// Matches the columns of an existing table to the fields of an object.
+#[derive(Clone, Copy)]
 pub(super) struct Matcher<'a> {
+    pub(super) catalogue: &'a Catalogue,
+    pub(super) database: &'a Database,
+    /// Returns whether the rows of a table may be looked up. They may not if they wait for this table's rows.
+    pub(super) may_look_up: &'a dyn Fn(&str) -> bool,
     pub(super) provider: &'a str,
     pub(super) object: &'a Object,
     pub(super) table: &'a Table,
@@ -87,10 +126,94 @@ impl Matcher<'_> {
         {
             match self.map_column(column) {
                 Ok(mapped) => map.columns.push(mapped),
-                Err(reason) => map.unmapped.push((column.name.clone(), reason)),
+                Err(reason) => match self.starting_value(column) {
+                    Some(value) => map.starting.push(MappedColumn::new(&column.name, value)),
+                    None => map.unmapped.push((column.name.clone(), reason)),
+                },
             }
         }
         Ok(map)
+    }
+
+    fn starting_value(&self, column: &TableColumn) -> Option<&'static str> {
+        let is_own = check_name(&column.name).is_ok()
+            && self.catalogue.reference(self.table, column).is_none();
+        // SQLite allows null in a primary key.
+        let is_required = column.is_required_in(self.database)
+            || (column.is_primary && column.default.is_none() && !column.is_generated);
+        column.starting_value().filter(|_| is_own && is_required)
+    }
+
+    /// Finds the column in which a referred table keeps the provider's id of a `thing`.
+    pub(super) fn provider_id<'c>(
+        &self,
+        reference: &Reference<'c>,
+        thing: &str,
+    ) -> Option<&'c TableColumn> {
+        let provider = normalize(self.provider);
+        let names = [
+            format!("{provider}{thing}id"),
+            format!("{provider}id"),
+            format!("{thing}id"),
+            "externalid".to_owned(),
+            "providerid".to_owned(),
+        ];
+        let unique = reference.table.columns.iter().filter(|column| {
+            reference
+                .table
+                .is_unique(std::slice::from_ref(&column.name))
+        });
+        let mut usable: Vec<_> = unique
+            .filter(|column| !column.is_generated && check_name(&column.name).is_ok())
+            .collect();
+        usable.retain(|column| names.contains(&normalize(&column.name)));
+        usable.into_iter().min_by_key(|column| {
+            names
+                .iter()
+                .position(|name| *name == normalize(&column.name))
+        })
+    }
+
+    /// Maps a column that refers to another table. Returns `None` if it holds the provider's id as it is.
+    fn map_reference(&self, column: &TableColumn) -> Option<Result<MappedColumn, &'static str>> {
+        let reference = self.catalogue.reference(self.table, column)?;
+        // `users.stripe_customer_id` shows that a `user_id` is found by the customer.
+        let provider = normalize(self.provider);
+        let stored =
+            reference.table.columns.iter().filter_map(|column| {
+                Some(referent(&column.name)?.strip_prefix(&provider)?.to_owned())
+            });
+        let things = referent(&column.name)
+            .into_iter()
+            .chain(
+                things_in(reference.name)
+                    .iter()
+                    .map(|thing| normalize(thing))
+                    .collect::<Vec<_>>(),
+            )
+            .chain(stored);
+        let found = things.filter(|thing| !thing.is_empty()).find_map(|thing| {
+            Some((
+                self.object.reference(&thing)?,
+                self.provider_id(&reference, &thing)?,
+            ))
+        });
+        match found {
+            Some((field, by)) if by.name != reference.column.name && fits(field, by) => {
+                Some(if (self.may_look_up)(reference.name) {
+                    Ok(MappedColumn {
+                        lookup: Some(Lookup::new(&reference, by)),
+                        ..MappedColumn::new(&column.name, &field.path)
+                    })
+                } else {
+                    Err("the table that it refers to waits for this one")
+                })
+            }
+            None if reference.is_declared && reference.column.is_generated => Some(Err(
+                "it refers to your own key, in a table without a unique column for the provider's id",
+            )),
+            _ => None,
+        }
     }
 
     fn field(&self, column: &TableColumn) -> Option<(MatchStrength, &Field)> {
@@ -154,6 +277,12 @@ impl Matcher<'_> {
         if column.is_primary {
             return Err("it is your own key");
         }
+        if let Some(mapped) = self
+            .map_reference(column)
+            .filter(|_| check_name(&column.name).is_ok())
+        {
+            return mapped;
+        }
         let (strength, field) = self.field(column).ok_or("no such field is known")?;
         check_name(&column.name).map_err(|_| "its name is not allowed in an effect")?;
         if !fits(field, column) {
@@ -169,7 +298,16 @@ impl Matcher<'_> {
         if has_better_column {
             return Err("another column is a better match for this field");
         }
-        Ok(MappedColumn::new(&column.name, &field.path))
+        let is_unique = self
+            .table
+            .unique
+            .iter()
+            .any(|index| index.columns.contains(&column.name));
+        let is_blank_if_null = !is_unique && self.starting_value(column) == Some("literal:");
+        Ok(MappedColumn {
+            is_blank_if_null,
+            ..MappedColumn::new(&column.name, &field.path)
+        })
     }
 }
 

@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 
 use sekali_verify::Missing;
 
-use super::columns::{ENTITY_ID, RowMap};
+use super::children::ListMap;
+use super::columns::{ENTITY_ID, Lookup, MappedColumn, RowMap};
 use super::object::Object;
 use super::quoted;
 
@@ -20,18 +21,7 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
         path
     };
     let head = |kind: &str, when: &[String]| {
-        let mut text = format!("[[source.effect]]\nkind = \"{kind}\"\ntable = \"{table}\"\n");
-        if !when.is_empty() {
-            let _ = writeln!(
-                text,
-                "# Other types are ignored. `sekali events list` shows which ones arrive.\nwhen = {}",
-                list(when)
-            );
-        }
-        if !object.has_order {
-            text.push_str("order = \"none\"\n");
-        }
-        text + &format!("key = {{ {key} = {} }}\n", quoted(path))
+        head(kind, table, when, object) + &format!("key = {{ {key} = {} }}\n", quoted(path))
     };
     let mut text = head("upsert", &object.changed) + &columns(map, object.missing);
     if !object.ended.is_empty() {
@@ -46,7 +36,7 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
             );
         }
     }
-    if map.key.is_none() || map.columns.is_empty() {
+    if !map.is_complete() {
         return format!(
             "\n# Complete this effect, then uncomment it:\n{}",
             commented(&text)
@@ -60,14 +50,84 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
     format!("\n# Keeps {table} current. {order}.\n{text}")
 }
 
-fn columns(map: &RowMap, missing: Missing) -> String {
-    let mut text = "# If an event lacks a field, \"keep\" leaves the column as it is and \"null\" empties it.\n[source.effect.columns]\n".to_owned();
-    for mapped in &map.columns {
+/// Returns the effect that keeps the rows of a list.
+pub(super) fn list_effect(list: &ListMap, object: &Object) -> String {
+    let ListMap {
+        table,
+        each,
+        parent,
+        map,
+    } = list;
+    let mut text = format!(
+        "\n# Keeps one row of {table} for each element. Rows that leave the list are deleted.\n"
+    );
+    text += &head("upsert", table, &object.changed, object);
+    let _ = writeln!(
+        text,
+        "each = {}\nparent.{} = {}",
+        quoted(each),
+        parent.column,
+        value(parent, "")
+    );
+    if let Some(key) = &map.key {
+        let _ = writeln!(text, "key.{} = {}", key.column, value(key, ""));
+    }
+    text + &columns(map, object.missing)
+}
+
+fn head(kind: &str, table: &str, when: &[String], object: &Object) -> String {
+    let mut text = format!("[[source.effect]]\nkind = \"{kind}\"\ntable = \"{table}\"\n");
+    if !when.is_empty() {
         let _ = writeln!(
             text,
-            "{} = {{ from = {}, missing = \"{missing}\" }}",
+            "# Other types are ignored. `sekali events list` shows which ones arrive.\nwhen = {}",
+            list(when)
+        );
+    }
+    if !object.has_order {
+        text.push_str("order = \"none\"\n");
+    }
+    text
+}
+
+/// Writes a column's value. `more` is another of its keys, or empty.
+fn value(mapped: &MappedColumn, more: &str) -> String {
+    let lookup = mapped.lookup.as_ref().map(|Lookup { table, by, take }| {
+        format!(
+            "lookup = {{ table = {}, by = {}, take = {} }}",
+            quoted(table),
+            quoted(by),
+            quoted(take)
+        )
+    });
+    let keys: Vec<&str> = lookup
+        .as_deref()
+        .into_iter()
+        .chain((!more.is_empty()).then_some(more))
+        .chain(mapped.is_blank_if_null.then_some("if_null = \"\""))
+        .collect();
+    if keys.is_empty() {
+        quoted(&mapped.from)
+    } else {
+        format!("{{ from = {}, {} }}", quoted(&mapped.from), keys.join(", "))
+    }
+}
+
+fn columns(map: &RowMap, missing: Missing) -> String {
+    let mut text = "# If an event lacks a field, \"keep\" leaves the column as it is and \"null\" empties it.\n[source.effect.columns]\n".to_owned();
+    let missing = format!("missing = \"{missing}\"");
+    for mapped in &map.columns {
+        let _ = writeln!(text, "{} = {}", mapped.column, value(mapped, &missing));
+    }
+    if !map.starting.is_empty() {
+        text.push_str("# Required, and in no event. A new row starts with these values, and after that they are yours.\n");
+    }
+    for mapped in &map.starting {
+        let _ = writeln!(
+            text,
+            "{} = {}",
             mapped.column,
-            quoted(&mapped.from)
+            value(mapped, "insert_only = true")
         );
     }
     for (column, reason) in &map.unmapped {

@@ -2,13 +2,12 @@
 
 use std::fmt::Write as _;
 
-use anyhow::Context as _;
-use sekali_verify::{Preset, Revision, Scheme};
+use sekali_verify::{Preset, Scheme};
 
-use super::effects::effects;
 use super::plan::InitPlan;
-use super::sample::SamplePayload;
+
 use super::{Init, quoted};
+use crate::config::Config;
 
 /// The generated files, and the notes to print after writing them.
 pub(super) struct GeneratedConfig {
@@ -37,25 +36,19 @@ impl GeneratedConfig {
 /// Generates a config file from the options. `setup` is the name of the SQL file for the schema.
 pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<GeneratedConfig> {
     let mut config = format!(
-        "# `sekali check --strict` validates this file. `sekali init -` shows every key.\n\n\
-         [metrics]\nnegative_buckets = false     # strict OpenMetrics parsers refuse them\n\n\
+        "edition = 2\n\n# `sekali check --strict` validates this file. `sekali init -` shows every key.\n\n\
          [store]\nurl = {}\n",
         quoted(init.store.as_deref().unwrap_or("sqlite:sekali.db"))
     );
-    let find = |name| {
-        Preset::find(name)
-            .with_context(|| format!("the preset {name} is unknown; see `sekali providers`"))
-    };
-    let preset = init.preset.as_deref().map(find).transpose()?;
-    let sample = init
-        .sample
-        .as_deref()
-        .map(|path| SamplePayload::read(path, preset))
-        .transpose()?;
+    let (preset, sample) = init.payload()?;
+    let mut database = Config::default();
+    database.store.url.clone_from(&init.store);
+    // `init` only reads. `serve` reports unsafe durability settings later.
+    database.store.allow_unsafe_durability = true;
     let plan = match (&init.table, &sample, preset) {
         (None, None, None) => return Ok(GeneratedConfig::template(&config)),
         (None, None, Some(_)) => None,
-        _ => Some(InitPlan::new(init, preset, sample.as_ref()).await?),
+        _ => Some(InitPlan::new(init, &database, preset, sample.as_ref()).await?),
     };
     if let Some(InitPlan {
         table,
@@ -70,7 +63,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         );
     }
     let id = init.source_id();
-    let secret = format!("{}_WEBHOOK_SECRET", id.to_uppercase().replace('-', "_"));
+    let secret = secret_name(id);
     config += &preset.map_or_else(
         || custom_source(id, &secret),
         |preset| source(preset, &secret),
@@ -79,9 +72,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     if let (None, Some(sample), Some(plan)) = (preset, &sample, &plan) {
         config += &sample.map(&plan.object);
     }
-    config += &plan.as_ref().map_or(EXAMPLE.to_owned(), |plan| {
-        effects(&plan.table, &plan.object, &plan.map)
-    });
+    config += &plan.as_ref().map_or(EXAMPLE.to_owned(), InitPlan::effects);
     Ok(GeneratedConfig {
         config,
         summary: plan
@@ -107,12 +98,15 @@ fn custom_source(id: &str, secret: &str) -> String {
     )
 }
 
-fn source(preset: &Preset, secret: &str) -> String {
+pub(super) fn secret_name(id: &str) -> String {
+    format!("{}_WEBHOOK_SECRET", id.to_uppercase().replace('-', "_"))
+}
+
+pub(super) fn source(preset: &Preset, secret: &str) -> String {
     let name = preset.name;
     let mut text = format!(
-        "\n# {}: POST /hooks/{name}\n[[source]]\nid = \"{name}\"\npreset = \"{name}\"\nrevision = {}\n",
-        preset.title,
-        Revision::NEWEST as u8
+        "\n# {}: POST /hooks/{name}\n[[source]]\nid = \"{name}\"\npreset = \"{name}\"\n",
+        preset.title
     );
     if !preset.schemes.iter().all(Scheme::has_outside_keys) {
         let _ = writeln!(text, "secrets = [\"env:{secret}\"]     # {}", preset.secret);

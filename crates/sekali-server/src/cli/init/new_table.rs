@@ -7,7 +7,8 @@ use sekali_engine::sources::effect::check_name;
 use sekali_verify::FieldKind;
 
 use super::columns::{ENTITY_ID, MappedColumn, RowMap};
-use super::object::{Field, Object, normalize};
+use super::names::normalize;
+use super::object::{Field, Object};
 
 /// The table's columns, apart from the primary key `id`.
 pub(super) struct NewTable(Vec<Field>);
@@ -67,7 +68,7 @@ impl NewTable {
                 .iter()
                 .map(|column| MappedColumn::new(&column.name, &column.path))
                 .collect(),
-            unmapped: Vec::new(),
+            ..RowMap::default()
         }
     }
 

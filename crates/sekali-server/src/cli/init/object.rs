@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 
 use sekali_engine::sources::effect::matches_pattern;
-use sekali_verify::{FieldKind, Missing, PayloadObject, Preset, ValueSource, ValueSources};
+use sekali_verify::{
+    FieldKind, Missing, PayloadObject, Preset, ValueSource, ValueSources, singular,
+};
 
 use super::columns::ENTITY_ID;
+use super::names::{normalize, things_in};
 
 /// A field that events are known to contain.
 #[derive(Clone, Debug)]
@@ -38,30 +41,27 @@ pub(super) struct Object {
     pub(super) is_part: bool,
 }
 
-/// Drops case and separators, so that `customerId`, `customer_id` and `customer/id` compare equal.
-pub(super) fn normalize(name: &str) -> String {
-    name.chars()
-        .filter(|character| character.is_alphanumeric())
-        .flat_map(char::to_lowercase)
-        .collect()
-}
-
 impl Object {
-    /// Finds a preset's object by its name. If the preset does not describe it, it has no fields.
-    pub(super) fn from_preset(preset: &Preset, name: &str) -> Self {
-        let objects = preset.payloads().objects;
-        let matches_name = |known: &String| {
-            [normalize(known), normalize(preset.name) + &normalize(known)]
-                .contains(&normalize(name))
+    /// Finds a preset's object by the name of its table. If the preset does not describe it, it has no fields.
+    pub(super) fn from_preset(preset: &Preset, table: &str) -> Self {
+        let (objects, names) = (preset.payloads().objects, things_in(table));
+        let find = |name: &String| {
+            let matches_name = |known: &String| {
+                [normalize(known), normalize(preset.name) + &normalize(known)]
+                    .contains(&normalize(name))
+            };
+            let mut by_alias = objects
+                .iter()
+                .filter(|(_, object)| object.names.iter().any(matches_name));
+            objects
+                .iter()
+                .find(|(known, _)| matches_name(known))
+                .or_else(|| by_alias.next())
         };
-        let described = objects
+        let name = &names[0];
+        let described = names
             .iter()
-            .find(|(known, _)| matches_name(known))
-            .or_else(|| {
-                objects
-                    .iter()
-                    .find(|(_, object)| object.names.iter().any(matches_name))
-            })
+            .find_map(find)
             // Fall back to the object that every event contains.
             .or_else(|| objects.iter().find(|(_, object)| object.changed.is_empty()));
         let object = described.map_or_else(
@@ -79,6 +79,63 @@ impl Object {
             has_order: has_order_fields && !object.is_part,
             ..object
         }
+    }
+
+    /// Lists the object's lists, each with its path, and with its element as an object of its own.
+    pub(super) fn lists(&self) -> Vec<(String, Self)> {
+        let mut lists = BTreeMap::<&str, Vec<Field>>::new();
+        for field in &self.fields {
+            if let Some((list, name)) = field.name.split_once("/0/") {
+                lists.entry(list).or_default().push(Field {
+                    name: name.to_owned(),
+                    path: format!("item:/{name}"),
+                    kind: field.kind,
+                });
+            }
+        }
+        let element = |list: &str, fields: Vec<Field>| {
+            // `price/unit_amount` can fill `unit_amount`, and `price/product` can fill `product_id`.
+            let last = |field: &Field| field.name.rsplit('/').next().unwrap_or_default().to_owned();
+            let short = fields
+                .iter()
+                .filter(|field| last(field) != "id" && !field.name.contains("/0"));
+            let aliases = short.flat_map(|field| {
+                [last(field), last(field) + "_id"].map(|alias| (alias, field.name.clone()))
+            });
+            let name = list
+                .trim_end_matches("/data")
+                .rsplit('/')
+                .next()
+                .unwrap_or(list);
+            Self {
+                name: singular(name),
+                at: "item:/".to_owned(),
+                id: "id".to_owned(),
+                aliases: aliases.collect(),
+                fields,
+                is_part: true,
+                ..self.clone()
+            }
+        };
+        lists
+            .into_iter()
+            .map(|(list, fields)| (format!("{}{list}", self.at), element(list, fields)))
+            .collect()
+    }
+
+    /// Finds the field that holds the id of another object, such as `customer` or `customer/id`.
+    pub(super) fn reference(&self, thing: &str) -> Option<&Field> {
+        let id = format!("{thing}id");
+        let is_id = |field: &&Field| {
+            matches!(
+                field.kind,
+                Some(FieldKind::Text | FieldKind::Integer) | None
+            )
+        };
+        [self.field(&id), self.field(thing), self.aliased(&id)]
+            .into_iter()
+            .flatten()
+            .find(is_id)
     }
 
     /// Returns the value source of the row's key.

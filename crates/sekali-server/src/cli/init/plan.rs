@@ -3,31 +3,41 @@
 use std::fmt::Write as _;
 
 use anyhow::Context as _;
-use sekali_db::{Database, ListTables, ReadTable, Table};
-use sekali_engine::sources::effect::check_name;
-use sekali_verify::{Preset, singular};
+use sekali_db::{Table, is_same_table};
+use sekali_engine::sources::effect::{EffectDefinition, check_name};
+use sekali_verify::Preset;
 
 use super::Init;
-use super::columns::{ENTITY_ID, Matcher, RowMap};
+use super::catalogue::Catalogue;
+use super::children::{ListMap, map_list};
+use super::columns::{ENTITY_ID, MappedColumn, Matcher, RowMap};
+use super::effects::{effects, list_effect};
+use super::names::things_in;
 use super::new_table::NewTable;
 use super::object::Object;
 use super::sample::SamplePayload;
 use crate::config::Config;
-use crate::run;
 
 pub(super) struct InitPlan {
     pub(super) table: String,
     pub(super) object: Object,
-    pub(super) map: RowMap,
+    /// `None` if the table holds the elements of a list.
+    map: Option<RowMap>,
+    /// The tables that hold the elements of the object's lists.
+    lists: Vec<ListMap>,
+    /// The tables that it looks rows up in, and that no effect writes.
+    unwritten: Vec<String>,
     /// The statement that creates the table, if it does not exist.
     pub(super) schema: Option<String>,
     /// An existing table with a similar name, suggested if the table is missing.
-    similar: Option<String>,
+    pub(super) similar: Option<String>,
 }
 
 impl InitPlan {
+    /// `config` names the database, and has the effects that are there already.
     pub(super) async fn new(
         init: &Init,
+        config: &Config,
         preset: Option<&Preset>,
         sample: Option<&SamplePayload>,
     ) -> anyhow::Result<Self> {
@@ -37,47 +47,97 @@ impl InitPlan {
         );
         let name = init.table.as_deref().unwrap_or("items");
         check_name(name).map_err(anyhow::Error::msg)?;
-        let mut config = Config::default();
-        config.store.url.clone_from(&init.store);
-        // `init` only reads. `serve` reports unsafe durability settings later.
-        config.store.allow_unsafe_durability = true;
-        let (table, others) = read_catalogue(&config, name).await?;
-        let object = find_object(init, name, table.as_ref(), preset, sample)?;
+        let catalogue = &Catalogue::read(config, name).await?;
+        let table = catalogue.get(name);
+        let object = find_object(init, name, table, preset, sample)?;
         let proposed = if sample.is_some() && table.is_none() {
             NewTable::by_field(&object)
         } else {
             NewTable::whole(&object)
         };
-        let map = match &table {
-            Some(table) if !proposed.matches(table) => Matcher {
-                provider: init.source_id(),
-                object: &object,
-                table,
-            }
-            .map(init.key.as_deref())?,
-            _ => proposed.map(),
-        };
-        let distance =
-            |other: &String| strsim::damerau_levenshtein(&unqualified(other), &unqualified(name));
-        Ok(Self {
+        let mut plan = Self {
             table: name.to_owned(),
-            object,
-            map,
+            map: Some(proposed.map()),
             schema: table
                 .is_none()
                 .then_some(proposed.sql(&config.database()?, name)),
-            similar: others
-                .into_iter()
-                .filter(|other| distance(other) <= 2)
-                .min_by_key(distance),
-        })
+            similar: catalogue.similar(name),
+            object,
+            lists: Vec::new(),
+            unwritten: Vec::new(),
+        };
+        let Some(table) = table.filter(|table| !proposed.matches(table)) else {
+            return Ok(plan);
+        };
+        let written: Vec<&EffectDefinition> = config
+            .source
+            .iter()
+            .flat_map(|source| &source.effect)
+            .collect();
+        let is_written = |name: &str| {
+            written
+                .iter()
+                .filter_map(|effect| effect.table())
+                .any(|table| is_same_table(table, name))
+        };
+        let matcher = Matcher {
+            catalogue,
+            database: &config.database()?,
+            may_look_up: &|other| {
+                is_same_table(other, name) || !waits_for(&written, other, name, written.len())
+            },
+            provider: init.source_id(),
+            object: &plan.object,
+            table,
+        };
+        if let Some((object, list)) = as_list(init, matcher, name, preset, sample) {
+            (plan.object, plan.map, plan.lists) = (object, None, vec![list]);
+        } else {
+            let map = matcher.map(init.key.as_deref())?;
+            let children = catalogue
+                .iter()
+                .filter(|(child, _)| *child != name && !is_written(child) && map.is_complete());
+            plan.lists = children
+                .filter_map(|(child, table)| map_list(Matcher { table, ..matcher }, child, name))
+                .collect();
+            plan.map = Some(map);
+        }
+        let mut unwritten: Vec<String> = plan
+            .columns()
+            .filter_map(|mapped| Some(mapped.lookup.as_ref()?.table.clone()))
+            .collect();
+        unwritten.retain(|other| !is_written(other) && !is_same_table(other, name));
+        unwritten.sort();
+        unwritten.dedup();
+        Ok(Self { unwritten, ..plan })
+    }
+
+    fn columns(&self) -> impl Iterator<Item = &MappedColumn> {
+        let maps = self
+            .map
+            .iter()
+            .chain(self.lists.iter().map(|list| &list.map));
+        maps.flat_map(|map| &map.columns)
+            .chain(self.lists.iter().map(|list| &list.parent))
+    }
+
+    /// Returns the effects as TOML.
+    pub(super) fn effects(&self) -> String {
+        let own = self
+            .map
+            .iter()
+            .map(|map| effects(&self.table, &self.object, map));
+        own.chain(
+            self.lists
+                .iter()
+                .map(|list| list_effect(list, &self.object)),
+        )
+        .collect()
     }
 
     /// Describes which columns events will write and which they leave unchanged.
     pub(super) fn summary(&self, sample: Option<&SamplePayload>) -> String {
-        let Self {
-            table, object, map, ..
-        } = self;
+        let Self { table, object, .. } = self;
         let mut text = match (&self.schema, &self.similar) {
             (None, _) => String::new(),
             (Some(_), None) => format!(
@@ -87,68 +147,138 @@ impl InitPlan {
                 "warning: there is no such table: {table}. Did you mean {similar}? Then delete the new files and run init again.\n\n"
             ),
         };
-        if map.columns.is_empty() {
-            return format!(
-                "{text}warning: no known field matches a column of {table}, so the effect is only a comment. Delete the file, \
-                 and run init again with --sample event.json or --object NAME.\n\n"
+        match &self.map {
+            Some(map) if map.columns.is_empty() => {
+                return format!(
+                    "{text}warning: no known field matches a column of {table}, so the effect is only a comment. Delete it, \
+ and run init again with --sample event.json or --object NAME.\n\n"
+                );
+            }
+            Some(RowMap { key: None, .. }) => {
+                return format!(
+                    "{text}warning: no column of {table} is known to hold the provider's {}, so the effect is only a comment. \
+ Delete it, and run init again with --key COLUMN.\n\n",
+                    object.id
+                );
+            }
+            Some(map) => {
+                let _ = writeln!(
+                    text,
+                    "each event overwrites these columns of {table}; remove any that your application maintains:"
+                );
+                let read = |path: &str| sample.map(|sample| sample.value(path));
+                text += &self.describe(map, None, &read);
+            }
+            None => {}
+        }
+        for ListMap {
+            table,
+            each,
+            parent,
+            map,
+        } in &self.lists
+        {
+            let _ = writeln!(text, "each element of {each} is a row of {table}:");
+            let read = |path: &str| {
+                sample
+                    .filter(|_| path != "item:index")
+                    .map(|sample| sample.value(&path.replace("item:", &format!("{each}/0"))))
+            };
+            text += &self.describe(map, Some(parent), &read);
+        }
+        for other in &self.unwritten {
+            let _ = writeln!(
+                text,
+                "an event waits until its row is in {other}; unless your application creates those rows, run `sekali init --add --table {other}`"
             );
         }
-        let Some(key) = &map.key else {
-            return format!(
-                "{text}warning: no column of {table} is known to hold the provider's {}, so the effect is only a comment. \
-                 Delete the file, and run init again with --key COLUMN.\n\n",
-                object.id
-            );
-        };
-        let _ = writeln!(
-            text,
-            "each event overwrites these columns of {table}; remove any that your application maintains:"
-        );
-        let id = object
-            .field(&object.id)
+        text + "\n"
+    }
+
+    /// Lists a table's columns. `read` returns the sample's value at a path, or `None` if there is no sample.
+    fn describe<'s>(
+        &self,
+        map: &RowMap,
+        parent: Option<&MappedColumn>,
+        read: &dyn Fn(&str) -> Option<Option<&'s str>>,
+    ) -> String {
+        let id = self
+            .object
+            .field(&self.object.id)
             .map_or(ENTITY_ID, |field| &field.path);
-        for mapped in std::iter::once(key).chain(&map.columns) {
+        let mut text = String::new();
+        for mapped in parent.into_iter().chain(&map.key).chain(&map.columns) {
             let path = match &*mapped.from {
                 ENTITY_ID => id,
                 "" => "the whole body",
                 path => path,
             };
             let _ = write!(text, "  {:24} from {}", mapped.column, path.escape_debug());
-            if let Some(sample) = sample {
-                let _ = match sample.value(path) {
-                    Some(value) => write!(text, " = {value:?}"),
-                    None => write!(text, ", for which the sample has no value"),
-                };
+            let _ = match read(path) {
+                Some(Some(value)) => write!(text, " = {value:?}"),
+                Some(None) => write!(text, ", for which the sample has no value"),
+                None => Ok(()),
+            };
+            if let Some(lookup) = &mapped.lookup {
+                let _ = write!(text, ", looked up in {}.{}", lookup.table, lookup.by);
             }
             text.push('\n');
+        }
+        for mapped in &map.starting {
+            let _ = writeln!(
+                text,
+                "  {:24} from {}, only in a new row",
+                mapped.column, mapped.from
+            );
         }
         if !map.unmapped.is_empty() {
             let names: Vec<&str> = map.unmapped.iter().map(|(name, _)| &**name).collect();
             let _ = writeln!(text, "these keep their values: {}", names.join(", "));
         }
-        text + "\n"
+        text
     }
 }
 
-fn unqualified(table: &str) -> String {
-    table.rsplit('.').next().unwrap_or(table).to_lowercase()
+/// Returns whether the effects of `table` look rows up in `other`, directly or through at most `depth` tables.
+fn waits_for(effects: &[&EffectDefinition], table: &str, other: &str, depth: usize) -> bool {
+    let own = effects
+        .iter()
+        .filter(|effect| effect.table().is_some_and(|own| is_same_table(own, table)));
+    let mut next = own
+        .flat_map(|effect| effect.looked_up())
+        .filter(|next| !is_same_table(next, table));
+    next.any(|next| {
+        is_same_table(next, other) || (depth > 0 && waits_for(effects, next, other, depth - 1))
+    })
 }
 
-/// Reads a table's description, and the names of all tables.
-async fn read_catalogue(
-    config: &Config,
+/// Maps a table as the elements of a list in the object that one of its parents holds.
+fn as_list(
+    init: &Init,
+    matcher: Matcher<'_>,
     name: &str,
-) -> anyhow::Result<(Option<Table>, Vec<String>)> {
-    if matches!(config.database()?, Database::Sqlite(path) if !path.exists()) {
-        return Ok((None, Vec::new()));
-    }
-    let store = run::open_store_unmigrated(config)
-        .await
-        .context("could not open the database to read the table's columns")?;
-    Ok((
-        store.read(ReadTable::new(name)).await?,
-        store.read(ListTables).await?,
-    ))
+    preset: Option<&Preset>,
+    sample: Option<&SamplePayload>,
+) -> Option<(Object, ListMap)> {
+    let parents = matcher
+        .table
+        .columns
+        .iter()
+        .filter_map(|column| matcher.catalogue.reference(matcher.table, column));
+    parents
+        .filter(|parent| parent.name != name && init.key.is_none())
+        .find_map(|parent| {
+            let object = find_object(init, parent.name, Some(parent.table), preset, sample).ok()?;
+            let list = map_list(
+                Matcher {
+                    object: &object,
+                    ..matcher
+                },
+                name,
+                parent.name,
+            )?;
+            Some((object, list))
+        })
 }
 
 fn find_object(
@@ -158,13 +288,14 @@ fn find_object(
     preset: Option<&Preset>,
     sample: Option<&SamplePayload>,
 ) -> anyhow::Result<Object> {
-    let name = singular(&unqualified(init.object.as_deref().unwrap_or(table_name)));
+    let given = init.object.as_deref().unwrap_or(table_name);
+    let name = things_in(given).swap_remove(0);
     let Some(preset) = preset else {
         return sample
             .context("--table needs --preset or --sample")?
             .object(&name, table, init.key.as_deref());
     };
-    let mut object = Object::from_preset(preset, &name);
+    let mut object = Object::from_preset(preset, given);
     if object.fields.is_empty() && sample.is_none() && table.is_some() && init.object.is_some() {
         let known: Vec<_> = preset.payloads().objects.into_keys().collect();
         anyhow::bail!(

@@ -8,7 +8,8 @@ use anyhow::{Context as _, ensure};
 use sekali_db::Table;
 use sekali_verify::{FieldKind, Json, JsonError, Missing, Preset, elements, parse_time};
 
-use super::object::{Field, Object, id_paths, normalize};
+use super::names::normalize;
+use super::object::{Field, Object, id_paths};
 use super::quoted;
 
 /// Every member of a JSON document, at any depth. Only the first element of each array is included.

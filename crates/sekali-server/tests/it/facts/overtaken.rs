@@ -1,5 +1,6 @@
-//! A bulk redrive skips an event that a later one overtook while it waited for a row.
+//! A bulk redrive skips a dead letter of 0.1.1 that a later event overtook while it waited for a row.
 
+use sekali_model::limits::NEVER_MS;
 use serde_json::{Value, json};
 
 use crate::support::{Connection, Server, TestStore, eventually, hook, on_each_store};
@@ -24,7 +25,6 @@ pub(crate) const TABLE: &str = "create table notes (id varchar(9) primary key, p
 pub(crate) const NOTE: &str = "A bulk retry skips 1 overtaken event";
 
 const ADMIN: &str = "[admin]\n listen = '127.0.0.1:0'\n";
-const MARKED: &str = "select event_id from webhook_inbox where overtaken_at is not null";
 
 on_each_store! {
     only_a_redrive_by_id_takes_it;
@@ -53,15 +53,28 @@ pub(crate) fn overtake(server: &Server, query: impl Fn(&str) -> String) {
     });
     send(server, "second", "n", "root");
     send(server, "refused", "bad", "root");
-    eventually("both are dead letters", || {
-        count("processing_status = 'dead_letter' and status_reason = 'constraint'") == "2"
+    eventually("the later event has won", || {
+        count("processing_status in ('ignored_out_of_order', 'dead_letter')") == "2"
     });
+    // This is what 0.1.1 leaves instead.
+    query(&format!(
+        "update webhook_inbox set processing_status = 'dead_letter', status_reason = 'constraint', next_attempt_at = {NEVER_MS}, \
+         error_message = 'a later event of the same entity was applied while this one waited for a row; a redrive would overwrite its values' \
+         where event_id = 'first'"
+    ));
 }
 
 fn start(store: &TestStore) -> Server {
     store.run(TABLE);
     let server = store.receiver(&format!("{NOTES}{ADMIN}"), "").serve();
-    overtake(&server, |sql| store.query(sql));
+    overtake(&server, |sql| {
+        if sql.starts_with("update") {
+            store.run(sql);
+            String::new()
+        } else {
+            store.query(sql)
+        }
+    });
     server
 }
 
@@ -83,7 +96,6 @@ fn dry_run(server: &Server) -> (i64, i64) {
 
 fn only_a_redrive_by_id_takes_it(store: &TestStore) {
     let server = start(store);
-    assert_eq!(store.query(MARKED), "first");
     send(&server, "parent", "late", "root");
     assert_eq!(dry_run(&server), (1, 1));
     for (filter, count) in [(["--reason", "constraint"], 1), (["--id", "first"], 0)] {
@@ -134,27 +146,6 @@ fn only_a_forced_replay_takes_it(store: &TestStore) {
 
 fn the_mark_ends_with_its_dead_letter(store: &TestStore) {
     let server = start(store);
-    // 0.1.1 shows this message, and leaves the column null.
-    let message = store.query("select error_message from webhook_inbox where event_id = 'first'");
-    assert!(
-        message.ends_with("a redrive would overwrite its values"),
-        "{message}"
-    );
-    // The column alone is enough, also when the attempts are pruned.
-    store.run("update webhook_inbox set error_message = null; delete from webhook_attempts");
-    assert_eq!(dry_run(&server), (1, 1));
-
-    // Like an old node, a redrive leaves the column as it is. The event then fails for another reason.
-    store.run("alter table notes rename to hidden");
-    server.start.succeeds(&["events", "redrive", "first"]);
-    store.wait_applied();
-    assert_eq!(store.query(MARKED), "first");
-    assert_eq!(dry_run(&server), (2, 0));
-
-    // An old node finds it overtaken again, and writes only the marker.
-    store.run(&format!(
-        "update webhook_inbox set error_message = '{message}' where event_id = 'first'"
-    ));
     assert_eq!(dry_run(&server), (1, 1));
     server
         .start

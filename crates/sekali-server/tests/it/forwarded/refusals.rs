@@ -7,17 +7,23 @@ use crate::support::{Server, TestStore, assert_has, on_each_store};
 on_each_store! {
     only_listed_refusals_are_final_and_those_can_be_redriven;
     a_success_is_kept_although_effects_fail;
+    a_final_refusal_is_not_asked_again_while_its_event_waits;
 }
 
 fn serve(store: &TestStore, port: u16, finals: &str) -> Server {
-    const EFFECT: &str = "[[source.effect]]\nkind = 'sql'\nstatements = ['insert into ledger values (:id)']\nparameters.id = '/id'";
+    const EFFECT: &str = "[[source.effect]]\nkind = 'sql'\norder = 'none'\nstatements = ['insert into ledger values (:id)']\nparameters.id = '/id'";
     let config = CACHING
         .replace(
             "url = \"http://127.0.0.1:8000",
             &format!(" url = \"http://127.0.0.1:{port}"),
         )
         .replace("mode = \"sync\"", &format!("mode = \"sync\"\n{PATIENT}"))
-        .replace("final = []", finals);
+        .replace("# final = [422]", finals)
+        // Only a file without an edition has final statuses that it does not list.
+        .replace(
+            "edition = 2",
+            if finals.is_empty() { "" } else { "edition = 2" },
+        );
     store
         .receiver(
             &(config + EFFECT),
@@ -86,4 +92,18 @@ fn a_success_is_kept_although_effects_fail(store: &TestStore) {
     store.wait_applied();
     assert_eq!(send(&server, &event("e")).text(), "second");
     application.join().unwrap();
+}
+
+fn a_final_refusal_is_not_asked_again_while_its_event_waits(store: &TestStore) {
+    store.run("create table accounts (id varchar(9) primary key); \
+         create table ledger (id varchar(9) primary key, foreign key (id) references accounts (id))");
+    // A second call would find no application.
+    let (port, application) = scripted(vec![answer("422 No", "refused")]);
+    let server = serve(store, port, "final = [422]");
+    send(&server, &event("a"));
+    application.join().unwrap();
+    store.run("insert into accounts values ('a')");
+    store.wait_applied();
+    assert_eq!(store.query("select id from ledger"), "a");
+    assert_eq!(send(&server, &event("a")).text(), "refused");
 }

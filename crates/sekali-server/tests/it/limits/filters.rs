@@ -29,7 +29,7 @@ fn a_filter_that_takes_too_much_memory_fails_only_its_event() {
     }
     assert_eq!(
         ending(&server, "small", r#"{"times":10000000}"#),
-        "processed 1"
+        "processed unchanged 1"
     );
 }
 

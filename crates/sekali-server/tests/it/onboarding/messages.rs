@@ -16,7 +16,7 @@ fn check_names_columns_without_a_rule_for_missing_values() {
     with("missing = 'keep'").succeeds(&["check", "--strict"]);
     assert_has(
         &with("missing = 'kep'").fails(&["check"]),
-        "\"keep\" or \"null\"",
+        "did you mean `keep`?",
     );
     assert_has(
         &with("missing = 'keep', optional = false").fails(&["check"]),

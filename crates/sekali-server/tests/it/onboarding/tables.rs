@@ -61,6 +61,8 @@ fn a_number_parameter_needs_a_column_of_numbers(store: &TestStore) {
             map = {{ event_id = '/id' }}
             [[source.effect]]
             kind = 'sql'
+            order = 'none'
+            no_row = 'skip'
             statements = ['update orders set paid = 1 where {condition}']
             parameters = {{ id = {{ from = '/id', type = '{kind}' }} }}"
         );
@@ -87,7 +89,7 @@ fn a_number_parameter_needs_a_column_of_numbers(store: &TestStore) {
 }
 
 fn a_not_null_column_needs_a_value(store: &TestStore) {
-    store.run(&format!("create table orders ({COLUMNS}, sku text not null, stock int not null default 0, primary key (entity_id))"));
+    store.run(&format!("create table orders ({COLUMNS}, sku varchar(9) not null, stock int not null default 0, primary key (entity_id))"));
     let printed = receiver(store).succeeds(&["check"]);
     assert_has(
         &printed,

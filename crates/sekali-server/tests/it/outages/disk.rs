@@ -43,7 +43,7 @@ delimiter //
 create procedure fill() begin
     declare number bigint default 1000000;
     loop
-        insert into webhook_payloads values (number, '{}', repeat('x', 6400));
+        insert into webhook_payloads (seq, headers, body) values (number, '{}', repeat('x', 6400));
         set number = number + 1;
     end loop;
 end //

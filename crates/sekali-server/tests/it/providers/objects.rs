@@ -65,7 +65,7 @@ fn no_field_is_lost_without_a_reason() {
                 name,
             ]);
             let written = folder.read(&file);
-            assert!(written.contains("\nrevision = 2\n"));
+            assert!(written.starts_with("edition = 2\n"));
             config += &fixture.source(name, Some(2));
             config += &written[written.find("\n[[source.effect]]").unwrap_or(written.len())..]
                 .replace('\n', "\n ");

@@ -102,7 +102,7 @@ async fn an_accepted_variant_counts_although_equal_versions_are_ignored() {
     // The last event alone cannot create the row.
     let last = rig.event("c2").await.seq;
     rig.script(&format!(
-        "delete from contacts; delete from webhook_positions where seq <> {last}"
+        "delete from contacts; delete from webhook_positions where seq <> {last}; delete from webhook_payloads where seq <> {last}"
     ))
     .await
     .unwrap();

@@ -1,6 +1,7 @@
 //! The tests' standard source, its table and its event bodies.
 
-use sekali::{Source, SourceSettings};
+use sekali::source::Edition;
+use sekali::{Source, SourceDefinition};
 
 /// The user's table, and a log of every write to it.
 pub(crate) const DOCS: &str = "
@@ -63,10 +64,14 @@ pub(crate) fn titled(id: &str, entity: &str, version: i64, title: &str) -> Strin
 pub(crate) fn sources(text: &str) -> Vec<Source> {
     #[derive(serde::Deserialize)]
     struct File {
-        source: Vec<SourceSettings>,
+        edition: Option<Edition>,
+        source: Vec<SourceDefinition>,
     }
     let file: File = toml::from_str(text).unwrap();
     let resolve = |_: &str| Ok(b"a-secret-of-this-test".to_vec());
-    let build = |config| Source::new(config, &resolve).unwrap();
+    let build = |mut config: SourceDefinition| {
+        config.edition = config.edition.or(file.edition);
+        Source::from_definition(config, &resolve).unwrap()
+    };
     file.source.into_iter().map(build).collect()
 }

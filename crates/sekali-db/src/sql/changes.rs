@@ -1,0 +1,339 @@
+//! Finds what a user's statement writes. Reading a table is not writing it.
+//!
+//! Triggers and functions are not followed, so a `select` counts as writing nothing.
+
+use std::ops::ControlFlow;
+
+use sqlparser::ast::{
+    Assignment, AssignmentTarget, BinaryOperator, Delete, Expr, FromTable, Ident, Insert,
+    ObjectName, OnConflictAction, OnInsert, SetExpr, Statement, TableFactor, TableObject,
+    TableWithJoins, Update, Value, visit_expressions, visit_statements,
+};
+
+use super::reading::Reading;
+
+/// What a statement does to one table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TableChange {
+    /// The table's name without its schema, in lower case.
+    pub table: String,
+    /// What happens to its rows.
+    pub kind: ChangeKind,
+    /// Whether a column's new value is computed from its old one, as in `set stock = stock - 1`.
+    pub adds_to_a_column: bool,
+    /// Whether its condition reads a column that it sets, as in `set status = 'PAID' where status <> 'PAID'`.
+    pub guards_itself: bool,
+    /// The columns that it compares with a parameter, as in `where id = :id`, or that an insert gives one. Each has the index
+    /// of that parameter.
+    pub pinned: Vec<(String, usize)>,
+}
+
+/// The ways in which a statement changes rows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ChangeKind {
+    /// It may create rows, and may set any column.
+    Insert,
+    /// It sets these columns, which are in lower case.
+    Update(Vec<String>),
+    /// It removes rows.
+    Delete,
+}
+
+impl TableChange {
+    fn new(table: &ObjectName, kind: ChangeKind) -> Self {
+        Self {
+            table: lower(parts(table).last()),
+            kind,
+            adds_to_a_column: false,
+            guards_itself: false,
+            pinned: Vec::new(),
+        }
+    }
+
+    /// Returns whether it changes the table that an effect calls `name`.
+    pub fn is_of(&self, name: &str) -> bool {
+        let plain = name.rsplit('.').next().unwrap_or(name);
+        self.table.eq_ignore_ascii_case(plain)
+    }
+}
+
+/// Lists the changes of a statement and of its `with` clause. Returns `None` if they cannot be known,
+/// as for a `call`.
+pub(super) fn changes(reading: &Reading) -> Option<Vec<TableChange>> {
+    let (tree, mut all) = (reading.tree.as_ref()?, Vec::new());
+    let walk = visit_statements(tree, |statement| {
+        match statement {
+            Statement::Query(_) => {}
+            Statement::Insert(insert) => all.extend(of_insert(insert)),
+            Statement::Update(update) => all.extend(of_update(update)),
+            Statement::Delete(delete) => all.extend(of_delete(delete)),
+            Statement::Merge(merge) => all.extend(
+                named(&merge.table).map(|(table, _)| TableChange::new(table, ChangeKind::Insert)),
+            ),
+            _ => return ControlFlow::Break(()),
+        }
+        ControlFlow::Continue(())
+    });
+    for (_, parameter) in all.iter_mut().flat_map(|change| &mut change.pinned) {
+        *parameter = reading.uses.get(*parameter)?.1;
+    }
+    walk.is_continue().then_some(all)
+}
+
+fn of_insert(insert: &Insert) -> Option<TableChange> {
+    let TableObject::TableName(table) = &insert.table else {
+        return None;
+    };
+    let assignments = match &insert.on {
+        Some(OnInsert::DuplicateKeyUpdate(assignments)) => &assignments[..],
+        Some(OnInsert::OnConflict(conflict)) => match &conflict.action {
+            OnConflictAction::DoUpdate(update) => &update.assignments[..],
+            OnConflictAction::DoNothing => &[],
+        },
+        _ => &[],
+    };
+    let values = match insert.source.as_ref().map(|query| &*query.body) {
+        Some(SetExpr::Values(values)) if values.rows.len() == 1 => &values.rows[0][..],
+        _ => &[],
+    };
+    let pairs = insert.columns.iter().zip(values);
+    Some(TableChange {
+        pinned: pairs
+            .filter_map(|(name, value)| Some((lower(parts(name).last()), placeholder(value)?)))
+            .collect(),
+        adds_to_a_column: targets(assignments).any(|(target, value)| adds_to(&target, value)),
+        ..TableChange::new(table, ChangeKind::Insert)
+    })
+}
+
+/// MySQL can update several joined tables. A column without a table's name then counts for each of them.
+fn of_update(update: &Update) -> impl Iterator<Item = TableChange> {
+    let is_joined = !update.table.joins.is_empty();
+    tables(&update.table).filter_map(move |(table, alias)| {
+        let is_own = |target: &Vec<&Ident>| match &target[..] {
+            [.., qualifier, _] if is_joined => is_called(qualifier, table, alias),
+            _ => true,
+        };
+        let own: Vec<_> = targets(&update.assignments)
+            .filter(|(target, _)| is_own(target))
+            .collect();
+        let columns: Vec<String> = own.iter().map(|(target, _)| lower(target.last())).collect();
+        (!own.is_empty()).then(|| TableChange {
+            pinned: pinned(
+                update
+                    .selection
+                    .as_ref()
+                    .filter(|_| !is_joined && update.from.is_none()),
+            ),
+            adds_to_a_column: own.iter().any(|(target, value)| adds_to(target, value)),
+            guards_itself: update
+                .selection
+                .iter()
+                .any(|condition| columns.iter().any(|column| reads(condition, column))),
+            ..TableChange::new(table, ChangeKind::Update(columns))
+        })
+    })
+}
+
+/// MySQL can join tables, and then names those to delete from.
+fn of_delete(delete: &Delete) -> impl Iterator<Item = TableChange> {
+    let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = &delete.from;
+    let all = move || from.iter().chain(delete.using.iter().flatten());
+    let named: Vec<&ObjectName> = if delete.tables.is_empty() {
+        let tables = from.iter().flat_map(tables);
+        tables.map(|(table, _)| table).collect()
+    } else {
+        delete.tables.iter().collect()
+    };
+    named.into_iter().map(move |name| {
+        let aliased = all().flat_map(tables).find(|(_, alias)| {
+            alias.is_some_and(|alias| lower(Some(&alias)) == lower(parts(name).last()))
+        });
+        TableChange {
+            pinned: pinned(
+                delete
+                    .selection
+                    .as_ref()
+                    .filter(|_| all().flat_map(tables).count() == 1),
+            ),
+            ..TableChange::new(aliased.map_or(name, |(table, _)| table), ChangeKind::Delete)
+        }
+    })
+}
+
+/// Lists the columns that every row under a condition has equal to a placeholder, each with the number of that use.
+fn pinned(condition: Option<&Expr>) -> Vec<(String, usize)> {
+    match condition {
+        Some(Expr::Nested(inner)) => pinned(Some(inner)),
+        Some(Expr::BinaryOp {
+            left,
+            op: BinaryOperator::And,
+            right,
+        }) => [pinned(Some(left)), pinned(Some(right))].concat(),
+        Some(Expr::BinaryOp {
+            left,
+            op: BinaryOperator::Eq,
+            right,
+        }) => [(left, right), (right, left)]
+            .into_iter()
+            .filter_map(|(column, value)| {
+                Some((
+                    lower(column_name(column)?.last().as_ref()),
+                    placeholder(value)?,
+                ))
+            })
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn placeholder(expression: &Expr) -> Option<usize> {
+    match expression {
+        Expr::Value(value) if let Value::Placeholder(number) = &value.value => number.parse().ok(),
+        Expr::Nested(inner) | Expr::Cast { expr: inner, .. } => placeholder(inner),
+        _ => None,
+    }
+}
+
+/// Lists the columns that are set, each as the parts of its name and with its value.
+fn targets(assignments: &[Assignment]) -> impl Iterator<Item = (Vec<&Ident>, &Expr)> {
+    assignments.iter().flat_map(|assignment| {
+        let names = match &assignment.target {
+            AssignmentTarget::ColumnName(name) => std::slice::from_ref(name),
+            AssignmentTarget::Tuple(names) => names,
+        };
+        names.iter().map(|name| (parts(name), &assignment.value))
+    })
+}
+
+fn adds_to(target: &[&Ident], value: &Expr) -> bool {
+    use BinaryOperator::{Minus, Plus, StringConcat};
+    let column = lower(target.last());
+    any_part(
+        value,
+        |part| matches!(part, Expr::BinaryOp { op: Plus | Minus | StringConcat, .. } if reads(part, &column)),
+    )
+}
+
+fn reads(expression: &Expr, column: &str) -> bool {
+    any_part(
+        expression,
+        |part| matches!(column_name(part), Some([.., name]) if name.value.eq_ignore_ascii_case(column)),
+    )
+}
+
+fn any_part(expression: &Expr, test: impl Fn(&Expr) -> bool) -> bool {
+    let visit = |part: &Expr| {
+        if test(part) {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    };
+    visit_expressions(expression, visit).is_break()
+}
+
+/// Returns the parts of a column's name, if the expression is a plain column.
+pub(super) fn column_name(expression: &Expr) -> Option<&[Ident]> {
+    match expression {
+        Expr::Identifier(name) => Some(std::slice::from_ref(name)),
+        Expr::CompoundIdentifier(parts) => Some(parts),
+        _ => None,
+    }
+}
+
+fn tables(joined: &TableWithJoins) -> impl Iterator<Item = (&ObjectName, Option<&Ident>)> {
+    let others = joined.joins.iter().map(|join| &join.relation);
+    [&joined.relation]
+        .into_iter()
+        .chain(others)
+        .filter_map(named)
+}
+
+/// Returns the name and the alias of a plain table.
+pub(super) fn named(factor: &TableFactor) -> Option<(&ObjectName, Option<&Ident>)> {
+    match factor {
+        TableFactor::Table { name, alias, .. } => {
+            Some((name, alias.as_ref().map(|alias| &alias.name)))
+        }
+        _ => None,
+    }
+}
+
+/// Returns whether a column's qualifier means this table.
+pub(super) fn is_called(qualifier: &Ident, table: &ObjectName, alias: Option<&Ident>) -> bool {
+    let qualifier = lower(Some(&qualifier));
+    qualifier == lower(parts(table).last()) || qualifier == lower(alias.as_ref())
+}
+
+pub(super) fn parts(name: &ObjectName) -> Vec<&Ident> {
+    name.0.iter().filter_map(|part| part.as_ident()).collect()
+}
+
+fn lower(name: Option<&&Ident>) -> String {
+    name.map(|name| name.value.to_lowercase())
+        .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ParameterKind, Sql};
+
+    fn described(text: &str) -> String {
+        let sql = Sql::parse(text, &[("n".into(), ParameterKind::Integer)]).unwrap();
+        let Some(changes) = sql.changes() else {
+            return "unknown".into();
+        };
+        let describe = |change: &TableChange| {
+            let verb = match &change.kind {
+                ChangeKind::Insert => "insert".into(),
+                ChangeKind::Update(columns) => format!("update({})", columns.join(" ")),
+                ChangeKind::Delete => "delete".into(),
+            };
+            let adds = if change.adds_to_a_column { " adds" } else { "" };
+            let guards = if change.guards_itself { " guards" } else { "" };
+            format!("{verb} {}{adds}{guards}", change.table)
+        };
+        changes.iter().map(describe).collect::<Vec<_>>().join(", ")
+    }
+
+    #[test]
+    fn only_what_is_written_counts() {
+        for (text, expected) in [
+            ("select * from orders where id = :n", ""),
+            (
+                "update stock set n = n - 1 where sku = (select sku from orders where id = :n)",
+                "update(n) stock adds",
+            ),
+            (
+                "UPDATE shop.\"Order\" SET Status = 'PAID', at = now() WHERE id = :n AND status <> 'PAID'",
+                "update(status at) order guards",
+            ),
+            ("update t set (a, b) = (1, 2) from u", "update(a b) t"),
+            (
+                "update `t` x join u on u.id = x.id set x.a = u.a # b = 1",
+                "update(a) t",
+            ),
+            ("insert into log select * from orders", "insert log"),
+            (
+                "insert into t values (:n) on conflict (id) do update set n = coalesce(t.n, 0) + 1",
+                "insert t adds",
+            ),
+            (
+                "insert into t values (:n) on duplicate key update n = values(n)",
+                "insert t",
+            ),
+            ("delete x from t x join u on u.id = x.id", "delete t"),
+            ("delete from t using u where u.id = t.id", "delete t"),
+            (
+                "with gone as (delete from a returning *) insert into b select * from gone",
+                "delete a, insert b",
+            ),
+            ("call pay(:n)", "unknown"),
+            ("frobnicate the orders", "unknown"),
+        ] {
+            assert_eq!(described(text), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Finds rows of a user's table by their keys, for lookups and to see whether they exist. It locks nothing.
+
+use sqlx::{AssertSqlSafe, MySqlConnection, Row as _};
+
+use super::postgres::PostgresWrite;
+use super::{Columns, ConvertedRow, Write, WriteKind, equal, quoted};
+use crate::conn::rendered;
+use crate::error::DbError;
+use crate::{Cell, Conn, Value};
+
+/// How many rows MySQL gets in one statement. Its parser is recursive, so the number must be bounded.
+pub(super) const MYSQL_KEYS_PER_STATEMENT: usize = 500;
+
+/// A search for rows by key.
+#[derive(Clone, Debug)]
+pub struct RowFinder {
+    /// Describes the key columns and converts their values. It is never run.
+    write: Box<Write>,
+    /// The column to read.
+    take: Option<String>,
+}
+
+impl RowFinder {
+    /// Creates a search. `keys` has each key column with its value source.
+    pub fn new(table: String, keys: Vec<(String, String)>, take: Option<String>) -> Self {
+        let (keys, value_sources) = keys.into_iter().unzip();
+        let columns = Columns {
+            table,
+            keys,
+            value_sources,
+            ..Columns::default()
+        };
+        Self {
+            write: Box::new(Write::new(WriteKind::Update, columns)),
+            take,
+        }
+    }
+
+    /// Returns a write that has only the key's columns.
+    pub fn key(&self) -> &Write {
+        &self.write
+    }
+
+    /// Returns the column that it reads.
+    pub fn take(&self) -> Option<&str> {
+        self.take.as_deref()
+    }
+
+    /// Returns an entry for each key: `None` if no row has it, and otherwise the value of the column that it reads. The inner
+    /// error names a value that does not fit its column.
+    pub async fn find(
+        &self,
+        conn: &mut Conn<'_>,
+        keys: &[&[Cell]],
+        time_offset: Option<&str>,
+    ) -> Result<Result<Vec<Option<Cell>>, String>, DbError> {
+        let mut rows = Vec::with_capacity(keys.len());
+        for key in keys {
+            match self.write.convert(conn, (*key).into(), time_offset).await? {
+                Ok(row) => rows.push(row),
+                Err(problem) => return Ok(Err(problem)),
+            }
+        }
+        let rows: Vec<_> = rows.iter().collect();
+        let (write, take) = (&*self.write, self.take());
+        let found = match conn {
+            _ if rows.is_empty() => Ok(Vec::new()),
+            Conn::Sqlite { db, .. } => on_sqlite(write, take, db, &rows),
+            Conn::MySql { db, wire } => wire.within(on_mysql(write, take, db, &rows)).await,
+            Conn::Postgres { db, types, wire } => {
+                let write = PostgresWrite::new(write, false);
+                wire.within(write.find(db, types, take, &rows)).await
+            }
+        };
+        match (found, &rows[..]) {
+            (Err(error), [row]) if error.is_about_value() => {
+                Ok(Err(row.explain(&error.to_string())))
+            }
+            (found, _) => found.map(Ok),
+        }
+    }
+
+    pub(super) async fn check(&self, conn: &mut Conn<'_>) -> Result<(), DbError> {
+        let quote = super::quote(conn);
+        let names = self.write.columns.keys.iter().chain(&self.take);
+        let names: Vec<String> = names
+            .map(|name| format!("t.{}", quoted(name, quote)))
+            .collect();
+        let table = quoted(self.write.table(), quote);
+        conn.check(&format!("select {} from {table} t", names.join(", ")))
+            .await
+    }
+}
+
+fn on_sqlite(
+    write: &Write,
+    take: Option<&str>,
+    db: &rusqlite::Connection,
+    rows: &[&ConvertedRow<'_>],
+) -> Result<Vec<Option<Cell>>, DbError> {
+    let taken = take.map_or("null".to_owned(), |name| format!("t.{}", quoted(name, '"')));
+    let mut statement = db.prepare_cached(&format!(
+        "select cast({taken} as text), typeof({taken}) = 'integer' from {} t where {}",
+        quoted(write.table(), '"'),
+        equal(&write.columns.keys, '"', " and ")
+    ))?;
+    let mut found = Vec::with_capacity(rows.len());
+    for row in rows {
+        let mut result = statement.query(rusqlite::params_from_iter(write.key_of(row)))?;
+        found.push(match result.next()? {
+            Some(result) => Some(cell(result.get(0)?, result.get(1)?)),
+            None => None,
+        });
+    }
+    Ok(found)
+}
+
+/// Each key gets a query of its own, so that the server compares it by the column's collation.
+pub(super) async fn on_mysql(
+    write: &Write,
+    take: Option<&str>,
+    db: &mut MySqlConnection,
+    rows: &[&ConvertedRow<'_>],
+) -> Result<Vec<Option<Cell>>, DbError> {
+    let taken = take.map_or("null".to_owned(), |name| quoted(name, '`'));
+    let one = format!(
+        "select cast(? as signed), cast({taken} as char) from {} where {}",
+        quoted(write.table(), '`'),
+        equal(&write.columns.keys, '`', " and ")
+    );
+    let queries: Vec<String> = (0..)
+        .zip(rows)
+        .map(|(index, row)| rendered(&one, &[vec![Value::Int(index)], write.key_of(row)].concat()))
+        .collect();
+    let mut found = vec![None; rows.len()];
+    for some in queries.chunks(MYSQL_KEYS_PER_STATEMENT) {
+        let sql = AssertSqlSafe(some.join(" union all "));
+        for result in sqlx::raw_sql(sql).fetch_all(&mut *db).await? {
+            let index = usize::try_from(result.try_get::<i64, _>(0)?).map_err(|_| DbError::Gone)?;
+            found[index] = Some(cell(result.try_get_unchecked(1)?, false));
+        }
+    }
+    Ok(found)
+}
+
+/// Turns a stored value into a cell. SQLite may not convert text when it stores it, so its integers stay integers.
+pub(super) fn cell(text: Option<String>, is_integer: bool) -> Cell {
+    match text {
+        None => Cell::Null,
+        Some(text) if is_integer => text.parse().map_or(Cell::Raw(text), Cell::Int),
+        Some(text) => Cell::Text(text),
+    }
+}

@@ -1,0 +1,83 @@
+//! Reads the foreign keys of a user's table, and those that refer to it.
+
+use super::describe::query_catalogue;
+use crate::Conn;
+use crate::error::DbError;
+
+/// A foreign key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ForeignKey {
+    /// The table that it refers to, named as an effect would write it.
+    pub parent: String,
+    /// Each of its columns, with the parent's column that it refers to.
+    pub columns: Vec<(String, String)>,
+}
+
+// Each list has the query for SQLite, for PostgreSQL and for MySQL.
+const FOREIGN_KEYS: [&str; 3] = [
+    // A key that names no column refers to the primary key.
+    r#"select cast(f.id as text) as key_name, f."table" as parent, f."from" as column_name,
+            coalesce(f."to", (select name from pragma_table_info(f."table") where pk = f.seq + 1), '') as parent_column
+        from pragma_foreign_key_list(?) f order by f.id, f.seq"#,
+    "select k.conname::text as key_name,
+            concat(case when not pg_table_is_visible(p.oid) then p.relnamespace::regnamespace::text || '.' end, p.relname) as parent,
+            a.attname::text as column_name, b.attname::text as parent_column
+        from pg_constraint k
+        join pg_class p on p.oid = k.confrelid
+        cross join unnest(k.conkey, k.confkey) with ordinality c (own, theirs, place)
+        join pg_attribute a on a.attrelid = k.conrelid and a.attnum = c.own
+        join pg_attribute b on b.attrelid = k.confrelid and b.attnum = c.theirs
+        where k.conrelid = to_regclass(?) and k.contype = 'f' and not p.relispartition order by k.conname, c.place",
+    "select constraint_name as key_name,
+            concat(if(referenced_table_schema = database(), '', concat(referenced_table_schema, '.')), referenced_table_name) as parent,
+            column_name as column_name, referenced_column_name as parent_column
+        from information_schema.key_column_usage
+        where table_schema = coalesce(nullif(?, ''), database()) and table_name = ? and referenced_table_name is not null
+        order by constraint_name, ordinal_position",
+];
+
+const REFERRERS: [&str; 3] = [
+    r#"select distinct t.name as referrer from sqlite_schema t, pragma_foreign_key_list(t.name) f
+        where t.type = 'table' and f."table" = ? collate nocase order by 1"#,
+    "select distinct conrelid::regclass::text as referrer from pg_constraint
+        where confrelid = to_regclass(?) and contype = 'f' and conparentid = 0 order by 1",
+    "select distinct table_name as referrer from information_schema.key_column_usage
+        where referenced_table_schema = coalesce(nullif(?, ''), database()) and referenced_table_name = ? order by 1",
+];
+
+pub(super) async fn read_foreign_keys(
+    conn: &mut Conn<'_>,
+    table: &str,
+) -> Result<Vec<ForeignKey>, DbError> {
+    let parts: Vec<(String, String, (String, String))> =
+        query_catalogue(conn, table, FOREIGN_KEYS, |row| {
+            let key = (row.get("key_name")?, row.get("parent")?);
+            Ok((
+                key.0,
+                key.1,
+                (row.get("column_name")?, row.get("parent_column")?),
+            ))
+        })
+        .await?;
+    let keys = parts
+        .chunk_by(|one, other| one.0 == other.0)
+        .map(|parts| ForeignKey {
+            parent: parts[0].1.clone(),
+            columns: parts.iter().map(|(.., pair)| pair.clone()).collect(),
+        });
+    Ok(keys.collect())
+}
+
+/// Lists the tables that have a foreign key to this one. It may be among them itself.
+pub async fn read_referrers(conn: &mut Conn<'_>, table: &str) -> Result<Vec<String>, DbError> {
+    query_catalogue(conn, table, REFERRERS, |row| row.get("referrer")).await
+}
+
+/// Returns whether two names may mean one table. A name without a schema fits any schema.
+pub fn is_same_table(one: &str, other: &str) -> bool {
+    let parts = one.rsplit('.').zip(other.rsplit('.'));
+    parts
+        .into_iter()
+        .all(|(one, other)| one.eq_ignore_ascii_case(other))
+}

@@ -1,0 +1,93 @@
+//! Values that a jq filter computes.
+//!
+//! A filter may run in another process, so it runs once for an event, and once for a whole list. Its outputs come back as a
+//! JSON array with an entry for each value: `[value]`, or `[]` if the filter had no output.
+
+use sekali_verify::Json;
+
+use super::filter::{Filter, FilterError};
+
+/// A filter whose first output is a value.
+#[derive(Clone, Debug)]
+pub struct Computed {
+    text: String,
+    /// The filter within the one that collects its outputs.
+    collector: Filter,
+    collector_text: String,
+    /// Whether it uses `$item` or `$index`.
+    reads_item: bool,
+}
+
+impl PartialEq for Computed {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Computed {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        // The line feed ends a comment in the filter.
+        let first = format!("[first({text}\n)]");
+        let (reads_item, collector_text) = match Filter::parse(text) {
+            Ok(_) => (false, format!("[{first}]")),
+            Err(problem) => {
+                Filter::parse(&format!(". as $item | . as $index | {text}"))
+                    .map_err(|_| problem)?;
+                let each =
+                    "[.[1] as $all | .[0] | range($all | length) as $index | $all[$index] as $item";
+                (true, format!("{each} | {first}]"))
+            }
+        };
+        Ok(Self {
+            text: text.to_owned(),
+            collector: Filter::parse(&collector_text)?,
+            collector_text,
+            reads_item,
+        })
+    }
+
+    pub(super) fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub(super) fn reads_item(&self) -> bool {
+        self.reads_item
+    }
+
+    /// Runs the filter on a document. If it reads elements, it runs for each of `list`. Returns each output as JSON.
+    pub(super) fn run(
+        &self,
+        document: &[u8],
+        list: Option<&Json<'_>>,
+    ) -> Result<Vec<Option<String>>, FilterError> {
+        let output = match list.filter(|_| self.reads_item) {
+            None => self.collector.transform(document),
+            Some(list) => {
+                let document = document
+                    .strip_prefix("\u{feff}".as_bytes())
+                    .unwrap_or(document);
+                self.collector
+                    .transform(&[b"[", document, b",", list.to_string().as_bytes(), b"]"].concat())
+            }
+        };
+        let output = output.map_err(|error| match error {
+            FilterError::Failed(problem) => FilterError::Failed(self.as_written(&problem)),
+            FilterError::Unfinished(problem) => FilterError::Unfinished(self.as_written(&problem)),
+        })?;
+        let Ok(Json::Array(outputs)) = Json::parse(&output) else {
+            return Err(FilterError::Failed(format!(
+                "{}: its output is not JSON",
+                self.text
+            )));
+        };
+        let first = |outputs: &Json<'_>| match outputs {
+            Json::Array(outputs) => outputs.first().map(Json::to_string),
+            _ => None,
+        };
+        Ok(outputs.iter().map(first).collect())
+    }
+
+    fn as_written(&self, problem: &str) -> String {
+        problem.replace(&self.collector_text, &self.text)
+    }
+}

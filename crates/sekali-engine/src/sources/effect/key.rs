@@ -1,0 +1,304 @@
+//! The identity of a row: its table and the values of a key. It is known before any lookup.
+
+use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use sekali_db::error::DbError;
+use sekali_db::{Cell, Checked, Conn, RowFinder, Write};
+use sekali_model::error::Failure;
+use sekali_model::order::shared::KeyValues;
+use sekali_verify::ValueSource;
+use sha2::{Digest as _, Sha256};
+
+use super::value::{Reader, read_all};
+use super::{EventField, FieldRef, ValueDefinition, ValuePath, check_name};
+
+/// The columns of a key. Rows can be compared only if their keys have the same shape.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeyShape {
+    /// The table, as [`table_identity`] names it.
+    pub table: String,
+    /// The columns in alphabetical order, each with its lookup: `customer_id>customers.stripe_id,sku`.
+    pub columns: String,
+}
+
+/// A row of a user's table.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RowId {
+    /// Its table and key columns.
+    pub shape: Arc<KeyShape>,
+    /// Their values. For a column with a lookup, it is the value that is looked up.
+    pub values: KeyValues,
+}
+
+impl Hash for RowId {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (&self.shape.table, &self.values).hash(state);
+    }
+}
+
+impl RowId {
+    /// Returns the key of its stored origins. It is a digest, because a key may be long, and may be personal.
+    pub fn digest(&self) -> String {
+        let values = self.values.iter().map(Option::as_deref);
+        digest([Some(&*self.shape.columns)].into_iter().chain(values))
+    }
+}
+
+/// Hashes values so that no two lists of them collide by joining differently.
+pub(crate) fn digest<'v>(values: impl IntoIterator<Item = Option<&'v str>>) -> String {
+    let mut digest = Sha256::new();
+    for value in values {
+        digest.update(
+            value
+                .map_or(u64::MAX, |text| text.len() as u64)
+                .to_be_bytes(),
+        );
+        digest.update(value.unwrap_or_default());
+    }
+    hex::encode(&digest.finalize()[..16])
+}
+
+/// Returns one name for the ways in which effects may write a table's: `Orders`, `orders` and `public.orders`.
+pub fn table_identity(name: &str) -> String {
+    let plain = name.strip_prefix("public.").or(name.strip_prefix("main."));
+    plain.unwrap_or(name).to_ascii_lowercase()
+}
+
+/// A validated lookup.
+#[derive(Debug)]
+pub struct RowLookup {
+    /// Finds the row and reads the value.
+    pub finder: RowFinder,
+    /// The shape of the key by which it finds the row.
+    pub(crate) shape: Arc<KeyShape>,
+}
+
+impl RowLookup {
+    /// Validates a value's lookup, if it has one.
+    pub(super) fn of(value: &ValueDefinition) -> Result<Option<Arc<Self>>, String> {
+        let Some(lookup) = &value.lookup else {
+            return Ok(None);
+        };
+        for name in [&lookup.table, &lookup.by, &lookup.take] {
+            check_name(name).map_err(|problem| format!("lookup: {problem}"))?;
+        }
+        let by = vec![(lookup.by.clone(), value.from.to_string())];
+        Ok(Some(Arc::new(Self {
+            finder: RowFinder::new(lookup.table.clone(), by, Some(lookup.take.clone())),
+            shape: Arc::new(KeyShape {
+                table: table_identity(&lookup.table),
+                columns: lookup.by.to_ascii_lowercase(),
+            }),
+        })))
+    }
+
+    /// Returns the table that it searches.
+    pub fn table(&self) -> &str {
+        self.finder.key().table()
+    }
+
+    /// Returns the column by which it searches.
+    pub fn by(&self) -> &str {
+        &self.finder.key().columns().keys[0]
+    }
+
+    /// Returns the row that it would find for a value.
+    pub async fn identify(
+        &self,
+        conn: &mut Conn<'_>,
+        value: &Cell,
+        time_offset: Option<&str>,
+    ) -> Result<RowId, DbError> {
+        let speller = self.finder.key().speller(conn, time_offset).await?;
+        Ok(RowId {
+            shape: self.shape.clone(),
+            values: vec![speller.spell(0, value)],
+        })
+    }
+
+    /// Says which row a value names, for messages.
+    pub fn describe(&self, value: &Cell) -> String {
+        format!("row in {} whose {} is {value}", self.table(), self.by())
+    }
+}
+
+/// The lookup of each of some values, if it has one.
+pub(crate) type Lookups = [Option<Arc<RowLookup>>];
+
+/// Lists the checks of lookups, each with the path of its setting. `names` has the path of each value.
+pub(super) fn lookup_checks(
+    names: impl Iterator<Item = String>,
+    lookups: &Lookups,
+) -> impl Iterator<Item = (String, Checked)> {
+    names.zip(lookups).filter_map(|(name, lookup)| {
+        Some((
+            format!(".{name}.lookup"),
+            Checked::Find(lookup.as_ref()?.finder.clone()),
+        ))
+    })
+}
+
+/// The key by which an effect names a row.
+#[derive(Clone, Debug)]
+pub struct RowKey {
+    /// Its shape.
+    pub shape: Arc<KeyShape>,
+    /// Its columns, in the order of an event's values.
+    pub columns: Vec<(String, ValueDefinition)>,
+    pub(crate) lookups: Vec<Option<Arc<RowLookup>>>,
+    /// The index of each column of the shape.
+    sorted: Vec<usize>,
+    /// A write that starts with these columns, and so knows their types.
+    write: Write,
+}
+
+impl RowKey {
+    /// Validates a key. `write` must start with its columns.
+    pub(super) fn new(
+        columns: Vec<(String, ValueDefinition)>,
+        write: &Write,
+    ) -> Result<Self, String> {
+        if let Some((name, _)) = columns
+            .iter()
+            .find(|(_, value)| value.paths().any(ValuePath::is_random))
+        {
+            return Err(format!(
+                "{name}: a new UUID never finds a row; name the row by a value of the event, and fill {name} in columns, with insert_only = true"
+            ));
+        }
+        let lookups: Vec<_> = columns
+            .iter()
+            .map(|(_, value)| RowLookup::of(value))
+            .collect::<Result<_, _>>()?;
+        let mut sorted: Vec<usize> = (0..columns.len()).collect();
+        sorted.sort_by_key(|index| columns[*index].0.to_ascii_lowercase());
+        let names = sorted
+            .iter()
+            .map(|index| column_signature(&columns[*index].0, lookups[*index].as_deref()));
+        Ok(Self {
+            shape: Arc::new(KeyShape {
+                table: table_identity(write.table()),
+                columns: names.collect::<Vec<_>>().join(","),
+            }),
+            columns,
+            lookups,
+            sorted,
+            write: write.clone(),
+        })
+    }
+
+    /// Validates the `table` and `key` of an effect that has no write of its own. Also returns what finds the row.
+    pub(super) fn with_finder(
+        table: &str,
+        key: &BTreeMap<String, ValueDefinition>,
+    ) -> Result<(Self, RowFinder), String> {
+        check_name(table)?;
+        key.keys().try_for_each(|name| check_name(name))?;
+        let sources = key
+            .iter()
+            .map(|(name, value)| (name.clone(), value.from.to_string()));
+        let finder = RowFinder::new(table.to_owned(), sources.collect(), None);
+        Ok((
+            Self::new(Vec::from_iter(key.clone()), finder.key())?,
+            finder,
+        ))
+    }
+
+    /// Returns the table as the effect names it.
+    pub fn table(&self) -> &str {
+        self.write.table()
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &ValueDefinition> {
+        self.columns.iter().map(|(_, value)| value)
+    }
+
+    pub(super) fn read(&self, reader: &Reader<'_, '_>) -> Result<Vec<Cell>, Failure> {
+        read_all(
+            self.columns
+                .iter()
+                .map(|(name, value)| reader.column(name, value, false)),
+        )
+    }
+
+    pub(super) fn checks(&self) -> impl Iterator<Item = (String, Checked)> {
+        lookup_checks(
+            self.columns.iter().map(|(name, _)| format!("key.{name}")),
+            &self.lookups,
+        )
+    }
+
+    /// Identifies the row whose key starts `cells`. Returns `None` if the whole key is null, since that names no row.
+    pub async fn identify(
+        &self,
+        conn: &mut Conn<'_>,
+        cells: &[Cell],
+        time_offset: Option<&str>,
+    ) -> Result<Option<RowId>, DbError> {
+        let speller = self.write.speller(conn, time_offset).await?;
+        let mut values = Vec::with_capacity(self.sorted.len());
+        for &index in &self.sorted {
+            values.push(match &self.lookups[index] {
+                None => speller.spell(index, &cells[index]),
+                Some(lookup) => lookup
+                    .identify(conn, &cells[index], time_offset)
+                    .await?
+                    .values
+                    .remove(0),
+            });
+        }
+        let shape = self.shape.clone();
+        Ok(values
+            .iter()
+            .any(Option::is_some)
+            .then_some(RowId { shape, values }))
+    }
+
+    /// Returns the cells of a row's key, in the order of an event's values.
+    pub fn cells(&self, values: &KeyValues) -> Vec<Cell> {
+        let mut cells = vec![Cell::Null; self.sorted.len()];
+        for (index, value) in self.sorted.iter().zip(values) {
+            cells[*index] = value.clone().map_or(Cell::Null, Cell::Text);
+        }
+        cells
+    }
+
+    /// Says for each column of the shape whether it is a literal. Returns `None` if no entity can own the rows, because a
+    /// column is looked up or comes from a list.
+    pub(crate) fn constants(&self) -> Option<Vec<bool>> {
+        let is_plain = |value: &ValueDefinition| {
+            value.lookup.is_none() && !value.paths().any(ValuePath::reads_item)
+        };
+        let is_literal = |index: &usize| {
+            let from = &self.columns[*index].1.from.0;
+            matches!(
+                from[..],
+                [ValuePath::Field(FieldRef::Place(ValueSource::Literal(_)))]
+            )
+        };
+        self.values()
+            .all(is_plain)
+            .then(|| self.sorted.iter().map(is_literal).collect())
+    }
+
+    /// Returns whether it has one column, and that is read from `value`'s path. `entity_id` lists the paths of the entity's id.
+    pub(crate) fn is_read_like(&self, value: &ValueDefinition, entity_id: &[ValueSource]) -> bool {
+        let is_entity_id = |value: &ValueDefinition| match &value.from.0[..] {
+            [ValuePath::Field(FieldRef::Event(field))] => *field == EventField::EntityId,
+            [ValuePath::Field(FieldRef::Place(place))] => entity_id.contains(place),
+            _ => false,
+        };
+        matches!(&self.columns[..], [(_, own)] if own.from == value.from || (is_entity_id(own) && is_entity_id(value)))
+    }
+}
+
+/// Names a column with its lookup, as in [`KeyShape::columns`].
+pub(crate) fn column_signature(name: &str, lookup: Option<&RowLookup>) -> String {
+    let name = name.to_ascii_lowercase();
+    match lookup {
+        None => name,
+        Some(RowLookup { shape, .. }) => format!("{name}>{}.{}", shape.table, shape.columns),
+    }
+}

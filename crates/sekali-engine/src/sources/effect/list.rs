@@ -1,0 +1,345 @@
+//! An upsert with `each`, which writes one row for each element of a list, and deletes the rows that left it.
+
+use std::collections::{BTreeMap, HashMap};
+
+use std::sync::Arc;
+
+use sekali_db::error::DbError;
+use sekali_db::{Cell, Checked, Columns, Conn, Write, WriteKind};
+use sekali_model::edition::Edition;
+use sekali_model::error::Failure;
+use sekali_model::reason::Reason;
+use sekali_verify::{Json, Payloads, ValueSource};
+
+use super::key::{KeyShape, RowKey, column_signature, digest, table_identity};
+use super::row::{RowEffect, RowSettings};
+use super::value::{Found, Item, Problem, Reader, Take};
+use super::{ValueDefinition, ValuePath};
+
+/// The most elements that a list may have.
+pub const MAX_LIST_LEN: usize = 50_000;
+
+/// The rows that a list in an event stands for.
+#[derive(Debug)]
+pub struct ListEffect {
+    /// Identifies its rows among those of the table. Effects that read the same list for the same parent share it.
+    pub name: String,
+    from: ValueDefinition,
+    /// Its two possible forms: with a key that lacks the parent's columns, and with one that has them.
+    forms: [ListRows; 2],
+    /// The columns that name the parent.
+    pub parent: RowKey,
+}
+
+/// The statements for the rows of a list.
+#[derive(Debug)]
+pub struct ListRows {
+    /// The upsert of a row.
+    pub upsert: Arc<RowEffect>,
+    /// The delete of a row that left the list.
+    pub delete: Write,
+}
+
+/// The list that one event has.
+#[derive(Clone, Debug)]
+pub struct PlannedList {
+    /// The effect that writes it.
+    pub effect: Arc<ListEffect>,
+    /// The values of the parent's columns. Empty if the event has no list, which changes nothing.
+    pub parent: Vec<Cell>,
+    /// The cells of each row.
+    pub rows: Vec<Vec<Cell>>,
+    /// Whether the provider says that there are more elements.
+    pub is_cut_short: bool,
+}
+
+/// The row that a list's rows belong to.
+#[derive(Debug)]
+pub struct ParentRow {
+    /// Its table, as the database names it.
+    pub table: String,
+    /// The same columns as in `columns`, as the database names them.
+    pub names: Vec<String>,
+    /// The shape of its key.
+    pub shape: Arc<KeyShape>,
+    /// For each of the list's parent columns, the column of that key whose value it has.
+    pub columns: Vec<String>,
+}
+
+impl PlannedList {
+    /// Returns whether the event has the list.
+    pub fn is_present(&self) -> bool {
+        !self.parent.is_empty()
+    }
+}
+
+impl ListEffect {
+    pub(super) fn build(
+        from: &ValueDefinition,
+        settings: &RowSettings,
+        edition: Edition,
+    ) -> Result<Self, String> {
+        if settings.parent.is_empty() {
+            return Err("each needs parent, the column that says whose rows these are, such as parent.order_id = \"/id\"".into());
+        } else if from.lookup.is_some()
+            || from.minor_units.is_some()
+            || from.paths().any(ValuePath::reads_item)
+        {
+            return Err("each takes the path of a list, or { jq = … }".into());
+        } else if let Some(name) = reading_items(&settings.parent) {
+            return Err(format!(
+                "parent.{name}: all rows of a list have one parent, so it cannot be read from an element"
+            ));
+        } else if reading_items(&settings.key).is_none() {
+            return Err(
+                "key must tell the elements apart; read it from item:/… or item:index".into(),
+            );
+        }
+        let form = |parent_is_key| -> Result<ListRows, String> {
+            let upsert = RowEffect::build(settings, parent_is_key, edition)?;
+            let Columns {
+                table,
+                keys,
+                value_sources,
+                ..
+            } = upsert.write.columns().clone();
+            let key = Columns {
+                table,
+                keys,
+                value_sources,
+                ..Columns::default()
+            };
+            Ok(ListRows {
+                upsert: upsert.into(),
+                delete: Write::new(WriteKind::Delete, key),
+            })
+        };
+        let forms = [form(false)?, form(true)?];
+        let (parent, _) = RowKey::with_finder(forms[0].delete.table(), &settings.parent)?;
+        Ok(Self {
+            name: digest([&parent.shape.columns, &from.from.to_string()].map(|part| Some(&**part)))
+                [..12]
+                .to_owned(),
+            from: from.clone(),
+            forms,
+            parent,
+        })
+    }
+
+    /// Returns the upsert whose key lacks the parent's columns. It has the same cells as the other.
+    pub fn row(&self) -> &Arc<RowEffect> {
+        &self.forms[0].upsert
+    }
+
+    pub(super) fn forms(&self) -> &[ListRows; 2] {
+        &self.forms
+    }
+
+    /// Returns the statements whose key has these columns, as [`KeyShape::columns`] lists them.
+    pub fn form_with(&self, key: &str) -> Option<&ListRows> {
+        self.forms
+            .iter()
+            .find(|form| form.upsert.key.shape.columns == key)
+    }
+
+    /// Returns the path of the list.
+    pub fn from(&self) -> &ValueDefinition {
+        &self.from
+    }
+
+    /// Returns the statements that suit the table's unique index.
+    pub async fn rows(&self, conn: &mut Conn<'_>) -> Result<&ListRows, DbError> {
+        let [plain, with_parent] = self.forms.each_ref().map(|form| &form.upsert.write);
+        let table = plain.described_table(conn).await?;
+        Ok(&self.forms[usize::from(table.needs_parent_in_key(plain, with_parent))])
+    }
+
+    /// Returns the parent's row, as the list's lookup or foreign key names it.
+    pub async fn parent_row(&self, conn: &mut Conn<'_>) -> Result<Option<ParentRow>, DbError> {
+        let names = || self.parent.columns.iter().map(|(name, _)| name);
+        let (table, pairs) = match names()
+            .zip(&self.parent.lookups)
+            .find_map(|(name, lookup)| Some((name, lookup.as_ref()?)))
+        {
+            Some((name, lookup)) => (
+                lookup.table().to_owned(),
+                vec![(name.clone(), lookup.by().to_owned())],
+            ),
+            None => {
+                let table = self.row().write.described_table(conn).await?;
+                let is_parent = |own: &String| names().any(|name| name.eq_ignore_ascii_case(own));
+                let keys = table
+                    .foreign_keys
+                    .iter()
+                    .filter(|key| key.columns.iter().all(|(own, _)| is_parent(own)));
+                let Some(key) = keys.max_by_key(|key| key.columns.len()) else {
+                    return Ok(None);
+                };
+                (key.parent.clone(), key.columns.clone())
+            }
+        };
+        // A further column, such as a tenant, is taken to have the same name in the parent's table.
+        let theirs = |name: &String| {
+            let pair = pairs.iter().find(|(own, _)| own.eq_ignore_ascii_case(name));
+            pair.map_or(name, |(_, theirs)| theirs).clone()
+        };
+        let names: Vec<String> = names().map(theirs).collect();
+        let columns: Vec<String> = names.iter().map(|name| name.to_ascii_lowercase()).collect();
+        let mut sorted = columns.clone();
+        sorted.sort();
+        let shape = Arc::new(KeyShape {
+            table: table_identity(&table),
+            columns: sorted.join(","),
+        });
+        Ok(Some(ParentRow {
+            table,
+            names,
+            shape,
+            columns,
+        }))
+    }
+
+    /// Lists the parent's columns, each with its signature in a key.
+    pub(crate) fn parent_columns(&self) -> impl Iterator<Item = (&str, String)> {
+        let columns = self.parent.columns.iter().zip(&self.parent.lookups);
+        columns.map(|((name, _), lookup)| (&**name, column_signature(name, lookup.as_deref())))
+    }
+
+    pub(super) fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, Checked)> {
+        let writes = self.forms.each_ref().map(|form| form.upsert.write.clone());
+        let rows = Checked::List(Box::new(writes), self.row().samples(payloads));
+        [(String::new(), rows)]
+            .into_iter()
+            .chain(self.row().lookup_checks())
+            .collect()
+    }
+
+    pub(super) fn plan(self: &Arc<Self>, reader: &Reader<'_, '_>) -> Result<PlannedList, Failure> {
+        let mut planned = PlannedList {
+            effect: self.clone(),
+            parent: Vec::new(),
+            rows: Vec::new(),
+            is_cut_short: false,
+        };
+        let found = reader.first(
+            &self.from.from,
+            Rows {
+                effect: self,
+                reader,
+            },
+        );
+        if let Found::Value(rows) = found.map_err(|problem| problem.of("each", &self.from.from))? {
+            planned.parent = self.read_parent(reader)?;
+            planned.rows = rows?;
+            planned.is_cut_short = self.is_cut_short(reader);
+        }
+        Ok(planned)
+    }
+
+    fn read_parent(&self, reader: &Reader<'_, '_>) -> Result<Vec<Cell>, Failure> {
+        let cells = self.parent.read(reader)?;
+        match self
+            .parent
+            .columns
+            .iter()
+            .zip(&cells)
+            .find(|(_, cell)| **cell == Cell::Null)
+        {
+            None => Ok(cells),
+            Some(((name, value), _)) => Err(Failure {
+                reason: Reason::FieldMissing,
+                message: format!(
+                    "parent {name}: the value at {} is null, so the rows would belong to nothing",
+                    value.from
+                ),
+                is_permanent: true,
+                retry_after: None,
+            }),
+        }
+    }
+
+    fn read_rows(
+        &self,
+        reader: &Reader<'_, '_>,
+        list: &Json<'_>,
+        elements: &[Json<'_>],
+    ) -> Result<Vec<Vec<Cell>>, Failure> {
+        let mut outputs = HashMap::new();
+        for (name, column) in self.row().columns.iter().filter(|_| !elements.is_empty()) {
+            for path in column.value.paths() {
+                if let ValuePath::Jq(computed) = path {
+                    let failed = |error| {
+                        Problem::from(error).of(&format!("column {name}"), &column.value.from)
+                    };
+                    outputs.insert(
+                        computed.text(),
+                        computed
+                            .run(&reader.document(), Some(list))
+                            .map_err(failed)?,
+                    );
+                }
+            }
+        }
+        let read = |(index, json)| {
+            let item = Some(Item {
+                index,
+                json,
+                outputs: &outputs,
+            });
+            self.row()
+                .read(&Reader { item, ..*reader })
+                .map_err(|failure| Failure {
+                    message: format!("element {index} of {}: {}", self.from.from, failure.message),
+                    ..failure
+                })
+        };
+        elements.iter().enumerate().map(read).collect()
+    }
+
+    /// Returns whether the object around the list has `"has_more": true`, as Stripe's have.
+    fn is_cut_short(&self, reader: &Reader<'_, '_>) -> bool {
+        let view = &reader.lookup.view;
+        let mut places = self.from.from.0.iter().filter_map(ValuePath::place);
+        let list = places.find(|place| matches!(view.json_at(place), Ok(Some(Json::Array(_)))));
+        let flag = list.and_then(|list| {
+            format!("{}/has_more", list.to_string().rsplit_once('/')?.0)
+                .parse::<ValueSource>()
+                .ok()
+        });
+        flag.is_some_and(|flag| matches!(view.json_at(&flag), Ok(Some(Json::Bool(true)))))
+    }
+}
+
+fn reading_items(values: &BTreeMap<String, ValueDefinition>) -> Option<&String> {
+    let mut values = values.iter();
+    values.find_map(|(name, value)| value.paths().any(ValuePath::reads_item).then_some(name))
+}
+
+/// Takes a list as its rows.
+#[derive(Clone, Copy)]
+struct Rows<'r, 'a> {
+    effect: &'r ListEffect,
+    reader: &'r Reader<'r, 'a>,
+}
+
+impl Take<Result<Vec<Vec<Cell>>, Failure>> for Rows<'_, '_> {
+    fn json(self, json: &Json<'_>) -> Result<Result<Vec<Vec<Cell>>, Failure>, Problem> {
+        match json {
+            Json::Array(elements) if elements.len() <= MAX_LIST_LEN => {
+                Ok(self.effect.read_rows(self.reader, json, elements))
+            }
+            Json::Array(elements) => Err(Problem::invalid(format!(
+                "the list has {} elements, and at most {MAX_LIST_LEN} are allowed",
+                elements.len()
+            ))),
+            other => self.cell(Cell::from_json(other).ok_or(Reason::FieldInvalid)?),
+        }
+    }
+
+    fn cell(self, cell: Cell) -> Result<Result<Vec<Vec<Cell>>, Failure>, Problem> {
+        Err(Problem::invalid(format!(
+            "{} has {cell}, which is not a list",
+            self.effect.from.from
+        )))
+    }
+}

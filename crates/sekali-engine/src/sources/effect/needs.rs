@@ -1,0 +1,176 @@
+//! Refuses effects that would wait for ever: for a row that their own event creates later, or for each other.
+
+use std::collections::BTreeSet;
+
+use sekali_db::error::{Error, Result};
+use sekali_db::{ChangeKind, is_same_table};
+use sekali_verify::ValueSource;
+
+use super::row::NoRow;
+use super::{Effect, EffectAction, ValueDefinition};
+
+/// The effects of one source.
+pub(crate) struct SourceEffects<'s> {
+    pub(crate) id: &'s str,
+    pub(crate) effects: &'s [Effect],
+    /// The paths of the entity's id.
+    pub(crate) entity_id: &'s [ValueSource],
+}
+
+/// The effects that run together for some events, each with its index. If one of them waits, they all do.
+struct EventKind<'s> {
+    source: &'s SourceEffects<'s>,
+    effects: Vec<(usize, &'s Effect)>,
+}
+
+/// Checks the effects of all sources.
+pub(crate) fn check_needs(sources: &[SourceEffects<'_>]) -> Result<()> {
+    let mut blocked: Vec<EventKind<'_>> = sources.iter().flat_map(event_kinds).collect();
+    blocked.iter().try_for_each(EventKind::check_sequence)?;
+    // A table that no effect creates rows in is filled by the application.
+    let mut pending: BTreeSet<&str> = blocked.iter().flat_map(EventKind::created).collect();
+    while let Some(index) = blocked
+        .iter()
+        .position(|kind| kind.first_unmet(&pending).is_none())
+    {
+        let created: Vec<&str> = blocked.swap_remove(index).created().collect();
+        pending.retain(|table| !created.iter().any(|own| is_same_table(own, table)));
+    }
+    // Other events may wait behind the cycle. The first that creates a missing row is named.
+    let mut waits = blocked
+        .iter()
+        .filter(|kind| kind.created().any(|table| pending.contains(table)))
+        .filter_map(|kind| Some((kind, kind.first_unmet(&pending)?)));
+    let Some((kind, (index, effect, table))) = waits.next() else {
+        return Ok(());
+    };
+    let others: BTreeSet<String> = waits
+        .filter(|(_, (_, other, _))| !std::ptr::eq(*other, effect))
+        .map(|(_, (_, effect, table))| format!(", and {} for one in {table}", effect.name()))
+        .collect();
+    let problem = format!(
+        "{} waits for a row in {table}{}, so none of these events is ever applied; keep the lookup in one direction only",
+        effect.name(),
+        String::from_iter(others)
+    );
+    Err(kind.error(index, problem))
+}
+
+/// Lists a kind for each type and condition that an effect names.
+fn event_kinds<'s>(source: &'s SourceEffects<'s>) -> Vec<EventKind<'s>> {
+    let mut kinds = Vec::new();
+    for effect in source.effects {
+        let any = effect.when.is_empty().then_some("*");
+        for pattern in effect.when.iter().map(String::as_str).chain(any) {
+            let runs_too = |(_, other): &(usize, &Effect)| {
+                other.matches(pattern)
+                    && other
+                        .condition()
+                        .is_none_or(|own| Some(own) == effect.condition())
+            };
+            let effects = source.effects.iter().enumerate().filter(runs_too).collect();
+            kinds.push(EventKind { source, effects });
+        }
+    }
+    kinds
+}
+
+impl<'s> EventKind<'s> {
+    fn created(&self) -> impl Iterator<Item = &'s str> {
+        self.effects.iter().flat_map(|(_, effect)| created(effect))
+    }
+
+    /// Finds the first effect that needs a row in one of these tables. A table that the event writes itself does not count,
+    /// because its rows may form a tree.
+    fn first_unmet(&self, pending: &BTreeSet<&str>) -> Option<(usize, &'s Effect, &'s str)> {
+        self.effects.iter().find_map(|(index, effect)| {
+            let (table, _) = needed(effect).into_iter().find(|(table, _)| {
+                let is_it = |other: &str| is_same_table(other, table);
+                pending.iter().copied().any(is_it) && !self.created().any(is_it)
+            })?;
+            Some((*index, *effect, table))
+        })
+    }
+
+    /// Refuses an effect that needs the very row that only a later one creates.
+    fn check_sequence(&self) -> Result<()> {
+        for (place, (index, effect)) in self.effects.iter().enumerate() {
+            for (table, value) in needed(effect) {
+                let creates_it = |(_, other): &&(usize, &Effect)| {
+                    other.row().is_some_and(|row| {
+                        row.write.kind().inserts()
+                            && is_same_table(row.write.table(), table)
+                            && value.is_some_and(|value| {
+                                row.key.is_read_like(value, self.source.entity_id)
+                            })
+                    })
+                };
+                if let Some((first, creator)) = self.effects.iter().find(creates_it)
+                    && self.effects[..place]
+                        .iter()
+                        .all(|(earlier, _)| earlier != first)
+                {
+                    let problem = format!(
+                        "{} needs the row in {table} that {} creates only afterwards, so the event would wait for itself; write \
+                         the effect that creates the row first",
+                        effect.name(),
+                        creator.name()
+                    );
+                    return Err(self.error(*index, problem));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn error(&self, index: usize, problem: String) -> Error {
+        Error::config(
+            format!("source.{}.effect[{index}]", self.source.id),
+            problem,
+        )
+    }
+}
+
+/// Lists the tables in which an effect may create rows.
+fn created(effect: &Effect) -> Vec<&str> {
+    let row = effect.any_row().filter(|row| row.write.kind().inserts());
+    let changes = effect
+        .all_statements()
+        .flat_map(|statements| statements.changes());
+    let inserts = changes.filter(|change| change.kind == ChangeKind::Insert);
+    row.map(|row| row.write.table())
+        .into_iter()
+        .chain(inserts.map(|change| &*change.table))
+        .collect()
+}
+
+/// Lists the tables in which an effect waits for a row, each with the value that names the row if that is one value.
+fn needed(effect: &Effect) -> Vec<(&str, Option<&ValueDefinition>)> {
+    let values = effect.values().into_iter();
+    let mut needed: Vec<_> = values
+        .filter_map(|value| Some((&*value.lookup.as_ref()?.table, Some(value))))
+        .collect();
+    let waits = match effect.action() {
+        EffectAction::Row(row) => {
+            row.write.kind() == sekali_db::WriteKind::Update && row.no_row == NoRow::Wait
+        }
+        EffectAction::Statements(statements) => statements.no_row == Some(NoRow::Wait),
+        EffectAction::List(_)
+        | EffectAction::Transition(_)
+        | EffectAction::Message(_)
+        | EffectAction::Handler(_) => false,
+    };
+    if waits && let Some(key) = effect.key() {
+        needed.push((
+            key.table(),
+            key.values().next().filter(|_| key.columns.len() == 1),
+        ));
+    } else if waits
+        && let Some(change) = effect
+            .statements()
+            .and_then(|sql| sql.all().first()?.changes()?.first())
+    {
+        needed.push((&change.table, None));
+    }
+    needed
+}

@@ -1,0 +1,167 @@
+//! Finds effects that are valid, but that may write wrong rows. It needs no database.
+
+use sekali_db::ChangeKind;
+use sekali_model::order::EffectOrder;
+use sekali_model::order::row::RowChange;
+use sekali_model::warning::{Warning, WarningCode};
+
+use super::row::NoRow;
+use super::{Effect, Statements};
+
+/// How to choose `order`. It follows the words "has no order".
+pub(super) const ORDER_ADVICE: &str = "write order = \"none\" if it must run for every event, as a ledger's `set credits = credits + :amount` \
+    must, or order = \"latest_wins\" if a late event must not undo a newer one, as with `set status = :status`";
+
+/// How to choose `no_row`.
+pub(super) const NO_ROW_ADVICE: &str = "write no_row = \"wait\" if the row may still come, as a customer may after its purchase, or \
+    no_row = \"skip\" if there may be nothing to change, as with `delete from items where order_id = :order`";
+
+impl Effect {
+    /// Lists the risks of this effect alone.
+    #[doc(hidden)]
+    pub fn risks(&self) -> Vec<Warning> {
+        let mut risks = Vec::new();
+        let mut warn = |code, message: String| {
+            risks.push(Warning::new(code, format!("{} {message}", self.name)).about(&self.name))
+        };
+        let adds = self
+            .statements()
+            .is_some_and(|sql| sql.changes().any(|change| change.adds_to_a_column));
+        if self.order == EffectOrder::LatestWins && (adds || self.transition().is_some()) {
+            let loss = if adds {
+                ", and what they would add is lost"
+            } else {
+                ""
+            };
+            warn(
+                WarningCode::LateEventSkipped,
+                format!("has order = \"latest_wins\", so late events skip this effect{loss}"),
+            );
+        }
+        let Some(statements) = self.statements() else {
+            return risks;
+        };
+        if !self.has_written_order {
+            warn(
+                WarningCode::ImplicitOrder,
+                format!("has no order, so it also runs for late events; {ORDER_ADVICE}"),
+            );
+        }
+        if statements.lacks_no_row() {
+            warn(
+                WarningCode::ImplicitNoRow,
+                format!("has no no_row, so it is lost if it finds no row; {NO_ROW_ADVICE}"),
+            );
+        }
+        let first = statements
+            .all()
+            .first()
+            .and_then(|sql| sql.changes())
+            .unwrap_or_default();
+        if statements.no_row == Some(NoRow::Wait)
+            && statements.row.is_none()
+            && first.iter().any(|change| change.guards_itself)
+        {
+            let message = "waits if its first statement changes no row, but that statement's condition reads a column that it sets. A \
+                repeated notice would wait, and run again once the column changes; add table and key, so that it waits only for a missing row";
+            warn(WarningCode::GuardedWait, message.to_owned());
+        }
+        risks
+    }
+}
+
+impl Statements {
+    /// Returns whether it matters what a missing row means, and the configuration does not say.
+    pub(super) fn lacks_no_row(&self) -> bool {
+        self.no_row.is_none() && self.starts_with_existing_row()
+    }
+}
+
+/// Finds a column that two effects write through different keys. `is_same_source` says whether they belong to one source.
+pub(crate) fn between(one: &Effect, other: &Effect, is_same_source: bool) -> Option<Warning> {
+    different_keys(one, other).or_else(|| overlapping(one, other).filter(|_| is_same_source))
+}
+
+fn different_keys(one: &Effect, other: &Effect) -> Option<Warning> {
+    let (own_key, other_key) = one.key().zip(other.key())?;
+    let shapes = |effect: &Effect| match effect.list() {
+        Some(list) => list
+            .forms()
+            .iter()
+            .map(|form| form.upsert.key.shape.clone())
+            .collect(),
+        None => Vec::from_iter(effect.key().map(|key| key.shape.clone())),
+    };
+    if own_key.shape.table != other_key.shape.table
+        || shapes(one)
+            .iter()
+            .any(|shape| shapes(other).contains(shape))
+    {
+        return None;
+    }
+    let subject = match (written(one)?, written(other)?) {
+        (Some(own), Some(theirs)) => format!(
+            ".{}",
+            own.into_iter().find(|column| theirs.contains(column))?
+        ),
+        _ => String::new(),
+    };
+    let message = format!(
+        "{} and {} write {}{subject} through different keys ({}, and {}), so a late event of another entity can overwrite a newer \
+         one; give both the same key",
+        one.name,
+        other.name,
+        own_key.table(),
+        own_key.shape.columns,
+        other_key.shape.columns
+    );
+    Some(Warning::new(WarningCode::DifferentKeys, message).about(&other.name))
+}
+
+/// Lists the columns that an effect sets in the row that it names, if their order matters. The inner `None` stands for all.
+fn written(effect: &Effect) -> Option<Option<Vec<String>>> {
+    if let Some(row) = effect.any_row() {
+        let columns = row.ordered_columns().map(str::to_ascii_lowercase);
+        return Some((!row.write.kind().deletes()).then(|| columns.collect()));
+    } else if let Some(state) = effect
+        .transition()
+        .and_then(|transition| transition.column.as_ref())
+    {
+        return Some(Some(vec![state.column().to_ascii_lowercase()]));
+    }
+    let (_, write) = effect.statements()?.keyed_write()?;
+    Some((write.change == RowChange::Update).then_some(write.columns))
+}
+
+/// Finds two ordered statements of which one is skipped as a whole although the other sets only some of its columns.
+fn overlapping(one: &Effect, other: &Effect) -> Option<Warning> {
+    let columns = |effect: &Effect| -> Option<Vec<String>> {
+        let statements = effect
+            .statements()
+            .filter(|_| effect.order == EffectOrder::LatestWins)?;
+        let updates = statements
+            .changes()
+            .filter_map(|change| match &change.kind {
+                ChangeKind::Update(columns) => Some(
+                    columns
+                        .iter()
+                        .map(|column| format!("{}.{column}", change.table)),
+                ),
+                ChangeKind::Insert | ChangeKind::Delete => None,
+            });
+        (statements.compares_columns || statements.row.is_some())
+            .then(|| updates.flatten().collect())
+    };
+    let (own, theirs) = (columns(one)?, columns(other)?);
+    let shared = own.iter().find(|column| theirs.contains(column))?;
+    let lost = own
+        .iter()
+        .chain(&theirs)
+        .find(|column| !own.contains(column) || !theirs.contains(column))?;
+    let message = format!(
+        "{} and {} both set {shared}, but only one sets {lost}, so a late event that is skipped loses that value; use kind = \"update\", \
+         which decides column by column, or split the statements",
+        one.name, other.name
+    );
+    Some(Warning::new(WarningCode::OverlappingStatements, message).about(&other.name))
+}

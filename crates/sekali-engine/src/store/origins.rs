@@ -1,0 +1,230 @@
+//! The stored order of shared rows and of lists, and the owners of tables.
+//!
+//! Workers lock entities first, and then these entries, each in key order.
+
+use std::collections::HashMap;
+
+use sekali_db::error::{DbError, DbErrorKind, Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select, Update};
+use sekali_db::{Conn, Kind, Value};
+use sekali_model::event::EntityKey;
+
+use super::entities::columns;
+
+/// The key of an entry: a table, and the digest of a row's key or of a list's parent.
+pub(crate) type OriginsKey = (String, String);
+
+const fn by_key() -> Select {
+    Select::new(
+        "origins",
+        "webhook_origins",
+        "table_name = {0} and row_key = {1}",
+        &[Kind::Key, Kind::Key],
+    )
+}
+
+static MISSING: Insert = Insert::new(
+    "webhook_origins",
+    &[
+        ("table_name", Kind::Key),
+        ("row_key", Kind::Key),
+        ("updated_at", Kind::Int),
+    ],
+    OnConflict::Ignore,
+);
+
+/// Locks and reads entries, creating the missing ones first. Returns the JSON of each that has any, by its index in `keys`,
+/// which must be sorted.
+pub(crate) async fn lock_origins(
+    conn: &mut Conn<'_>,
+    keys: &[&OriginsKey],
+    now_ms: i64,
+) -> Result<HashMap<usize, Option<String>>> {
+    static LOCK: Select = by_key().locking();
+    let found = select(conn, &LOCK, keys).await?;
+    // SQLite has one writer, so nothing has to exist to be locked.
+    if found.len() == keys.len() || conn.is_local() {
+        return Ok(found);
+    }
+    let mut rows = Rows::with_capacity(3, keys.len() - found.len());
+    for (_, (table, key)) in keys
+        .iter()
+        .enumerate()
+        .filter(|(index, _)| !found.contains_key(index))
+    {
+        rows.push([Value::Text(table), Value::Text(key), now_ms.into()]);
+    }
+    let inserted = conn
+        .change(BulkWrite::insert(&MISSING, rows))
+        .await
+        .step("create the origins of rows")?;
+    if conn.reports_new_rows() && inserted == (keys.len() - found.len()) as u64 {
+        return Ok(found);
+    }
+    // Another worker may have created some meanwhile.
+    select(conn, &LOCK, keys).await
+}
+
+/// Reads an entry without locking or creating it.
+pub(crate) async fn read_origins(conn: &mut Conn<'_>, key: &OriginsKey) -> Result<Option<String>> {
+    static READ: Select = by_key();
+    Ok(select(conn, &READ, &[key]).await?.remove(&0).flatten())
+}
+
+async fn select(
+    conn: &mut Conn<'_>,
+    query: &'static Select,
+    keys: &[&OriginsKey],
+) -> Result<HashMap<usize, Option<String>>> {
+    if keys.is_empty() {
+        return Ok(HashMap::new());
+    }
+    let mut rows = Rows::with_capacity(2, keys.len());
+    for (table, key) in keys {
+        rows.push([Value::Text(table), Value::Text(key)]);
+    }
+    let found = conn.select_all(query, &rows, |index, row| Ok((index, row.get("origins")?)));
+    Ok(found
+        .await
+        .step("read the origins of rows")?
+        .into_iter()
+        .collect())
+}
+
+static SAVE: Insert = Insert::new(
+    "webhook_origins",
+    &[
+        ("table_name", Kind::Key),
+        ("row_key", Kind::Key),
+        ("origins", Kind::Text),
+        ("updated_at", Kind::Int),
+    ],
+    OnConflict::Update {
+        key: "table_name, row_key",
+        columns: &["origins", "updated_at"],
+    },
+);
+
+/// An entry with its new JSON.
+pub(crate) type ChangedOrigins<'k> = (&'k OriginsKey, String);
+
+/// Builds the write that saves entries.
+pub(crate) fn save<'c>(changed: &'c [ChangedOrigins<'_>], now_ms: i64) -> BulkWrite<'c> {
+    let mut rows = Rows::with_capacity(4, changed.len());
+    for ((table, key), json) in changed {
+        rows.push([
+            Value::Text(table),
+            Value::Text(key),
+            Value::Text(json),
+            now_ms.into(),
+        ]);
+    }
+    BulkWrite::insert(&SAVE, rows)
+}
+
+/// Records that the own rows of these locked entities now have entries.
+pub(crate) async fn mark_shared(
+    conn: &mut Conn<'_>,
+    entities: &[EntityKey],
+    now_ms: i64,
+) -> Result<()> {
+    static MARK: Update = Update::new(
+        "webhook_entities",
+        "shared_at = {4}",
+        "source = {0} and scope = {1} and entity_type = {2} and entity_id = {3}",
+        &[Kind::Key, Kind::Key, Kind::Key, Kind::Key, Kind::Int],
+    );
+    let mut rows = Rows::with_capacity(5, entities.len());
+    for entity in entities {
+        rows.push_both(columns(entity), [now_ms.into()]);
+    }
+    conn.change(BulkWrite::update(&MARK, rows))
+        .await
+        .step("share the rows of entities")
+        .map(drop)
+}
+
+/// Reads a table's owner as JSON. The outer `None` means that no event has decided yet.
+pub(crate) async fn read_owner(
+    conn: &mut Conn<'_>,
+    (table, key): &OriginsKey,
+) -> Result<Option<Option<String>>> {
+    const OWNER: &str =
+        "select owner from webhook_row_owners where table_name = ? and key_columns = ?";
+    conn.query_value(OWNER, &[Value::Text(table), Value::Text(key)])
+        .await
+        .step("read the owner of a table")
+}
+
+/// Stores a table's owner unless it has one, and returns the one that counts.
+pub(crate) async fn claim_owner(
+    conn: &mut Conn<'_>,
+    key: &OriginsKey,
+    owner: Option<&str>,
+) -> Result<Option<String>> {
+    const STEP: &str = "store the owner of a table";
+    static CLAIM: Insert = Insert::new(
+        "webhook_row_owners",
+        &[
+            ("table_name", Kind::Key),
+            ("key_columns", Kind::Key),
+            ("owner", Kind::Text),
+        ],
+        OnConflict::Ignore,
+    );
+    let mut rows = Rows::with_capacity(3, 1);
+    rows.push([Value::Text(&key.0), Value::Text(&key.1), owner.into()]);
+    conn.change(BulkWrite::insert(&CLAIM, rows))
+        .await
+        .step(STEP)?;
+    // On MySQL, the row of another worker may not be visible yet. The transaction then runs again.
+    read_owner(conn, key)
+        .await?
+        .ok_or(DbError::Broken)
+        .step(STEP)
+}
+
+/// Returns whether the role may keep the order of rows. One that has the grants of 0.1.1 may not.
+pub async fn may_order_rows(conn: &mut Conn<'_>) -> Result<bool> {
+    const STEP: &str = "check the grants for the order of rows";
+    const ON_POSTGRES: &str = "select 1 where has_column_privilege('webhook_entities', 'shared_at', 'update') and not exists ( \
+        select from (values ('webhook_origins', 'select'), ('webhook_origins', 'insert'), ('webhook_origins', 'update'), \
+        ('webhook_row_owners', 'select'), ('webhook_row_owners', 'insert')) g (name, what) where not has_table_privilege(name, what))";
+    const ON_MYSQL: [&str; 2] = [
+        "insert into webhook_origins select * from webhook_origins o where false on duplicate key update origins = o.origins",
+        "insert into webhook_row_owners select * from webhook_row_owners o where false on duplicate key update owner = o.owner",
+    ];
+    match conn {
+        Conn::Sqlite { .. } => Ok(true),
+        Conn::Postgres { .. } => Ok(conn
+            .fetch_one(ON_POSTGRES, &[], |_| Ok(()))
+            .await
+            .step(STEP)?
+            .is_some()),
+        Conn::MySql { .. } => match conn.script(&ON_MYSQL.join(";")).await {
+            Err(error) if error.kind() == DbErrorKind::Forbidden => Ok(false),
+            result => result.map(|()| true).step(STEP),
+        },
+    }
+}
+
+/// Returns whether an operator has redriven or replayed an event.
+pub(crate) async fn was_requeued(conn: &mut Conn<'_>, seq: i64) -> Result<bool> {
+    const NOTE: &str = "select 1 from webhook_attempts where inbox_seq = ? and reason in ('redriven', 'replayed') limit 1";
+    let found = conn.fetch_one(NOTE, &[seq.into()], |_| Ok(())).await;
+    Ok(found.step("read the attempts of an event")?.is_some())
+}
+
+/// Returns the number of an entity's event, and when it was admitted.
+pub(crate) async fn find_admission(
+    conn: &mut Conn<'_>,
+    key: &EntityKey,
+    event_id: &str,
+) -> Result<Option<(i64, i64)>> {
+    const BY_ID: &str = "select seq, received_at from webhook_inbox where source = ? and scope = ? and event_id = ?";
+    let id = [&*key.source, &key.scope, event_id].map(Value::Text);
+    let found = conn.query_one(BY_ID, &id, |row| {
+        Ok((row.get("seq")?, row.get("received_at")?))
+    });
+    found.await.step("find an event by its id")
+}

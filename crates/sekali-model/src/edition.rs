@@ -1,0 +1,29 @@
+//! Editions: one line in a configuration that chooses the defaults which older files could not be given.
+
+use serde::Deserialize;
+
+/// A set of defaults. An explicit setting always wins over it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(try_from = "i64")]
+#[non_exhaustive]
+pub enum Edition {
+    /// The defaults of a file without `edition`.
+    #[default]
+    First = 1,
+    /// The safe defaults. An `sql` effect must say how it is ordered, and what a missing row means.
+    Second,
+}
+
+impl TryFrom<i64> for Edition {
+    type Error = String;
+
+    fn try_from(number: i64) -> Result<Self, String> {
+        match number {
+            1 => Ok(Self::First),
+            2 => Ok(Self::Second),
+            _ => Err(format!(
+                "this version of Sekali knows no edition {number}; write edition = 2"
+            )),
+        }
+    }
+}

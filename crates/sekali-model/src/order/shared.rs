@@ -1,0 +1,230 @@
+//! The stored order of a row that is not one entity's own, and of a parent's list of rows. Pure.
+//!
+//! Each origin names its entity, because events of any entity and source may write such a row.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::row::RowOrigins;
+use super::{EqualVersion, Position, RULES, Standing, compare};
+use crate::event::EntityKey;
+
+/// An event that wrote a row, with all that is needed to order it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(from = "StoredOrigin", into = "StoredOrigin")]
+pub struct Origin {
+    /// Its entity. The id is empty if the source maps none.
+    pub entity: EntityKey,
+    /// Its position among that entity's events.
+    pub position: Position,
+    /// Its number in the inbox, or 0 if that is unknown.
+    pub seq: i64,
+    /// When it happened, or else when it was admitted, in nanoseconds UTC.
+    pub time: i64,
+    /// When its entity was last reset before it was applied.
+    pub epoch: Option<i64>,
+}
+
+impl Origin {
+    /// Returns whether both are the same event.
+    pub fn is(&self, other: &Self) -> bool {
+        let [one, other] = [self, other].map(|origin| {
+            (
+                &origin.position.event_id,
+                &origin.entity.source,
+                &origin.entity.scope,
+            )
+        });
+        one == other
+    }
+
+    /// Returns whether both events are about one entity.
+    pub fn has_entity_of(&self, other: &Self) -> bool {
+        !self.entity.entity_id.is_empty() && self.entity == other.entity
+    }
+
+    /// Returns whether it is newer than an event of another entity: by time, then by source, tenant and entity.
+    pub fn is_later_than(&self, other: &Self) -> bool {
+        (self.time, &self.entity, self.seq) > (other.time, &other.entity, other.seq)
+    }
+
+    /// Returns whether it is newer than any other event. It reads no payload, so the arrival breaks a tie within an entity.
+    pub fn is_after(&self, other: &Self) -> bool {
+        if self.is(other) {
+            return false;
+        } else if !self.has_entity_of(other) {
+            return self.is_later_than(other);
+        }
+        let (own, theirs) = (&self.position, &other.position);
+        if self.epoch != other.epoch {
+            self.epoch > other.epoch
+        } else if !own.is_placed() || super::is_tied(RULES, own, theirs, EqualVersion::TieBreak) {
+            theirs.is_placed() == own.is_placed() && self.seq > other.seq
+        } else {
+            compare(RULES, own, Some(theirs), EqualVersion::TieBreak) == Standing::Newer
+        }
+    }
+}
+
+/// The entity's key, the position, then `seq`, `time` and `epoch`.
+#[derive(Serialize, Deserialize)]
+struct StoredOrigin(
+    [String; 4],
+    (Option<i64>, Option<i64>, i64, String),
+    i64,
+    i64,
+    Option<i64>,
+);
+
+impl From<Origin> for StoredOrigin {
+    fn from(origin: Origin) -> Self {
+        let (key, at) = (origin.entity, origin.position);
+        Self(
+            [
+                key.source.to_string(),
+                key.scope,
+                key.entity_type,
+                key.entity_id,
+            ],
+            (at.version, at.occurred_at, at.rank, at.event_id),
+            origin.seq,
+            origin.time,
+            origin.epoch,
+        )
+    }
+}
+
+impl From<StoredOrigin> for Origin {
+    fn from(StoredOrigin(key, at, seq, time, epoch): StoredOrigin) -> Self {
+        let ([source, scope, entity_type, entity_id], (version, occurred_at, rank, event_id)) =
+            (key, at);
+        Self {
+            entity: EntityKey {
+                source: source.into(),
+                scope,
+                entity_type,
+                entity_id,
+            },
+            position: Position {
+                version,
+                occurred_at,
+                rank,
+                event_id,
+            },
+            seq,
+            time,
+            epoch,
+        }
+    }
+}
+
+/// What is known about a shared row.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SharedRow {
+    /// The events that gave it its values.
+    pub origins: RowOrigins<Arc<Origin>>,
+    /// The numbers of events that wait to write it. A new row may take values from them.
+    pub waiting: BTreeSet<i64>,
+    /// Its place in lists, if its table has any.
+    pub child: Child,
+}
+
+/// A row's place in its parent's list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Child {
+    /// The name of the `each` that wrote it, if one did.
+    pub list: Option<String>,
+    /// A digest of the value of each column that names a parent.
+    pub parents: BTreeMap<String, String>,
+    /// Whether it is absent because a newer list lacks it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_left: bool,
+}
+
+/// The JSON of a [`SharedRow`]. Origins are indexes into `events`.
+#[derive(Serialize, Deserialize)]
+struct StoredRow {
+    events: Vec<Origin>,
+    row: RowOrigins<usize>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    waiting: BTreeSet<i64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    child: Option<Child>,
+}
+
+impl SharedRow {
+    /// Decodes a row. Text that cannot be read counts as a row that no event wrote.
+    pub fn decode(json: &str) -> Self {
+        let Ok(stored) = serde_json::from_str::<StoredRow>(json) else {
+            return Self::default();
+        };
+        let events: Vec<_> = stored.events.into_iter().map(Arc::new).collect();
+        Self {
+            origins: stored.row.map(|index| events.get(*index).cloned()),
+            waiting: stored.waiting,
+            child: stored.child.unwrap_or_default(),
+        }
+    }
+
+    /// Encodes it for `webhook_origins.origins`.
+    pub fn encode(&self) -> String {
+        let mut events: Vec<Origin> = Vec::new();
+        let row = self.origins.map(|origin| {
+            let known = events.iter().position(|known| *known == **origin);
+            known.or_else(|| {
+                events.push(Origin::clone(origin));
+                Some(events.len() - 1)
+            })
+        });
+        let stored = StoredRow {
+            events,
+            row,
+            waiting: self.waiting.clone(),
+            child: (self.child != Child::default()).then(|| self.child.clone()),
+        };
+        serde_json::to_string(&stored).unwrap_or_default()
+    }
+}
+
+/// The values of a row's key, each in the one spelling of its column's type.
+pub type KeyValues = Vec<Option<String>>;
+
+/// What is known about the rows of one parent.
+///
+/// A row that a list wrote exists as long as its newest upsert is not older than `newest`. If that list had the row, it is
+/// that upsert itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharedList {
+    /// The newest event that had the whole list, or that deleted the parent.
+    pub newest: Option<Origin>,
+    /// The columns of the keys in `rows`.
+    pub key: String,
+    /// The keys of the rows that a newer list may have to delete.
+    pub rows: BTreeSet<KeyValues>,
+}
+
+impl SharedList {
+    /// Remembers or forgets a row. `key` has the columns of its key.
+    pub fn place(&mut self, key: &str, values: &KeyValues, is_member: bool) {
+        if self.key != key {
+            (self.key, self.rows) = (key.to_owned(), BTreeSet::new());
+        }
+        if is_member {
+            self.rows.insert(values.clone());
+        } else {
+            self.rows.remove(values);
+        }
+    }
+
+    /// Decodes a list. Text that cannot be read counts as a list that no event had.
+    pub fn decode(json: &str) -> Self {
+        serde_json::from_str(json).unwrap_or_default()
+    }
+
+    /// Encodes it for `webhook_origins.origins`.
+    pub fn encode(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default()
+    }
+}

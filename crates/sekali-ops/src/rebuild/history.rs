@@ -1,0 +1,286 @@
+//! The stored events that one transaction of a rebuild has read, and their order.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use sekali_db::error::Result;
+use sekali_db::{Conn, Transaction as _};
+use sekali_engine::apply::stored::{Ledger, TableEvent, may_write, origin_at};
+use sekali_engine::sources::source::Source;
+use sekali_engine::store::{EventSummary, ReadAppliedEffects, find_entity, history, read_entity};
+use sekali_model::event::EntityKey;
+use sekali_model::order::shared::Origin;
+use sekali_model::reason::Status;
+
+use super::Job;
+use super::sort::{is_applied, sort};
+
+/// A stored event that a rebuild takes into account.
+#[derive(Clone)]
+pub(super) struct Known {
+    /// The event, at its place among its entity's events.
+    pub(super) origin: Arc<Origin>,
+    /// What it does today. `None` if that cannot be known, because its body is gone or it lacks a value.
+    pub(super) writes: Option<Arc<TableEvent>>,
+    /// Whether its effects ran, and not only were considered.
+    pub(super) has_run: bool,
+}
+
+/// The events of one entity that concern the table.
+#[derive(Default)]
+pub(super) struct EntityEvents {
+    /// Oldest first.
+    pub(super) events: Vec<Known>,
+    /// Whether one of them wrote the table and no longer matches any of its effects.
+    pub(super) has_unmatched: bool,
+    /// Whether the entity has any event at all.
+    pub(super) exists: bool,
+}
+
+/// Where an event stands among those that were stored under one entity.
+struct Rank {
+    entity: usize,
+    place: usize,
+    /// The last event before the entity's reset, if this one came before that.
+    reset_at: Option<i64>,
+    /// Whether it is newer than the entity's position.
+    follows_position: bool,
+}
+
+/// Reads each entity once.
+pub(super) struct History<'j> {
+    job: &'j Job,
+    entities: HashMap<EntityKey, Arc<EntityEvents>>,
+    by_seq: HashMap<i64, Option<Known>>,
+    ranks: HashMap<i64, Rank>,
+    /// The entities again, by [`Rank::entity`].
+    relatives: Vec<Arc<EntityEvents>>,
+}
+
+impl<'j> History<'j> {
+    pub(super) fn new(job: &'j Job) -> Self {
+        Self {
+            job,
+            entities: HashMap::new(),
+            by_seq: HashMap::new(),
+            ranks: HashMap::new(),
+            relatives: Vec::new(),
+        }
+    }
+
+    /// Returns whether one event is newer than another, as the workers would judge.
+    pub(super) fn is_after(&self, one: &Origin, other: &Origin) -> bool {
+        match (self.ranks.get(&one.seq), self.ranks.get(&other.seq)) {
+            (Some(own), Some(theirs)) if own.entity == theirs.entity => own.place > theirs.place,
+            (_, Some(theirs)) if theirs.reset_at.is_some_and(|reset| one.seq > reset) => true,
+            (Some(own), _) if own.reset_at.is_some_and(|reset| other.seq > reset) => false,
+            _ => one.is_after(other),
+        }
+    }
+
+    /// Returns the events of an entity.
+    pub(super) async fn entity(
+        &mut self,
+        conn: &mut Conn<'_>,
+        ledger: &mut Ledger<'_>,
+        key: &EntityKey,
+    ) -> Result<Arc<EntityEvents>> {
+        if let Some(known) = self.entities.get(key) {
+            return Ok(known.clone());
+        }
+        let mut found = EntityEvents::default();
+        if let Some(source) = self.job.sources.get(&key.source) {
+            let (state, all) = (read_entity(conn, key).await?, history(conn, key).await?);
+            let reset_at = all
+                .iter()
+                .rev()
+                .find(|event| event.precedes_reset)
+                .map(|event| event.seq);
+            found.exists = !all.is_empty() || state.position.is_some();
+            let sorted = sort(conn, source, key, all, state.position.as_ref()).await?;
+            let last = state.position.as_ref().map(|last| {
+                sorted
+                    .iter()
+                    .position(|event| event.position.event_id == last.event_id)
+            });
+            for (place, event) in sorted.iter().enumerate() {
+                let follows_position =
+                    last.is_none_or(|last| last.is_some_and(|last| place > last));
+                let reset_at = reset_at.filter(|reset| event.seq <= *reset);
+                self.ranks.insert(
+                    event.seq,
+                    Rank {
+                        entity: self.relatives.len(),
+                        place,
+                        reset_at,
+                        follows_position,
+                    },
+                );
+                let epoch = state.origins().epoch.filter(|_| reset_at.is_none());
+                let known = self.read(conn, ledger, (source, key), event, epoch).await?;
+                if known.is_none()
+                    && event.status == Some(Status::Processed)
+                    && !found.has_unmatched
+                {
+                    found.has_unmatched = self.wrote_table(conn, source, event).await?;
+                }
+                found.events.extend(known.clone());
+                // An erased event cannot be read, even if its type has no effect today.
+                if known.is_some() || event.status != Some(Status::Erased) {
+                    self.by_seq.insert(event.seq, known);
+                }
+            }
+        }
+        let found = Arc::new(found);
+        self.relatives.push(found.clone());
+        self.entities.insert(key.clone(), found.clone());
+        Ok(found)
+    }
+
+    /// Returns an event, unless it does not count or does not concern the table.
+    pub(super) async fn event(
+        &mut self,
+        conn: &mut Conn<'_>,
+        ledger: &mut Ledger<'_>,
+        seq: i64,
+    ) -> Result<Option<Known>> {
+        if let Some(known) = self.by_seq.get(&seq) {
+            return Ok(known.clone());
+        }
+        let Some((key, status)) = find_entity(conn, seq)
+            .await?
+            .filter(|(_, status)| is_applied(*status))
+        else {
+            return Ok(None);
+        };
+        if !key.entity_id.is_empty() {
+            self.entity(conn, ledger, &key).await?;
+        }
+        // It has no entity, or was applied after its entity was read.
+        if !self.by_seq.contains_key(&seq)
+            && let Some(source) = self.job.sources.get(&key.source)
+        {
+            let writes = TableEvent::read(conn, ledger, source, seq, &self.job.table).await?;
+            let known = writes
+                .filter(|writes| !writes.is_unusable)
+                .map(|writes| Known {
+                    origin: Arc::new(writes.origin.clone()),
+                    writes: Some(Arc::new(writes)),
+                    has_run: status == Some(Status::Processed),
+                });
+            self.by_seq.insert(seq, known);
+        }
+        Ok(self.by_seq.get(&seq).cloned().flatten())
+    }
+
+    /// Lists the events of an event's entity.
+    pub(super) fn relatives(&self, seq: i64) -> impl Iterator<Item = &Known> {
+        self.ranks
+            .get(&seq)
+            .into_iter()
+            .flat_map(|rank| &self.relatives[rank.entity].events)
+    }
+
+    /// Returns whether an event is newer than the position of its entity.
+    pub(super) fn follows_position(&self, seq: i64) -> bool {
+        self.ranks
+            .get(&seq)
+            .is_some_and(|rank| rank.follows_position)
+    }
+
+    /// Returns whether an event is stored, counts, and can be read. It need not write the table today.
+    pub(super) fn is_readable(&self, seq: i64) -> bool {
+        self.by_seq
+            .get(&seq)
+            .is_some_and(|known| known.as_ref().is_none_or(|known| known.writes.is_some()))
+    }
+
+    async fn read(
+        &self,
+        conn: &mut Conn<'_>,
+        ledger: &mut Ledger<'_>,
+        (source, key): (&Arc<Source>, &EntityKey),
+        event: &EventSummary,
+        epoch: Option<i64>,
+    ) -> Result<Option<Known>> {
+        let table = &self.job.table;
+        let (origin, writes) =
+            match TableEvent::read(conn, ledger, source, event.seq, table).await? {
+                Some(writes) if writes.is_unusable => (writes.origin, None),
+                Some(writes)
+                    if writes.rows.is_empty()
+                        && writes.opaque.is_empty()
+                        && writes.lists.is_empty() =>
+                {
+                    return Ok(None);
+                }
+                Some(writes) => (writes.origin.clone(), Some(Arc::new(writes))),
+                None if source
+                    .effects_for(&event.event_type)
+                    .any(|effect| effect.is_handler() || may_write(effect, table)) =>
+                {
+                    (origin_at(conn, key, &event.position, epoch).await?, None)
+                }
+                // Its body is gone, so the origins have to say whether it wrote a row.
+                None => {
+                    let origin = Arc::new(origin_at(conn, key, &event.position, epoch).await?);
+                    return Ok(self
+                        .wrote_table(conn, source, event)
+                        .await?
+                        .then_some(Known {
+                            origin,
+                            writes: None,
+                            has_run: true,
+                        }));
+                }
+            };
+        let origin = Arc::new(Origin {
+            position: event.position.clone(),
+            epoch,
+            ..origin
+        });
+        let has_run = matches!(event.status, Some(Status::Processed | Status::Erased));
+        Ok(Some(Known {
+            origin,
+            writes,
+            has_run,
+        }))
+    }
+
+    /// Returns whether an event that has no effect on the table today had one when it was applied.
+    async fn wrote_table(
+        &self,
+        conn: &mut Conn<'_>,
+        source: &Source,
+        event: &EventSummary,
+    ) -> Result<bool> {
+        let table = &self.job.table;
+        let mut applied = ReadAppliedEffects {
+            seqs: vec![event.seq],
+        }
+        .run(conn)
+        .await?;
+        let applied = applied.remove(&event.seq).unwrap_or_default();
+        // If the attempts are pruned, or the effect had a custom name, we only know that the event had some effect.
+        let does_nothing =
+            source.forward.is_none() && source.effects_for(&event.event_type).next().is_none();
+        let is_of_table = |name: &String| {
+            let mut same = source
+                .effects
+                .iter()
+                .filter(|effect| effect.name() == name)
+                .peekable();
+            if same.peek().is_some() {
+                return same.any(|effect| effect.any_row().is_some() && may_write(effect, table));
+            }
+            // The effect is no longer configured. A default name still shows its kind and table.
+            match name.split_once(' ') {
+                Some(("upsert" | "delete" | "insert" | "update", other)) => other == table,
+                Some(("message", _)) => false,
+                _ => does_nothing,
+            }
+        };
+        Ok(applied.keys().any(is_of_table)
+            || (applied.is_empty() && does_nothing && event.status == Some(Status::Processed)))
+    }
+}

@@ -1,0 +1,159 @@
+//! Finds the stored events of each row, since events of any entity and source may write it.
+//!
+//! The index lives in memory, and takes 16 bytes for each row that an event writes. Its keys are hashes. If two rows share
+//! one, each only reads a few events too many.
+
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
+use std::sync::Arc;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Transaction, Value};
+use sekali_engine::apply::stored::{Ledger, OpaqueWrite, Reach, TableEvent};
+use sekali_engine::sources::source::Source;
+use sekali_model::order::shared::Origin;
+use sekali_model::reason::Status;
+
+use super::Job;
+
+/// How many events one transaction reads.
+const EVENTS_PER_TRANSACTION: i64 = 200;
+
+/// The events of each row and list.
+#[derive(Clone, Default)]
+pub(super) struct Index {
+    /// Sorted pairs of a row's or a list's hash, and an event's number.
+    pairs: Vec<(u64, i64)>,
+    /// The statements whose rows are unknown, each with the newest event that ran it. That has the highest `seq` of them all.
+    pub(super) unnamed: Vec<(Origin, OpaqueWrite)>,
+    /// How many events have statements, transitions or handlers that write the table.
+    pub(super) opaque_events: u64,
+    /// The number of the last event that was read, for each source.
+    read_until: Vec<i64>,
+}
+
+fn hash(key: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
+}
+
+impl Index {
+    /// Lists the events of a row or a list, in the order of their admission.
+    pub(super) fn events(&self, key: impl Hash) -> impl Iterator<Item = i64> {
+        let hash = hash(key);
+        let start = self.pairs.partition_point(|(other, _)| *other < hash);
+        self.pairs[start..]
+            .iter()
+            .take_while(move |(other, _)| *other == hash)
+            .map(|(_, seq)| *seq)
+    }
+
+    /// Adds the events that were admitted since the last call.
+    pub(super) async fn catch_up(&mut self, job: &Arc<Job>) -> Result<()> {
+        self.read_until.resize(job.readers.len(), 0);
+        for (place, source) in job.readers.iter().enumerate() {
+            loop {
+                let scan = Scan {
+                    job: job.clone(),
+                    source: source.clone(),
+                    after: self.read_until[place],
+                };
+                let Some(found) = job.store.read(scan).await? else {
+                    break;
+                };
+                self.read_until[place] = found.read_until[0];
+                self.pairs.extend(found.pairs);
+                self.opaque_events += found.opaque_events;
+                found
+                    .unnamed
+                    .into_iter()
+                    .for_each(|(origin, write)| self.add_unnamed(origin, write));
+            }
+        }
+        self.pairs.sort_unstable();
+        Ok(())
+    }
+
+    fn add_unnamed(&mut self, origin: Origin, write: OpaqueWrite) {
+        let same = self
+            .unnamed
+            .iter_mut()
+            .find(|(_, other)| (&other.effect, &other.write) == (&write.effect, &write.write));
+        match same {
+            Some((newest, _)) => {
+                let seq = newest.seq.max(origin.seq);
+                if origin.is_after(newest) {
+                    *newest = origin;
+                }
+                newest.seq = seq;
+            }
+            None => self.unnamed.push((origin, write)),
+        }
+    }
+}
+
+/// Reads the next events of a source.
+struct Scan {
+    job: Arc<Job>,
+    source: Arc<Source>,
+    after: i64,
+}
+
+impl Transaction for Scan {
+    /// `None` if there are no more.
+    type Output = Option<Index>;
+    const STEP: &'static str = "find the events of each row";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        const NEXT: &str = "select seq, processing_status from webhook_inbox where source = ? and seq > ? order by seq limit ?";
+        let values = [
+            Value::Text(&self.source.id),
+            self.after.into(),
+            EVENTS_PER_TRANSACTION.into(),
+        ];
+        let events = conn.query(NEXT, &values, |row| {
+            Ok((
+                row.get::<i64>("seq")?,
+                row.get::<Option<Status>>("processing_status")?,
+            ))
+        });
+        let events = events.await.step(Self::STEP)?;
+        let Some((last, _)) = events.last() else {
+            return Ok(None);
+        };
+        let mut index = Index {
+            read_until: vec![*last],
+            ..Index::default()
+        };
+        let mut ledger = Ledger::new(&self.job.sources, &self.job.owners, 0);
+        for (seq, status) in events {
+            let Some(event) =
+                TableEvent::read(conn, &mut ledger, &self.source, seq, &self.job.table).await?
+            else {
+                continue;
+            };
+            let mut keys: BTreeSet<u64> = event
+                .rows
+                .keys()
+                .map(hash)
+                .chain(event.lists.iter().map(hash))
+                .collect();
+            index.opaque_events += u64::from(!event.opaque.is_empty());
+            for write in event.opaque {
+                match &write.reach {
+                    Reach::Row(id) => drop(keys.insert(hash(id))),
+                    // An event that is pending may have run before its rows are rebuilt.
+                    Reach::Table
+                        if status.is_none_or(|status| {
+                            status == Status::Processed || status.is_pending()
+                        }) =>
+                    {
+                        index.add_unnamed(event.origin.clone(), write);
+                    }
+                    Reach::Table | Reach::Entity => {}
+                }
+            }
+            index.pairs.extend(keys.into_iter().map(|key| (key, seq)));
+        }
+        Ok(Some(index))
+    }
+}

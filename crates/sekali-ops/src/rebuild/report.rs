@@ -1,0 +1,113 @@
+//! What a rebuild has found: the rows that the database refuses, and what a dry run would change.
+
+use std::collections::BTreeMap;
+
+use sekali_model::private::HIDDEN;
+
+/// How many examples are kept of each kind of change.
+const MAX_EXAMPLES: usize = 3;
+/// How many refused rows are named.
+const MAX_REFUSED: usize = 100;
+/// Longer values are cut in examples.
+const MAX_VALUE_CHARS: usize = 60;
+
+/// The findings of a pass.
+#[derive(Clone, Debug)]
+pub struct Report {
+    /// The rows that the database refuses, each with the reason.
+    pub refused: Tally<MAX_REFUSED>,
+    /// The rows that a dry run would create.
+    pub created: Tally<MAX_EXAMPLES>,
+    /// The rows that it would delete.
+    pub deleted: Tally<MAX_EXAMPLES>,
+    /// How many rows it would change.
+    pub changed: u64,
+    /// The changes of each column.
+    pub columns: BTreeMap<String, Tally<MAX_EXAMPLES>>,
+    /// Whether its transaction has set no savepoint yet.
+    pub(super) is_before_savepoint: bool,
+}
+
+impl Default for Report {
+    fn default() -> Self {
+        Self {
+            refused: Tally::default(),
+            created: Tally::default(),
+            deleted: Tally::default(),
+            changed: 0,
+            columns: BTreeMap::new(),
+            is_before_savepoint: true,
+        }
+    }
+}
+
+/// A number of rows, and a description of the first `N`.
+#[derive(Clone, Debug, Default)]
+pub struct Tally<const N: usize> {
+    /// How many there are.
+    pub count: u64,
+    /// The first of them.
+    pub examples: Vec<String>,
+}
+
+impl<const N: usize> Tally<N> {
+    pub(super) fn add(&mut self, describe: impl FnOnce() -> String) {
+        self.count += 1;
+        if self.examples.len() < N {
+            self.examples.push(describe());
+        }
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.count += other.count;
+        self.examples.extend(other.examples);
+        self.examples.truncate(N);
+    }
+}
+
+impl Report {
+    /// Returns how many rows a dry run would create, change or delete.
+    pub fn total(&self) -> u64 {
+        self.created.count + self.changed + self.deleted.count
+    }
+
+    pub(super) fn refuse(&mut self, row: String) {
+        self.refused.add(|| row);
+    }
+
+    /// Notes the changes of one row. Each column comes with whether it is private, and with its texts before and after.
+    pub(super) fn change<'c>(
+        &mut self,
+        row: &str,
+        columns: impl Iterator<Item = (&'c str, bool, [Option<String>; 2])>,
+    ) {
+        let mut has_changed = false;
+        for (name, is_private, texts) in columns {
+            let [before, after] = texts.map(|text| match text {
+                None => "NULL".to_owned(),
+                Some(_) if is_private => HIDDEN.to_owned(),
+                Some(text) if text.chars().count() > MAX_VALUE_CHARS => format!(
+                    "{:?}…",
+                    String::from_iter(text.chars().take(MAX_VALUE_CHARS))
+                ),
+                Some(text) => format!("{text:?}"),
+            });
+            self.columns
+                .entry(name.to_owned())
+                .or_default()
+                .add(|| format!("{row}: {before} → {after}"));
+            has_changed = true;
+        }
+        self.changed += u64::from(has_changed);
+    }
+
+    pub(super) fn merge(&mut self, other: Self) {
+        self.refused.merge(other.refused);
+        self.created.merge(other.created);
+        self.deleted.merge(other.deleted);
+        self.changed += other.changed;
+        for (name, tally) in other.columns {
+            self.columns.entry(name).or_default().merge(tally);
+        }
+    }
+}

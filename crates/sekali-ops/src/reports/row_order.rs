@@ -1,0 +1,92 @@
+//! Finds what keeps rows from being ordered, as far as only the database can tell.
+
+use std::sync::Arc;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Store, Transaction};
+use sekali_engine::sources::effect::{Effect, ListEffect, ParentRow};
+use sekali_engine::sources::source::Sources;
+use sekali_engine::store::origins::may_order_rows;
+use sekali_model::warning::{Warning, WarningCode};
+
+/// Warns of a missing grant, and of lists whose rows would outlive their parent.
+///
+/// A table that cannot be read is left out, since a migration or the setup SQL may still create it.
+pub async fn row_order_warnings(store: &Store, sources: &Sources) -> Vec<Warning> {
+    let effects = || {
+        sources
+            .iter()
+            .flat_map(|source| source.effects.iter().map(|effect| (&source.id, effect)))
+    };
+    let mut warnings = Vec::new();
+    if effects().any(|(_, effect)| effect.key().is_some())
+        && matches!(store.write(MayOrderRows).await, Ok(false))
+    {
+        let message = "this role may not use webhook_origins, webhook_row_owners and webhook_entities.shared_at, so a late event of \
+            one entity can overwrite what another wrote, and each fails; run the grants in docs/guide/database-roles.md again";
+        warnings.push(Warning::new(WarningCode::MissingGrant, message));
+    }
+    for (id, effect) in effects() {
+        if let Some(list) = effect.list()
+            && let Ok(parent) = store.read(ReadParent(list.clone())).await
+            && let Some(problem) =
+                orphan_risk(parent.as_ref(), effects().map(|(_, other)| other), effect)
+        {
+            let warning = Warning::new(
+                WarningCode::UnknownParent,
+                format!("{}: {problem}", effect.name()),
+            );
+            warnings.push(warning.about(effect.name()).of_source(id));
+        }
+    }
+    warnings
+}
+
+/// Says why a delete of the parent's row would leave the rows of a list behind.
+fn orphan_risk<'e>(
+    parent: Option<&ParentRow>,
+    effects: impl Iterator<Item = &'e Effect>,
+    list: &Effect,
+) -> Option<String> {
+    let own_table = &list.key()?.shape.table;
+    let mut deletes = effects.filter_map(|effect| {
+        let row = effect
+            .row()
+            .filter(|row| row.write.kind().deletes() && row.key.shape.table != *own_table)?;
+        Some((effect.name(), &row.key.shape))
+    });
+    let Some(parent) = parent else {
+        let (name, _) = deletes.next()?;
+        return Some(format!(
+            "its parent has neither a lookup nor a foreign key, so its rows stay if {name} deletes their parent; add one of the two"
+        ));
+    };
+    let (name, shape) =
+        deletes.find(|(_, shape)| shape.table == parent.shape.table && **shape != parent.shape)?;
+    Some(format!(
+        "it names its parent in {} by {}, but {name} deletes by {}, so its rows are not deleted first; use one key for both",
+        parent.table, parent.shape.columns, shape.columns
+    ))
+}
+
+struct MayOrderRows;
+
+impl Transaction for MayOrderRows {
+    type Output = bool;
+    const STEP: &'static str = "check the grants for the order of rows";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        may_order_rows(conn).await
+    }
+}
+
+struct ReadParent(Arc<ListEffect>);
+
+impl Transaction for ReadParent {
+    type Output = Option<ParentRow>;
+    const STEP: &'static str = "read the foreign keys of a table";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<ParentRow>> {
+        self.0.parent_row(conn).await.step(Self::STEP)
+    }
+}

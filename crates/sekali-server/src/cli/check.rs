@@ -1,0 +1,315 @@
+//! `sekali check`: validates a configuration, and lists its risks.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use clap::Args;
+use sekali_db::error::Error;
+use sekali_db::{CheckAll, Database, Setup, Store, Transaction as _};
+use sekali_engine::engine::check_retired;
+use sekali_engine::receive::Applications;
+use sekali_engine::sources::forward::Forwarder;
+use sekali_engine::sources::outbox::Destination;
+use sekali_engine::sources::source::{Source, Sources};
+use sekali_model::edition::Edition;
+use sekali_model::warning::Warning;
+use sekali_ops::reports::row_order_warnings;
+use serde_json::{Value, json};
+
+use super::{ConfigArgs, DONE, output};
+use crate::config::{CheckConfig, Config, LockConfig};
+use crate::{run, telemetry};
+
+#[derive(Debug, Args)]
+pub(crate) struct CheckArgs {
+    /// Fail on any warning that is not listed in `check.accept`. Without `edition = 2`, newer kinds of warning do not count
+    #[arg(long)]
+    strict: bool,
+    /// List what this edition would change for the file, and the keys that keep today's behaviour
+    #[arg(long, value_name = "NUMBER", value_parser = parse_edition)]
+    edition: Option<Edition>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    config: ConfigArgs,
+}
+
+fn parse_edition(text: &str) -> Result<Edition, String> {
+    text.parse::<i64>()
+        .map_err(|_| "write a number, such as 2".to_owned())?
+        .try_into()
+}
+
+impl CheckArgs {
+    /// Validates a configuration: its sources, its secrets, and its effects against the database.
+    ///
+    /// Changes nothing. If the SQLite file does not exist yet, a temporary database is used instead.
+    pub(crate) async fn run(&self) -> anyhow::Result<u8> {
+        let mut report = Report {
+            is_json: self.json,
+            ..Report::default()
+        };
+        let result = validate(self, &mut report).await;
+        if self.json {
+            output::json(&report.to_json(result.as_ref().err()))?;
+        }
+        result
+    }
+}
+
+async fn validate(args: &CheckArgs, report: &mut Report) -> anyhow::Result<u8> {
+    let mut config = args.config.load()?;
+    report.check.clone_from(&config.check);
+    let sources = config.sources()?;
+    let destinations = destinations(&config, &sources)?;
+    config.check_reconcilers(&sources)?;
+    check_server(&config, report).await?;
+    let database = config.database()?;
+    let scratch =
+        tempfile::tempdir().context("could not create a folder for the temporary database")?;
+    let is_new = matches!(&database, Database::Sqlite(path) if !path.exists());
+    let store = if is_new {
+        config.store.url = Some(format!(
+            "sqlite:{}",
+            scratch.path().join("trial.db").display()
+        ));
+        run::migrate_store(&config, false).await?
+    } else {
+        run::open_store_unmigrated(&config).await?
+    };
+    report.warn(store.warnings().to_vec());
+    let retired = check_retired(&store, &sources, &destinations, &config.retired).await;
+    // Ignore other errors: a database that still needs migrating cannot run this query.
+    if let Err(error @ Error::Config { .. }) = retired {
+        return Err(config.placed(error).into());
+    }
+    // The setup SQL has already run in the temporary database.
+    let setup = config.setup()?.filter(|_| !is_new);
+    let warnings = check_effects(&config, &store, &sources, setup, report).await?;
+    report.warn(warnings);
+    report.warn(row_order_warnings(&store, &sources).await);
+    for source in sources.iter() {
+        describe_source(source, report);
+        if config.server.public_url.is_none() && source.public_url.is_none() && source.signs_url() {
+            report.line(
+                "  its signatures cover the URL, which is currently inferred from each request: set public_url",
+            );
+        }
+    }
+    for Destination { id, .. } in destinations {
+        report.line(&format!(
+            "destination {id}: configured (connection not tested)"
+        ));
+    }
+    report.warn(config.warnings(&sources));
+    report.warn(config.writable_secrets());
+    if let Some(max_packet) = store.max_packet() {
+        report.warn(config.oversized_bodies(&sources, max_packet));
+    }
+    let state = if is_new { "will be created" } else { "reached" };
+    report.line(&format!("database {database}: {state}"));
+    if config.lock.is_some() {
+        report.line("lock in Redis: configured; a Redis outage never fails a delivery");
+    }
+    if let Some(edition) = args.edition {
+        report.edition(edition, &config.edition_changes(edition, &sources));
+    }
+    if args.strict {
+        report.require_accepted(config.edition)?;
+    }
+    report.line("the configuration can be used");
+    Ok(DONE)
+}
+
+/// The findings of one check. Text is printed at once, and JSON at the end.
+#[derive(Default)]
+struct Report {
+    is_json: bool,
+    check: CheckConfig,
+    shown: Vec<Warning>,
+    notes: Vec<String>,
+}
+
+impl Report {
+    fn line(&mut self, text: &str) {
+        if self.is_json {
+            self.notes.push(text.trim().to_owned());
+        } else {
+            output::line(text);
+        }
+    }
+
+    fn to_json(&self, error: Option<&anyhow::Error>) -> Value {
+        let warnings: Vec<Value> = self
+            .shown
+            .iter()
+            .map(|warning| {
+                let accepted = self.check.accepts(warning);
+                json!({ "code": warning.code, "message": warning.message, "effect": warning.effect, "accepted": accepted })
+            })
+            .collect();
+        let error = error.map(|error| format!("{error:#}"));
+        json!({ "ok": error.is_none(), "warnings": warnings, "notes": self.notes, "error": error })
+    }
+
+    /// Prints each warning once, although several effects on one table may raise it.
+    fn warn(&mut self, warnings: Vec<Warning>) {
+        for warning in warnings {
+            let is_same = |shown: &Warning| {
+                shown.message == warning.message
+                    && self.check.accepts(shown) == self.check.accepts(&warning)
+            };
+            if !self.shown.iter().any(is_same) {
+                let label = if self.check.accepts(&warning) {
+                    "accepted"
+                } else {
+                    "warning"
+                };
+                if !self.is_json {
+                    output::line(&format!("{label}: {warning}"));
+                }
+                self.shown.push(warning);
+            }
+        }
+    }
+
+    fn edition(&mut self, edition: Edition, changes: &[String]) {
+        let number = edition as u8;
+        if changes.is_empty() {
+            return self.line(&format!("edition = {number} changes nothing for this file"));
+        }
+        self.line(&format!("with edition = {number} as the first line:"));
+        for change in changes {
+            self.line(&format!("  {change}"));
+        }
+    }
+
+    fn require_accepted(&self, edition: Edition) -> anyhow::Result<()> {
+        let codes: BTreeSet<String> = self
+            .shown
+            .iter()
+            .filter(|warning| warning.code.is_strict(edition) && !self.check.accepts(warning))
+            .map(|warning| warning.code.to_string())
+            .collect();
+        anyhow::ensure!(
+            codes.is_empty(),
+            "--strict allows no warnings; remove their causes, or write accept = {:?} under [check]",
+            Vec::from_iter(codes)
+        );
+        Ok(())
+    }
+}
+
+/// Checks whatever else would keep `serve` from starting.
+async fn check_server(config: &Config, report: &mut Report) -> anyhow::Result<()> {
+    telemetry::log_filter(&config.log)?;
+    // Validates only the settings. An unreachable Redis is not an error.
+    config.lock.as_ref().map(LockConfig::start).transpose()?;
+    config
+        .trace
+        .as_ref()
+        .map(|trace| trace.headers(config))
+        .transpose()?;
+    config.receiver(None)?;
+    config.pull_tokens()?;
+    config.tls()?;
+    for address in run::Listeners::in_use(config).await? {
+        report.line(&format!(
+            "{address} is in use; unless this receiver is already running there, `serve` will not start"
+        ));
+    }
+    Ok(())
+}
+
+/// Checks all effects against the tables as they would be after the setup SQL has run.
+async fn check_effects(
+    config: &Config,
+    store: &Store,
+    sources: &Sources,
+    setup: Option<String>,
+    report: &mut Report,
+) -> anyhow::Result<Vec<Warning>> {
+    let checks = |setup: Option<Setup>| {
+        let checks = sources.iter().flat_map(|source| source.checks());
+        CheckAll::new(store.database(), setup, checks.collect())
+    };
+    let has_setup = setup.is_some();
+    let all = checks(setup.map(|sql| Setup { sql }));
+    let mut tries_setup = all.tries_setup();
+    let mut checked = store.write(all.with_codes()).await;
+    let is_inconclusive = |error: &Error| run::is_forbidden(error) || run::is_interrupted(error);
+    if tries_setup && checked.as_ref().is_err_and(is_inconclusive) {
+        // Neither error stops `serve`: it continues without the privilege, and lets slow setup SQL finish.
+        tries_setup = false;
+        checked = store.write(checks(None).with_codes()).await;
+    }
+    let warnings = match checked.map_err(|error| config.placed(error)) {
+        Err(
+            error @ Error::Store {
+                step: Setup::STEP, ..
+            },
+        ) => {
+            return Err(config.setup_failed(error));
+        }
+        checked if has_setup && !tries_setup => {
+            report.line("store.setup: read, but not tested; `sekali migrate` runs it");
+            checked
+                .context("if `store.setup` creates what is missing, run `sekali migrate` first")?
+        }
+        checked => checked?,
+    };
+    let named = sources
+        .iter()
+        .flat_map(|source| {
+            source
+                .checks_by_effect()
+                .map(move |(effect, _)| (&source.id, effect))
+        })
+        .zip(warnings)
+        .flat_map(|((id, effect), warnings)| {
+            warnings
+                .into_iter()
+                .map(move |warning| warning.about(effect.name()).of_source(id))
+        });
+    Ok(named.collect())
+}
+
+/// Builds the destinations and checks the sources' references to them.
+fn destinations(config: &Config, sources: &Sources) -> anyhow::Result<Vec<Destination>> {
+    let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
+    let destinations = config.destinations(&forwarder)?;
+    sources
+        .check_destinations(&destinations)
+        .map_err(|error| config.placed(error))?;
+    Ok(destinations)
+}
+
+fn describe_source(source: &Source, report: &mut Report) {
+    let id = &source.id;
+    let effects = match source.effects.len() {
+        1 => "1 effect".to_owned(),
+        count => format!("{count} effects"),
+    };
+    let Some(path) = source.hook() else {
+        report.line(&format!("source {id}: alerts, {effects}"));
+        return;
+    };
+    let guard = if source.has_replay_guard() {
+        "replay guard on"
+    } else {
+        "replay guard not needed"
+    };
+    let signed = if source.is_signed() {
+        "signed"
+    } else {
+        "NOT signed: anybody can send"
+    };
+    let forward = source.forward().map_or_else(String::new, |forward| {
+        format!(", answered by {}", forward.url)
+    });
+    report.line(&format!(
+        "source {id}: POST /hooks/{path}, {signed}, {guard}, {effects}{forward}"
+    ));
+}

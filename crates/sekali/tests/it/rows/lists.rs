@@ -1,0 +1,107 @@
+//! A parent's rows are the list of the newest event that has the list.
+
+use serde_json::{Value, json};
+
+use super::{Shop, assert_names};
+
+const TABLES: &str = "create table orders (n integer primary key, code varchar(20) not null unique, state varchar(20));
+create table items (n integer primary key, order_n bigint not null, sku varchar(20) not null, place bigint, own varchar(20),
+    unique (order_n, sku), foreign key (order_n) references orders (n))";
+
+const EFFECTS: &str = "
+kind = 'upsert', when = ['order', 'paid'], table = 'orders', key.code = '/id', columns.state = 'event:type'
+kind = 'upsert', when = ['order'], timeout = '20s', table = 'items', each = '/items/data', parent.order_n = { from = '/id', lookup = { table = 'orders', by = 'code', take = 'n' } }, key.sku = 'item:', columns.place = 'item:index'
+kind = 'delete', when = ['deleted'], table = 'orders', key.code = '/id'";
+
+const ITEMS: &str = "select sku, place from items order by sku";
+
+fn items(skus: &[&str]) -> Value {
+    json!({ "items": { "data": skus } })
+}
+
+#[tokio::test]
+async fn only_the_rows_that_left_the_list_are_deleted() {
+    let shop = Shop::open(TABLES, EFFECTS).await;
+    shop.send(1, "order", "o", items(&["a", "b"])).await;
+    shop.rig.script("update items set own = 'kept'; insert into items (order_n, sku) select n, 'mine' from orders").await.unwrap();
+    let key = shop.rows("select n, own from items where sku = 'b'").await;
+    shop.send(3, "order", "o", items(&["b", "c"])).await;
+    shop.send(2, "order", "o", items(&["a", "d"])).await;
+    assert_eq!(shop.rows(ITEMS).await, "b 0, c 1, mine -");
+    assert_eq!(
+        shop.rows("select n, own from items where sku = 'b'").await,
+        key
+    );
+    shop.send(4, "order", "o", json!({})).await;
+    shop.send(5, "order", "o", json!({ "items": { "data": null } }))
+        .await;
+    shop.send(
+        6,
+        "order",
+        "o",
+        json!({ "items": { "data": ["e"], "has_more": true } }),
+    )
+    .await;
+    assert_eq!(shop.rows(ITEMS).await, "b 0, c 1, e 0, mine -");
+    shop.send(7, "order", "o", items(&[])).await;
+    assert_eq!(shop.rows(ITEMS).await, "mine -");
+}
+
+#[tokio::test]
+async fn an_event_without_the_list_does_not_hold_back_an_older_one_with_it() {
+    let shop = Shop::open(TABLES, EFFECTS).await;
+    shop.send(2, "paid", "o", json!({})).await;
+    shop.send(1, "order", "o", items(&["a"])).await;
+    assert_eq!(
+        shop.rows("select state, sku from orders, items").await,
+        "paid a"
+    );
+}
+
+#[tokio::test]
+async fn the_rows_go_with_their_parent_and_stay_away() {
+    let shop = Shop::open(TABLES, EFFECTS).await;
+    shop.send(1, "order", "o", items(&["a"])).await;
+    shop.send(3, "deleted", "o", json!({})).await;
+    shop.send(2, "order", "o", items(&["b"])).await;
+    shop.rig.drain().await;
+    assert_eq!(
+        shop.rows("select (select count(*) from orders), count(*) from items")
+            .await,
+        "0 0"
+    );
+}
+
+#[tokio::test]
+async fn a_bad_list_commits_nothing_of_its_event() {
+    let shop = Shop::open(TABLES, EFFECTS).await;
+    for (list, words) in [
+        (json!("abc"), &["upsert items", "abc", "not a list"][..]),
+        (json!(["a", "a"]), &["upsert items", "element 1", "sku"]),
+        (json!(vec![1; 50_001]), &["50001", "50000"]),
+    ] {
+        let id = shop
+            .send(1, "order", "o", json!({ "items": { "data": list } }))
+            .await;
+        assert_names(&shop.refusal(&id).await, words);
+    }
+    assert_eq!(shop.rows("select count(*) from orders").await, "0");
+}
+
+#[tokio::test]
+async fn a_list_may_have_more_than_ten_thousand_elements() {
+    let shop = Shop::open(TABLES, EFFECTS).await;
+    for (at, range) in [(1, 0..12_000), (2, 11_000..12_500)] {
+        shop.send(
+            at,
+            "order",
+            "o",
+            json!({ "items": { "data": Vec::from_iter(range.clone()) } }),
+        )
+        .await;
+        assert_eq!(
+            shop.rows("select count(*) from items").await,
+            range.len().to_string()
+        );
+    }
+}

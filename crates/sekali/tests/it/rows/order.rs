@@ -1,0 +1,210 @@
+//! Each column has the newest value, whichever entity gave it.
+
+use sekali::store::ResetEntity;
+use serde_json::json;
+
+use super::{CASCADING, INVOICING, Shop, app, config};
+use crate::support::{Options, Rig, sources};
+
+const USERS: &str = "create table users (n integer primary key, customer varchar(20) unique, plan varchar(20), email varchar(20) unique)";
+const BY_CUSTOMER: &str = "kind = 'upsert', when = ['plan'], table = 'users', key.customer = '/customer', columns.plan = '/plan'";
+
+fn plan(name: &str) -> serde_json::Value {
+    json!({ "customer": "c", "plan": name })
+}
+
+#[tokio::test]
+async fn a_late_event_of_the_previous_subscription_keeps_the_new_plan() {
+    let shop = Shop::open(USERS, BY_CUSTOMER).await;
+    shop.send(2, "plan", "new", plan("active")).await;
+    let late = shop.send(1, "plan", "old", plan("canceled")).await;
+    assert_eq!(shop.rows("select plan from users").await, "active");
+    assert_eq!(shop.state(&late).await, "ignored_out_of_order older_time");
+}
+
+#[tokio::test]
+async fn two_rows_of_one_entity_have_their_own_order() {
+    let shop = Shop::open(USERS, BY_CUSTOMER).await;
+    shop.send(2, "plan", "s", json!({ "customer": "b", "plan": "2" }))
+        .await;
+    shop.send(1, "plan", "s", json!({ "customer": "a", "plan": "1" }))
+        .await;
+    assert_eq!(
+        shop.rows("select customer, plan from users order by 1")
+            .await,
+        "a 1, b 2"
+    );
+}
+
+#[tokio::test]
+async fn a_table_that_mirrors_its_entities_stores_no_order_of_its_own() {
+    let shop = Shop::open(CASCADING, INVOICING).await;
+    shop.send(1, "customer", "c", json!({})).await;
+    shop.send(2, "invoice", "i", json!({ "customer": "c", "total": 5 }))
+        .await;
+    assert_eq!(shop.rows("select count(*) from webhook_origins").await, "0");
+}
+
+#[tokio::test]
+async fn a_reset_of_its_entity_resets_a_shared_row() {
+    let shop = Shop::open(USERS, BY_CUSTOMER).await;
+    shop.send(900, "plan", "s", plan("from the future")).await;
+    let entity = sekali::event::EntityKey {
+        source: "app".into(),
+        scope: String::new(),
+        entity_type: String::new(),
+        entity_id: "s".into(),
+    };
+    shop.rig
+        .engine
+        .store()
+        .write(ResetEntity { entity })
+        .await
+        .unwrap();
+    shop.send(1, "plan", "other", plan("true")).await;
+    assert_eq!(shop.rows("select plan from users").await, "true");
+}
+
+#[tokio::test]
+async fn an_event_from_before_the_upgrade_is_judged_by_its_entity() {
+    let shop = Shop::open(USERS, BY_CUSTOMER).await;
+    shop.send(2, "plan", "s", plan("new")).await;
+    // This is all that an earlier release leaves.
+    shop.rig
+        .script("delete from webhook_origins; update webhook_entities set origins = null")
+        .await
+        .unwrap();
+    shop.send(1, "plan", "s", plan("old")).await;
+    assert_eq!(shop.rows("select plan from users").await, "new");
+}
+
+#[tokio::test]
+async fn a_redriven_event_of_an_earlier_revision_stays_behind() {
+    let thread = "kind = 'upsert', when = ['thread'], table = 'users', key.customer = '/thread', columns.plan = '/state'";
+    let shop = Shop::open("create table users (customer varchar(20) primary key, plan varchar(20), constraint shut check (plan <> 'resolved'))", thread).await;
+    let old = shop
+        .send(
+            1,
+            "thread",
+            "pull",
+            json!({ "thread": "t", "state": "resolved" }),
+        )
+        .await;
+    assert_eq!(shop.state(&old).await, "dead_letter constraint");
+    let revised = sources(
+        &config("edition = 2", thread).replace("entity_id = '/id'", "entity_id = '/thread'"),
+    );
+    let shop = Shop {
+        rig: shop.rig.restart(revised, &[]).await.unwrap(),
+        ..shop
+    };
+    shop.send(
+        5,
+        "thread",
+        "pull",
+        json!({ "thread": "t", "state": "open" }),
+    )
+    .await;
+    shop.redrive(&old).await;
+    assert_eq!(shop.state(&old).await, "ignored_out_of_order older_time");
+    assert_eq!(shop.rows("select plan from users").await, "open");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_an_order_the_event_that_was_admitted_last_wins() {
+    let options = Options {
+        setup: USERS,
+        workers: 4,
+        ..Options::default()
+    };
+    let rig = Rig::with(app(&format!("order = 'none', {BY_CUSTOMER}")), options).await;
+    let pair = async |number: usize| {
+        for plan in ["first", "last"] {
+            let body = json!({ "e": format!("{plan}{number}"), "type": "plan", "id": plan, "at": 1, "customer": number, "plan": plan });
+            rig.accept("app", body.to_string()).await;
+        }
+    };
+    for start in (0..200).step_by(5) {
+        futures_util::future::join_all((start..start + 5).map(pair)).await;
+    }
+    rig.drain().await;
+    assert_eq!(
+        rig.column("select plan, count(*) from users group by plan")
+            .await,
+        "last 200"
+    );
+}
+
+#[tokio::test]
+async fn a_row_that_a_cascade_removed_comes_back_whole() {
+    let shop = Shop::open(CASCADING, INVOICING).await;
+    shop.send(1, "customer", "a", json!({})).await;
+    shop.send(1, "customer", "b", json!({})).await;
+    shop.send(2, "invoice", "i", json!({ "customer": "a", "total": 5 }))
+        .await;
+    shop.send(4, "customer.deleted", "a", json!({})).await;
+    shop.send(3, "invoice", "i", json!({ "customer": "b" }))
+        .await;
+    assert_eq!(shop.rows("select * from invoices").await, "i b 5");
+}
+
+#[tokio::test]
+async fn two_partial_events_do_not_wait_for_each_other() {
+    let tables = "create table customers (id varchar(20) primary key);
+        create table invoices (id varchar(20) primary key, customer varchar(20), total bigint not null, foreign key (customer) references customers (id))";
+    let shop = Shop::open(tables, INVOICING).await;
+    shop.send(1, "customer", "b", json!({})).await;
+    let first = shop
+        .send(2, "invoice", "i", json!({ "customer": "gone", "total": 5 }))
+        .await;
+    shop.send(3, "invoice", "i", json!({ "customer": "b" }))
+        .await;
+    shop.retry().await;
+    assert_eq!(shop.rows("select * from invoices").await, "i b 5");
+    assert!(shop.state(&first).await.starts_with("processed"));
+}
+
+#[tokio::test]
+async fn a_unique_value_waits_until_its_old_row_is_gone_but_only_in_edition_2() {
+    let effects = "kind = 'upsert', when = ['user'], table = 'users', key.customer = '/id', columns.email = '/email'
+        kind = 'delete', when = ['user.deleted'], table = 'users', key.customer = '/id'";
+    for (edition, meanwhile, users) in [
+        ("edition = 2", "received waiting_for_row", "new"),
+        ("", "dead_letter constraint", ""),
+    ] {
+        let shop = Shop::with(USERS, || sources(&config(edition, effects))).await;
+        shop.send(1, "user", "old", json!({ "email": "a" })).await;
+        let again = shop.send(3, "user", "new", json!({ "email": "a" })).await;
+        assert_eq!(shop.state(&again).await, meanwhile);
+        shop.send(2, "user.deleted", "old", json!({})).await;
+        shop.retry().await;
+        assert_eq!(shop.rows("select customer from users").await, users);
+    }
+}
+
+#[tokio::test]
+async fn an_update_waits_for_its_row_unless_that_was_deleted() {
+    let effects = "kind = 'update', when = ['plan'], table = 'users', key.customer = '/customer', columns.plan = '/plan'
+        kind = 'update', when = ['mail'], no_row = 'skip', table = 'users', key.customer = '/customer', columns.email = '/plan'
+        kind = 'delete', when = ['deleted'], table = 'users', key.customer = '/id'";
+    let shop = Shop::open(USERS, effects).await;
+    let skipped = shop.send(1, "mail", "m", plan("a")).await;
+    assert_eq!(shop.state(&skipped).await, "processed unchanged");
+    let early = shop.send(1, "plan", "s", plan("pro")).await;
+    assert_eq!(shop.state(&early).await, "received waiting_for_row");
+    shop.rig
+        .script("insert into users (customer) values ('c')")
+        .await
+        .unwrap();
+    shop.retry().await;
+    assert_eq!(shop.rows("select plan, email from users").await, "pro -");
+    shop.send(2, "deleted", "c", json!({})).await;
+    let after = shop.send(3, "plan", "s", plan("max")).await;
+    assert_eq!(
+        (
+            &*shop.state(&after).await,
+            &*shop.rows("select plan from users").await
+        ),
+        ("processed unchanged", "")
+    );
+}

@@ -1,0 +1,222 @@
+//! Makes up what happens in a shop, in its true order.
+//!
+//! It leaves out what the guarantees do not promise. So a row that others look up, or that holds a balance, is never created
+//! again once it is deleted.
+
+use std::collections::BTreeMap;
+
+use fastrand::Rng;
+use serde_json::{Value, json};
+
+use super::oracle::Tables;
+
+const STEPS: i64 = 36;
+
+/// An event as its provider sends it.
+pub(super) struct Event {
+    pub(super) source: &'static str,
+    pub(super) body: Value,
+}
+
+impl Event {
+    pub(super) fn id(&self) -> &str {
+        self.body["id"].as_str().unwrap()
+    }
+
+    /// Returns its type, without the mark of an event that fails at first.
+    pub(super) fn kind(&self) -> &str {
+        self.body["type"]
+            .as_str()
+            .unwrap()
+            .trim_end_matches(".gated")
+    }
+}
+
+struct Shop<'t> {
+    seed: u64,
+    rng: Rng,
+    now: &'t mut Tables,
+    /// The rows that are deleted for good.
+    gone: Vec<String>,
+}
+
+/// A type, an entity, and the event's other fields.
+type Happening = Option<(&'static str, String, Value)>;
+
+/// Returns a shop's events, and applies them to `tables`.
+pub(super) fn generate(seed: u64, tables: &mut Tables) -> Vec<Event> {
+    let mut shop = Shop {
+        seed,
+        rng: Rng::with_seed(seed),
+        now: tables,
+        gone: Vec::new(),
+    };
+    let (mut events, mut versions) = (Vec::new(), BTreeMap::<String, i64>::new());
+    for step in 0..STEPS {
+        let Some((kind, entity, mut body)) = shop.happening() else {
+            continue;
+        };
+        let version = versions.entry(entity.clone()).or_default();
+        *version += 1;
+        let gate = if shop.rng.u8(..10) == 0 { ".gated" } else { "" };
+        body["id"] = format!("e{seed}-{step}").into();
+        body["type"] = format!("{kind}{gate}").into();
+        body["family"] = kind.split('.').next().into();
+        (body["entity"], body["version"]) = (entity.into(), (*version).into());
+        body["at"] = (1_790_000_000 + step).into();
+        let event = Event {
+            source: if kind == "plan.set" {
+                "billing"
+            } else {
+                "shop"
+            },
+            body,
+        };
+        shop.now.apply(event.kind(), &event.body);
+        events.push(event);
+    }
+    events
+}
+
+impl Shop<'_> {
+    /// Names one of two things of a kind. The one that ends in 0 is never created twice.
+    fn pick(&mut self, kind: &str) -> String {
+        format!("{kind}{}-{}", self.seed, self.rng.u8(..2))
+    }
+
+    fn first(&self, kind: &str) -> String {
+        format!("{kind}{}-0", self.seed)
+    }
+
+    fn happening(&mut self) -> Happening {
+        match self.rng.u8(..32) {
+            0..6 => self.customer(),
+            6..8 => self.delete("c", "customer.deleted"),
+            8..11 => self.plan(),
+            11..13 => self.purchase(),
+            13..21 => self.order(),
+            21..23 => self.delete("o", "order.deleted"),
+            23..25 => self.line(),
+            25..29 => self.note(),
+            _ => self.payment(),
+        }
+    }
+
+    /// Sets a field to a new value or to null, or leaves it out.
+    fn maybe(&mut self, body: &mut Value, name: &str) {
+        match self.rng.u8(..6) {
+            0 => body[name] = Value::Null,
+            1..4 => body[name] = format!("{name} {}", self.rng.u16(..)).into(),
+            _ => {}
+        }
+    }
+
+    fn customer(&mut self) -> Happening {
+        let (code, mut body) = (self.pick("c"), json!({}));
+        self.maybe(&mut body, "name");
+        let email = format!("m{}-{}", self.seed, self.rng.u8(..3));
+        if self.rng.bool()
+            && self
+                .now
+                .customers
+                .values()
+                .all(|row| row["email"] != *email)
+        {
+            body["email"] = email.into();
+        }
+        (!self.gone.contains(&code)).then_some(("customer.set", code, body))
+    }
+
+    fn delete(&mut self, kind: &str, event: &'static str) -> Happening {
+        let code = self.pick(kind);
+        if !self.now.customers.contains_key(&code) && !self.now.orders.contains_key(&code) {
+            return None;
+        }
+        self.gone
+            .extend((code == self.first(kind)).then(|| code.clone()));
+        Some((event, code, json!({})))
+    }
+
+    fn plan(&mut self) -> Happening {
+        let customer = self.pick("c");
+        let body = json!({ "customer": customer, "plan": format!("plan {}", self.rng.u16(..)) });
+        self.now
+            .customers
+            .contains_key(&customer)
+            .then(|| ("plan.set", self.pick("s"), body))
+    }
+
+    fn purchase(&mut self) -> Happening {
+        let customer = self.first("c");
+        let body = json!({ "customer": customer, "amount": self.rng.u8(1..) });
+        self.now
+            .customers
+            .contains_key(&customer)
+            .then(|| ("purchase.paid", self.pick("b"), body))
+    }
+
+    fn order(&mut self) -> Happening {
+        let (code, mut body) = (self.pick("o"), json!({}));
+        self.maybe(&mut body, "remark");
+        match self.rng.u8(..4) {
+            0 => body["customer"] = Value::Null,
+            1 | 2 if self.now.customers.contains_key(&self.first("c")) => {
+                body["customer"] = self.first("c").into()
+            }
+            _ => {}
+        }
+        if self.rng.u8(..4) > 0 {
+            let line = |sku| {
+                self.rng
+                    .bool()
+                    .then(|| json!({ "sku": sku, "quantity": self.rng.u8(1..) }))
+            };
+            let lines: Vec<Value> = ["a", "b", "c"].into_iter().filter_map(line).collect();
+            body["lines"] = json!({ "data": lines, "has_more": self.rng.u8(..6) == 0 });
+        }
+        (!self.gone.contains(&code)).then_some(("order.set", code, body))
+    }
+
+    fn line(&mut self) -> Happening {
+        let (order, sku) = (self.pick("o"), ["a", "b", "c"][self.rng.usize(..3)]);
+        let body = json!({ "order": order, "sku": sku, "quantity": self.rng.u8(1..) });
+        self.now
+            .lines
+            .contains_key(&format!("{order} {sku}"))
+            .then(|| ("line.changed", self.pick("l"), body))
+    }
+
+    /// A note belongs to the first order. Once that is deleted, it moves to an order that stays.
+    fn note(&mut self) -> Happening {
+        let (first, lasting) = (self.first("o"), self.first("k"));
+        let order = if self.gone.contains(&first) {
+            lasting
+        } else {
+            first
+        };
+        if !self.now.orders.contains_key(&order) {
+            return Some(("order.set", order, json!({})));
+        }
+        let mut body = json!({ "order": order });
+        self.maybe(&mut body, "words");
+        self.maybe(&mut body, "author");
+        Some(("note.set", self.pick("n"), body))
+    }
+
+    fn payment(&mut self) -> Happening {
+        let code = self.pick("p");
+        let Some(row) = self.now.payments.get(&code) else {
+            return Some(("payment.opened", code, json!({ "amount": 1 })));
+        };
+        let state = match row["state"].as_str() {
+            None => "paid",
+            Some(state) if self.rng.bool() => state,
+            Some(_) => "refunded",
+        };
+        Some((
+            "payment.set",
+            code,
+            json!({ "state": state, "amount": self.rng.u8(1..) }),
+        ))
+    }
+}

@@ -1,0 +1,137 @@
+//! Applies events one by one, in their true order, to maps. It knows nothing of the engine.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+type Rows = BTreeMap<String, Value>;
+
+/// The user's tables. A row names its parent by that row's code.
+#[derive(Default)]
+pub(super) struct Tables {
+    pub(super) customers: Rows,
+    pub(super) orders: Rows,
+    pub(super) lines: Rows,
+    /// It has the notes that a cascade removed, too, because they come back whole.
+    notes: Rows,
+    pub(super) payments: Rows,
+}
+
+/// Copies the fields that an event has.
+fn copy(row: &mut Value, event: &Value, names: &[&str]) {
+    for name in names {
+        if let Some(value) = event.get(name) {
+            row[name] = value.clone();
+        }
+    }
+}
+
+impl Tables {
+    pub(super) fn apply(&mut self, kind: &str, event: &Value) {
+        let text = |name: &str| event[name].as_str().unwrap().to_owned();
+        let code = text("entity");
+        match kind {
+            "customer.set" => copy(
+                self.customers
+                    .entry(code)
+                    .or_insert(json!({ "credits": 0 })),
+                event,
+                &["name", "email"],
+            ),
+            "customer.deleted" => {
+                self.customers.remove(&code);
+                for order in self
+                    .orders
+                    .values_mut()
+                    .filter(|order| order["customer"] == *code)
+                {
+                    order["customer"] = Value::Null;
+                }
+            }
+            "plan.set" => copy(
+                self.customers.get_mut(&text("customer")).unwrap(),
+                event,
+                &["plan"],
+            ),
+            "purchase.paid" => {
+                let credits = &mut self.customers.get_mut(&text("customer")).unwrap()["credits"];
+                *credits = (credits.as_i64().unwrap() + event["amount"].as_i64().unwrap()).into();
+            }
+            "order.set" => {
+                copy(
+                    self.orders.entry(code.clone()).or_default(),
+                    event,
+                    &["remark", "customer"],
+                );
+                if event["lines"]["has_more"] == false {
+                    self.drop_lines(&code);
+                }
+                for line in event["lines"]["data"].as_array().into_iter().flatten() {
+                    self.lines.insert(
+                        format!("{code} {}", line["sku"].as_str().unwrap()),
+                        line.clone(),
+                    );
+                }
+            }
+            "order.deleted" => {
+                self.orders.remove(&code);
+                self.drop_lines(&code);
+            }
+            "line.changed" => copy(
+                self.lines
+                    .get_mut(&format!("{} {}", text("order"), text("sku")))
+                    .unwrap(),
+                event,
+                &["quantity"],
+            ),
+            "note.set" => copy(
+                self.notes.entry(code).or_default(),
+                event,
+                &["order", "words", "author"],
+            ),
+            "payment.opened" | "payment.set" => {
+                let row = self.payments.entry(code).or_default();
+                copy(row, event, &["state", "amount"]);
+                row["shipped"] = i64::from(kind == "payment.set").into();
+            }
+            other => panic!("{other}"),
+        }
+    }
+
+    fn drop_lines(&mut self, order: &str) {
+        self.lines
+            .retain(|key, _| !key.starts_with(&format!("{order} ")));
+    }
+
+    /// Lists all rows as text, with null as `-`.
+    pub(super) fn rows(&self) -> Vec<String> {
+        let mut notes = self.notes.clone();
+        notes.retain(|_, note| self.orders.contains_key(note["order"].as_str().unwrap()));
+        let tables: [(&str, &Rows, &[&str]); 5] = [
+            (
+                "customers",
+                &self.customers,
+                &["name", "email", "plan", "credits"],
+            ),
+            ("orders", &self.orders, &["customer", "remark"]),
+            ("items", &self.lines, &["quantity"]),
+            ("notes", &notes, &["order", "words", "author"]),
+            ("payments", &self.payments, &["state", "amount", "shipped"]),
+        ];
+        let mut all = Vec::new();
+        for (table, rows, names) in tables {
+            for (key, row) in rows {
+                let values = names.iter().map(|name| match &row[name] {
+                    Value::Null => "-".to_owned(),
+                    Value::String(text) => text.clone(),
+                    other => other.to_string(),
+                });
+                all.push(format!(
+                    "{table} {key} {}",
+                    values.collect::<Vec<_>>().join(" ")
+                ));
+            }
+        }
+        all
+    }
+}

@@ -1,0 +1,367 @@
+//! Delivers the events of some shops in a random order, interferes as an operator may, and compares the tables with the oracle's.
+
+use std::collections::BTreeSet;
+
+use fastrand::Rng;
+use sekali::store::{Cursor, Erase, Prune, Redrive, Retention};
+use sekali::{Engine, Rebuild, Source, Sources};
+
+use super::history::{Event, generate};
+use super::oracle::Tables;
+use crate::support::{Options, Rig, sources, store_name};
+
+const TABLES: [(&str, &str); 5] = [
+    (
+        "customers",
+        "select code, name, email, plan, credits from customers",
+    ),
+    (
+        "orders",
+        "select o.code, c.code, remark from orders o left join customers c on c.n = o.customer_n",
+    ),
+    (
+        "items",
+        "select o.code, sku, quantity from items join orders o on o.n = order_n",
+    ),
+    (
+        "notes",
+        "select t.code, o.code, words, author from notes t join orders o on o.n = order_n",
+    ),
+    (
+        "payments",
+        "select code, state, amount, shipped from payments",
+    ),
+];
+
+/// Returns the sources. A revision gives each event another entity, as the revision of a preset may.
+fn shop(revision: u8, has_versions: bool) -> Vec<Source> {
+    let entity_type = if revision == 0 {
+        "/family".to_owned()
+    } else {
+        format!("literal:r{revision}")
+    };
+    let version = if has_versions {
+        "version = '/version', "
+    } else {
+        ""
+    };
+    let map = format!(
+        "{{ {version}event_id = '/id', event_type = '/type', entity_type = '{entity_type}', entity_id = '/entity', \
+         occurred_at = '/at', time_unit = 'seconds' }}"
+    );
+    sources(&include_str!("shop.toml").replace("MAP", &map))
+}
+
+struct Run {
+    rig: Rig,
+    /// A second node, on a database server.
+    other: Option<Engine>,
+    rng: Rng,
+    revision: u8,
+    has_versions: bool,
+    events: Vec<Event>,
+    expected: BTreeSet<String>,
+    /// What the operator did, for the message of a failure.
+    log: Vec<String>,
+}
+
+pub(super) async fn play(seeds: &[u64]) {
+    let (mut rng, mut tables) = (Rng::with_seed(seeds[0]), Tables::default());
+    let mut events: Vec<Event> = seeds
+        .iter()
+        .flat_map(|seed| generate(*seed, &mut tables))
+        .collect();
+    rng.shuffle(&mut events);
+    let has_versions = rng.bool();
+    let options = Options {
+        setup: include_str!("shop.sql"),
+        workers: 2,
+        ..Options::default()
+    };
+    let rig = Rig::with(shop(0, has_versions), options).await;
+    let other = if store_name() == "sqlite" {
+        None
+    } else {
+        Some(rig.second_node(shop(0, has_versions)).await)
+    };
+    let expected = tables.rows().into_iter().collect();
+    let mut run = Run {
+        rig,
+        other,
+        rng,
+        revision: 0,
+        has_versions,
+        events,
+        expected,
+        log: Vec::new(),
+    };
+    let mut sent = 0;
+    while sent < run.events.len() {
+        let most = [4, 12, 80][run.rng.usize(..3)];
+        let next = run.events.len().min(sent + run.rng.usize(1..=most));
+        run.deliver(sent..next).await;
+        sent = next;
+        run = run.interfere(sent).await;
+    }
+    run.finish().await;
+    run.audit().await;
+    run.rig
+        .engine
+        .stop(std::time::Duration::from_secs(30))
+        .await;
+    if let Some(other) = run.other {
+        other.stop(std::time::Duration::from_secs(30)).await;
+    }
+}
+
+impl Run {
+    /// Sends events, and now and then one of the earlier ones again.
+    async fn deliver(&mut self, range: std::ops::Range<usize>) {
+        let again = (0..range.len() / 4).map(|_| self.rng.usize(..range.end));
+        let events = range.clone().chain(again).map(|index| &self.events[index]);
+        futures_util::future::join_all(
+            events.map(|event| self.rig.send(event.source, event.body.to_string())),
+        )
+        .await;
+        if self.rng.u8(..4) > 0 {
+            self.rig.rest().await;
+        }
+    }
+
+    async fn interfere(mut self, sent: usize) -> Self {
+        let what = match self.rng.u8(..16) {
+            0..3 => {
+                self.rig.rest().await;
+                self.rig.advance(5_000);
+                "time passes"
+            }
+            3 => {
+                self.replay(20).await;
+                "replay"
+            }
+            4 => {
+                self.redrive().await;
+                self.rig.rest().await;
+                self.rig
+                    .script("update gate set is_open = null")
+                    .await
+                    .unwrap();
+                "redrive"
+            }
+            5 => {
+                // No row is ever filled from the body of a delete.
+                self.erase("event_type like '%.deleted'", 3).await;
+                "erase"
+            }
+            6 | 7 => {
+                let (table, _) = TABLES[self.rng.usize(..TABLES.len())];
+                // The row of a waiting event may be refused.
+                self.rebuild(table)
+                    .await
+                    .write_all(None, |_| {})
+                    .await
+                    .unwrap();
+                table
+            }
+            8 if self.rng.bool() => {
+                self.revision += 1;
+                self.rig = self
+                    .rig
+                    .restart(shop(self.revision, self.has_versions), &[])
+                    .await
+                    .unwrap();
+                "new revision"
+            }
+            _ => return self,
+        };
+        self.log.push(format!("{what} after {sent}"));
+        self
+    }
+
+    /// Picks events that were applied.
+    async fn pick(&mut self, condition: &str, most: usize) -> Vec<i64> {
+        let sql = format!(
+            "select i.seq from webhook_inbox i join webhook_payloads p on p.seq = i.seq \
+             where processing_status in ('processed', 'ignored_out_of_order') and {condition} order by event_id"
+        );
+        let mut seqs = self.seqs(&sql).await;
+        self.rng.shuffle(&mut seqs);
+        seqs.truncate(most);
+        seqs
+    }
+
+    async fn seqs(&self, sql: &str) -> Vec<i64> {
+        self.rig
+            .query(sql)
+            .await
+            .concat()
+            .iter()
+            .map(|seq| seq.parse().unwrap())
+            .collect()
+    }
+
+    /// Applies events again, except for those of the ledger.
+    async fn replay(&mut self, most: usize) {
+        let seqs = self
+            .pick(
+                "event_type not like 'purchase%' and event_type not like '%.gated'",
+                most,
+            )
+            .await;
+        self.rig
+            .engine
+            .store()
+            .write(Redrive {
+                seqs,
+                force: true,
+                note: None,
+            })
+            .await
+            .unwrap();
+        self.rig.engine.wake();
+    }
+
+    async fn redrive(&self) {
+        self.rig
+            .script("update gate set is_open = 1")
+            .await
+            .unwrap();
+        self.rig.rest().await;
+        let seqs = self.seqs("select seq from webhook_inbox where processing_status = 'dead_letter' and event_type like '%.gated'").await;
+        self.rig
+            .engine
+            .store()
+            .write(Redrive {
+                seqs,
+                force: false,
+                note: None,
+            })
+            .await
+            .unwrap();
+        self.rig.engine.wake();
+    }
+
+    async fn erase(&mut self, condition: &str, most: usize) {
+        for seq in self.pick(condition, most).await {
+            self.rig.engine.store().write(Erase { seq }).await.unwrap();
+        }
+    }
+
+    async fn rebuild(&self, table: &str) -> Rebuild {
+        let sources = Sources::new(shop(self.revision, self.has_versions)).unwrap();
+        Rebuild::new(self.rig.engine.store(), &sources, table, table)
+            .await
+            .unwrap()
+    }
+
+    /// Redrives the dead letters, and lets time pass until no event waits.
+    async fn finish(&self) {
+        self.redrive().await;
+        for _ in 0..30 {
+            self.rig.rest().await;
+            if self.seqs("select seq from webhook_inbox where processing_status in ('received', 'failed')").await.is_empty() {
+                break;
+            }
+            self.rig.advance(120_000);
+        }
+    }
+
+    /// Checks the tables, and that nothing which an operator does to settled events changes them.
+    async fn audit(&mut self) {
+        self.check("the last event").await;
+        self.replay(usize::MAX).await;
+        self.finish().await;
+        self.check("a replay").await;
+        self.rig.script("update notes set words = 'spoilt' where words is not null; update items set quantity = 0").await.unwrap();
+        self.rebuild_all("a repair").await;
+        self.erase("1 = 1", 25).await;
+        self.rebuild_all("erasing").await;
+        self.rig.advance(10_000);
+        let retention = Retention {
+            payloads_ms: Some(1),
+            audit_ms: None,
+            keys_ms: None,
+        };
+        let prune = Prune {
+            retention,
+            of_sources: Default::default(),
+            batch_len: self.rng.i64(20..150),
+            from: Cursor::default(),
+        };
+        assert!(
+            self.rig
+                .engine
+                .store()
+                .write(prune)
+                .await
+                .unwrap()
+                .0
+                .payloads
+                > 0
+        );
+        self.rebuild_all("pruning").await;
+    }
+
+    async fn rebuild_all(&self, after: &str) {
+        for (table, _) in TABLES {
+            let passed = self.rebuild(table).await.pass(None, |_| {}).await;
+            assert!(
+                passed.is_ok(),
+                "{table} after {after}: {passed:?}; {:?}",
+                self.log
+            );
+        }
+        self.check(&format!("{after} and a rebuild")).await;
+    }
+
+    async fn check(&self, after: &str) {
+        let mut found = BTreeSet::new();
+        for (table, sql) in TABLES {
+            found.extend(
+                self.rig
+                    .query(sql)
+                    .await
+                    .iter()
+                    .map(|row| format!("{table} {}", row.join(" "))),
+            );
+        }
+        let open = "select event_id, processing_status, error_message from webhook_inbox where processing_status in ('received', 'failed', 'dead_letter')";
+        let open = self.rig.query(open).await;
+        let (lacking, surplus) = (
+            Vec::from_iter(self.expected.difference(&found)),
+            Vec::from_iter(found.difference(&self.expected)),
+        );
+        let Some(first) = lacking
+            .iter()
+            .chain(&surplus)
+            .map(|row| row.split(' ').nth(1).unwrap())
+            .chain(open.iter().map(|event| &*event[0]))
+            .next()
+        else {
+            return;
+        };
+        let seed = &first[1..first.find('-').unwrap()];
+        let story = self.story(seed).await;
+        panic!(
+            "seed {seed}, after {after}:\nlacking {lacking:?}\nsurplus {surplus:?}\nunsettled {open:?}\noperator {:?}\n{story}",
+            self.log
+        );
+    }
+
+    /// Lists the attempts at a shop's events, in the order in which they were made.
+    async fn story(&self, seed: &str) -> String {
+        let sql = format!(
+            "select i.event_id, i.seq, i.entity_type, a.status, a.reason, a.decisions from webhook_attempts a join webhook_inbox i on i.seq = a.inbox_seq \
+             where i.event_id like 'e{seed}-%' order by a.id"
+        );
+        let line = |row: &Vec<String>| {
+            let event = self
+                .events
+                .iter()
+                .find(|event| event.id() == row[0])
+                .unwrap();
+            format!("{}\n    {}\n", event.body, row[1..].join(" "))
+        };
+        self.rig.query(&sql).await.iter().map(line).collect()
+    }
+}
