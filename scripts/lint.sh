@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 source scripts/install.sh
 
 # Files or folders that are linted and type-checked.
-typed=(examples/switch packaging scripts/record-release crates/sekali-console/src/pages/script.js)
+typed=(bench/peers/{express-orders.mjs,common.d.mts} examples/switch packaging scripts/record-release crates/sekali-console/src/pages/script.js)
 # Files or folders that are only linted.
 tests=(crates/sekali-server/tests/it/switch)
 

@@ -25,6 +25,7 @@ pub(crate) async fn check(
         signer: Signer::new()?,
         connection: Connection::open(contender.address()).await?,
         request: Vec::new(),
+        has_orders: who.takes_orders(),
     };
     let new = match who {
         ContenderKind::Peer(kind) if kind.applies() => 200,
@@ -88,6 +89,11 @@ fn state(who: ContenderKind, events: usize) -> Option<(&'static str, usize)> {
         ContenderKind::Product(Mode::Answer) | ContenderKind::Peer(Kind::ExpressApply) => {
             Some(("select sum(applied) from counters", events - 1))
         }
+        // Each order has five items. Those of the order with two versions have the newer quantity, 2.
+        ContenderKind::Product(Mode::Orders) | ContenderKind::Peer(Kind::ExpressOrders) => Some((
+            "select sum(quantity) from items i join orders o on o.id = i.order_id join customers c on c.id = o.customer_id",
+            5 * events,
+        )),
         ContenderKind::Product(_) | ContenderKind::Peer(Kind::Php) => Some((
             "select current_source_version from research_documents where entity_id = 'doc_000001'",
             newest,
@@ -111,11 +117,15 @@ struct Sender {
     signer: Signer,
     connection: Connection,
     request: Vec<u8>,
+    has_orders: bool,
 }
 
 impl Sender {
     fn write(&mut self, number: usize, later_ms: i64) {
-        let event = Event::new(number, Ids::Rising);
+        let mut event = Event::new(number, Ids::Rising);
+        if self.has_orders {
+            event.make_order(number);
+        }
         let now = Clock::System.now_ms() + later_ms;
         self.signer.write(&mut self.request, &event, now);
     }

@@ -23,6 +23,15 @@ pub(crate) enum ContenderKind {
     Peer(Kind),
 }
 
+impl ContenderKind {
+    pub(crate) fn takes_orders(self) -> bool {
+        matches!(
+            self,
+            Self::Product(Mode::Orders) | Self::Peer(Kind::ExpressOrders)
+        )
+    }
+}
+
 /// A running receiver.
 pub(crate) enum Contender {
     Product(Product),
@@ -136,6 +145,13 @@ impl Contender {
         }
     }
 
+    fn kind(&self) -> ContenderKind {
+        match self {
+            Self::Product(product) => ContenderKind::Product(product.mode),
+            Self::Peer(peer) => ContenderKind::Peer(peer.kind),
+        }
+    }
+
     fn sources(&self) -> usize {
         match self {
             Self::Product(product) => product.mode.sources(),
@@ -167,7 +183,8 @@ impl Contender {
                 ids: traffic.ids,
                 sources: 0..self.sources(),
                 duplicates: traffic.duplicates,
-                is_partial: matches!(self, Self::Product(product) if product.mode == Mode::ApplyPartial),
+                is_partial: self.kind() == ContenderKind::Product(Mode::ApplyPartial),
+                has_orders: self.kind().takes_orders(),
                 first: traffic.first + done.deliveries(),
                 ..Load::new(self.address(), usize::MAX)
             };

@@ -34,6 +34,8 @@ pub(crate) struct Load {
     pub(crate) duplicates: usize,
     /// Whether each event lacks a field.
     pub(crate) is_partial: bool,
+    /// Whether each event has a customer and items.
+    pub(crate) has_orders: bool,
     /// `None` sends as fast as possible.
     pub(crate) per_second: Option<f64>,
     /// The number of the first event.
@@ -73,6 +75,7 @@ impl Load {
             sources: 0..1,
             duplicates: 0,
             is_partial: false,
+            has_orders: false,
             per_second: None,
             first: 0,
         }
@@ -127,6 +130,9 @@ impl Load {
             let mut event = Event::new(number, self.ids).to(source);
             if self.is_partial {
                 event.drop_random_field();
+            }
+            if self.has_orders {
+                event.make_order(number);
             }
             signer.write(&mut request, &event, Clock::System.now_ms());
             let status = connection.exchange(&request).await?;

@@ -13,6 +13,7 @@ pub(crate) fn all() -> Vec<Part> {
     vec![
         peers::admit_postgres(),
         peers::apply_postgres(),
+        peers::orders(),
         peers::php("mariadb", Store::MariaDb),
         peers::php("mysql", Store::MySql),
         partial(),

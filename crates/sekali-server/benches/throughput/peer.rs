@@ -21,13 +21,15 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) enum Kind {
     ExpressInsert,
     ExpressApply,
+    ExpressOrders,
     FastApiInsert,
     Php,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 4] = [
+    pub(crate) const ALL: [Self; 5] = [
         Self::ExpressInsert,
+        Self::ExpressOrders,
         Self::ExpressApply,
         Self::FastApiInsert,
         Self::Php,
@@ -38,6 +40,7 @@ impl Kind {
         match self {
             Self::ExpressInsert => "express-insert",
             Self::ExpressApply => "express-apply",
+            Self::ExpressOrders => "express-orders",
             Self::FastApiInsert => "fastapi-insert",
             Self::Php => "php",
         }
@@ -53,13 +56,14 @@ impl Kind {
 
     /// Returns whether the peer applies an event before it answers.
     pub(crate) fn applies(self) -> bool {
-        matches!(self, Self::ExpressApply | Self::Php)
+        matches!(self, Self::ExpressApply | Self::ExpressOrders | Self::Php)
     }
 
     fn schema(self) -> &'static str {
         match self {
             Self::ExpressInsert | Self::FastApiInsert => "insert.sql",
             Self::ExpressApply => "apply.sql",
+            Self::ExpressOrders => "orders.sql",
             Self::Php => "php.sql",
         }
     }
@@ -135,7 +139,7 @@ impl Peer {
     pub(crate) fn count(&self, events: usize) -> Result<()> {
         let sql = match self.kind {
             Kind::ExpressInsert | Kind::FastApiInsert => "select count(*) from events",
-            Kind::ExpressApply => "select count(*) from processed_webhooks",
+            Kind::ExpressApply | Kind::ExpressOrders => "select count(*) from processed_webhooks",
             Kind::Php => "select count(*) from webhook_idempotency_keys where status = 'completed'",
         };
         let rows: usize = self.db.sql(sql).trim().parse()?;

@@ -27,6 +27,8 @@ pub(crate) enum Mode {
     ApplyPartial,
     /// Like `Apply`, with fifty sources.
     ApplyMany,
+    /// Applies orders, each with a lookup of its customer and five rows for its items.
+    Orders,
     /// Applies them before it answers, and stores the answer.
     Answer,
     /// Applies them and delivers them to a destination.
@@ -232,6 +234,7 @@ fn folder(mode: Mode, db: &BenchDatabase) -> Result<TempDir> {
     let folder = TempDir::new_in(option_env!("CARGO_TARGET_TMPDIR").unwrap_or("."))?;
     let schema = match mode {
         Mode::Answer => bench("peers/apply.sql"),
+        Mode::Orders => bench("peers/orders.sql"),
         _ => example("schema.sql"),
     };
     std::fs::copy(schema, folder.path().join("schema.sql"))?;
@@ -265,10 +268,19 @@ fn configure(folder: &TempDir, mode: Mode, db: &BenchDatabase) -> Result<()> {
             "[store]",
             &format!("[worker]\ncount = {workers}\n\n[log]\nlevel = \"info\"\n\n[store]"),
         );
+    // The peers write one row, so the example's lists are left out.
+    config.truncate(config.find("# A row for each author").ok_or("no lists")?);
     if mode == Mode::Answer {
         config = config.replacen("[[source]]", "[[source]]\nmode = \"sync\"", 1);
+    }
+    if let Mode::Answer | Mode::Orders = mode {
         config.truncate(config.find("[[source.effect]]").ok_or("no effect")?);
-        config.push_str(&std::fs::read_to_string(bench("payments.toml"))?);
+        let effects = if mode == Mode::Answer {
+            "payments.toml"
+        } else {
+            "orders.toml"
+        };
+        config.push_str(&std::fs::read_to_string(bench(effects))?);
     }
     if mode == Mode::ApplyPartial {
         config = config.replace("missing = \"null\"", "missing = \"keep\"");

@@ -54,6 +54,27 @@ impl Event {
             .into();
     }
 
+    /// Adds a customer and five items. From one version of an order to the next, every quantity changes and one item is replaced.
+    pub(crate) fn make_order(&mut self, number: usize) {
+        let (entity, round) = (number % ENTITIES, number / ENTITIES);
+        let item = |place: usize| {
+            let sku = if place == 4 { place + round } else { place };
+            format!(
+                r#"{{"sku":"sku-{sku}","quantity":{},"price":"19.90"}}"#,
+                round + 1
+            )
+        };
+        let items: Vec<String> = (0..5).map(item).collect();
+        let data = format!(
+            r#""data":{{"customer":"cus_{}","items":[{}],"#,
+            entity % 1000,
+            items.join(",")
+        );
+        self.body = String::from_utf8_lossy(&self.body)
+            .replacen(r#""data":{"#, &data, 1)
+            .into();
+    }
+
     /// Addresses the event to another source.
     pub(crate) fn to(self, number: usize) -> Self {
         Self {

@@ -3,6 +3,7 @@
 use crate::contender::ContenderKind;
 use crate::part::{ADMIT, ANSWER, APPLY, Case, Part, Ratio, Scenario};
 use crate::peer::Kind;
+use crate::product::Mode;
 use crate::servers::Store;
 
 pub(super) fn admit_postgres() -> Part {
@@ -61,6 +62,24 @@ pub(super) fn apply_postgres() -> Part {
             Ratio::new(3, 1),
             Ratio::new(4, 2),
         ],
+    }
+}
+
+pub(super) fn orders() -> Part {
+    let store = Store::Postgres;
+    Part {
+        name: "orders",
+        title: "Orders with a lookup and five child rows on PostgreSQL",
+        cases: vec![
+            Case::new(
+                "Express, orders",
+                ContenderKind::Peer(Kind::ExpressOrders),
+                store,
+            ),
+            Case::new("applied", ContenderKind::Product(Mode::Orders), store),
+        ],
+        scenario: None,
+        ratios: vec![Ratio::new(1, 0)],
     }
 }
 
