@@ -86,13 +86,15 @@ impl WriteExtent<'_> {
         !self.decides_presence && !self.is_newest && self.columns.is_empty()
     }
 
-    /// Keeps only what another order allows too.
-    pub fn limit_to(&mut self, other: &Self) {
+    /// Keeps only what another order allows too. That order knows nothing of columns outside of `known`.
+    pub fn limit_to(&mut self, other: &Self, known: &[String]) {
+        let all = self.columns.len();
+        self.columns.retain(|column| {
+            other.columns.contains(column) || known.iter().all(|name| name != column)
+        });
+        self.is_whole &= self.columns.len() == all;
         self.decides_presence &= other.decides_presence;
         self.is_newest &= other.is_newest;
-        self.is_whole &= other.is_whole;
-        self.takes_rest &= other.takes_rest;
-        self.columns.retain(|column| other.columns.contains(column));
     }
 }
 

@@ -180,8 +180,10 @@ impl<'e> EventOrder<'e> {
         if let Some(id) = request.id.filter(|id| !is_own(id)) {
             let shared = self.judge_shared(conn, ledger, id, request).await?;
             let by_entity = std::mem::replace(&mut judged.extent, shared.extent);
-            if !self.follows_unrecorded(request.table) {
-                judged.extent.limit_to(&by_entity);
+            if let Some((table, _)) = judged.of_entity
+                && !self.follows_unrecorded(request.table)
+            {
+                judged.extent.limit_to(&by_entity, &table.columns);
             }
             judged.shared = shared.shared;
         }

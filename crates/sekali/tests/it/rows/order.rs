@@ -208,3 +208,32 @@ async fn an_update_waits_for_its_row_unless_that_was_deleted() {
         ("processed unchanged", "")
     );
 }
+
+#[tokio::test]
+async fn a_late_delete_resets_what_another_source_wrote_before_it() {
+    let own = "kind = 'upsert', when = ['user'], table = 'users', key.customer = '/id', columns.email = '/email'
+        kind = 'delete', when = ['deleted'], table = 'users', key.customer = '/id'";
+    let other = config(
+        "",
+        "kind = 'update', table = 'users', key.customer = '/customer', columns.plan = '/plan'",
+    )
+    .replace("'app'", "'other'");
+    for is_delete_last in [false, true] {
+        let shop = Shop::with(USERS, || sources(&format!("{}\n{other}", config("", own)))).await;
+        shop.send(3, "user", "c", json!({ "email": "a" })).await;
+        for deletes in [!is_delete_last, is_delete_last] {
+            if deletes {
+                shop.send(2, "deleted", "c", json!({})).await;
+            } else {
+                let body = json!({ "e": "p", "id": "s", "at": 1_790_000_001, "customer": "c", "plan": "old" });
+                shop.rig.accept("other", body.to_string()).await;
+                shop.rig.drain().await;
+            }
+        }
+        assert_eq!(
+            shop.rows("select email, plan from users").await,
+            "a -",
+            "{is_delete_last}"
+        );
+    }
+}
