@@ -213,8 +213,9 @@ async fn a_slow_effect_times_out_and_becomes_a_dead_letter() {
     let options = limited(Duration::from_millis(100), Duration::from_millis(20));
     let rig = Rig::with(sources(&docs("retry = { max_attempts = 2 }")), options).await;
     rig.script(SLOW).await.unwrap();
-    rig.accept("docs", titled("slow", "s", 1, "slow")).await;
     rig.accept("docs", update("quick", "q", 1)).await;
+    // It comes last, because a delivery that waits would interrupt it before its timeout.
+    rig.accept("docs", titled("slow", "s", 1, "slow")).await;
     rig.settled("slow", "failed").await;
     rig.settled("quick", "processed").await;
     rig.advance(3_600_000);
