@@ -6,14 +6,16 @@
 //!
 //! | module     | job                                                             |
 //! | ---------- | --------------------------------------------------------------- |
-//! | `owners`   | finds the entity that owns a row                                |
+//! | `owners`   | finds the entity or the list that owns a row                    |
 //! | `targets`  | names the rows and lists that an event may write                |
 //! | `ledger`   | locks their entities and entries for one transaction            |
+//! | `entries`  | reads and encodes those entries                                 |
 //! | `rivals`   | compares an event with the events that wrote a row before       |
 //! | `event`    | decides one event's writes, and changes the ledger if it is applied |
 //!
 //! The rule itself is [`sekali_model::order::row`].
 
+mod entries;
 mod event;
 mod ledger;
 mod owners;

@@ -65,10 +65,13 @@ pub(crate) async fn lock_origins(
     select(conn, &LOCK, keys).await
 }
 
-/// Reads an entry without locking or creating it.
-pub(crate) async fn read_origins(conn: &mut Conn<'_>, key: &OriginsKey) -> Result<Option<String>> {
+/// Reads entries like [`lock_origins`], without locking or creating them.
+pub(crate) async fn read_origins(
+    conn: &mut Conn<'_>,
+    keys: &[&OriginsKey],
+) -> Result<HashMap<usize, Option<String>>> {
     static READ: Select = by_key();
-    Ok(select(conn, &READ, &[key]).await?.remove(&0).flatten())
+    select(conn, &READ, keys).await
 }
 
 async fn select(
@@ -106,10 +109,10 @@ static SAVE: Insert = Insert::new(
 );
 
 /// An entry with its new JSON.
-pub(crate) type ChangedOrigins<'k> = (&'k OriginsKey, String);
+pub(crate) type ChangedOrigins = (OriginsKey, String);
 
 /// Builds the write that saves entries.
-pub(crate) fn save<'c>(changed: &'c [ChangedOrigins<'_>], now_ms: i64) -> BulkWrite<'c> {
+pub(crate) fn save(changed: &[ChangedOrigins], now_ms: i64) -> BulkWrite<'_> {
     let mut rows = Rows::with_capacity(4, changed.len());
     for ((table, key), json) in changed {
         rows.push([

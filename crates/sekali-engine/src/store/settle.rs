@@ -145,7 +145,7 @@ pub(crate) struct AttemptResults<'e> {
     /// The entities' new states, or `None` if nothing was applied.
     pub(crate) entities: Option<&'e BTreeMap<EntityKey, EntityState>>,
     /// The shared rows and lists that have changed.
-    pub(crate) origins: &'e [ChangedOrigins<'e>],
+    pub(crate) origins: &'e [ChangedOrigins],
     /// Events to add to the position index.
     pub(crate) positions: Vec<PositionRow<'e>>,
     /// The remainders of the events' chunks. Their leases are extended to `until`.

@@ -2,6 +2,7 @@
 //!
 //! Each origin names its entity, because events of any entity and source may write such a row.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -154,12 +155,8 @@ struct StoredRow {
     child: Option<Child>,
 }
 
-impl SharedRow {
-    /// Decodes a row. Text that cannot be read counts as a row that no event wrote.
-    pub fn decode(json: &str) -> Self {
-        let Ok(stored) = serde_json::from_str::<StoredRow>(json) else {
-            return Self::default();
-        };
+impl From<StoredRow> for SharedRow {
+    fn from(stored: StoredRow) -> Self {
         let events: Vec<_> = stored.events.into_iter().map(Arc::new).collect();
         Self {
             origins: stored.row.map(|index| events.get(*index).cloned()),
@@ -167,24 +164,38 @@ impl SharedRow {
             child: stored.child.unwrap_or_default(),
         }
     }
+}
 
-    /// Encodes it for `webhook_origins.origins`.
-    pub fn encode(&self) -> String {
+impl From<&SharedRow> for StoredRow {
+    fn from(shared: &SharedRow) -> Self {
         let mut events: Vec<Origin> = Vec::new();
-        let row = self.origins.map(|origin| {
+        let row = shared.origins.map(|origin| {
             let known = events.iter().position(|known| *known == **origin);
             known.or_else(|| {
                 events.push(Origin::clone(origin));
                 Some(events.len() - 1)
             })
         });
-        let stored = StoredRow {
+        Self {
             events,
             row,
-            waiting: self.waiting.clone(),
-            child: (self.child != Child::default()).then(|| self.child.clone()),
-        };
-        serde_json::to_string(&stored).unwrap_or_default()
+            waiting: shared.waiting.clone(),
+            child: (shared.child != Child::default()).then(|| shared.child.clone()),
+        }
+    }
+}
+
+impl SharedRow {
+    /// Decodes a row. Text that cannot be read counts as a row that no event wrote.
+    pub fn decode(json: &str) -> Self {
+        serde_json::from_str::<StoredRow>(json)
+            .map(Self::from)
+            .unwrap_or_default()
+    }
+
+    /// Encodes it for `webhook_origins.origins`.
+    pub fn encode(&self) -> String {
+        serde_json::to_string(&StoredRow::from(self)).unwrap_or_default()
     }
 }
 
@@ -195,7 +206,7 @@ pub type KeyValues = Vec<Option<String>>;
 ///
 /// A row that a list wrote exists as long as its newest upsert is not older than `newest`. If that list had the row, it is
 /// that upsert itself.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SharedList {
     /// The newest event that had the whole list, or that deleted the parent.
     pub newest: Option<Origin>,
@@ -203,6 +214,30 @@ pub struct SharedList {
     pub key: String,
     /// The keys of the rows that a newer list may have to delete.
     pub rows: BTreeSet<KeyValues>,
+}
+
+/// Rows of a list that have one state. It is stored once, with the list, and they need no entries of their own.
+#[derive(Debug)]
+pub struct AlikeRows {
+    /// The state of each.
+    pub state: SharedRow,
+    /// The columns of their keys.
+    pub key: String,
+    /// Their keys.
+    pub rows: BTreeSet<KeyValues>,
+}
+
+/// The JSON of a [`SharedList`].
+#[derive(Default, Serialize, Deserialize)]
+struct StoredList<'l> {
+    newest: Cow<'l, Option<Origin>>,
+    key: Cow<'l, str>,
+    rows: Cow<'l, BTreeSet<KeyValues>>,
+    /// The state of each of `rows` that is not in `unlike`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    alike: Option<StoredRow>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    unlike: BTreeSet<KeyValues>,
 }
 
 impl SharedList {
@@ -218,13 +253,38 @@ impl SharedList {
         }
     }
 
-    /// Decodes a list. Text that cannot be read counts as a list that no event had.
-    pub fn decode(json: &str) -> Self {
-        serde_json::from_str(json).unwrap_or_default()
+    /// Returns whether it remembers a row.
+    pub fn has(&self, key: &str, values: &KeyValues) -> bool {
+        self.key == key && self.rows.contains(values)
     }
 
-    /// Encodes it for `webhook_origins.origins`.
-    pub fn encode(&self) -> String {
-        serde_json::to_string(self).unwrap_or_default()
+    /// Decodes a list. Text that cannot be read counts as a list that no event had.
+    pub fn decode(json: &str) -> (Self, Option<AlikeRows>) {
+        let stored: StoredList<'_> = serde_json::from_str(json).unwrap_or_default();
+        let alike = stored.alike.map(|state| AlikeRows {
+            state: state.into(),
+            key: stored.key.to_string(),
+            rows: &*stored.rows - &stored.unlike,
+        });
+        let list = Self {
+            newest: stored.newest.into_owned(),
+            key: stored.key.into_owned(),
+            rows: stored.rows.into_owned(),
+        };
+        (list, alike)
+    }
+
+    /// Encodes it for `webhook_origins.origins`. `alike` is a state, and the keys of those of its rows that have it.
+    pub fn encode(&self, alike: Option<(&SharedRow, &BTreeSet<&KeyValues>)>) -> String {
+        let alike = alike.filter(|(_, rows)| !rows.is_empty());
+        let is_unlike = |row: &&KeyValues| alike.is_some_and(|(_, rows)| !rows.contains(row));
+        let stored = StoredList {
+            newest: Cow::Borrowed(&self.newest),
+            key: Cow::Borrowed(&self.key),
+            rows: Cow::Borrowed(&self.rows),
+            alike: alike.map(|(state, _)| state.into()),
+            unlike: self.rows.iter().filter(is_unlike).cloned().collect(),
+        };
+        serde_json::to_string(&stored).unwrap_or_default()
     }
 }

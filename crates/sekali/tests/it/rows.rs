@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use sekali::store::Redrive;
 use sekali::{Source, Sources};
 use serde_json::{Value, json};
 
@@ -83,16 +82,7 @@ impl Shop {
 
     async fn redrive(&self, id: &str) {
         let seqs = vec![self.rig.event(id).await.seq];
-        self.rig
-            .engine
-            .store()
-            .write(Redrive {
-                seqs,
-                force: true,
-                note: None,
-            })
-            .await
-            .unwrap();
+        self.rig.redrive(seqs, true).await;
         self.retry().await;
     }
 

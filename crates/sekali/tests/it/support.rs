@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use sekali::db::{Pooler, Setup};
 use sekali::observer::Observer;
-use sekali::store::{EventRow, ReadDepth, ShowEvent, Story};
+use sekali::store::{EventRow, ReadDepth, Redrive, ShowEvent, Story};
 use sekali::{
     Clock, Database, Destination, Engine, EngineOptions, Limits, Result, Source, Sources, Store,
     StoreSettings,
@@ -273,6 +273,17 @@ impl Rig {
             };
             tokio::time::sleep(sekali_testkit::pause_after(waited)).await;
         }
+    }
+
+    /// Queues events again. With `force`, also those that are finished.
+    pub(crate) async fn redrive(&self, seqs: Vec<i64>, force: bool) {
+        let redrive = Redrive {
+            seqs,
+            force,
+            note: None,
+        };
+        self.engine.store().write(redrive).await.unwrap();
+        self.engine.wake();
     }
 
     /// Advances the clock and wakes the workers.

@@ -14,16 +14,15 @@ use sekali_model::order::row::{RowChange, RowOrigins};
 use sekali_model::order::shared::{Origin, SharedList, SharedRow};
 use sekali_model::order::{EffectOrder, Position};
 
-use super::owners::{Owners, OwnersInUse};
-use super::targets::{ListId, Target, parent_digest};
+use super::entries::Entries;
+use super::owners::{Owner, Owners, OwnersInUse};
+use super::targets::{ListId, ListOwner, Target, parent_digest};
 use crate::apply::prepare::Prepared;
 use crate::sources::effect::{
     Effect, ListEffect, OrderedTable, ParentRow, RowEffect, RowId, table_identity,
 };
 use crate::sources::source::{Source, Sources};
-use crate::store::origins::{
-    self, ChangedOrigins, OriginsKey, find_admission, lock_origins, mark_shared, read_origins,
-};
+use crate::store::origins::{self, ChangedOrigins, find_admission, mark_shared};
 use crate::store::{EntityState, lock_entities, read_entity, save_entities};
 
 /// The order of the rows that one transaction may write.
@@ -33,25 +32,11 @@ pub struct Ledger<'s> {
     owners: OwnersInUse<'s>,
     /// The locked entities.
     pub entities: BTreeMap<EntityKey, EntityState>,
-    rows: HashMap<RowId, Entry<SharedRow>>,
-    lists: HashMap<ListId, Entry<SharedList>>,
+    entries: Entries,
     /// Each list whose parent is known. They are read when a row is first deleted.
     parents: Option<Vec<(&'s ListEffect, ParentRow)>>,
     /// How often entries were locked. A rollback to a savepoint releases the locks that were taken after it.
     pub(in crate::apply) lockings: usize,
-}
-
-struct Entry<T> {
-    key: OriginsKey,
-    state: T,
-    has_changed: bool,
-}
-
-impl<T: PartialEq> Entry<T> {
-    fn set(&mut self, state: T) {
-        self.has_changed |= self.state != state;
-        self.state = state;
-    }
 }
 
 /// One effect of one event, with the row that it writes.
@@ -70,8 +55,7 @@ impl<'s> Ledger<'s> {
             now,
             owners: owners.begin(),
             entities: BTreeMap::new(),
-            rows: HashMap::new(),
-            lists: HashMap::new(),
+            entries: Entries::default(),
             parents: None,
             lockings: 0,
         }
@@ -86,11 +70,27 @@ impl<'s> Ledger<'s> {
         targets: &[Vec<Target<'_>>],
     ) -> Result<bool> {
         for writer in writers(events, keys, targets) {
-            self.owners
-                .find(conn, &writer.id.shape, Some(|| writer.claim()))
+            self.settle_owner(conn, writer.id, || writer.claim())
                 .await?;
         }
         Ok(self.owners.has_claimed)
+    }
+
+    /// Finds the owner of a row's table. If it has none yet, that is the entity that `claim` returns, or else a list.
+    async fn settle_owner(
+        &mut self,
+        conn: &mut Conn<'_>,
+        id: &RowId,
+        claim: impl FnOnce() -> Option<TableOwner>,
+    ) -> Result<()> {
+        let tables = self.sources.tables();
+        let list = || ListOwner::infer(tables.get(&id.shape.table)?, &id.shape);
+        let claim = || {
+            claim()
+                .map(Owner::Entity)
+                .or_else(|| list().map(Owner::List))
+        };
+        self.owners.find(conn, &id.shape, Some(claim)).await
     }
 
     /// Locks what a batch needs. `keys` and `targets` have an entry for each event.
@@ -118,10 +118,9 @@ impl<'s> Ledger<'s> {
         }
         let (mut own, mut shared) = (Vec::new(), Vec::new());
         for writer in &writers {
-            let owner = self
-                .owners
-                .find(conn, &writer.id.shape, Some(|| writer.claim()))
+            self.settle_owner(conn, writer.id, || writer.claim())
                 .await?;
+            let owner = self.owners.entities(&writer.id.shape);
             let own_row = owner
                 .zip(writer.entity)
                 .and_then(|(owner, entity)| owner.row_of(entity));
@@ -155,17 +154,19 @@ impl<'s> Ledger<'s> {
     /// Locks the rows that the locked lists may delete, and the lists that the locked rows belong to.
     async fn lock_relatives(&mut self, conn: &mut Conn<'_>) -> Result<()> {
         let tables = self.sources.tables();
-        let lists = self.rows.iter().filter_map(|(id, row)| {
-            ListId::of_child(tables.get(&id.shape.table)?, &row.state.child)
+        let Entries {
+            rows: locked,
+            lists,
+            ..
+        } = &self.entries;
+        let members = lists
+            .iter()
+            .flat_map(|(id, entry)| self.members(id, &entry.list.state));
+        let rows: Vec<RowId> = members.filter(|id| !locked.contains_key(id)).collect();
+        let lists = locked.iter().filter_map(|(id, entry)| {
+            ListId::of_child(tables.get(&id.shape.table)?, &entry.row.state.child)
         });
         let lists = lists.collect();
-        let mut rows = Vec::new();
-        for (id, list) in &self.lists {
-            rows.extend(
-                self.members(id, &list.state)
-                    .filter(|id| !self.rows.contains_key(id)),
-            );
-        }
         self.lock(conn, &rows, lists).await
     }
 
@@ -199,7 +200,7 @@ impl<'s> Ledger<'s> {
         lists: Vec<ListId>,
     ) -> Result<()> {
         for id in rows {
-            self.owners.find(conn, &id.shape, Some(|| None)).await?;
+            self.settle_owner(conn, id, || None).await?;
         }
         self.lock_owners(conn, Vec::new(), rows).await?;
         self.lock_entries(conn, rows, lists).await
@@ -238,48 +239,11 @@ impl<'s> Ledger<'s> {
         rows: &[RowId],
         lists: Vec<ListId>,
     ) -> Result<()> {
-        let mut wanted = BTreeMap::new();
-        for id in rows.iter().filter(|id| !self.rows.contains_key(id)) {
-            wanted.insert((id.shape.table.clone(), id.digest()), Ok(id));
-        }
-        for id in lists.into_iter().filter(|id| !self.lists.contains_key(id)) {
-            wanted.insert((id.table.clone(), id.digest.clone()), Err(id));
-        }
-        if wanted.is_empty() {
-            return Ok(());
-        }
-        self.lockings += 1;
-        let mut stored = if self.is_stored(conn).await? {
-            lock_origins(conn, &Vec::from_iter(wanted.keys()), self.now).await?
-        } else {
-            HashMap::new()
-        };
-        for (index, (key, id)) in wanted.into_iter().enumerate() {
-            let (json, has_changed) = (stored.remove(&index).flatten(), false);
-            match id {
-                Ok(id) => {
-                    let state = json.as_deref().map(SharedRow::decode).unwrap_or_default();
-                    self.rows.insert(
-                        id.clone(),
-                        Entry {
-                            key,
-                            state,
-                            has_changed,
-                        },
-                    );
-                }
-                Err(id) => {
-                    let state = json.as_deref().map(SharedList::decode).unwrap_or_default();
-                    self.lists.insert(
-                        id,
-                        Entry {
-                            key,
-                            state,
-                            has_changed,
-                        },
-                    );
-                }
-            }
+        let unlocked = rows.iter().filter(|id| !self.entries.rows.contains_key(id));
+        let rows: Vec<_> = unlocked.map(|id| (id, self.owners.home_of(id))).collect();
+        if !rows.is_empty() || !lists.is_empty() {
+            let now = self.is_stored(conn).await?.then_some(self.now);
+            self.lockings += usize::from(self.entries.lock(conn, rows, lists, now).await?);
         }
         Ok(())
     }
@@ -290,7 +254,7 @@ impl<'s> Ledger<'s> {
     }
 
     fn owner_of(&self, id: &RowId) -> Option<EntityKey> {
-        self.owners.get(&id.shape)?.of_row(&id.values)
+        self.owners.entities(&id.shape)?.of_row(&id.values)
     }
 
     /// Returns the entity that owns a row, if the table has owners.
@@ -300,32 +264,32 @@ impl<'s> Ledger<'s> {
         id: &RowId,
     ) -> Result<Option<EntityKey>> {
         self.owners
-            .find(conn, &id.shape, None::<fn() -> Option<TableOwner>>)
+            .find(conn, &id.shape, None::<fn() -> Option<Owner>>)
             .await?;
         Ok(self.owner_of(id))
     }
 
     /// Returns whether a row of the batch is ordered by its entity's own origins.
     pub(super) fn is_own(&self, id: &RowId, entity: &EntityKey) -> bool {
-        !self.entities[entity].is_shared && !self.rows.contains_key(id)
+        !self.entities[entity].is_shared && !self.entries.rows.contains_key(id)
     }
 
     /// Returns the state of a shared row, and locks it first if need be.
     pub async fn row(&mut self, conn: &mut Conn<'_>, id: &RowId) -> Result<SharedRow> {
-        if !self.rows.contains_key(id) {
+        if !self.entries.rows.contains_key(id) {
             self.lock(conn, std::slice::from_ref(id), Vec::new())
                 .await?;
         }
         self.adopt(conn, id, false).await?;
-        Ok(self.rows[id].state.clone())
+        Ok(self.entries.rows[id].row.state.clone())
     }
 
     /// Returns the state of a list, and locks it first if need be.
     pub async fn list(&mut self, conn: &mut Conn<'_>, id: &ListId) -> Result<SharedList> {
-        if !self.lists.contains_key(id) {
+        if !self.entries.lists.contains_key(id) {
             self.lock_entries(conn, &[], vec![id.clone()]).await?;
         }
-        Ok(self.lists[id].state.clone())
+        Ok(self.entries.lists[id].list.state.clone())
     }
 
     /// Changes a list, and locks it first if need be.
@@ -336,9 +300,9 @@ impl<'s> Ledger<'s> {
         change: impl FnOnce(&mut SharedList),
     ) -> Result<()> {
         self.lock_entries(conn, &[], vec![id.clone()]).await?;
-        if let Some(entry) = self.lists.get_mut(id) {
-            change(&mut entry.state);
-            entry.has_changed = true;
+        if let Some(entry) = self.entries.lists.get_mut(id) {
+            change(&mut entry.list.state);
+            entry.list.has_changed = true;
         }
         Ok(())
     }
@@ -353,27 +317,8 @@ impl<'s> Ledger<'s> {
         if locks {
             self.lock_entries(conn, &[], vec![id.clone()]).await?;
         }
-        if let Some(entry) = self.lists.get(id) {
-            return Ok(entry.state.newest.clone());
-        }
-        let key = (id.table.clone(), id.digest.clone());
-        let state = read_origins(conn, &key)
-            .await?
-            .as_deref()
-            .map(SharedList::decode)
-            .unwrap_or_default();
-        // A ledger that only reads is never saved.
-        Ok(self
-            .lists
-            .entry(id.clone())
-            .or_insert(Entry {
-                key,
-                state,
-                has_changed: false,
-            })
-            .state
-            .newest
-            .clone())
+        let entry = self.entries.peek_list(conn, id).await?;
+        Ok(entry.list.state.newest.clone())
     }
 
     /// Lets a write of a stored event decide on its table's owner, unless an event has.
@@ -398,23 +343,20 @@ impl<'s> Ledger<'s> {
             }
             .claim()
         };
-        self.owners
-            .find(conn, &id.shape, Some(claim))
-            .await
-            .map(drop)
+        self.settle_owner(conn, id, claim).await
     }
 
     /// Replaces the state of a row that [`Self::row`] returned.
     pub fn set_row(&mut self, id: &RowId, row: SharedRow) {
-        if let Some(entry) = self.rows.get_mut(id) {
-            entry.set(row);
+        if let Some(entry) = self.entries.rows.get_mut(id) {
+            entry.row.set(row);
         }
     }
 
     /// Replaces the state of a list that [`Self::list`] returned.
     pub fn set_list(&mut self, id: &ListId, list: SharedList) {
-        if let Some(entry) = self.lists.get_mut(id) {
-            entry.set(list);
+        if let Some(entry) = self.entries.lists.get_mut(id) {
+            entry.list.set(list);
         }
     }
 
@@ -426,17 +368,18 @@ impl<'s> Ledger<'s> {
         else {
             return Ok(());
         };
-        let (Some(state), Some(entry)) = (self.entities.get_mut(&owner), self.rows.get_mut(id))
+        let (Some(state), Some(entry)) =
+            (self.entities.get_mut(&owner), self.entries.rows.get_mut(id))
         else {
             return Ok(());
         };
         let Some(unrecorded) = unrecorded(conn, &owner, state, table).await? else {
             return Ok(());
         };
-        let mut row = entry.state.clone();
+        let mut row = entry.row.state.clone();
         row.origins
             .merge(&unrecorded, |one, other| one.is_after(other));
-        entry.set(row);
+        entry.row.set(row);
         if is_final && !table.has_several_keys {
             let mut origins = state.origins();
             origins.share(&table.name);
@@ -456,15 +399,18 @@ impl<'s> Ledger<'s> {
 
     /// Returns what is known about any row, own or shared. It locks nothing.
     pub async fn peek(&mut self, conn: &mut Conn<'_>, id: &RowId) -> Result<SharedRow> {
-        let mut row = match self.rows.get(id) {
-            Some(entry) => entry.state.clone(),
-            None if self.owners.is_stored(conn).await? => {
-                let json = read_origins(conn, &(id.shape.table.clone(), id.digest())).await?;
-                json.as_deref().map(SharedRow::decode).unwrap_or_default()
+        let owner = self.find_owner(conn, id).await?;
+        let is_stored = self.is_stored(conn).await?;
+        let mut row = match self.entries.rows.get(id) {
+            Some(entry) => entry.row.state.clone(),
+            None if is_stored => {
+                self.entries
+                    .peek_row(conn, (id, self.owners.home_of(id)))
+                    .await?
             }
             None => SharedRow::default(),
         };
-        if let Some(owner) = self.find_owner(conn, id).await?
+        if let Some(owner) = owner
             && let Some((_, table)) = self.table_of(&owner, id)
         {
             let state = self.entity(conn, &owner).await?;
@@ -512,7 +458,7 @@ impl<'s> Ledger<'s> {
                                 .split(',')
                                 .position(|column| column == theirs)?,
                         )?;
-                        Some((name.to_owned(), parent_digest(&signature, value.as_deref())))
+                        Some((name.to_owned(), parent_digest(signature, value.as_deref())))
                     },
                 );
                 ListId::new(list, &digests.collect::<Option<_>>()?)
@@ -521,15 +467,12 @@ impl<'s> Ledger<'s> {
     }
 
     /// Encodes the rows and lists that have changed.
-    pub(in crate::apply) fn changed(&self) -> Vec<ChangedOrigins<'_>> {
-        if !self.owners.has_found_stored() {
-            return Vec::new();
+    pub(in crate::apply) fn changed(&self) -> Vec<ChangedOrigins> {
+        if self.owners.has_found_stored() {
+            self.entries.changed()
+        } else {
+            Vec::new()
         }
-        let rows = self.rows.values().filter(|entry| entry.has_changed);
-        let lists = self.lists.values().filter(|entry| entry.has_changed);
-        let rows = rows.map(|entry| (&entry.key, entry.state.encode()));
-        rows.chain(lists.map(|entry| (&entry.key, entry.state.encode())))
-            .collect()
     }
 
     /// Stores all that has changed.

@@ -7,14 +7,24 @@ use std::time::{Duration, Instant};
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::order::owner::TableOwner;
+use serde::{Deserialize, Serialize};
 
-use crate::sources::effect::{KeyShape, digest};
+use super::targets::{ListId, ListOwner};
+use crate::sources::effect::{KeyShape, RowId, digest};
 use crate::store::origins::{OriginsKey, claim_owner, may_order_rows, read_owner};
 
 /// How long the answers are used. An owner never changes, but grants do, and a database may be restored.
 const KEEP: Duration = Duration::from_secs(60);
 
-type OwnerByKey = BTreeMap<Arc<KeyShape>, Option<Arc<TableOwner>>>;
+/// What keeps the origins of a table's rows, if the rows do not.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub(super) enum Owner {
+    Entity(TableOwner),
+    List(ListOwner),
+}
+
+type OwnerByKey = BTreeMap<Arc<KeyShape>, Option<Arc<Owner>>>;
 
 /// What the workers of one database know about its tables' owners. Clones share it.
 #[derive(Clone, Default)]
@@ -79,48 +89,55 @@ impl OwnersInUse<'_> {
         self.known.as_ref().is_some_and(|known| known.is_stored)
     }
 
-    /// Returns the owner of the rows with this key. If no event has decided that yet, `claim` does, unless it is `None`.
+    /// Finds the owner of the rows with this key. If no event has decided that yet, `claim` does, unless it is `None`.
     pub(super) async fn find(
         &mut self,
         conn: &mut Conn<'_>,
         shape: &Arc<KeyShape>,
-        claim: Option<impl FnOnce() -> Option<TableOwner>>,
-    ) -> Result<Option<Arc<TableOwner>>> {
+        claim: Option<impl FnOnce() -> Option<Owner>>,
+    ) -> Result<()> {
         let shared = self.shared;
         let known = self.known(conn).await?;
-        let mut claims = false;
-        if let Some(owner) = known.owners.get(shape) {
-            return Ok(owner.clone());
-        } else if !known.is_stored {
-            return Ok(None);
+        if known.owners.contains_key(shape) || !known.is_stored {
+            return Ok(());
         }
         let key: OriginsKey = (shape.table.clone(), digest([Some(&*shape.columns)]));
-        let owner = match (read_owner(conn, &key).await?, claim) {
-            (Some(json), _) => {
-                let owner = decode(json);
-                if let Some(all) = &mut *shared.lock() {
-                    all.owners.insert(shape.clone(), owner.clone());
-                }
-                owner
+        if let Some(json) = read_owner(conn, &key).await? {
+            let owner = decode(json);
+            if let Some(all) = &mut *shared.lock() {
+                all.owners.insert(shape.clone(), owner.clone());
             }
-            (None, Some(claim)) => {
-                claims = true;
-                let json = claim().and_then(|owner| serde_json::to_string(&owner).ok());
-                decode(claim_owner(conn, &key, json.as_deref()).await?)
-            }
-            (None, None) => return Ok(None),
-        };
-        known.owners.insert(shape.clone(), owner.clone());
-        self.has_claimed |= claims;
-        Ok(owner)
+            known.owners.insert(shape.clone(), owner);
+        } else if let Some(claim) = claim {
+            let json = claim().and_then(|owner| serde_json::to_string(&owner).ok());
+            let owner = decode(claim_owner(conn, &key, json.as_deref()).await?);
+            known.owners.insert(shape.clone(), owner);
+            self.has_claimed = true;
+        }
+        Ok(())
     }
 
-    /// Returns an owner that [`Self::find`] has found.
-    pub(super) fn get(&self, shape: &KeyShape) -> Option<&TableOwner> {
+    /// Returns the entities' rule for a key that [`Self::find`] was asked about.
+    pub(super) fn entities(&self, shape: &KeyShape) -> Option<&TableOwner> {
+        match self.get(shape)? {
+            Owner::Entity(owner) => Some(owner),
+            Owner::List(_) => None,
+        }
+    }
+
+    /// Returns the home of a row whose key [`Self::find`] was asked about.
+    pub(super) fn home_of(&self, id: &RowId) -> Option<ListId> {
+        match self.get(&id.shape)? {
+            Owner::List(owner) => owner.of_row(id),
+            Owner::Entity(_) => None,
+        }
+    }
+
+    fn get(&self, shape: &KeyShape) -> Option<&Owner> {
         self.known.as_ref()?.owners.get(shape)?.as_deref()
     }
 }
 
-fn decode(json: Option<String>) -> Option<Arc<TableOwner>> {
+fn decode(json: Option<String>) -> Option<Arc<Owner>> {
     serde_json::from_str(&json?).ok().map(Arc::new)
 }

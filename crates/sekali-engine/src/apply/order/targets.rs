@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Cell, Conn};
 use sekali_model::order::shared::Child;
+use serde::{Deserialize, Serialize};
 
 use crate::apply::prepare::Prepared;
 use crate::sources::effect::{
-    ListEffect, ListRows, Plan, PlannedList, RowEffect, RowId, Tables, WrittenTable,
+    KeyShape, ListEffect, ListRows, Plan, PlannedList, RowEffect, RowId, Tables, WrittenTable,
     column_signature, digest,
 };
 
@@ -35,7 +36,7 @@ pub(in crate::apply) struct ListTarget<'e> {
 }
 
 /// The rows that one list has for one parent.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ListId {
     /// The identity of the rows' table.
     pub table: String,
@@ -48,20 +49,79 @@ pub struct ListId {
 impl ListId {
     /// Returns the list of the parent with these digests, if all of its columns have one.
     pub(super) fn new(list: &ListEffect, parents: &BTreeMap<String, String>) -> Option<Self> {
-        let values = list
+        let digests = list
             .parent_columns()
-            .map(|(name, _)| parents.get(name).map(|value| Some(&**value)));
-        let values: Vec<_> = values.collect::<Option<_>>()?;
-        Some(Self {
-            table: list.parent.shape.table.clone(),
-            name: list.name.clone(),
-            digest: digest([None, Some(&*list.name)].into_iter().chain(values)),
-        })
+            .map(|(name, _)| parents.get(name).map(String::as_str));
+        let digests: Vec<_> = digests.collect::<Option<_>>()?;
+        Some(Self::of_parent(
+            &list.parent.shape.table,
+            &list.name,
+            digests,
+        ))
+    }
+
+    fn of_parent<'d>(
+        table: &str,
+        name: &'d str,
+        digests: impl IntoIterator<Item = &'d str>,
+    ) -> Self {
+        Self {
+            table: table.to_owned(),
+            name: name.to_owned(),
+            digest: digest(
+                [None, Some(name)]
+                    .into_iter()
+                    .chain(digests.into_iter().map(Some)),
+            ),
+        }
     }
 
     /// Returns the list that a row belongs to: the one that wrote it, of the parent that it has now.
     pub fn of_child(table: &WrittenTable, child: &Child) -> Option<Self> {
         Self::new(table.list(child.list.as_ref()?)?, &child.parents)
+    }
+}
+
+/// How a table's key names the list that is a row's [home](super::entries).
+#[derive(Serialize, Deserialize)]
+pub(super) struct ListOwner {
+    /// The name of the list.
+    list: String,
+    /// For each of the list's parent columns, its index in the key.
+    parent: Vec<usize>,
+}
+
+impl ListOwner {
+    /// Finds a list of the table whose key has this shape and includes its parent.
+    pub(super) fn infer(table: &WrittenTable, shape: &KeyShape) -> Option<Self> {
+        let index_of = |signature: &str| shape.columns.split(',').position(|own| own == signature);
+        let mut lists = table
+            .lists
+            .iter()
+            .filter(|list| list.form_with(&shape.columns).is_some());
+        lists.find_map(|list| {
+            let parent = list
+                .parent_columns()
+                .map(|(_, signature)| index_of(signature));
+            Some(Self {
+                list: list.name.clone(),
+                parent: parent.collect::<Option<_>>()?,
+            })
+        })
+    }
+
+    /// Returns the home of a row.
+    pub(super) fn of_row(&self, id: &RowId) -> Option<ListId> {
+        let digest = |index: &usize| {
+            let signature = id.shape.columns.split(',').nth(*index)?;
+            Some(parent_digest(signature, id.values.get(*index)?.as_deref()))
+        };
+        let digests: Vec<String> = self.parent.iter().map(digest).collect::<Option<_>>()?;
+        Some(ListId::of_parent(
+            &id.shape.table,
+            &self.list,
+            digests.iter().map(String::as_str),
+        ))
     }
 }
 
@@ -120,7 +180,7 @@ async fn list_target<'e>(
     let mut parents = BTreeMap::new();
     for ((name, signature), cell) in effect.parent_columns().zip(&list.parent) {
         let value = form.upsert.spell(conn, name, cell, offset).await?;
-        parents.insert(name.to_owned(), parent_digest(&signature, value.as_deref()));
+        parents.insert(name.to_owned(), parent_digest(signature, value.as_deref()));
     }
     let id = ListId::new(effect, &parents).ok_or(DbError::Gone)?;
     Ok(Target::List(ListTarget {

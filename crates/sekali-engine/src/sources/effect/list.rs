@@ -29,6 +29,7 @@ pub struct ListEffect {
     forms: [ListRows; 2],
     /// The columns that name the parent.
     pub parent: RowKey,
+    parent_signatures: Vec<String>,
 }
 
 /// The statements for the rows of a list.
@@ -116,12 +117,16 @@ impl ListEffect {
         };
         let forms = [form(false)?, form(true)?];
         let (parent, _) = RowKey::with_finder(forms[0].delete.table(), &settings.parent)?;
+        let columns = parent.columns.iter().zip(&parent.lookups);
+        let signatures =
+            columns.map(|((name, _), lookup)| column_signature(name, lookup.as_deref()));
         Ok(Self {
             name: digest([&parent.shape.columns, &from.from.to_string()].map(|part| Some(&**part)))
                 [..12]
                 .to_owned(),
             from: from.clone(),
             forms,
+            parent_signatures: signatures.collect(),
             parent,
         })
     }
@@ -200,9 +205,9 @@ impl ListEffect {
     }
 
     /// Lists the parent's columns, each with its signature in a key.
-    pub(crate) fn parent_columns(&self) -> impl Iterator<Item = (&str, String)> {
-        let columns = self.parent.columns.iter().zip(&self.parent.lookups);
-        columns.map(|((name, _), lookup)| (&**name, column_signature(name, lookup.as_deref())))
+    pub(crate) fn parent_columns(&self) -> impl Iterator<Item = (&str, &str)> {
+        let columns = self.parent.columns.iter().zip(&self.parent_signatures);
+        columns.map(|((name, _), signature)| (&**name, &**signature))
     }
 
     pub(super) fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, Checked)> {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Shop, assert_names};
+use super::{Shop, app, assert_names};
 
 const TABLES: &str = "create table orders (n integer primary key, code varchar(20) not null unique, state varchar(20));
 create table items (n integer primary key, order_n bigint not null, sku varchar(20) not null, place bigint, own varchar(20),
@@ -104,4 +104,20 @@ async fn a_list_may_have_more_than_ten_thousand_elements() {
             range.len().to_string()
         );
     }
+}
+
+#[tokio::test]
+async fn a_list_keeps_the_order_of_its_rows_in_one_entry_that_outlives_it() {
+    let mut shop = Shop::open(TABLES, EFFECTS).await;
+    shop.send(1, "order", "o", items(&["b", "a", "c"])).await;
+    shop.send(3, "order", "o", items(&["a", "b", "c"])).await;
+    assert_eq!(shop.rows("select count(*) from webhook_origins").await, "1");
+
+    let singly = "kind = 'update', table = 'items', key = { order_n = { from = '/order', lookup = { table = 'orders', by = 'code', take = 'n' } }, sku = '/id' }, columns.place = '/place'";
+    shop.rig = shop.rig.restart(app(singly), &[]).await.unwrap();
+    for (at, sku, place) in [(2, "a", 7), (5, "b", 8), (4, "b", 9), (2, "c", 9)] {
+        shop.send(at, "item", sku, json!({ "order": "o", "place": place }))
+            .await;
+    }
+    assert_eq!(shop.rows(ITEMS).await, "a 0, b 8, c 2");
 }

@@ -174,7 +174,25 @@ impl Shop<'_> {
             let lines: Vec<Value> = ["a", "b", "c"].into_iter().filter_map(line).collect();
             body["lines"] = json!({ "data": lines, "has_more": self.rng.u8(..6) == 0 });
         }
+        if self.rng.bool() {
+            body["parcels"] = self.parcels(&code).into();
+        }
         (!self.gone.contains(&code)).then_some(("order.set", code, body))
+    }
+
+    /// Lists some of the parcels that no other order has.
+    fn parcels(&mut self, order: &str) -> Vec<Value> {
+        let parcel = |number| {
+            let code = format!("x{}-{number}", self.seed);
+            let is_free = self
+                .now
+                .parcels
+                .get(&code)
+                .is_none_or(|row| row["order"] == order);
+            (is_free && self.rng.bool())
+                .then(|| json!({ "code": code, "weight": self.rng.u8(1..) }))
+        };
+        (0..2).filter_map(parcel).collect()
     }
 
     fn line(&mut self) -> Happening {

@@ -12,6 +12,7 @@ pub(super) struct Tables {
     pub(super) customers: Rows,
     pub(super) orders: Rows,
     pub(super) lines: Rows,
+    pub(super) parcels: Rows,
     /// It has the notes that a cascade removed, too, because they come back whole.
     notes: Rows,
     pub(super) payments: Rows,
@@ -63,6 +64,14 @@ impl Tables {
                     event,
                     &["remark", "customer"],
                 );
+                if let Some(parcels) = event["parcels"].as_array() {
+                    self.parcels.retain(|_, parcel| parcel["order"] != *code);
+                    for parcel in parcels {
+                        let row = json!({ "order": code, "weight": parcel["weight"] });
+                        self.parcels
+                            .insert(parcel["code"].as_str().unwrap().to_owned(), row);
+                    }
+                }
                 if event["lines"]["has_more"] == false {
                     self.drop_lines(&code);
                 }
@@ -75,6 +84,7 @@ impl Tables {
             }
             "order.deleted" => {
                 self.orders.remove(&code);
+                self.parcels.retain(|_, parcel| parcel["order"] != *code);
                 self.drop_lines(&code);
             }
             "line.changed" => copy(
@@ -107,7 +117,7 @@ impl Tables {
     pub(super) fn rows(&self) -> Vec<String> {
         let mut notes = self.notes.clone();
         notes.retain(|_, note| self.orders.contains_key(note["order"].as_str().unwrap()));
-        let tables: [(&str, &Rows, &[&str]); 5] = [
+        let tables: [(&str, &Rows, &[&str]); 6] = [
             (
                 "customers",
                 &self.customers,
@@ -115,6 +125,7 @@ impl Tables {
             ),
             ("orders", &self.orders, &["customer", "remark"]),
             ("items", &self.lines, &["quantity"]),
+            ("parcels", &self.parcels, &["order", "weight"]),
             ("notes", &notes, &["order", "words", "author"]),
             ("payments", &self.payments, &["state", "amount", "shipped"]),
         ];

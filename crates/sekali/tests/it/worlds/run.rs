@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use fastrand::Rng;
-use sekali::store::{Cursor, Erase, Prune, Redrive, Retention};
+use sekali::store::{Cursor, Erase, Prune, Retention};
 use sekali::{Engine, Rebuild, Source, Sources};
 
 use super::history::{Event, generate};
 use super::oracle::Tables;
 use crate::support::{Options, Rig, sources, store_name};
 
-const TABLES: [(&str, &str); 5] = [
+const TABLES: [(&str, &str); 6] = [
     (
         "customers",
         "select code, name, email, plan, credits from customers",
@@ -22,6 +22,10 @@ const TABLES: [(&str, &str); 5] = [
     (
         "items",
         "select o.code, sku, quantity from items join orders o on o.n = order_n",
+    ),
+    (
+        "parcels",
+        "select p.code, o.code, weight from parcels p join orders o on o.n = order_n",
     ),
     (
         "notes",
@@ -52,6 +56,11 @@ fn shop(revision: u8, has_versions: bool) -> Vec<Source> {
     sources(&include_str!("shop.toml").replace("MAP", &map))
 }
 
+/// Returns the seed in the id of an event or the code of a row.
+fn seed_of(name: &str) -> &str {
+    &name[1..name.find('-').unwrap()]
+}
+
 struct Run {
     rig: Rig,
     /// A second node, on a database server.
@@ -59,6 +68,7 @@ struct Run {
     rng: Rng,
     revision: u8,
     has_versions: bool,
+    has_pruned: bool,
     events: Vec<Event>,
     expected: BTreeSet<String>,
     /// What the operator did, for the message of a failure.
@@ -91,6 +101,7 @@ pub(super) async fn play(seeds: &[u64]) {
         rng,
         revision: 0,
         has_versions,
+        has_pruned: false,
         events,
         expected,
         log: Vec::new(),
@@ -172,6 +183,10 @@ impl Run {
                     .unwrap();
                 "new revision"
             }
+            9 if self.rng.u8(..4) == 0 => {
+                self.prune().await;
+                "prune"
+            }
             _ => return self,
         };
         self.log.push(format!("{what} after {sent}"));
@@ -208,17 +223,7 @@ impl Run {
                 most,
             )
             .await;
-        self.rig
-            .engine
-            .store()
-            .write(Redrive {
-                seqs,
-                force: true,
-                note: None,
-            })
-            .await
-            .unwrap();
-        self.rig.engine.wake();
+        self.rig.redrive(seqs, true).await;
     }
 
     async fn redrive(&self) {
@@ -228,17 +233,7 @@ impl Run {
             .unwrap();
         self.rig.rest().await;
         let seqs = self.seqs("select seq from webhook_inbox where processing_status = 'dead_letter' and event_type like '%.gated'").await;
-        self.rig
-            .engine
-            .store()
-            .write(Redrive {
-                seqs,
-                force: false,
-                note: None,
-            })
-            .await
-            .unwrap();
-        self.rig.engine.wake();
+        self.rig.redrive(seqs, false).await;
     }
 
     async fn erase(&mut self, condition: &str, most: usize) {
@@ -272,10 +267,20 @@ impl Run {
         self.replay(usize::MAX).await;
         self.finish().await;
         self.check("a replay").await;
-        self.rig.script("update notes set words = 'spoilt' where words is not null; update items set quantity = 0").await.unwrap();
+        if !self.has_pruned {
+            let spoil = "update notes set words = 'spoilt' where words is not null; update items set quantity = 0";
+            self.rig.script(spoil).await.unwrap();
+        }
         self.rebuild_all("a repair").await;
         self.erase("1 = 1", 25).await;
         self.rebuild_all("erasing").await;
+        self.prune().await;
+        assert!(self.has_pruned);
+        self.rebuild_all("pruning").await;
+    }
+
+    /// Removes the bodies of the oldest events that are finished.
+    async fn prune(&mut self) {
         self.rig.advance(10_000);
         let retention = Retention {
             payloads_ms: Some(1),
@@ -288,18 +293,8 @@ impl Run {
             batch_len: self.rng.i64(20..150),
             from: Cursor::default(),
         };
-        assert!(
-            self.rig
-                .engine
-                .store()
-                .write(prune)
-                .await
-                .unwrap()
-                .0
-                .payloads
-                > 0
-        );
-        self.rebuild_all("pruning").await;
+        let (pruned, _) = self.rig.engine.store().write(prune).await.unwrap();
+        self.has_pruned |= pruned.payloads > 0;
     }
 
     async fn rebuild_all(&self, after: &str) {
@@ -327,9 +322,18 @@ impl Run {
         }
         let open = "select event_id, processing_status, error_message from webhook_inbox where processing_status in ('received', 'failed', 'dead_letter')";
         let open = self.rig.query(open).await;
+        // A row cannot get values back from a pruned event. Its shop is excused only if an attempt says so.
+        let warned = "select event_id from webhook_attempts join webhook_inbox on seq = inbox_seq where message like '%no longer stored%'";
+        let warned = self.rig.query(warned).await.concat();
+        let counts = |row: &&String| {
+            !self.has_pruned
+                || warned
+                    .iter()
+                    .all(|id| seed_of(id) != seed_of(row.split(' ').nth(1).unwrap()))
+        };
         let (lacking, surplus) = (
-            Vec::from_iter(self.expected.difference(&found)),
-            Vec::from_iter(found.difference(&self.expected)),
+            Vec::from_iter(self.expected.difference(&found).filter(counts)),
+            Vec::from_iter(found.difference(&self.expected).filter(counts)),
         );
         let Some(first) = lacking
             .iter()
@@ -340,7 +344,7 @@ impl Run {
         else {
             return;
         };
-        let seed = &first[1..first.find('-').unwrap()];
+        let seed = seed_of(first);
         let story = self.story(seed).await;
         panic!(
             "seed {seed}, after {after}:\nlacking {lacking:?}\nsurplus {surplus:?}\nunsettled {open:?}\noperator {:?}\n{story}",

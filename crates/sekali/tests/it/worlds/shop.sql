@@ -4,6 +4,8 @@ create table orders (n integer primary key, code varchar(40) not null unique, cu
     foreign key (customer_n) references customers (n) on delete set null);
 create table items (n integer primary key, order_n bigint not null, sku varchar(40) not null, quantity bigint not null,
     unique (order_n, sku), foreign key (order_n) references orders (n));
+create table parcels (n integer primary key, code varchar(40) not null unique, order_n bigint not null, weight bigint,
+    foreign key (order_n) references orders (n));
 create table notes (code text primary key, order_n bigint not null, words varchar(40), author varchar(40),
     foreign key (order_n) references orders (n) on delete cascade);
 create table payments (code text primary key, state varchar(40), amount bigint, shipped bigint not null default 0);
