@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sekali_model::clock::Clock;
-use sekali_model::reason::Reason;
+use sekali_model::reason::{Reason, Status};
 use sekali_ops::display::format::{duration, or_dash, origin_mark, time};
 use sekali_ops::reports::EventRow;
 
@@ -137,10 +137,19 @@ pub(super) fn status(code: &str) -> Markup {
     html! { span class={ "status " (class) } title=(code) { (status_label(code)) } }
 }
 
+/// Returns the code by which an event or an attempt is shown. One that changed no row is not shown as applied.
+pub(super) fn shown_status<'c>(status: &'c str, reason: Option<&'c str>) -> &'c str {
+    let is_processed = status == Status::Processed.code();
+    reason
+        .filter(|reason| is_processed && *reason == Reason::Unchanged.code())
+        .unwrap_or(status)
+}
+
 /// Returns the plain words for a status or outcome.
 pub(super) fn status_label(code: &str) -> String {
     match code {
         "processed" => "applied",
+        "unchanged" => "changed no row",
         "received" => "waiting",
         "failed" => "will retry",
         "ignored_out_of_order" => "outdated",
@@ -180,8 +189,10 @@ pub(super) fn event_row(event: &EventRow) -> Vec<Markup> {
         &event.entity_type,
         &event.entity_id,
     );
+    let shown = shown_status(&event.status, event.reason.as_deref());
+    let other_reason = event.reason.as_deref().filter(|code| *code != shown);
     vec![
-        html! { (status(&event.status)) (origin_mark(event)) @if let Some(code) = &event.reason { " " (reason(code)) } },
+        html! { (status(shown)) (origin_mark(event)) @if let Some(code) = other_reason { " " (reason(code)) } },
         html! { a.id href={ "/events/" (event.seq) } data-seq=(event.seq) { (event.event_id) } },
         text(&event.source),
         text(&event.event_type),

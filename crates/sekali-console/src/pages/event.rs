@@ -13,7 +13,8 @@ use sekali_ops::display::format::{or_dash, signature};
 use sekali_ops::reports::EventHistory;
 
 use super::components::{
-    at, at_or_dash, copyable, entity_page, facts, form_key, reason, status, table, text, why,
+    at, at_or_dash, copyable, entity_page, facts, form_key, reason, shown_status, status, table,
+    text, why,
 };
 use super::handler::{query, render_page, submit_and_redirect};
 use crate::auth::Visitor;
@@ -74,7 +75,7 @@ pub(super) async fn show(
                     h1 { "Event " (event.event_id) }
                     @if visitor.is_operator() { (retry_form(visitor, &history)) }
                 }
-                p { (status(&event.status)) " " (explanation) }
+                p { (status(shown_status(&event.status, event.reason.as_deref()))) " " (explanation) }
                 @if let Some(error) = &event.error_message { pre tabindex="0" { (error) } }
                 div.columns {
                     section.card { h2 { "Timeline" } (timeline(&history)) }

@@ -243,7 +243,7 @@ pub(super) fn settlement(
     } else if find(EffectDecision::Unchanged).is_some()
         || decisions.iter().any(|decision| decision.lacks_row)
     {
-        let reason = comparison.reason().unwrap_or(Reason::Unchanged);
+        let reason = comparison.anomaly().unwrap_or(Reason::Unchanged);
         settle(Status::Processed, Some(reason))
     } else if decisions.is_empty() {
         settle(Status::IgnoredUnmatched, Some(Reason::NoEffect))

@@ -165,14 +165,20 @@ impl Comparison {
 
     /// Returns the reason to store with the event's status: an anomaly, or else why the event is stale.
     pub(super) fn reason(&self) -> Option<Reason> {
+        match self.standing {
+            Standing::Stale(reason) => self.anomaly().or(Some(reason)),
+            Standing::Newer => self.anomaly(),
+        }
+    }
+
+    /// Returns what is wrong with the sender's versions, if anything is.
+    pub(super) fn anomaly(&self) -> Option<Reason> {
         if self.has_version_conflict {
             Some(Reason::VersionConflict)
         } else if self.is_version_regressed {
             Some(Reason::VersionRegressed)
         } else if self.gap_timed_out {
             Some(Reason::GapTimedOut)
-        } else if let Standing::Stale(reason) = self.standing {
-            Some(reason)
         } else {
             None
         }

@@ -20,7 +20,7 @@ const SLACKS_MS: [i64; 2] = [2_000, 3_600_000];
 /// Ranks a status. An event with several messages gets their highest rank.
 const RANK: &str = "case when processing_status in ('received', 'processing') then 4 \
     when processing_status in ('failed', 'dead_letter') or status_reason = 'message_refused' then 3 \
-    when processing_status = 'processed' then 2 else 1 end";
+    when processing_status = 'processed' and coalesce(status_reason, '') <> 'unchanged' then 2 else 1 end";
 
 /// The current state of the events or messages that a bulk action has queued.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -32,7 +32,7 @@ pub struct BulkOutcome {
     pub failed: i64,
     /// How many are queued or in flight.
     pub pending: i64,
-    /// How many ended without an effect, such as outdated events and discarded messages.
+    /// How many ended without an effect, such as outdated events, events that changed no row, and discarded messages.
     pub ignored: i64,
     /// How many have no stored history any more.
     pub unknown: i64,

@@ -8,7 +8,7 @@ use sekali_model::reason::Status;
 use sekali_ops::display::format::counted;
 use sekali_ops::reports::{ColumnChange, EntityPage, EventRow, GapRow};
 
-use crate::pages::components::at;
+use crate::pages::components::{at, shown_status};
 
 enum Item<'p> {
     Gap(&'p GapRow),
@@ -21,7 +21,7 @@ enum Item<'p> {
 }
 
 fn is_applied(event: &EventRow) -> bool {
-    event.status == Status::Processed.code()
+    shown_status(&event.status, event.reason.as_deref()) == Status::Processed.code()
 }
 
 /// Returns the state that an event changed the entity to.

@@ -6,7 +6,9 @@ use sekali_ops::display::format::{columns_note, counted, decision_text, duration
 use sekali_ops::messages::MessageRow;
 use sekali_ops::reports::{AttemptRow, EventHistory};
 
-use crate::pages::components::{at, copyable, due_at, reason, status, status_label, url_encode};
+use crate::pages::components::{
+    at, copyable, due_at, reason, shown_status, status, status_label, url_encode,
+};
 
 pub(super) fn is_pending(status: &str) -> bool {
     Status::from_code(status).is_some_and(Status::is_pending)
@@ -24,7 +26,7 @@ pub(super) fn timeline(history: &EventHistory) -> Markup {
             }
             @for row in &history.attempts { (attempt(row, event.received_at)) }
             li class=(tone(&event.status)) {
-                (outcome(&event.status, event.next_attempt_at, event.processed_at, event.received_at))
+                (outcome(shown_status(&event.status, event.reason.as_deref()), event.next_attempt_at, event.processed_at, event.received_at))
             }
             @for row in &history.messages { (message(history, row)) }
         }
@@ -53,7 +55,7 @@ fn attempt(row: &AttemptRow, received_at: i64) -> Markup {
                 @if row.attempt == 0 {
                     strong { "Operator's action" } " " (at(row.started_at))
                 } @else {
-                    strong { "Attempt " (row.attempt) } ": " (attempt_result(&row.status))
+                    strong { "Attempt " (row.attempt) } ": " (attempt_result(shown_status(&row.status, row.reason.as_deref())))
                     span.about { ", started after " (duration(row.started_at - received_at)) ", took " (micros(row.duration_us)) }
                 }
             }

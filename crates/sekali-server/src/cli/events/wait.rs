@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 use sekali_db::Store;
 use sekali_engine::store::ListReplays;
-use sekali_model::reason::{ReplayStatus, Status};
-use sekali_ops::reports::{ReadReplayOutcome, ShowEvent};
+use sekali_model::reason::{Reason, ReplayStatus, Status};
+use sekali_ops::reports::{EventRow, ReadReplayOutcome, ShowEvent};
 
 use crate::cli::{DONE, FAILED, output};
 
@@ -56,12 +56,15 @@ pub(super) async fn for_event(store: &Store, seq: i64) -> anyhow::Result<u8> {
             id: format!("#{seq}"),
             source: None,
         };
-        let status = store.read(show).await?.event.status;
+        let EventRow { status, reason, .. } = store.read(show).await?.event;
         let (outcome, code) = match Status::from_code(&status) {
             Some(Status::Received | Status::Processing | Status::Failed) => {
                 progress.show(&format!("waiting for #{seq}"));
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
+            }
+            Some(Status::Processed) if reason.as_deref() == Some(Reason::Unchanged.code()) => {
+                ("0 applied, 0 failed, 1 changed no row".to_owned(), DONE)
             }
             Some(Status::Processed) => ("1 applied, 0 failed".to_owned(), DONE),
             Some(Status::DeadLetter) => ("0 applied, 1 failed".to_owned(), FAILED),
