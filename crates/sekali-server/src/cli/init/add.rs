@@ -1,5 +1,6 @@
 //! `sekali init --add`: writes the effects for one more table into an existing file. Nothing else in it changes.
 
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
@@ -84,7 +85,8 @@ pub(super) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
         count(&parsed.source).starts_with(&count(&config.source)),
         UNUSUAL
     );
-    std::fs::write(path, after).with_context(|| format!("could not write {}", path.display()))?;
+    grow(path, before.len(), &after)
+        .with_context(|| format!("could not write {}", path.display()))?;
     output::note(&format!(
         "{} was changed\n\n{}next: sekali check --strict",
         path.display(),
@@ -95,6 +97,18 @@ pub(super) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
 
 const UNUSUAL: &str = "the file was not changed, because its sources and effects are not written as [[source]] and [[source.effect]]; \
     `sekali init --preset NAME --table TABLE -` prints effects to copy";
+
+/// Replaces a file's text with a longer one. The new end is written first, so a full disk leaves the file as it was. A rename would
+/// lose its owner and links.
+fn grow(path: &Path, old_len: usize, text: &str) -> std::io::Result<()> {
+    let file = std::fs::File::options().write(true).open(path)?;
+    let (start, end) = text.as_bytes().split_at(old_len);
+    if let Err(error) = file.write_all_at(end, old_len as u64) {
+        file.set_len(old_len as u64)?;
+        return Err(error);
+    }
+    file.write_all_at(start, 0)
+}
 
 /// Returns the index of the source to add to, or `None` if the file needs a new one.
 fn find_source(init: &Init, config: &Config) -> anyhow::Result<Option<usize>> {

@@ -162,6 +162,7 @@ impl InitPlan {
                 );
             }
             Some(map) => {
+                text += &self.describe_object();
                 let _ = writeln!(
                     text,
                     "each event overwrites these columns of {table}; remove any that your application maintains:"
@@ -193,6 +194,19 @@ impl InitPlan {
             );
         }
         text + "\n"
+    }
+
+    /// Says which object the table is taken to hold, since its name is only a hint.
+    fn describe_object(&self) -> String {
+        let Self { table, object, .. } = self;
+        if object.changed.is_empty() {
+            return String::new();
+        }
+        format!(
+            "{table} gets a row for each {} in the events {}; if it holds something else, use --object\n",
+            object.name,
+            object.changed.join(", ")
+        )
     }
 
     /// Lists a table's columns. `read` returns the sample's value at a path, or `None` if there is no sample.
