@@ -173,6 +173,8 @@ impl Transaction for DismissVariant {
     }
 }
 
+const FIRST_CONTEXT: &str = "select p.context from webhook_variants v join webhook_payloads p on p.seq = v.inbox_seq where v.id = ?";
+
 const BYPASS: &str = "update webhook_inbox set bypass_equal = 1 where seq = ?";
 
 impl Transaction for AcceptVariant {
@@ -196,6 +198,12 @@ impl Transaction for AcceptVariant {
         let name = self.event.event.event_id.clone();
         let mut delivery = Delivery::clone(&self.event);
         delivery.event.replay_key = None;
+        // A variant is stored without unlisted headers and what is beside a batch element. Its columns would become null.
+        let context = conn
+            .query_value::<Option<String>>(FIRST_CONTEXT, &[self.id.into()])
+            .await
+            .step(Self::STEP)?;
+        delivery.event.context = context.flatten().or(delivery.event.context);
         let admitted = sekali_engine::store::Admit {
             lease: None,
             deliveries: [delivery].into(),

@@ -141,6 +141,43 @@ async fn a_header_that_a_column_reads_is_stored() {
 }
 
 #[tokio::test]
+async fn an_accepted_variant_has_the_headers_of_the_first_delivery() {
+    let effect = "kind = 'upsert', table = 'orders', key.code = '/code', columns.state = { from = 'header:X-State', missing = 'null' }";
+    let shop = Shop::open(TABLES, effect).await;
+    for code in ["first", "second"] {
+        let body =
+            json!({ "e": "e", "type": "order", "id": "o", "at": 1_790_000_000, "code": code });
+        let request = shop
+            .rig
+            .sign("app", body.to_string())
+            .with("x-state", "paid");
+        let _ = shop.rig.receive("app", request).await;
+    }
+    let (variant, source) = (
+        &shop.rig.story("e").await.variants[0],
+        shop.sources.get("app").unwrap(),
+    );
+    let event = sekali::identify::restore(source, variant, &shop.rig.clock)
+        .unwrap()
+        .into();
+    shop.rig
+        .engine
+        .store()
+        .write(sekali::store::AcceptVariant {
+            id: variant.id,
+            event,
+        })
+        .await
+        .unwrap();
+    shop.retry().await;
+    assert_eq!(
+        shop.rows("select code, state from orders order by code")
+            .await,
+        "first paid, second paid"
+    );
+}
+
+#[tokio::test]
 async fn a_value_beside_a_batch_element_is_stored_with_it() {
     let effect = "kind = 'upsert', table = 'orders', key.code = '/id', columns.state = '../../contacts/0/name'";
     let shop = Shop::with(TABLES, || {
