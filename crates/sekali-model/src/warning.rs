@@ -128,6 +128,8 @@ pub enum WarningCode {
     OverlappingStatements,
     /// Two effects write one column through different keys, so they cannot be ordered.
     DifferentKeys,
+    /// A transition waits for the row that an upsert of the same event would create.
+    OwnRowAwaited,
     /// The rows of a list are not deleted with their parent.
     UnknownParent,
     /// A path can never have a value.
@@ -179,6 +181,7 @@ impl WarningCode {
             | Self::GuardedWait
             | Self::OverlappingStatements
             | Self::DifferentKeys
+            | Self::OwnRowAwaited
             | Self::UnknownParent
             | Self::UnreadablePath
             | Self::MissingGrant

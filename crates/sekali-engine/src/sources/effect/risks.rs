@@ -77,9 +77,46 @@ impl Statements {
     }
 }
 
-/// Finds a column that two effects write through different keys. `is_same_source` says whether they belong to one source.
+/// Finds a risk of two effects together. `is_same_source` says whether they belong to one source.
 pub(crate) fn between(one: &Effect, other: &Effect, is_same_source: bool) -> Option<Warning> {
-    different_keys(one, other).or_else(|| overlapping(one, other).filter(|_| is_same_source))
+    let within_source = || {
+        overlapping(one, other)
+            .or_else(|| own_row_awaited(one, other))
+            .or_else(|| own_row_awaited(other, one))
+    };
+    different_keys(one, other).or_else(|| is_same_source.then(within_source)?)
+}
+
+/// Finds an upsert that can never create its row, because each of its events first reads a state from that row.
+fn own_row_awaited(upsert: &Effect, transition: &Effect) -> Option<Warning> {
+    let row = upsert.row().filter(|row| row.write.kind().inserts())?;
+    let (state, key) = transition
+        .transition()?
+        .column
+        .as_ref()
+        .zip(transition.key())?;
+    let any = upsert.when.is_empty().then_some("*");
+    let mut patterns = upsert.when.iter().map(String::as_str).chain(any);
+    let always_runs = patterns.all(|pattern| transition.matches(pattern))
+        && transition
+            .condition()
+            .is_none_or(|own| Some(own) == upsert.condition());
+    let is_same_row = row.key.shape == key.shape
+        && row
+            .key
+            .values()
+            .zip(key.values())
+            .all(|(one, other)| one.from == other.from);
+    let message = format!(
+        "{} never creates its row, because {} reads {}.{} before any effect runs, and waits while the row is absent. Create the row \
+         with an event that takes no transition, or write kind = \"update\" if your application creates it",
+        upsert.name,
+        transition.name,
+        state.table(),
+        state.column()
+    );
+    (always_runs && is_same_row)
+        .then(|| Warning::new(WarningCode::OwnRowAwaited, message).about(&upsert.name))
 }
 
 fn different_keys(one: &Effect, other: &Effect) -> Option<Warning> {

@@ -108,6 +108,13 @@ fn effects_that_may_write_wrong_rows_fail_a_strict_check() {
     for (code, effects) in [
         ("different_keys", by("id") + &by("code")),
         (
+            "own_row_awaited",
+            row("kind = 'upsert'\ntable = 'orders'\nkey.id = '/id'")
+                + &row(
+                    "kind = 'transition'\nstate = '/status'\ninitial = 'new'\ntransitions.new = ['paid']\ntable = 'orders'\nkey.id = '/id'\ncolumn = 'status'",
+                ),
+        ),
+        (
             "guarded_wait",
             sql(
                 "pay",
