@@ -130,7 +130,7 @@ pub enum WarningCode {
     DifferentKeys,
     /// A transition waits for the row that an upsert of the same event would create.
     OwnRowAwaited,
-    /// The rows of a list are not deleted with their parent.
+    /// The rows of a list are not deleted with their parent, or its `parent` may name several rows.
     UnknownParent,
     /// A path can never have a value.
     UnreadablePath,

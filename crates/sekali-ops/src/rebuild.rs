@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{
-    Check, Checked, Columns, Conn, CopyRows, ForeignKey, ReadTable, RowFinder, Store, TableCopy,
-    Transaction, Write, WriteKind,
+    Check, Checked, Columns, Conn, CopyRows, ForeignKey, ReadTable, RowFinder, Store, TableColumn,
+    TableCopy, Transaction, Write, WriteKind,
 };
 use sekali_engine::apply::stored::{Owners, may_write};
 use sekali_engine::sources::effect::{
@@ -22,6 +22,7 @@ mod build;
 mod fold;
 mod history;
 mod index;
+mod parents;
 mod report;
 mod sort;
 mod store;
@@ -66,6 +67,8 @@ struct Job {
     writes: Vec<(Arc<RowEffect>, EffectWrites)>,
     /// The columns in which state machines keep their states.
     state_columns: Vec<String>,
+    /// The columns that the table has today.
+    columns: Vec<TableColumn>,
     /// The table's foreign keys, each with what finds its parent.
     parents: Vec<(ForeignKey, RowFinder)>,
     /// Set when rebuilding into another table. Copies the values that no event provides from the old one.
@@ -150,11 +153,7 @@ impl Rebuild {
             return Err(Error::config("into", problem));
         }
         let copy = check_target(store, rows().copied().collect(), table, into).await?;
-        let keys = store
-            .read(ReadTable::new(table))
-            .await?
-            .unwrap_or_default()
-            .foreign_keys;
+        let original = store.read(ReadTable::new(table)).await?.unwrap_or_default();
         // A delete in any table may be that of a list's parent.
         let concerns = |effect: &Effect| {
             may_write(effect, table) || (!written.lists.is_empty() && effect.key().is_some())
@@ -179,7 +178,9 @@ impl Rebuild {
                 })
                 .collect(),
             state_columns,
-            parents: keys
+            columns: original.columns,
+            parents: original
+                .foreign_keys
                 .into_iter()
                 .map(|key| (key.clone(), parent_finder(key)))
                 .collect(),
@@ -419,6 +420,24 @@ impl Job {
             .iter()
             .find(|(other, _)| Arc::ptr_eq(other, effect))
             .map(|(_, writes)| writes)
+    }
+
+    fn has_original(&self, column: &str) -> bool {
+        self.columns
+            .iter()
+            .any(|own| own.name.eq_ignore_ascii_case(column))
+    }
+
+    /// Returns whether the database deletes a row with the parent that a column names.
+    fn cascades(&self, column: &str) -> bool {
+        let mut keys = self.parents.iter().map(|(key, _)| key);
+        keys.any(|key| {
+            key.cascades
+                && key
+                    .columns
+                    .iter()
+                    .any(|(own, _)| own.eq_ignore_ascii_case(column))
+        })
     }
 
     /// Returns whether an event counts.

@@ -12,17 +12,20 @@ pub struct ForeignKey {
     pub parent: String,
     /// Each of its columns, with the parent's column that it refers to.
     pub columns: Vec<(String, String)>,
+    /// Whether the database deletes the row with its parent.
+    pub cascades: bool,
 }
 
 // Each list has the query for SQLite, for PostgreSQL and for MySQL.
 const FOREIGN_KEYS: [&str; 3] = [
     // A key that names no column refers to the primary key.
-    r#"select cast(f.id as text) as key_name, f."table" as parent, f."from" as column_name,
+    r#"select cast(f.id as text) as key_name, f."table" as parent, f."from" as column_name, f.on_delete as on_delete,
             coalesce(f."to", (select name from pragma_table_info(f."table") where pk = f.seq + 1), '') as parent_column
         from pragma_foreign_key_list(?) f order by f.id, f.seq"#,
     "select k.conname::text as key_name,
             concat(case when not pg_table_is_visible(p.oid) then p.relnamespace::regnamespace::text || '.' end, p.relname) as parent,
-            a.attname::text as column_name, b.attname::text as parent_column
+            a.attname::text as column_name, b.attname::text as parent_column,
+            case k.confdeltype when 'c' then 'CASCADE' else '' end as on_delete
         from pg_constraint k
         join pg_class p on p.oid = k.confrelid
         cross join unnest(k.conkey, k.confkey) with ordinality c (own, theirs, place)
@@ -31,8 +34,10 @@ const FOREIGN_KEYS: [&str; 3] = [
         where k.conrelid = to_regclass(?) and k.contype = 'f' and not p.relispartition order by k.conname, c.place",
     "select constraint_name as key_name,
             concat(if(referenced_table_schema = database(), '', concat(referenced_table_schema, '.')), referenced_table_name) as parent,
-            column_name as column_name, referenced_column_name as parent_column
-        from information_schema.key_column_usage
+            column_name as column_name, referenced_column_name as parent_column,
+            coalesce((select concat(r.delete_rule) from information_schema.referential_constraints r where r.constraint_schema = k.constraint_schema
+                and r.table_name = k.table_name and r.constraint_name = k.constraint_name limit 1), '') as on_delete
+        from information_schema.key_column_usage k
         where table_schema = coalesce(nullif(?, ''), database()) and table_name = ? and referenced_table_name is not null
         order by constraint_name, ordinal_position",
 ];
@@ -50,21 +55,23 @@ pub(super) async fn read_foreign_keys(
     conn: &mut Conn<'_>,
     table: &str,
 ) -> Result<Vec<ForeignKey>, DbError> {
-    let parts: Vec<(String, String, (String, String))> =
-        query_catalogue(conn, table, FOREIGN_KEYS, |row| {
-            let key = (row.get("key_name")?, row.get("parent")?);
-            Ok((
-                key.0,
-                key.1,
-                (row.get("column_name")?, row.get("parent_column")?),
-            ))
-        })
-        .await?;
+    let parts: Vec<(String, ForeignKey)> = query_catalogue(conn, table, FOREIGN_KEYS, |row| {
+        let part = ForeignKey {
+            parent: row.get("parent")?,
+            columns: vec![(row.get("column_name")?, row.get("parent_column")?)],
+            cascades: row.get::<String>("on_delete")? == "CASCADE",
+        };
+        Ok((row.get("key_name")?, part))
+    })
+    .await?;
     let keys = parts
         .chunk_by(|one, other| one.0 == other.0)
         .map(|parts| ForeignKey {
-            parent: parts[0].1.clone(),
-            columns: parts.iter().map(|(.., pair)| pair.clone()).collect(),
+            columns: parts
+                .iter()
+                .flat_map(|(_, part)| part.columns.clone())
+                .collect(),
+            ..parts[0].1.clone()
         });
     Ok(keys.collect())
 }

@@ -104,6 +104,11 @@ impl<O: Clone> RowOrigins<O> {
         self.columns.get(column).unwrap_or(&self.rest).as_ref()
     }
 
+    /// Returns the newest event that removed or replaced the whole row, even if a later one has created it again.
+    pub fn wiped_by(&self) -> Option<&O> {
+        self.rest.as_ref()
+    }
+
     /// Lists its origins, some of them more than once.
     pub fn events(&self) -> impl Iterator<Item = &O> {
         [&self.newest, &self.presence, &self.rest]

@@ -209,6 +209,7 @@ impl Pass<'_> {
             });
         let writer = RowWriter {
             job,
+            history: &self.history,
             folded: &folded,
             unborn,
             has_left,

@@ -188,6 +188,13 @@ impl<'j> History<'j> {
             .is_some_and(|rank| rank.follows_position)
     }
 
+    /// Returns whether an event's effects ran.
+    pub(super) fn has_run(&self, seq: i64) -> bool {
+        self.by_seq
+            .get(&seq)
+            .is_some_and(|known| known.as_ref().is_some_and(|known| known.has_run))
+    }
+
     /// Returns whether an event is stored, counts, and can be read. It need not write the table today.
     pub(super) fn is_readable(&self, seq: i64) -> bool {
         self.by_seq

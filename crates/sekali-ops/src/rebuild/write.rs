@@ -1,14 +1,13 @@
 //! Writes one rebuilt row, or finds out what writing it would change.
 
-use std::sync::Arc;
-
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Cell, Conn, ConvertedRow, ForeignKey, RowFinder, Write, WriteOutcome};
+use sekali_db::{Cell, Conn, ConvertedRow, Write, WriteOutcome};
 use sekali_engine::apply::stored::{ComputedWrite, Ledger, TableEvent};
-use sekali_engine::sources::effect::{KeyShape, RowId, RowLookup, table_identity};
 use sekali_model::order::row::RowChange;
 
 use super::fold::{Folded, Values};
+use super::history::History;
+use super::parents::Resolved;
 use super::report::Report;
 use super::{EffectWrites, Job, Mode};
 
@@ -26,7 +25,7 @@ pub(super) enum Written {
 }
 
 /// Why a row is not written.
-enum Failed {
+pub(super) enum Failed {
     /// Its parent is gone.
     Orphan,
     Refused(String),
@@ -52,7 +51,7 @@ impl From<DbError> for Failed {
 /// One row with its folded writes.
 pub(super) struct RowWriter<'r> {
     pub(super) job: &'r Job,
-
+    pub(super) history: &'r History<'r>,
     pub(super) folded: &'r Folded<'r>,
     /// An upsert that does not count yet, if no other has created the row.
     pub(super) unborn: Option<(&'r TableEvent, &'r ComputedWrite)>,
@@ -62,10 +61,10 @@ pub(super) struct RowWriter<'r> {
 }
 
 /// The write whose key and statements a row uses.
-struct Base<'b> {
-    event: &'b TableEvent,
-    write: &'b ComputedWrite,
-    writes: &'b EffectWrites,
+pub(super) struct Base<'b> {
+    pub(super) event: &'b TableEvent,
+    pub(super) write: &'b ComputedWrite,
+    pub(super) writes: &'b EffectWrites,
 }
 
 impl RowWriter<'_> {
@@ -127,18 +126,7 @@ impl RowWriter<'_> {
         base: &Base<'_>,
         report: &mut Report,
     ) -> Result<Written, Failed> {
-        let (effect, write) = (&base.write.effect, &base.writes.delete);
-        let mut cells = effect.key(&base.write.cells).to_vec();
-        for (cell, lookup) in cells.iter_mut().zip(&effect.lookups) {
-            // A row whose key names an absent parent is absent, too.
-            *cell = self
-                .look_up(conn, ledger, base, lookup.as_ref(), cell.clone())
-                .await
-                .map_err(|failed| match failed {
-                    Failed::Refused(_) => Failed::Orphan,
-                    other => other,
-                })?;
-        }
+        let (write, cells) = (&base.writes.delete, self.key(conn, ledger, base).await?);
         let row = convert(conn, write, cells, base).await?;
         if self.job.mode != Mode::DryRun {
             write.run(conn, &[row], false).await?;
@@ -158,18 +146,25 @@ impl RowWriter<'_> {
         report: &mut Report,
     ) -> Result<Written, Failed> {
         let write = &base.writes.upsert;
-        let (mut cells, is_orphan) = self.cells(conn, ledger, base).await?;
-        let orphaned = self.orphaned_columns(conn, ledger, base, &cells).await?;
-        let is_orphan = is_orphan || !orphaned.is_empty();
-        // The database has removed or emptied them along with their parent.
-        orphaned
-            .into_iter()
-            .filter(|index| *index >= write.key_len())
-            .for_each(|index| cells[index] = Cell::Keep);
+        let Resolved {
+            cells,
+            kept,
+            is_orphan,
+        } = self.resolve(conn, ledger, base).await?;
+        // Only the original knows whether such a row exists, and it may have lost the row since an earlier pass copied it.
+        if self.job.copy.is_some()
+            && (is_orphan || !may_create)
+            && self
+                .read_original(conn, ledger, base, None)
+                .await?
+                .is_none()
+        {
+            return self.delete(conn, ledger, base, report).await;
+        }
         let mut existing = cells.clone();
-        for (cell, name) in existing.iter_mut().zip(write.columns().names()) {
-            if write.columns().insert_only.contains(name) {
-                *cell = Cell::Keep;
+        for (index, name) in write.columns().names().enumerate() {
+            if kept.contains(&index) || write.columns().insert_only.contains(name) {
+                existing[index] = Cell::Keep;
             }
         }
         let mut row = convert(conn, write, existing, base).await?;
@@ -255,44 +250,23 @@ impl RowWriter<'_> {
         Ok(matches!(outcome, WriteOutcome::Done { absent } if absent.is_empty()))
     }
 
-    /// Returns the row's cells after their lookups, and whether a column that cannot be null names a parent that is gone.
-    async fn cells(
-        &self,
-        conn: &mut Conn<'_>,
-        ledger: &mut Ledger<'_>,
-        base: &Base<'_>,
-    ) -> Result<(Vec<Cell>, bool), Failed> {
-        let write = &base.writes.upsert;
-        let (speller, mut cells, mut is_orphan) =
-            (write.speller(conn, None).await?, Vec::new(), false);
-        for (index, name) in write.columns().names().enumerate() {
-            let (from, cell) =
-                if self.job.written().columns.contains(name) && index >= write.key_len() {
-                    // As of an earlier time, the old table's value is not this row's.
-                    let otherwise = if self.job.until.is_some() {
-                        Cell::Default
-                    } else {
-                        Cell::Keep
-                    };
-                    self.folded.value(name).unwrap_or((base.write, otherwise))
-                } else {
-                    self.unordered_value(base, name)
-                };
-            cells.push(
-                match self
-                    .look_up(conn, ledger, base, from.effect.lookup(name), cell)
-                    .await
-                {
-                    Err(Failed::Orphan) if speller.is_nullable(index) => Cell::Null,
-                    Err(Failed::Orphan) if index >= write.key_len() => {
-                        is_orphan = true;
-                        Cell::Keep
-                    }
-                    cell => cell?,
-                },
-            );
+    /// Returns the value that the events give a column, before its lookup, and the write that has it.
+    pub(super) fn value<'b>(
+        &'b self,
+        base: &Base<'b>,
+        index: usize,
+        name: &String,
+    ) -> (&'b ComputedWrite, Cell) {
+        if !self.job.written().columns.contains(name) || index < base.writes.upsert.key_len() {
+            return self.unordered_value(base, name);
         }
-        Ok((cells, is_orphan))
+        // As of an earlier time, the old table's value is not this row's.
+        let otherwise = if self.job.until.is_some() {
+            Cell::Default
+        } else {
+            Cell::Keep
+        };
+        self.folded.value(name).unwrap_or((base.write, otherwise))
     }
 
     /// Returns the value of a key, of a column that is written only once, or of a version column. The last is the newest event's.
@@ -312,71 +286,6 @@ impl RowWriter<'_> {
             base.write,
             cell.filter(Cell::is_value).unwrap_or(Cell::Keep),
         )
-    }
-
-    async fn look_up(
-        &self,
-        conn: &mut Conn<'_>,
-        ledger: &mut Ledger<'_>,
-        base: &Base<'_>,
-        lookup: Option<&Arc<RowLookup>>,
-        cell: Cell,
-    ) -> Result<Cell, Failed> {
-        let Some(lookup) = lookup.filter(|_| cell.is_value() && cell != Cell::Null) else {
-            return Ok(cell);
-        };
-        let offset = base.event.source.time_offset();
-        let found = lookup
-            .finder
-            .find(conn, &[std::slice::from_ref(&cell)], offset)
-            .await?
-            .map_err(Failed::Refused)?;
-        match found.into_iter().flatten().next() {
-            Some(found) => Ok(found),
-            None => {
-                let id = lookup.identify(conn, &cell, offset).await?;
-                Err(if was_written(conn, ledger, &id).await? {
-                    Failed::Orphan
-                } else {
-                    Failed::Refused(format!("there is no {}", lookup.describe(&cell)))
-                })
-            }
-        }
-    }
-
-    /// Lists the columns of the foreign keys whose parent is gone. The original table says which keys there are.
-    async fn orphaned_columns(
-        &self,
-        conn: &mut Conn<'_>,
-        ledger: &mut Ledger<'_>,
-        base: &Base<'_>,
-        cells: &[Cell],
-    ) -> Result<Vec<usize>, Failed> {
-        let (write, offset) = (&base.writes.upsert, base.event.source.time_offset());
-        let mut orphaned = Vec::new();
-        for (key, finder) in &self.job.parents {
-            let index_of = |(own, _): &(String, String)| {
-                write
-                    .columns()
-                    .names()
-                    .position(|name| name.eq_ignore_ascii_case(own))
-                    .filter(|index| cells[*index].is_value() && cells[*index] != Cell::Null)
-            };
-            let Some(indexes) = key.columns.iter().map(index_of).collect::<Option<Vec<_>>>() else {
-                continue;
-            };
-            let values: Vec<Cell> = indexes.iter().map(|index| cells[*index].clone()).collect();
-            if matches!(
-                finder.find(conn, &[&values], offset).await?.as_deref(),
-                Ok([None])
-            ) {
-                let parent = parent_id(conn, key, finder, &values, offset).await?;
-                if was_written(conn, ledger, &parent).await? {
-                    orphaned.extend(indexes);
-                }
-            }
-        }
-        Ok(orphaned)
     }
 
     fn describe(&self, base: &Base<'_>) -> String {
@@ -408,40 +317,4 @@ async fn convert<'c>(
         .convert(conn, cells.into(), base.event.source.time_offset())
         .await?
         .map_err(Failed::Refused)
-}
-
-/// Returns whether Sekali has ever created or deleted a row. If it is absent now, a delete or a cascade has removed it.
-async fn was_written(conn: &mut Conn<'_>, ledger: &mut Ledger<'_>, id: &RowId) -> Result<bool> {
-    Ok(ledger.peek(conn, id).await?.origins.presence.is_some())
-}
-
-async fn parent_id(
-    conn: &mut Conn<'_>,
-    key: &ForeignKey,
-    finder: &RowFinder,
-    values: &[Cell],
-    offset: Option<&str>,
-) -> Result<RowId, DbError> {
-    let speller = finder.key().speller(conn, offset).await?;
-    let names = key
-        .columns
-        .iter()
-        .map(|(_, theirs)| theirs.to_ascii_lowercase());
-    let mut pairs: Vec<_> = names
-        .zip(
-            values
-                .iter()
-                .enumerate()
-                .map(|(index, cell)| speller.spell(index, cell)),
-        )
-        .collect();
-    pairs.sort();
-    let (names, values): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
-    Ok(RowId {
-        shape: Arc::new(KeyShape {
-            table: table_identity(&key.parent),
-            columns: names.join(","),
-        }),
-        values,
-    })
 }

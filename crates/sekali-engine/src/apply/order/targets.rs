@@ -55,7 +55,7 @@ impl ListId {
         let digests: Vec<_> = digests.collect::<Option<_>>()?;
         Some(Self::of_parent(
             &list.parent.shape.table,
-            &list.name,
+            list.name(),
             digests,
         ))
     }
@@ -104,7 +104,7 @@ impl ListOwner {
                 .parent_columns()
                 .map(|(_, signature)| index_of(signature));
             Some(Self {
-                list: list.name.clone(),
+                list: list.name().to_owned(),
                 parent: parent.collect::<Option<_>>()?,
             })
         })

@@ -25,6 +25,26 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         Ok(row.origins.is_deleted || row.child.has_left)
     }
 
+    /// Returns whether an absent row went with one that Sekali deleted: it was left out, or a cascade removed it.
+    async fn is_orphaned(
+        &mut self,
+        conn: &mut Conn<'_>,
+        effect: &Effect,
+        id: &RowId,
+        one: &Unresolved,
+    ) -> Result<bool> {
+        if !self.tables.may_be_orphaned(&id.shape.table)
+            || self.ledger.peek(conn, id).await?.origins.presence.is_none()
+        {
+            return Ok(false);
+        }
+        // Another worker may have created it since it was looked for.
+        let found = Found::of(conn, vec![one], self.prepared.source.time_offset()).await;
+        Ok(found
+            .map_err(|error| failed(effect, error))?
+            .is_ok_and(|found| found.get(one).is_none()))
+    }
+
     /// Returns those of the values whose row is gone.
     pub(super) async fn deleted_among(
         &mut self,
@@ -34,9 +54,11 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
     ) -> Result<Vec<Unresolved>> {
         let offset = self.prepared.source.time_offset();
         let (mut asked, mut unknown) = (Vec::new(), Vec::new());
+        let tables = self.tables;
+        let may_be_gone = |table: &str| tables.has_deletes(table) || tables.may_be_orphaned(table);
         for one in values
             .iter()
-            .filter(|one| self.is_careful && self.tables.has_deletes(&one.lookup.shape.table))
+            .filter(|one| self.is_careful && may_be_gone(&one.lookup.shape.table))
         {
             let id = one
                 .lookup
@@ -54,7 +76,9 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
             .map_err(|problem| NotReady::Refused(refused(effect, &problem)))?;
         for (id, one) in &unknown {
             if !self.is_gone.contains_key(id) {
-                let is_gone = found.get(one).is_none() && self.is_deleted(conn, id).await?;
+                let is_gone = found.get(one).is_none()
+                    && (self.is_deleted(conn, id).await?
+                        || self.is_orphaned(conn, effect, id, one).await?);
                 self.is_gone.insert(id.clone(), is_gone);
             }
         }

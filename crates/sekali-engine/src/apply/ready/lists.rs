@@ -63,12 +63,14 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
             return Ok(());
         }
         let mut rows = distinct(effect, list, target)?;
-        if let Some(parent) = self.deleted_parent(conn, effect, list).await? {
-            decision.lacks_deleted_row(&parent);
+        let deleted_parent = self.deleted_parent(conn, effect, list).await?;
+        let newer = self.newer_list(conn, order, &target.id).await?;
+        // If the delete is newer, the rows go on to leave the list. One of them may still be stored under its former parent.
+        if let Some(parent) = deleted_parent.as_ref().filter(|_| newer.is_none()) {
+            decision.lacks_deleted_row(parent);
             return Ok(());
         }
         self.order.record(by_entity, true);
-        let newer = self.newer_list(conn, order, &target.id).await?;
         let mut changed = 0;
         if newer.is_none() && !list.is_cut_short {
             changed += self.replace_list(conn, effect, &target.id, &rows).await?;
@@ -100,7 +102,7 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
                     conn,
                     values,
                     judged,
-                    (Some(&list.effect.name), &target.parents),
+                    (Some(list.effect.name()), &target.parents),
                     decision,
                 )
                 .await?
@@ -109,6 +111,10 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
                 RowOutcome::Superseded => {}
                 RowOutcome::LacksDeleted(table) => lacking = Some(table),
             }
+        }
+        if let Some(parent) = deleted_parent.filter(|_| changed == 0) {
+            decision.lacks_deleted_row(&parent);
+            return Ok(());
         }
         match newer {
             Some(newer) if changed == 0 => decision.skip(Some((&newer, order))),
@@ -232,6 +238,7 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         let Some((id, mut row)) = self.order.record(judged, is_recorded) else {
             return Ok(Placed::Stays);
         };
+        let former = row.child.clone();
         row.child.parents.extend(
             parents
                 .into_iter()
@@ -240,9 +247,15 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         if let Some(list) = list.filter(|_| decides_presence || row.child.list.is_none()) {
             row.child.list = Some(list.to_owned());
         }
-        let placed = self
-            .place(conn, values.effect, &id, &mut row, was_there)
-            .await?;
+        let placed = if decides_presence || former != row.child {
+            self.place(conn, values.effect, &id, &mut row, was_there)
+                .await?
+        } else if row.child.has_left {
+            // The events that decided this cannot be compared again without their payloads.
+            Placed::StaysAway
+        } else {
+            Placed::Stays
+        };
         self.order.set_row(id, row);
         Ok(placed)
     }

@@ -140,6 +140,16 @@ pub(super) fn lookup_checks(
     })
 }
 
+impl ValueDefinition {
+    /// Returns whether every event has the same value for it.
+    pub(super) fn is_literal(&self) -> bool {
+        matches!(
+            self.from.0[..],
+            [ValuePath::Field(FieldRef::Place(ValueSource::Literal(_)))]
+        )
+    }
+}
+
 /// The key by which an effect names a row.
 #[derive(Clone, Debug)]
 pub struct RowKey {
@@ -271,13 +281,7 @@ impl RowKey {
         let is_plain = |value: &ValueDefinition| {
             value.lookup.is_none() && !value.paths().any(ValuePath::reads_item)
         };
-        let is_literal = |index: &usize| {
-            let from = &self.columns[*index].1.from.0;
-            matches!(
-                from[..],
-                [ValuePath::Field(FieldRef::Place(ValueSource::Literal(_)))]
-            )
-        };
+        let is_literal = |index: &usize| self.columns[*index].1.is_literal();
         self.values()
             .all(is_plain)
             .then(|| self.sorted.iter().map(is_literal).collect())

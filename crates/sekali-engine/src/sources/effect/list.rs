@@ -1,8 +1,7 @@
 //! An upsert with `each`, which writes one row for each element of a list, and deletes the rows that left it.
 
 use std::collections::{BTreeMap, HashMap};
-
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Checked, Columns, Conn, Write, WriteKind};
@@ -22,8 +21,12 @@ pub const MAX_LIST_LEN: usize = 50_000;
 /// The rows that a list in an event stands for.
 #[derive(Debug)]
 pub struct ListEffect {
-    /// Identifies its rows among those of the table. Effects that read the same list for the same parent share it.
-    pub name: String,
+    /// A digest of its parent's columns.
+    short_name: String,
+    /// The same with its path and the literals in its key.
+    full_name: String,
+    /// Whether it reads the same as the table's first list with such a parent. See [`Self::name`].
+    is_first: OnceLock<bool>,
     from: ValueDefinition,
     /// Its two possible forms: with a key that lacks the parent's columns, and with one that has them.
     forms: [ListRows; 2],
@@ -120,15 +123,43 @@ impl ListEffect {
         let columns = parent.columns.iter().zip(&parent.lookups);
         let signatures =
             columns.map(|((name, _), lookup)| column_signature(name, lookup.as_deref()));
+        let (columns, path) = (&*parent.shape.columns, from.from.to_string());
+        let literals = settings.key.values().filter(|value| value.is_literal());
+        let literals: Vec<String> = literals.map(|value| value.from.to_string()).collect();
+        let full = [columns, &path]
+            .into_iter()
+            .chain(literals.iter().map(String::as_str));
         Ok(Self {
-            name: digest([&parent.shape.columns, &from.from.to_string()].map(|part| Some(&**part)))
-                [..12]
-                .to_owned(),
+            short_name: digest([Some(columns)])[..12].to_owned(),
+            full_name: digest(full.map(Some))[..12].to_owned(),
+            is_first: OnceLock::new(),
             from: from.clone(),
             forms,
             parent_signatures: signatures.collect(),
             parent,
         })
+    }
+
+    /// Returns what identifies its rows among those of the table. Effects that read the same list for the same parent share it.
+    ///
+    /// The first list's name does not depend on its path, so that it keeps its rows if the path is edited.
+    pub fn name(&self) -> &str {
+        if self.is_first.get() == Some(&true) {
+            &self.short_name
+        } else {
+            &self.full_name
+        }
+    }
+
+    /// Settles the names of all lists, which are in the order of the configuration.
+    pub(crate) fn name_all<'l>(lists: impl Iterator<Item = &'l Arc<Self>>) {
+        let mut first = HashMap::new();
+        for list in lists {
+            let first = first
+                .entry((&list.parent.shape.table, &list.short_name))
+                .or_insert(&list.full_name);
+            list.is_first.get_or_init(|| **first == list.full_name);
+        }
     }
 
     /// Returns the upsert whose key lacks the parent's columns. It has the same cells as the other.
@@ -145,6 +176,19 @@ impl ListEffect {
         self.forms
             .iter()
             .find(|form| form.upsert.key.shape.columns == key)
+    }
+
+    /// Finds a key column that differs between events and not between elements. It may tell two parents apart, unless the parent is
+    /// looked up by a unique column.
+    pub(super) fn unscoped_key_column(&self) -> Option<&str> {
+        let mut columns = self.row().key.columns.iter();
+        let (name, _) = columns
+            .find(|(_, value)| !value.is_literal() && !value.paths().any(ValuePath::reads_item))?;
+        self.parent
+            .lookups
+            .iter()
+            .all(Option::is_none)
+            .then_some(name)
     }
 
     /// Returns the path of the list.

@@ -38,6 +38,15 @@ impl Effect {
                 format!("has order = \"latest_wins\", so late events skip this effect{loss}"),
             );
         }
+        if let Some(list) = self.list()
+            && let Some(column) = list.unscoped_key_column()
+        {
+            let message = format!(
+                "has {column} in its key, but not in its parent, so a list deletes the parent's rows that have another {column}; if it \
+                 names a tenant, move it to parent"
+            );
+            warn(WarningCode::UnknownParent, message);
+        }
         let Some(statements) = self.statements() else {
             return risks;
         };

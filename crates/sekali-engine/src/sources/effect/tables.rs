@@ -153,10 +153,23 @@ impl Tables {
     }
 
     /// Returns whether an effect may delete rows of a table. A foreign key may name it with a schema that the effect omits.
-    pub(crate) fn has_deletes(&self, name: &str) -> bool {
+    pub fn has_deletes(&self, name: &str) -> bool {
         self.0
             .iter()
             .any(|(own, table)| table.has_deletes && is_same_table(own, name))
+    }
+
+    /// Returns whether rows of a table may go with a row that an effect deletes, because they look it up, directly or not.
+    pub(crate) fn may_be_orphaned(&self, name: &str) -> bool {
+        let (mut seen, mut next) = (BTreeSet::new(), vec![name]);
+        while let Some(name) = next.pop() {
+            let rows = self.get(name).into_iter().flat_map(WrittenTable::rows);
+            let parents = rows
+                .flat_map(|row| row.lookups.iter().flatten())
+                .map(|lookup| &*lookup.shape.table);
+            next.extend(parents.filter(|parent| seen.insert(*parent)));
+        }
+        seen.into_iter().any(|parent| self.has_deletes(parent))
     }
 }
 
@@ -227,7 +240,7 @@ impl WrittenTable {
 
     /// Finds a list by its name.
     pub fn list(&self, name: &str) -> Option<&Arc<ListEffect>> {
-        self.lists.iter().find(|list| list.name == name)
+        self.lists.iter().find(|list| list.name() == name)
     }
 }
 

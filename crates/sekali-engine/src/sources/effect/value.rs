@@ -174,6 +174,10 @@ impl<'r, 'a> Reader<'r, 'a> {
             return Ok(cell);
         };
         let Found::Value(currency) = self.first(paths, AsCell)? else {
+            // A balance of zero may have no currency yet.
+            if cell == Cell::Int(0) {
+                return Ok(cell);
+            }
             return Err(Problem {
                 reason: Reason::FieldMissing,
                 detail: Some(format!(

@@ -7,7 +7,9 @@ use sekali_db::error::{Error, Result};
 use sekali_model::warning::Warning;
 
 use super::Source;
-use crate::sources::effect::{Effect, SourceEffects, Tables, check_needs, risk_between};
+use crate::sources::effect::{
+    Effect, ListEffect, SourceEffects, Tables, check_needs, risk_between,
+};
 use crate::sources::outbox::Destination;
 
 /// The sources of a configuration, indexed by path and by id.
@@ -21,6 +23,8 @@ pub struct Sources {
 impl Sources {
     /// Collects sources. Their ids and paths must be unique.
     pub fn new(sources: Vec<Source>) -> Result<Self> {
+        let effects = sources.iter().flat_map(|source| &source.effects);
+        ListEffect::name_all(effects.filter_map(Effect::list));
         let mut all = Self::default();
         for source in sources.into_iter().map(Arc::new) {
             let field = format!("source.{}", source.id);

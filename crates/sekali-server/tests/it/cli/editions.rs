@@ -4,7 +4,7 @@ use crate::forwarded::APPLICATION_SECRET;
 use crate::support::{Start, assert_has};
 
 const TABLES: &str = "create table if not exists orders (id text primary key, code text unique, status text, total integer);
-create table if not exists items (order_id text, sku text primary key);";
+create table if not exists items (order_id text, sku text primary key, tenant text);";
 
 const SOURCE: &str =
     "[[source]]\nid = 'shop'\npreset = 'stripe'\nsecrets = ['env:APPLICATION_SECRET']\n";
@@ -107,6 +107,10 @@ fn effects_that_may_write_wrong_rows_fail_a_strict_check() {
     );
     for (code, effects) in [
         ("different_keys", by("id") + &by("code")),
+        (
+            "unknown_parent",
+            list.replace("key.sku", "key.tenant = '/shop'\nkey.sku"),
+        ),
         (
             "own_row_awaited",
             row("kind = 'upsert'\ntable = 'orders'\nkey.id = '/id'")

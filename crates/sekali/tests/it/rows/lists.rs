@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{Shop, app, assert_names};
+use super::{Shop, app, assert_names, config};
+use crate::support::sources;
 
 const TABLES: &str = "create table orders (n integer primary key, code varchar(20) not null unique, state varchar(20));
 create table items (n integer primary key, order_n bigint not null, sku varchar(20) not null, place bigint, own varchar(20),
@@ -120,4 +121,71 @@ async fn a_list_keeps_the_order_of_its_rows_in_one_entry_that_outlives_it() {
             .await;
     }
     assert_eq!(shop.rows(ITEMS).await, "a 0, b 8, c 2");
+}
+
+#[tokio::test]
+async fn a_list_keeps_its_rows_if_its_path_is_edited_or_another_is_added() {
+    let mut shop = Shop::open(TABLES, EFFECTS).await;
+    shop.send(2, "order", "o", items(&["a", "b"])).await;
+    let list = EFFECTS.lines().find(|line| line.contains("each")).unwrap();
+    let effects = EFFECTS.replace("'/items/data'", "'/lines'")
+        + "\n"
+        + &list.replace("/items/data", "/saved");
+    shop.rig = shop.rig.restart(app(&effects), &[]).await.unwrap();
+    shop.send(1, "order", "o", json!({ "lines": ["late"] }))
+        .await;
+    shop.send(3, "order", "o", json!({ "saved": ["s"] })).await;
+    assert_eq!(shop.rows(ITEMS).await, "a 0, b 1, s 0");
+    shop.send(4, "order", "o", json!({ "lines": ["b"] })).await;
+    assert_eq!(shop.rows(ITEMS).await, "b 0, s 0");
+}
+
+#[tokio::test]
+async fn a_late_event_does_not_reopen_a_tie_between_two_lists() {
+    let sources = || {
+        sources(&config("edition = 2", EFFECTS).replace("time_unit", "sequence = '/n', time_unit"))
+    };
+    let shop = Shop::with(TABLES, sources).await;
+    for (at, number, skus) in [(5, 2, &["a"][..]), (5, 1, &["a", "b"]), (1, 0, &["a", "b"])] {
+        shop.send(
+            at,
+            "order",
+            "o",
+            json!({ "n": number, "items": { "data": skus } }),
+        )
+        .await;
+    }
+    assert_eq!(shop.rows(ITEMS).await, "a 0");
+}
+
+#[tokio::test]
+async fn a_row_that_moved_to_a_deleted_parent_is_gone() {
+    let tables = TABLES
+        .replace("unique (order_n, sku)", "unique (sku)")
+        .leak();
+    let shop = Shop::open(tables, EFFECTS).await;
+    shop.send(1, "order", "first", items(&["a"])).await;
+    shop.send(3, "deleted", "second", json!({})).await;
+    shop.send(2, "order", "second", items(&["a"])).await;
+    shop.rig.drain().await;
+    assert_eq!(shop.rows(ITEMS).await, "");
+}
+
+#[tokio::test]
+async fn nothing_waits_for_a_row_that_was_left_out_with_its_parent() {
+    let tables = TABLES.replace(
+        "state varchar(20)",
+        "state varchar(20), customer_n bigint not null",
+    ) + "; create table customers (n integer primary key, code varchar(20) not null unique)";
+    let order = "columns.customer_n = { from = 'literal:c', lookup = { table = 'customers', by = 'code', take = 'n' } }, columns.state";
+    let effects = EFFECTS.replace("columns.state", order).replace(
+        "['deleted'], table = 'orders'",
+        "['deleted'], table = 'customers'",
+    ) + "\nkind = 'upsert', when = ['lines'], table = 'items', key = { order_n = { from = '/id', lookup = { table = 'orders', by = 'code', take = 'n' } }, sku = 'literal:b' }";
+    let shop = Shop::open(tables.leak(), &effects).await;
+    shop.send(3, "deleted", "c", json!({})).await;
+    for (at, kind) in [(1, "order"), (2, "lines")] {
+        let id = shop.send(at, kind, "o", items(&["a"])).await;
+        assert_eq!(shop.state(&id).await, "processed unchanged");
+    }
 }

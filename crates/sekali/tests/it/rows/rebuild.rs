@@ -161,3 +161,93 @@ async fn a_table_can_be_had_as_of_an_earlier_time() {
         .unwrap();
     assert_eq!(shop.rows("select * from earlier").await, "a new");
 }
+
+const BILLED: &str =
+    "select i.id, c.code from invoices i left join customers c on c.n = customer_n";
+
+/// Opens a shop in which Ann has an invoice, which looks her up `by` a column.
+async fn billed(by: &str, on_delete: &str) -> Shop {
+    let tables = format!(
+        "create table customers (n integer primary key, code varchar(20) not null unique, email varchar(20) unique);
+        create table invoices (id varchar(20) primary key, customer_n bigint, foreign key (customer_n) references customers (n) on delete {on_delete});
+        create table fresh (id varchar(20) primary key, customer_n bigint)"
+    );
+    let effects = format!(
+        "kind = 'upsert', when = ['customer'], table = 'customers', key.code = '/id', columns.email = '/email'
+        kind = 'delete', when = ['deleted'], table = 'customers', key.code = '/id'
+        kind = 'upsert', when = ['invoice'], table = 'invoices', key.id = '/id', columns.customer_n = {{ from = '/to', lookup = {{ table = 'customers', by = '{by}', take = 'n' }} }}"
+    );
+    let shop = Shop::open(tables.leak(), &effects).await;
+    shop.send(1, "customer", "ann", json!({ "email": "ann" }))
+        .await;
+    shop.send(2, "invoice", "i", json!({ "to": "ann" })).await;
+    shop
+}
+
+#[tokio::test]
+async fn what_a_foreign_key_did_stays_even_if_the_parent_is_back() {
+    for (on_delete, expected) in [("cascade", ""), ("set null", "i -")] {
+        let shop = billed("code", on_delete).await;
+        for (at, kind) in [(3, "deleted"), (4, "customer")] {
+            shop.send(at, kind, "ann", json!({ "email": "ann" })).await;
+            shop.rebuild("invoices").await;
+            assert_eq!(
+                shop.rows(BILLED).await,
+                expected,
+                "{on_delete} after {kind}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_row_stays_with_the_parent_whose_address_has_moved() {
+    let shop = billed("email", "cascade").await;
+    shop.send(3, "customer", "ann", json!({ "email": "new" }))
+        .await;
+    shop.send(4, "customer", "bob", json!({ "email": "ann" }))
+        .await;
+    shop.rebuild("invoices").await;
+    assert_eq!(shop.rows(BILLED).await, "i ann");
+}
+
+#[tokio::test]
+async fn a_copy_loses_the_rows_that_the_original_has_lost_since() {
+    let shop = billed("code", "cascade").await;
+    for (at, kind, expected) in [(3, "customer", "i"), (4, "deleted", "")] {
+        shop.send(at, kind, "ann", json!({ "email": "ann" })).await;
+        shop.rebuilding("invoices", "fresh")
+            .await
+            .pass(None, |_| {})
+            .await
+            .unwrap();
+        assert_eq!(shop.rows("select id from fresh").await, expected);
+    }
+
+    let cancel = "kind = 'sql', when = ['cancel'], order = 'latest_wins', no_row = 'skip', table = 'orders', key.id = '/id', statements = ['delete from orders where id = :id'], parameters.id = '/id'";
+    let shop = Shop::open(TABLES, &format!("{ORDER}{cancel}")).await;
+    for (at, kind, expected) in [(1, "order", "o"), (2, "cancel", "")] {
+        shop.send(at, kind, "o", json!({ "status": "NEW" })).await;
+        shop.rebuilding("orders", "earlier")
+            .await
+            .pass(None, |_| {})
+            .await
+            .unwrap();
+        assert_eq!(shop.rows("select id from earlier").await, expected);
+    }
+}
+
+#[tokio::test]
+async fn an_earlier_table_names_the_rows_whose_lookup_is_lost() {
+    let shop = billed("code", "set null").await;
+    shop.send(9, "deleted", "ann", json!({})).await;
+    let rebuild = shop
+        .rebuilding("invoices", "fresh")
+        .await
+        .until(1_790_000_005_000);
+    let error = rebuild.pass(None, |_| {}).await.unwrap_err();
+    assert_names(
+        &error.to_string(),
+        &["id = ", "ann", "deleted after that time"],
+    );
+}

@@ -1,0 +1,285 @@
+//! Resolves the columns by which a rebuilt row refers to other rows.
+//!
+//! Those rows may have changed since the event was applied, and the database may have changed this row with them:
+//!
+//! | the parent                          | a row that exists   | a row that is absent                         |
+//! | ----------------------------------- | ------------------- | -------------------------------------------- |
+//! | is deleted                          | gets null if it can | stays absent, unless a lookup can give null and no foreign key cascades |
+//! | was deleted later, and is back      | keeps its value     | stays absent if a foreign key cascades       |
+//! | is looked up by a value that moves  | keeps its value     | gets the row that has the value today        |
+
+use std::sync::Arc;
+
+use sekali_db::error::{DbError, Result};
+use sekali_db::{Cell, Conn, ForeignKey, RowFinder};
+use sekali_engine::apply::stored::Ledger;
+use sekali_engine::sources::effect::{KeyShape, RowId, RowLookup, table_identity};
+
+use super::write::{Base, Failed, RowWriter};
+
+/// A row's values after their lookups.
+#[derive(Default)]
+pub(super) struct Resolved {
+    pub(super) cells: Vec<Cell>,
+    /// The indexes of the columns that a row keeps if it exists.
+    pub(super) kept: Vec<usize>,
+    /// Whether the row went with a parent, and so must not be created.
+    pub(super) is_orphan: bool,
+}
+
+impl RowWriter<'_> {
+    pub(super) async fn resolve(
+        &self,
+        conn: &mut Conn<'_>,
+        ledger: &mut Ledger<'_>,
+        base: &Base<'_>,
+    ) -> Result<Resolved, Failed> {
+        let (write, offset) = (&base.writes.upsert, base.event.source.time_offset());
+        let (speller, mut row) = (write.speller(conn, None).await?, Resolved::default());
+        for (index, name) in write.columns().names().enumerate() {
+            let (from, cell) = self.value(base, index, name);
+            let Some(lookup) = from.effect.lookup(name).filter(|_| is_given(&cell)) else {
+                row.cells.push(cell);
+                continue;
+            };
+            if let Some(stored) = self.former_result(conn, ledger, base, name, lookup).await? {
+                row.cells.push(stored);
+                continue;
+            }
+            let cell = match self.look_up(conn, ledger, base, lookup, &cell).await {
+                Ok(found) => {
+                    let parent = lookup.identify(conn, &cell, offset).await?;
+                    if self.outlives(conn, ledger, name, &parent).await? {
+                        row.is_orphan |= self.job.cascades(name);
+                        row.kept.push(index);
+                    }
+                    found
+                }
+                Err(Failed::Orphan) if speller.is_nullable(index) => {
+                    row.is_orphan |= self.job.cascades(name);
+                    Cell::Null
+                }
+                Err(Failed::Orphan) if index >= write.key_len() => {
+                    row.is_orphan = true;
+                    Cell::Keep
+                }
+                Err(failed) => return Err(failed),
+            };
+            row.cells.push(cell);
+        }
+        self.follow_foreign_keys(conn, ledger, base, &mut row)
+            .await?;
+        row.kept.retain(|index| *index >= write.key_len());
+        Ok(row)
+    }
+
+    /// Returns what a lookup found when its event was applied, if it searches a column that events change. Another row may have
+    /// that value by now, as another customer may have an email address.
+    async fn former_result(
+        &self,
+        conn: &mut Conn<'_>,
+        ledger: &mut Ledger<'_>,
+        base: &Base<'_>,
+        name: &str,
+        lookup: &RowLookup,
+    ) -> Result<Option<Cell>, Failed> {
+        let parents = self
+            .job
+            .sources
+            .tables()
+            .get(&table_identity(lookup.table()));
+        let may_move = parents.is_some_and(|table| {
+            table
+                .columns
+                .iter()
+                .any(|own| own.eq_ignore_ascii_case(lookup.by()))
+        });
+        let has_run = self
+            .folded
+            .of_column(name)
+            .is_some_and(|write| self.history.has_run(write.origin.seq));
+        if may_move && has_run && self.job.until.is_none() && self.job.has_original(name) {
+            Ok(self
+                .read_original(conn, ledger, base, Some(name))
+                .await?
+                .filter(is_given))
+        } else {
+            Ok(None)
+        }
+    }
+
+    /// Returns the cells of the row's key. Fails with [`Failed::Orphan`] if it names a parent that is absent.
+    pub(super) async fn key(
+        &self,
+        conn: &mut Conn<'_>,
+        ledger: &mut Ledger<'_>,
+        base: &Base<'_>,
+    ) -> Result<Vec<Cell>, Failed> {
+        let effect = &base.write.effect;
+        let mut cells = effect.key(&base.write.cells).to_vec();
+        for (cell, lookup) in cells.iter_mut().zip(&effect.lookups) {
+            if let Some(lookup) = lookup.as_ref().filter(|_| is_given(cell)) {
+                *cell = match self.look_up(conn, ledger, base, lookup, cell).await {
+                    Err(Failed::Refused(_)) => Err(Failed::Orphan),
+                    found => found,
+                }?;
+            }
+        }
+        Ok(cells)
+    }
+
+    /// Finds the row in the original table, and reads one of its columns.
+    pub(super) async fn read_original(
+        &self,
+        conn: &mut Conn<'_>,
+        ledger: &mut Ledger<'_>,
+        base: &Base<'_>,
+        column: Option<&str>,
+    ) -> Result<Option<Cell>, Failed> {
+        let key = match self.key(conn, ledger, base).await {
+            Err(Failed::Orphan) => return Ok(None),
+            key => key?,
+        };
+        let names = base
+            .writes
+            .upsert
+            .columns()
+            .keys
+            .iter()
+            .map(|name| (name.clone(), String::new()));
+        let finder = RowFinder::new(
+            self.job.table.clone(),
+            names.collect(),
+            column.map(str::to_owned),
+        );
+        let found = finder
+            .find(conn, &[&key], base.event.source.time_offset())
+            .await?;
+        Ok(found.ok().and_then(|mut found| found.pop()?))
+    }
+
+    async fn look_up(
+        &self,
+        conn: &mut Conn<'_>,
+        ledger: &mut Ledger<'_>,
+        base: &Base<'_>,
+        lookup: &RowLookup,
+        cell: &Cell,
+    ) -> Result<Cell, Failed> {
+        let offset = base.event.source.time_offset();
+        let found = lookup
+            .finder
+            .find(conn, &[std::slice::from_ref(cell)], offset)
+            .await?;
+        if let Some(found) = found.map_err(Failed::Refused)?.pop().flatten() {
+            return Ok(found);
+        }
+        let (id, row) = (
+            lookup.identify(conn, cell, offset).await?,
+            lookup.describe(cell),
+        );
+        Err(match ledger.peek(conn, &id).await?.origins.presence {
+            Some(last) if self.job.includes(&last) => Failed::Orphan,
+            Some(_) => Failed::Refused(format!(
+                "the {row} was deleted after that time, so its key is unknown"
+            )),
+            None => Failed::Refused(format!("there is no {row}")),
+        })
+    }
+
+    /// Returns whether a column was written before its parent was deleted.
+    async fn outlives(
+        &self,
+        conn: &mut Conn<'_>,
+        ledger: &mut Ledger<'_>,
+        column: &str,
+        parent: &RowId,
+    ) -> Result<bool> {
+        let own = self.folded.of_column(column).or(self.folded.presence());
+        let Some(own) = own.filter(|_| self.job.sources.tables().has_deletes(&parent.shape.table))
+        else {
+            return Ok(false);
+        };
+        let parent = ledger.peek(conn, parent).await?.origins;
+        Ok(parent.wiped_by().is_some_and(|delete| {
+            self.job.includes(delete) && self.history.is_after(delete, &own.origin)
+        }))
+    }
+
+    /// Leaves the columns alone whose parent has been deleted. The database has removed or emptied them along with it.
+    async fn follow_foreign_keys(
+        &self,
+        conn: &mut Conn<'_>,
+        ledger: &mut Ledger<'_>,
+        base: &Base<'_>,
+        row: &mut Resolved,
+    ) -> Result<(), Failed> {
+        let (write, offset) = (&base.writes.upsert, base.event.source.time_offset());
+        for (key, finder) in &self.job.parents {
+            let find = |(own, _): &(String, String)| {
+                let mut names = write.columns().names().enumerate();
+                names.find(|(index, name)| {
+                    name.eq_ignore_ascii_case(own) && is_given(&row.cells[*index])
+                })
+            };
+            let Some(columns) = key.columns.iter().map(find).collect::<Option<Vec<_>>>() else {
+                continue;
+            };
+            let values: Vec<Cell> = columns
+                .iter()
+                .map(|(index, _)| row.cells[*index].clone())
+                .collect();
+            let parent = parent_id(conn, key, finder, &values, offset).await?;
+            let is_absent = matches!(
+                finder.find(conn, &[&values], offset).await?.as_deref(),
+                Ok([None])
+            );
+            let was_deleted = if is_absent {
+                let last = ledger.peek(conn, &parent).await?.origins.presence;
+                last.is_some_and(|last| self.job.includes(&last))
+            } else {
+                self.outlives(conn, ledger, columns[0].1, &parent).await?
+            };
+            if was_deleted {
+                row.is_orphan |= is_absent || key.cascades;
+                row.kept.extend(columns.iter().map(|(index, _)| index));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_given(cell: &Cell) -> bool {
+    cell.is_value() && *cell != Cell::Null
+}
+
+async fn parent_id(
+    conn: &mut Conn<'_>,
+    key: &ForeignKey,
+    finder: &RowFinder,
+    values: &[Cell],
+    offset: Option<&str>,
+) -> Result<RowId, DbError> {
+    let speller = finder.key().speller(conn, offset).await?;
+    let names = key
+        .columns
+        .iter()
+        .map(|(_, theirs)| theirs.to_ascii_lowercase());
+    let mut pairs: Vec<_> = names
+        .zip(
+            values
+                .iter()
+                .enumerate()
+                .map(|(index, cell)| speller.spell(index, cell)),
+        )
+        .collect();
+    pairs.sort();
+    let (names, values): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
+    Ok(RowId {
+        shape: Arc::new(KeyShape {
+            table: table_identity(&key.parent),
+            columns: names.join(","),
+        }),
+        values,
+    })
+}
