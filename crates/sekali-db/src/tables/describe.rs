@@ -70,6 +70,12 @@ pub struct TableColumn {
 }
 
 impl TableColumn {
+    /// Returns whether it holds numbers with digits after the point.
+    pub fn has_decimals(&self) -> bool {
+        matches!(self.column_type, ColumnType::Number { .. })
+            && !self.declared.replace(' ', "").contains(",0)")
+    }
+
     /// Returns whether a new row needs a value for it.
     pub(super) fn is_required(&self, vendor: Vendor) -> bool {
         !(self.is_nullable

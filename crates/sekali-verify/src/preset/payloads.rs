@@ -78,6 +78,8 @@ pub struct Payloads {
     pub missing: Missing,
     /// The number of decimals of each currency in which the provider's minor units differ from ISO 4217.
     pub currency_exponents: BTreeMap<String, u8>,
+    /// The names of the fields that are amounts in minor units, at any depth. Their currency is the object's `currency`.
+    pub minor_units: Vec<String>,
     /// The main objects, by their names in the singular.
     pub objects: BTreeMap<String, PayloadObject>,
 }

@@ -19,6 +19,8 @@ pub(super) struct MappedColumn {
     pub(super) column: String,
     pub(super) from: String,
     pub(super) lookup: Option<Lookup>,
+    /// The value source of its currency, if minor units go into a column with decimals.
+    pub(super) minor_units: Option<String>,
     /// Whether it is required text, which gets empty text in place of null, as Django's `blank=True` does.
     pub(super) is_blank_if_null: bool,
 }
@@ -58,6 +60,7 @@ impl MappedColumn {
             column: column.to_owned(),
             from: path.to_owned(),
             lookup: None,
+            minor_units: None,
             is_blank_if_null: false,
         }
     }
@@ -210,7 +213,7 @@ impl Matcher<'_> {
                 })
             }
             None if reference.is_declared && reference.column.is_generated => Some(Err(
-                "it refers to your own key, in a table without a unique column for the provider's id",
+                "it refers to your own key; write a lookup if the event has the provider's id of that row",
             )),
             _ => None,
         }
@@ -305,6 +308,11 @@ impl Matcher<'_> {
             .any(|index| index.columns.contains(&column.name));
         let is_blank_if_null = !is_unique && self.starting_value(column) == Some("literal:");
         Ok(MappedColumn {
+            minor_units: self
+                .object
+                .currency_of(field)
+                .filter(|_| column.has_decimals())
+                .cloned(),
             is_blank_if_null,
             ..MappedColumn::new(&column.name, &field.path)
         })

@@ -31,7 +31,8 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
         } else {
             let _ = write!(
                 text,
-                "\n# The table has its own primary key, so rows are not deleted. To delete them, uncomment this:\n{}",
+                "\n# The table has its own primary key, so rows are not deleted. To delete them, uncomment this.\n\
+                 # A delete waits while other rows refer to its row, unless their foreign keys have `on delete` in the database.\n{}",
                 commented(&delete)
             );
         }
@@ -100,9 +101,14 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
             quoted(take)
         )
     });
+    let units = mapped
+        .minor_units
+        .as_ref()
+        .map(|currency| format!("minor_units = {}", quoted(currency)));
     let keys: Vec<&str> = lookup
         .as_deref()
         .into_iter()
+        .chain(units.as_deref())
         .chain((!more.is_empty()).then_some(more))
         .chain(mapped.is_blank_if_null.then_some("if_null = \"\""))
         .collect();

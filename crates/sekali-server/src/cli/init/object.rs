@@ -37,6 +37,8 @@ pub(super) struct Object {
     /// Whether its events have a version or a time to order them by.
     pub(super) has_order: bool,
     pub(super) missing: Missing,
+    /// The names of the fields that are in minor units, and the value source of their currency.
+    pub(super) minor_units: Option<(Vec<String>, String)>,
     /// Whether it is part of another object, which is the entity of its events.
     pub(super) is_part: bool,
 }
@@ -74,7 +76,9 @@ impl Object {
             .iter()
             .chain(&preset.map.occurred_at)
             .any(|paths| !paths.0.is_empty());
+        let currency = object.field("currency").map(|field| field.path.clone());
         Self {
+            minor_units: currency.map(|currency| (preset.payloads().minor_units, currency)),
             missing: preset.payloads().missing,
             has_order: has_order_fields && !object.is_part,
             ..object
@@ -136,6 +140,16 @@ impl Object {
             .into_iter()
             .flatten()
             .find(is_id)
+    }
+
+    /// Returns the value source of a field's currency, if the field is an amount in minor units.
+    pub(super) fn currency_of(&self, field: &Field) -> Option<&String> {
+        let (amounts, currency) = self.minor_units.as_ref()?;
+        let name = field.name.rsplit('/').next()?;
+        amounts
+            .iter()
+            .any(|amount| amount == name)
+            .then_some(currency)
     }
 
     /// Returns the value source of the row's key.

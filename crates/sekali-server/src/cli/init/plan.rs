@@ -169,6 +169,13 @@ impl InitPlan {
                 );
                 let read = |path: &str| sample.map(|sample| sample.value(path));
                 text += &self.describe(map, None, &read);
+                if !map.is_mirror && !object.ended.is_empty() {
+                    let _ = writeln!(
+                        text,
+                        "no row is deleted after {}; the file says how to change that",
+                        object.ended.join(" or ")
+                    );
+                }
             }
             None => {}
         }
@@ -236,12 +243,15 @@ impl InitPlan {
             if let Some(lookup) = &mapped.lookup {
                 let _ = write!(text, ", looked up in {}.{}", lookup.table, lookup.by);
             }
+            if mapped.minor_units.is_some() {
+                text.push_str(", converted from minor units such as cents");
+            }
             text.push('\n');
         }
         for mapped in &map.starting {
             let _ = writeln!(
                 text,
-                "  {:24} from {}, only in a new row",
+                "  {:24} from {}, only in a new row; change it if your model has another default",
                 mapped.column, mapped.from
             );
         }

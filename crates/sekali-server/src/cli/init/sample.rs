@@ -195,6 +195,7 @@ impl SamplePayload {
             .iter()
             .filter(|field| field.kind == Some(FieldKind::Text));
         Ok(Object {
+            minor_units: None,
             name: name.to_owned(),
             at: id.parent.clone(),
             id: id.pointer[id.parent.len()..].to_owned(),

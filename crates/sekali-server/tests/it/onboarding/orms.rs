@@ -212,3 +212,27 @@ fn adding_a_table_changes_nothing_else_and_maps_one_direction() {
         "did you mean app_charge?",
     );
 }
+
+#[test]
+fn stripes_cents_are_converted_only_for_a_column_with_decimals() {
+    let store = &TestStore::sqlite();
+    create(
+        store,
+        "create table shop_invoice (id ID, stripe_id TEXT unique, total decimal(10, 2), amount_paid bigint, attempt_count real)",
+    );
+    let (config, printed) = init(store, "stripe", &["shop_invoice"]);
+    assert_has(
+        &printed,
+        "gets a row for each invoice in the events invoice.created",
+    );
+    assert_has(&printed, "total, converted from minor units");
+    let server = serve(store, "stripe", &config);
+    let invoice = json!({ "id": "in_1", "object": "invoice", "currency": "usd", "total": 1999, "amount_paid": 1999, "attempt_count": 2 });
+    let event = json!({ "id": "evt_1", "type": "invoice.paid", "created": 1_790_000_000, "data": { "object": invoice } });
+    send(&server, "stripe", event.to_string(), &[]);
+    store.wait_applied();
+    assert_eq!(
+        store.query("select total || '', amount_paid, attempt_count || '' from shop_invoice"),
+        "19.99|1999|2.0"
+    );
+}
