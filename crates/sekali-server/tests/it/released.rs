@@ -11,6 +11,7 @@ use crate::support::{
     CA, Connection, ORDERS, Server, Start, TestStore, eventually, hook, order, orders_with,
 };
 
+mod beside;
 pub(crate) mod databases;
 
 /// The folders of `fixtures/released`.

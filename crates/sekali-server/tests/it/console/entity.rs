@@ -165,3 +165,38 @@ fn an_event_has_retry_on_top_and_refreshes_while_it_is_pending() {
     assert_has(&page(""), "data-refresh");
     assert!(!page("?body").contains("data-refresh"));
 }
+
+#[test]
+fn an_event_that_changed_no_row_is_not_shown_as_applied() {
+    let store = TestStore::sqlite();
+    let updating = PEOPLE[..PEOPLE.find("kind =").unwrap()].to_owned()
+        + "kind = 'sql'\nstatements = ['update people set name = null']\n";
+    let server = store.receiver(&format!("{updating}{ADMIN}"), TABLE).serve();
+    let console = Console {
+        address: server.admin_address(),
+        server,
+    };
+    let cookie = console.log_in(&console.token("eve", "viewer"));
+    send(&console, "first", "p", 1, json!({ "name": "Ann" }));
+    store.wait_applied();
+    for path in ["/events", "/events/1", "/entity?source=orders&id=p"] {
+        let page = console.page(path, &cookie).text();
+        assert_has(&page, ">changed no row</span>");
+        assert!(
+            !page.contains(">applied</span>") && !page.contains(": applied"),
+            "{page}"
+        );
+    }
+    for which in [
+        &["first"][..],
+        &["--source", "orders", "--because", "a test"],
+    ] {
+        let output = console
+            .server
+            .run(&[&["events", "replay", "--force", "--wait"], which].concat());
+        assert_has(
+            &String::from_utf8_lossy(&output.stdout),
+            "0 applied, 0 failed, 1 ",
+        );
+    }
+}

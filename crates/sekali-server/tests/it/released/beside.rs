@@ -1,0 +1,121 @@
+//! A node of 0.1.1 beside a new one, on one database. `./soak released` builds that node and runs these tests.
+
+use serde_json::{Value, json};
+
+use crate::support::{Kind, Server, TestStore, hook};
+
+const CONFIG: &str = r#"
+[[source]]
+id = "orders"
+scheme = "timestamped"
+secrets = ["env:ORDERS_SECRET"]
+map = { event_id = "/id", event_type = "/type", entity_id = "/entity", occurred_at = "/at", time_unit = "seconds" }
+
+[[source.effect]]
+kind = "upsert"
+when = ["customer"]
+table = "users"
+key = { id = "/entity" }
+columns = { name = { from = "/name", missing = "keep" }, plan = { from = "/plan", missing = "keep" } }
+
+[[source.effect]]
+kind = "delete"
+when = ["deleted"]
+table = "users"
+key = { id = "/entity" }
+
+[[source.effect]]
+kind = "upsert"
+when = ["subscription"]
+table = "users"
+key = { id = "/customer" }
+columns = { plan = "/plan" }
+"#;
+
+const TABLE: &str =
+    "create table if not exists users (id varchar(40) primary key, name text, plan text);";
+const CUSTOMERS: usize = 60;
+
+fn send(node: &Server, (kind, entity, at): (&str, &str, i64), mut body: Value) {
+    let id = format!("{entity}-{at}");
+    (body["id"], body["type"]) = (json!(id), json!(kind));
+    (body["entity"], body["at"]) = (json!(entity), json!(1_790_000_000 + at));
+    assert_eq!(hook(&id, body.to_string()).send(node).status, 202);
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the binary is named in the environment"
+)]
+fn rows_stay_right(store: &TestStore) {
+    let mut old = store.receiver(CONFIG, TABLE);
+    old.program = std::env::var_os("SEKALI_RELEASED").expect("SEKALI_RELEASED names the binary");
+    let mut old = old.serve();
+    let plan = |customer: &str, plan: &str| json!({ "customer": customer, "plan": plan });
+    send(&old, ("subscription", "s1", 5), plan("a", "newest"));
+    send(&old, ("customer", "b", 5), plan("b", "newest"));
+    store.wait_applied();
+
+    // Each customer has these events. Either node admits and applies them, in any order.
+    let story = [
+        ("customer", json!({ "name": "first", "plan": "first" })),
+        ("deleted", json!({})),
+        ("customer", json!({ "name": "second" })),
+        ("customer", json!({ "name": "newest" })),
+        ("customer", json!({})),
+    ];
+    let new = store.receiver(CONFIG, TABLE).serve();
+    let (mut rng, mut events) = (
+        fastrand::Rng::with_seed(1),
+        Vec::from_iter(0..CUSTOMERS * story.len()),
+    );
+    rng.shuffle(&mut events);
+    for number in events {
+        let (customer, at) = (format!("c{}", number % CUSTOMERS), number / CUSTOMERS);
+        let node = if rng.bool() { &old } else { &new };
+        send(
+            node,
+            (story[at].0, &customer, at as i64),
+            story[at].1.clone(),
+        );
+    }
+    store.wait_applied();
+    for node in [&old, &new] {
+        assert!(
+            node.metric("sekali_apply_batch_len_count") > 10.0,
+            "both nodes apply events"
+        );
+    }
+    let right = "select count(*) from users where name = 'newest' and plan is null";
+    assert_eq!(store.query(right), CUSTOMERS.to_string());
+
+    old.terminate();
+    old.wait_ended();
+    send(
+        &new,
+        ("subscription", "s1", 4),
+        plan("a", "from before the upgrade"),
+    );
+    send(
+        &new,
+        ("subscription", "s2", 4),
+        plan("b", "older than the old node's"),
+    );
+    store.wait_applied();
+    assert_eq!(
+        store.query("select plan from users where id in ('a', 'b')"),
+        "newest\nnewest"
+    );
+}
+
+#[test]
+#[ignore = "./soak released runs it"]
+fn rows_stay_right_on_postgres() {
+    rows_stay_right(&TestStore::on(Kind::Postgres));
+}
+
+#[test]
+#[ignore = "./soak released runs it"]
+fn rows_stay_right_on_mariadb() {
+    rows_stay_right(&TestStore::on(Kind::MARIADB));
+}
