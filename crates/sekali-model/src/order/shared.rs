@@ -144,6 +144,17 @@ pub struct Child {
     pub has_left: bool,
 }
 
+impl Child {
+    /// Records the value of a column that names a parent. Returns whether it is a new one.
+    pub fn set_parent(&mut self, column: &str, digest: &String) -> bool {
+        let is_new = self.parents.get(column) != Some(digest);
+        if is_new {
+            self.parents.insert(column.to_owned(), digest.clone());
+        }
+        is_new
+    }
+}
+
 /// The JSON of a [`SharedRow`]. Origins are indexes into `events`.
 #[derive(Serialize, Deserialize)]
 struct StoredRow {
@@ -209,7 +220,7 @@ pub type KeyValues = Vec<Option<String>>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SharedList {
     /// The newest event that had the whole list, or that deleted the parent.
-    pub newest: Option<Origin>,
+    pub newest: Option<Arc<Origin>>,
     /// The columns of the keys in `rows`.
     pub key: String,
     /// The keys of the rows that a newer list may have to delete.
@@ -230,7 +241,7 @@ pub struct AlikeRows {
 /// The JSON of a [`SharedList`].
 #[derive(Default, Serialize, Deserialize)]
 struct StoredList<'l> {
-    newest: Cow<'l, Option<Origin>>,
+    newest: Option<Cow<'l, Origin>>,
     key: Cow<'l, str>,
     rows: Cow<'l, BTreeSet<KeyValues>>,
     /// The state of each of `rows` that is not in `unlike`.
@@ -246,10 +257,10 @@ impl SharedList {
         if self.key != key {
             (self.key, self.rows) = (key.to_owned(), BTreeSet::new());
         }
-        if is_member {
-            self.rows.insert(values.clone());
-        } else {
+        if !is_member {
             self.rows.remove(values);
+        } else if !self.rows.contains(values) {
+            self.rows.insert(values.clone());
         }
     }
 
@@ -267,7 +278,7 @@ impl SharedList {
             rows: &*stored.rows - &stored.unlike,
         });
         let list = Self {
-            newest: stored.newest.into_owned(),
+            newest: stored.newest.map(|newest| Arc::new(newest.into_owned())),
             key: stored.key.into_owned(),
             rows: stored.rows.into_owned(),
         };
@@ -279,7 +290,7 @@ impl SharedList {
         let alike = alike.filter(|(_, rows)| !rows.is_empty());
         let is_unlike = |row: &&KeyValues| alike.is_some_and(|(_, rows)| !rows.contains(row));
         let stored = StoredList {
-            newest: Cow::Borrowed(&self.newest),
+            newest: self.newest.as_deref().map(Cow::Borrowed),
             key: Cow::Borrowed(&self.key),
             rows: Cow::Borrowed(&self.rows),
             alike: alike.map(|(state, _)| state.into()),

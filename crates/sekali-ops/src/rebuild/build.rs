@@ -340,7 +340,7 @@ impl Pass<'_> {
             );
         }
         // A list is also emptied if its parent leaves another list, which no stored event says by itself.
-        newest.extend(stored.map(Arc::new));
+        newest.extend(stored);
         newest.retain(|origin| self.build.job.includes(origin));
         Ok(newest.iter().any(|origin| {
             !origin.is(&presence.origin) && self.history.is_after(origin, &presence.origin)
@@ -405,7 +405,7 @@ impl Pass<'_> {
                         .as_ref()
                         .is_none_or(|newest| history.is_after(&known.origin, newest))
                     {
-                        list.newest = Some(Origin::clone(&known.origin));
+                        list.newest = Some(known.origin.clone());
                     }
                 });
                 change.await?;

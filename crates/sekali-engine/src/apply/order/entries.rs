@@ -40,7 +40,7 @@ pub(super) struct Entry<T> {
 
 pub(super) struct RowEntry {
     pub(super) row: Entry<SharedRow>,
-    home: Option<ListId>,
+    home: Option<Arc<ListId>>,
 }
 
 pub(super) struct ListEntry {
@@ -52,7 +52,7 @@ pub(super) struct ListEntry {
 }
 
 /// A row to lock, with its home if it has one.
-pub(super) type HomedRow<'r> = (&'r RowId, Option<ListId>);
+pub(super) type HomedRow<'r> = (&'r RowId, Option<Arc<ListId>>);
 
 enum Wanted<'r> {
     Row(&'r RowId),
@@ -96,6 +96,15 @@ impl ListEntry {
     }
 }
 
+impl RowEntry {
+    /// Returns whether the list that it belongs to is its home, and so is locked with it.
+    pub(super) fn is_listed_at_home(&self) -> bool {
+        self.home
+            .as_ref()
+            .is_some_and(|home| self.row.state.child.list.as_ref() == Some(&home.name))
+    }
+}
+
 impl Entries {
     /// Locks and reads rows that are not locked yet, and lists unless they are. Returns whether that took a new lock.
     ///
@@ -108,7 +117,7 @@ impl Entries {
         now: Option<i64>,
     ) -> Result<bool> {
         let mut wanted = BTreeMap::new();
-        let homes = rows.iter().filter_map(|(_, home)| home.as_ref());
+        let homes = rows.iter().filter_map(|(_, home)| home.as_deref());
         for id in homes.chain(&lists).collect::<BTreeSet<_>>() {
             if !self.lists.contains_key(id) {
                 wanted.insert(list_key(id), Wanted::List(id.clone()));
@@ -142,7 +151,7 @@ impl Entries {
     async fn read_residents(&mut self, conn: &mut Conn<'_>, rows: Vec<HomedRow<'_>>) -> Result<()> {
         let mut unread = Vec::new();
         for (id, home) in rows {
-            match home.as_ref().map(|home| self.lists[home].state_of(id)) {
+            match home.as_deref().map(|home| self.lists[home].state_of(id)) {
                 Some(Some(state)) => self.add_row((id, home), state),
                 Some(None) => unread.push((id, home)),
                 None => {}
@@ -188,7 +197,7 @@ impl Entries {
         let (mut changed, mut residents) = (Vec::new(), HashMap::<_, Residents<'_>>::new());
         for (id, RowEntry { row, home }) in &self.rows {
             match home {
-                Some(home) => drop(residents.entry(home).or_default().insert(id, row)),
+                Some(home) => drop(residents.entry(&**home).or_default().insert(id, row)),
                 None if row.has_changed => changed.push((row_key(id), row.state.encode())),
                 None => {}
             }

@@ -163,9 +163,12 @@ impl<'s> Ledger<'s> {
             .iter()
             .flat_map(|(id, entry)| self.members(id, &entry.list.state));
         let rows: Vec<RowId> = members.filter(|id| !locked.contains_key(id)).collect();
-        let lists = locked.iter().filter_map(|(id, entry)| {
-            ListId::of_child(tables.get(&id.shape.table)?, &entry.row.state.child)
-        });
+        let lists = locked
+            .iter()
+            .filter(|(_, entry)| !entry.is_listed_at_home())
+            .filter_map(|(id, entry)| {
+                ListId::of_child(tables.get(&id.shape.table)?, &entry.row.state.child)
+            });
         let lists = lists.collect();
         self.lock(conn, &rows, lists).await
     }
@@ -240,7 +243,7 @@ impl<'s> Ledger<'s> {
         lists: Vec<ListId>,
     ) -> Result<()> {
         let unlocked = rows.iter().filter(|id| !self.entries.rows.contains_key(id));
-        let rows: Vec<_> = unlocked.map(|id| (id, self.owners.home_of(id))).collect();
+        let rows = self.owners.with_homes(unlocked);
         if !rows.is_empty() || !lists.is_empty() {
             let now = self.is_stored(conn).await?.then_some(self.now);
             self.lockings += usize::from(self.entries.lock(conn, rows, lists, now).await?);
@@ -313,7 +316,7 @@ impl<'s> Ledger<'s> {
         conn: &mut Conn<'_>,
         id: &ListId,
         locks: bool,
-    ) -> Result<Option<Origin>> {
+    ) -> Result<Option<Arc<Origin>>> {
         if locks {
             self.lock_entries(conn, &[], vec![id.clone()]).await?;
         }
@@ -405,7 +408,7 @@ impl<'s> Ledger<'s> {
             Some(entry) => entry.row.state.clone(),
             None if is_stored => {
                 self.entries
-                    .peek_row(conn, (id, self.owners.home_of(id)))
+                    .peek_row(conn, self.owners.with_homes([id]).remove(0))
                     .await?
             }
             None => SharedRow::default(),

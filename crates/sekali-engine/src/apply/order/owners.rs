@@ -9,7 +9,8 @@ use sekali_db::error::Result;
 use sekali_model::order::owner::TableOwner;
 use serde::{Deserialize, Serialize};
 
-use super::targets::{ListId, ListOwner};
+use super::entries::HomedRow;
+use super::targets::ListOwner;
 use crate::sources::effect::{KeyShape, RowId, digest};
 use crate::store::origins::{OriginsKey, claim_owner, may_order_rows, read_owner};
 
@@ -125,12 +126,25 @@ impl OwnersInUse<'_> {
         }
     }
 
-    /// Returns the home of a row whose key [`Self::find`] was asked about.
-    pub(super) fn home_of(&self, id: &RowId) -> Option<ListId> {
-        match self.get(&id.shape)? {
-            Owner::List(owner) => owner.of_row(id),
-            Owner::Entity(_) => None,
+    /// Returns rows with their homes. [`Self::find`] must have been asked about their keys.
+    pub(super) fn with_homes<'r>(
+        &self,
+        rows: impl IntoIterator<Item = &'r RowId>,
+    ) -> Vec<HomedRow<'r>> {
+        let mut homed: Vec<HomedRow<'r>> = Vec::new();
+        for id in rows {
+            let home = match (self.get(&id.shape), homed.last()) {
+                (Some(Owner::List(owner)), Some((last, home)))
+                    if owner.have_one_parent(id, last) =>
+                {
+                    home.clone()
+                }
+                (Some(Owner::List(owner)), _) => owner.of_row(id).map(Arc::new),
+                _ => None,
+            };
+            homed.push((id, home));
         }
+        homed
     }
 
     fn get(&self, shape: &KeyShape) -> Option<&Owner> {

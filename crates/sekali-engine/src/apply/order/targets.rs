@@ -110,6 +110,15 @@ impl ListOwner {
         })
     }
 
+    /// Returns whether two rows have the same home.
+    pub(super) fn have_one_parent(&self, one: &RowId, other: &RowId) -> bool {
+        one.shape == other.shape
+            && self
+                .parent
+                .iter()
+                .all(|index| one.values.get(*index) == other.values.get(*index))
+    }
+
     /// Returns the home of a row.
     pub(super) fn of_row(&self, id: &RowId) -> Option<ListId> {
         let digest = |index: &usize| {

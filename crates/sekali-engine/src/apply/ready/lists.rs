@@ -12,6 +12,7 @@
 //! Deleting the parent counts as an empty list.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use sekali_db::{Cell, Conn};
@@ -71,6 +72,10 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
             return Ok(());
         }
         self.order.record(by_entity, true);
+        let stored = self.order.list(conn, self.ledger, &target.id).await?;
+        if stored.key != row.key.shape.columns && !stored.rows.is_empty() {
+            decision.note("the list's key has changed, so rows that left it may be left over; run sekali rebuild".to_owned());
+        }
         let mut changed = 0;
         if newer.is_none() && !list.is_cut_short {
             changed += self.replace_list(conn, effect, &target.id, &rows).await?;
@@ -136,7 +141,7 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         conn: &mut Conn<'_>,
         order: EffectOrder,
         id: &ListId,
-    ) -> Result<Option<Origin>> {
+    ) -> Result<Option<Arc<Origin>>> {
         let Some(newest) = self.order.list(conn, self.ledger, id).await?.newest.clone() else {
             return Ok(None);
         };
@@ -156,7 +161,7 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         id: &ListId,
         rows: &HashMap<&RowId, &[Cell]>,
     ) -> Result<u64> {
-        let own = Origin::clone(&self.order.own());
+        let own = self.order.own();
         self.taken_lists.insert(id.clone());
         let list = self.order.list(conn, self.ledger, id).await?;
         list.newest = Some(own);
@@ -238,16 +243,17 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         let Some((id, mut row)) = self.order.record(judged, is_recorded) else {
             return Ok(Placed::Stays);
         };
-        let former = row.child.clone();
-        row.child.parents.extend(
-            parents
-                .into_iter()
-                .map(|(name, value)| (name.clone(), value.clone())),
-        );
-        if let Some(list) = list.filter(|_| decides_presence || row.child.list.is_none()) {
-            row.child.list = Some(list.to_owned());
+        let mut has_moved = false;
+        for (column, digest) in parents {
+            has_moved |= row.child.set_parent(column, digest);
         }
-        let placed = if decides_presence || former != row.child {
+        if row.child.list.as_deref() != list
+            && list.is_some()
+            && (decides_presence || row.child.list.is_none())
+        {
+            (row.child.list, has_moved) = (list.map(str::to_owned), true);
+        }
+        let placed = if decides_presence || has_moved {
             self.place(conn, values.effect, &id, &mut row, was_there)
                 .await?
         } else if row.child.has_left {
