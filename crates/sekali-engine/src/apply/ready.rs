@@ -99,7 +99,8 @@ impl<'e, 'r, 's: 'e> Readying<'e, 'r, 's> {
                 (Ok(Plan::List(list)), Target::List(target)) => {
                     self.list(conn, effect, list, target, decision).await?
                 }
-                (Ok(Plan::List(_)), _) => decision.count_rows(0),
+                (Ok(Plan::List(_)), _) if decision.runs() => decision.count_rows(0),
+                (Ok(Plan::List(_)), _) => {}
                 (Ok(Plan::Statements(planned)), _) => {
                     self.statements(conn, effect, planned, id, decision).await?
                 }

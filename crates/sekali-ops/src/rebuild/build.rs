@@ -192,9 +192,10 @@ impl Pass<'_> {
                     .map(|(origin, write)| kept(Arc::new(origin.clone()), write, false)),
             );
         }
-        let folded = fold(writes, &job.written().columns, |one, other| {
+        let mut folded = fold(writes, &job.written().columns, |one, other| {
             self.history.is_after(one, other)
         });
+        folded.keep_place(&current.child);
         let list = ListId::of_child(job.written(), &folded.child);
         let has_left = self.has_left(conn, list.as_ref(), &folded).await?;
         // As of an earlier time, a row that only later events create is absent.

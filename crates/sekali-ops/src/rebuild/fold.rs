@@ -132,6 +132,21 @@ impl<'w> Folded<'w> {
             .map(|index| &self.writes[*index])
     }
 
+    /// Takes the row's list and parent from its stored place, as far as the write that decided them cannot be computed again.
+    pub(super) fn keep_place(&mut self, stored: &Child) {
+        let is_kept = |write: Option<&RowEvent<'_>>| {
+            write.is_some_and(|write| write.values.computed().is_none())
+        };
+        for (column, digest) in &stored.parents {
+            if is_kept(self.of_column(column)) {
+                self.child.set_parent(column, digest);
+            }
+        }
+        if stored.list.is_some() && is_kept(self.presence()) {
+            self.child.list.clone_from(&stored.list);
+        }
+    }
+
     /// Lists the writes whose values are known.
     pub(super) fn computed(
         &self,

@@ -68,10 +68,13 @@ pub(crate) fn badly_answered(outcomes: &HashMap<String, Vec<Outcome>>) -> Vec<St
     reason = "a longer run is asked for in the environment"
 )]
 pub(crate) fn seeds(default: u64) -> std::ops::RangeInclusive<u64> {
-    let asked = std::env::var("SEKALI_SEEDS").ok();
-    1..=asked.map_or(default, |count| {
-        count.parse().expect("SEKALI_SEEDS is a number")
-    })
+    let asked = std::env::var("SEKALI_SEEDS").unwrap_or(default.to_string());
+    let (first, last) = asked.split_once('-').unwrap_or(("1", &asked));
+    let [first, last] = [first, last].map(|seed| {
+        seed.parse()
+            .expect("SEKALI_SEEDS is a number, or a range such as 311-320")
+    });
+    first..=last
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

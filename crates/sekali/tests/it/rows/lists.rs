@@ -189,3 +189,27 @@ async fn nothing_waits_for_a_row_that_was_left_out_with_its_parent() {
         assert_eq!(shop.state(&id).await, "processed unchanged");
     }
 }
+
+#[tokio::test]
+async fn a_row_that_an_erased_event_moved_stays_with_its_new_parent() {
+    let shop = Shop::open(
+        TABLES
+            .replace("unique (order_n, sku)", "unique (sku)")
+            .leak(),
+        EFFECTS,
+    )
+    .await;
+    shop.send(1, "order", "first", items(&["a"])).await;
+    shop.send(2, "order", "first", items(&[])).await;
+    let moving = shop.send(3, "order", "second", items(&["a"])).await;
+    shop.send(4, "order", "first", items(&[])).await;
+    let seq = shop.rig.event(&moving).await.seq;
+    shop.rig
+        .engine
+        .store()
+        .write(sekali::store::Erase { seq })
+        .await
+        .unwrap();
+    shop.rebuild("items").await;
+    assert_eq!(shop.rows(ITEMS).await, "a 0");
+}

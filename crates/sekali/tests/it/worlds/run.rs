@@ -323,7 +323,7 @@ impl Run {
         let open = "select event_id, processing_status, error_message from webhook_inbox where processing_status in ('received', 'failed', 'dead_letter')";
         let open = self.rig.query(open).await;
         // A row cannot get values back from a pruned event. Its shop is excused only if an attempt says so.
-        let warned = "select event_id from webhook_attempts join webhook_inbox on seq = inbox_seq where message like '%no longer stored%'";
+        let warned = "select event_id from webhook_attempts join webhook_inbox on seq = inbox_seq where decisions like '%no longer stored%'";
         let warned = self.rig.query(warned).await.concat();
         let counts = |row: &&String| {
             !self.has_pruned
@@ -356,7 +356,7 @@ impl Run {
     async fn story(&self, seed: &str) -> String {
         let sql = format!(
             "select i.event_id, i.seq, i.entity_type, a.status, a.reason, a.decisions from webhook_attempts a join webhook_inbox i on i.seq = a.inbox_seq \
-             where i.event_id like 'e{seed}-%' order by a.id"
+             where i.event_id like 'e{seed}-%' and a.status <> 'received' order by a.id"
         );
         let line = |row: &Vec<String>| {
             let event = self
