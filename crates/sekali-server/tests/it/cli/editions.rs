@@ -4,7 +4,7 @@ use crate::forwarded::APPLICATION_SECRET;
 use crate::support::{Start, assert_has};
 
 const TABLES: &str = "create table if not exists orders (id text primary key, code text unique, status text, total integer);
-create table if not exists items (order_id text, sku text primary key, tenant text);";
+create table if not exists items (order_id text, sku text primary key, tenant text, unique (tenant, sku));";
 
 const SOURCE: &str =
     "[[source]]\nid = 'shop'\npreset = 'stripe'\nsecrets = ['env:APPLICATION_SECRET']\n";
