@@ -1,7 +1,7 @@
 //! Reads, locks and encodes the entries of `webhook_origins` that one transaction uses.
 //!
-//! A row whose key has the parent of a list has that list as its *home*. The home's lock stands for the row's, and the home is
-//! saved whenever the row is. The rows that a list's newest event wrote are usually alike, so the home stores their state once.
+//! A row whose key has the parent of a list has that list as its *home*. Locking the home also locks the row, and the home is
+//! saved whenever the row is. The rows that a list's newest event wrote usually have one state. The home stores it once for these *alike* rows.
 //! An order with five items then takes one entry instead of six:
 //!
 //! | event                      | alike, in the list's entry | with entries of their own |
@@ -147,7 +147,7 @@ impl Entries {
         self.rows.insert(id.clone(), RowEntry { row, home });
     }
 
-    /// Reads those of the rows that have a home. It must be locked.
+    /// Reads the rows that have a home. Their homes must be locked.
     async fn read_residents(&mut self, conn: &mut Conn<'_>, rows: Vec<HomedRow<'_>>) -> Result<()> {
         let mut unread = Vec::new();
         for (id, home) in rows {

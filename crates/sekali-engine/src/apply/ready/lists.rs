@@ -257,7 +257,7 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
             self.place(conn, values.effect, &id, &mut row, was_there)
                 .await?
         } else if row.child.has_left {
-            // The events that decided this cannot be compared again without their payloads.
+            // The row has left its list. Comparing those two events again could break their tie the other way.
             Placed::StaysAway
         } else {
             Placed::Stays

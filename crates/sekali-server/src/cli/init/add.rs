@@ -99,7 +99,7 @@ const UNUSUAL: &str = "the file was not changed, because its sources and effects
     `sekali init --preset NAME --table TABLE -` prints effects to copy";
 
 /// Replaces a file's text with a longer one. The new end is written first, so a full disk leaves the file as it was. A rename would
-/// lose its owner and links.
+/// lose its owner and links. The price is that a crash between the two writes leaves the old text with surplus lines at its end.
 fn grow(path: &Path, old_len: usize, text: &str) -> std::io::Result<()> {
     let file = std::fs::File::options().write(true).open(path)?;
     let (start, end) = text.as_bytes().split_at(old_len);
