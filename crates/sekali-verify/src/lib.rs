@@ -70,8 +70,8 @@ pub use map::{Change, EventIds, Map, Sequence, TimeOffset, VersionIs};
 pub use place::{OneOrMany, Path, PathStep, Piece, ValueSource, ValueSources};
 pub use preset::{
     AnswerRules, EntityNaming, FieldKind, MapRule, Missing, PayloadObject, Payloads, Preset,
-    PresetRules, Repeats, Retries, RetryTimestamp, Revision, SettingRule, Tick, Unusable, Vectors,
-    Verb, signs_places, singular,
+    PresetRules, Progress, Repeats, Retries, RetryTimestamp, Revision, SettingRule, Tick, Unusable,
+    Vectors, Verb, signs_places, singular,
 };
 pub use problem::{SignatureProblem, TimestampProblem};
 pub use rejection::Rejection;

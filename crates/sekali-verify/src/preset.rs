@@ -29,7 +29,7 @@ mod rules;
 pub use entities::{EntityNaming, singular};
 use files::FILES;
 pub use payloads::{FieldKind, Missing, PayloadObject, Payloads};
-pub use rules::{MapRule, PresetRules, Repeats, Revision};
+pub use rules::{MapRule, PresetRules, Progress, Repeats, Revision};
 
 /// Everything that is known about a provider.
 #[derive(Clone, Debug, Deserialize)]

@@ -1,4 +1,4 @@
-//! Orders events with the same timestamp by the previous values that each of them reports.
+//! Orders events with the same timestamp by the previous values that each of them reports, and by the states of their entity.
 
 use bytes::Bytes;
 use sekali_db::Conn;
@@ -56,7 +56,14 @@ pub(super) async fn chain(
         .map(|json| {
             let [previous, current] = [&change.previous, &change.current]
                 .map(|pointer| json.as_ref()?.get(pointer).ok()?);
-            ChangedFields { previous, current }
+            let progress = source.mapping.rules.progress.as_ref().zip(json.as_ref());
+            let stage =
+                progress.map_or(0, |(progress, json)| progress.stage(&key.entity_type, json));
+            ChangedFields {
+                previous,
+                current,
+                stage,
+            }
         })
         .collect();
     let order = link(&changes[..tied.len()], changes.get(tied.len()).copied());

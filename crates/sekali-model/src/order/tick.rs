@@ -78,6 +78,8 @@ pub struct ChangedFields<'j> {
     pub previous: Option<&'j Json<'j>>,
     /// The current values of all fields.
     pub current: Option<&'j Json<'j>>,
+    /// How far its entity has come among states that it passes in one direction only. It is 0 before the first of them.
+    pub stage: usize,
 }
 
 impl ChangedFields<'_> {
@@ -102,7 +104,7 @@ const BASE_SCORE: u8 = 1;
 
 /// Finds the order in which most events follow the one before them. `base` is the event before all of them, if that is known.
 ///
-/// Among equally good orders, it picks the one closest to the input. Returns `None` if the events imply no order.
+/// No event comes before one of a lower stage. Among equally good orders, it picks the one closest to the input. Returns `None` if the events imply no order.
 ///
 /// For example, a status goes from `trial` to `active`, to `past_due` and back to `active` within one second:
 ///
@@ -119,13 +121,16 @@ pub fn link(events: &[ChangedFields<'_>], base: Option<ChangedFields<'_>>) -> Op
     // With symmetric scores, every order is as good as its reverse. For two events, that says nothing. For more, the
     // links still show which events are neighbours, and the input decides the direction.
     let shows_neighbours = events.len() > 2 && total >= LINK_SCORE;
-    (!scores.are_symmetric() || shows_neighbours).then_some(order)
+    let has_stages = events.iter().any(|event| event.stage != events[0].stage);
+    (!scores.are_symmetric() || shows_neighbours || has_stages).then_some(order)
 }
 
 /// The score of each event after each possible predecessor. It is 0 if the event does not follow that one.
 struct Scores {
     /// Indexed by the predecessor, then by the event. The base is the last predecessor.
     after: Vec<Vec<u8>>,
+    /// The stage of each event.
+    stages: Vec<usize>,
     /// The number of events, which is also the index of the base.
     len: usize,
 }
@@ -154,6 +159,7 @@ impl Scores {
                 .map(|before| after(Some(*before), LINK_SCORE))
                 .chain([after(base, BASE_SCORE)])
                 .collect(),
+            stages: events.iter().map(|event| event.stage).collect(),
             len: events.len(),
         }
     }
@@ -168,9 +174,11 @@ impl Scores {
         // Indexed by the set of events that are left, then by their predecessor.
         let mut best = vec![vec![Continuation::default(); self.len + 1]; all + 1];
         for left in 1..=all {
+            let events = || (0..self.len).filter(|event| left & (1 << event) != 0);
+            let lowest = events().map(|event| self.stages[event]).min();
             for (before, scores) in self.after.iter().enumerate() {
-                best[left][before] = (0..self.len)
-                    .filter(|next| left & (1 << next) != 0)
+                best[left][before] = events()
+                    .filter(|next| Some(self.stages[*next]) == lowest)
                     .map(|next| Continuation {
                         total: scores[next] + best[without(left, next)][next].total,
                         first: Reverse(next),
@@ -272,6 +280,7 @@ mod tests {
         let changed = |previous, current| ChangedFields {
             previous,
             current: Some(current),
+            stage: 0,
         };
         let base = base.map(|text| changed(None, read(text)));
         link(&[changed(one, one_now), changed(other, other_now)], base)
@@ -294,6 +303,7 @@ mod tests {
             .iter()
             .map(|[previous, current]| ChangedFields {
                 previous: Some(previous),
+                stage: 0,
                 current: Some(current),
             })
             .collect();
@@ -302,6 +312,7 @@ mod tests {
             .as_ref()
             .map(|text| Json::parse(text.as_bytes()).unwrap());
         let base = base.as_ref().map(|json| ChangedFields {
+            stage: 0,
             previous: None,
             current: Some(json),
         });

@@ -133,6 +133,14 @@ fn tie_breakers(preset: &Preset) -> String {
         let rank: Vec<String> = preset.rank.iter().map(|kind| format!("`{kind}`")).collect();
         rules.push(rank.join(" < "));
     }
+    if let Some(progress) = &preset.rules().progress {
+        let types: Vec<&str> = progress.states.keys().map(String::as_str).collect();
+        rules.push(format!(
+            "the later state in `{}` ({})",
+            progress.at,
+            types.join(", ")
+        ));
+    }
     match &preset.map.sequence {
         Some(Sequence::Rises(paths)) => rules.push(format!("`{}` rises", list_of(&paths.0))),
         Some(Sequence::Follows(change)) => {

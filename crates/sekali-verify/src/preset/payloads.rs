@@ -122,6 +122,10 @@ pub struct PayloadObject {
     pub ended: Vec<String>,
     /// Maps alternative column names to fields.
     pub aliases: BTreeMap<String, String>,
+    /// Maps a field to its name in older versions of the API, which endpoints may be pinned to.
+    pub formerly: BTreeMap<String, String>,
+    /// Maps a field that keeps its first value to the one that follows edits and refunds.
+    pub current: BTreeMap<String, String>,
     text: Vec<String>,
     integer: Vec<String>,
     decimal: Vec<String>,
@@ -197,7 +201,12 @@ mod tests {
                         "{name}: {field}"
                     );
                 }
-                for named in object.aliases.values().chain([&object.id]) {
+                let others = object
+                    .formerly
+                    .keys()
+                    .chain(object.current.keys())
+                    .chain(object.current.values());
+                for named in object.aliases.values().chain([&object.id]).chain(others) {
                     assert_eq!(
                         object.fields().filter(|(field, _)| field == named).count(),
                         1,

@@ -4,9 +4,12 @@
 //! types are routing keys. A correction is therefore a `[[rule]]` on top of the map, so the engine can still compute an
 //! event's former keys. CONTRIBUTING.md says which corrections need a revision.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 
 use crate::api::Api;
+use crate::json::{Json, Pointer};
 use crate::place::ValueSources;
 
 /// A preset's additions to its map.
@@ -21,12 +24,44 @@ pub struct PresetRules {
     /// All rules that match an event apply. If two set the same key, the later one wins.
     #[serde(rename = "rule")]
     pub rules: Vec<MapRule>,
+    /// The states that order events with equal times. It needs a `sequence` of previous values.
+    pub progress: Option<Progress>,
     /// The API that lists what the provider sent, if it has one.
     pub api: Option<Api>,
 }
 
 impl PresetRules {
-    pub(super) const KEYS: [&str; 4] = ["types_have_actions", "revision_2", "rule", "api"];
+    pub(super) const KEYS: [&str; 5] = [
+        "types_have_actions",
+        "revision_2",
+        "rule",
+        "progress",
+        "api",
+    ];
+}
+
+/// States that entities pass in one direction only, as an invoice is open before it is paid.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Progress {
+    /// Where an event has its entity's state.
+    pub at: Pointer,
+    /// The states of each type of entity, earliest first. Any other state comes before them all.
+    pub states: BTreeMap<String, Vec<String>>,
+}
+
+impl Progress {
+    /// Returns the place of an event's state, counting from 1, or 0 if it is not listed.
+    pub fn stage(&self, entity_type: &str, event: &Json<'_>) -> usize {
+        let Ok(Some(Json::String(state))) = event.get(&self.at) else {
+            return 0;
+        };
+        let mut states = self.states.get(entity_type).into_iter().flatten();
+        states
+            .position(|known| Some(&**known) == state.as_str())
+            .map_or(0, |index| index + 1)
+    }
 }
 
 /// Which corrections of the presets a source accepts.

@@ -60,6 +60,29 @@ async fn the_later_subscription_change_wins_in_either_arrival_order() {
 }
 
 #[tokio::test]
+async fn an_invoice_that_is_finalized_and_paid_in_one_second_ends_paid() {
+    let rig = Rig::start(&subscriptions("")).await;
+    let events = [
+        ("finalized", "open", None),
+        ("updated", "open", Some("draft")),
+        ("updated", "draft", None),
+        ("paid", "paid", None),
+    ];
+    for number in 0..24 {
+        let (mut left, mut digits, entity) = (events.to_vec(), number, format!("in_{number}"));
+        for len in (1..=4).rev() {
+            let (kind, status, before) = left.remove(digits % len);
+            digits /= len;
+            let body = stripe(&format!("{number}_{len}"), kind, status, before, AT)
+                .replace("customer.subscription", "invoice")
+                .replace("subscription", "invoice");
+            end(&rig, &[&body.replace("sub_1", &entity)]).await;
+        }
+    }
+    assert_eq!(rig.column("select distinct title from docs").await, "paid");
+}
+
+#[tokio::test]
 async fn ties_are_also_broken_within_one_batch() {
     let before = stripe("0", "updated", "active", Some("incomplete"), AT - 60);
     let fails = stripe("a", "updated", "past_due", Some("active"), AT);

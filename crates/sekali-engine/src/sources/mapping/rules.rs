@@ -2,7 +2,7 @@
 
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_model::pattern::matches_pattern;
-use sekali_verify::{Map, MapRule, Preset, Repeats, Revision, ValueSource, ValueSources};
+use sekali_verify::{Map, MapRule, Preset, Progress, Repeats, Revision, ValueSource, ValueSources};
 
 use super::Lookup;
 
@@ -12,6 +12,7 @@ pub struct Rules {
     pub revision: Revision,
     pub(crate) types_have_actions: bool,
     pub(crate) all: Vec<MapRule>,
+    pub(crate) progress: Option<Progress>,
     /// The value sources of the event type that rules are matched against.
     pub(super) type_places: Vec<ValueSource>,
 }
@@ -46,6 +47,11 @@ impl Rules {
             revision,
             types_have_actions: preset.rules().types_have_actions && own.event_type.is_none(),
             all,
+            progress: preset
+                .rules()
+                .progress
+                .clone()
+                .filter(|_| own.sequence.is_none()),
             type_places: preset.map.event_type.clone().unwrap_or_default().0,
         }
     }

@@ -18,6 +18,10 @@ pub(super) const ENTITY_ID: &str = "event:entity_id";
 pub(super) struct MappedColumn {
     pub(super) column: String,
     pub(super) from: String,
+    /// Where older versions of the API have the value.
+    pub(super) formerly: Option<String>,
+    /// Where the value is after edits, if `from` does not follow them.
+    pub(super) current: Option<String>,
     pub(super) lookup: Option<Lookup>,
     /// The value source of its currency, if minor units go into a column with decimals.
     pub(super) minor_units: Option<String>,
@@ -59,6 +63,8 @@ impl MappedColumn {
         Self {
             column: column.to_owned(),
             from: path.to_owned(),
+            formerly: None,
+            current: None,
             lookup: None,
             minor_units: None,
             is_blank_if_null: false,
@@ -138,6 +144,15 @@ impl Matcher<'_> {
         Ok(map)
     }
 
+    fn plain(&self, column: &TableColumn, field: &Field) -> MappedColumn {
+        let object = self.object;
+        MappedColumn {
+            formerly: object.related(&object.formerly, field),
+            current: object.related(&object.current, field),
+            ..MappedColumn::new(&column.name, &field.path)
+        }
+    }
+
     fn starting_value(&self, column: &TableColumn) -> Option<&'static str> {
         let is_own = check_name(&column.name).is_ok()
             && self.catalogue.reference(self.table, column).is_none();
@@ -206,7 +221,7 @@ impl Matcher<'_> {
                 Some(if (self.may_look_up)(reference.name) {
                     Ok(MappedColumn {
                         lookup: Some(Lookup::new(&reference, by)),
-                        ..MappedColumn::new(&column.name, &field.path)
+                        ..self.plain(column, field)
                     })
                 } else {
                     Err("the table that it refers to waits for this one")
@@ -314,7 +329,7 @@ impl Matcher<'_> {
                 .filter(|_| column.has_decimals())
                 .cloned(),
             is_blank_if_null,
-            ..MappedColumn::new(&column.name, &field.path)
+            ..self.plain(column, field)
         })
     }
 }

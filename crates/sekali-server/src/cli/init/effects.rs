@@ -112,10 +112,14 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
         .chain((!more.is_empty()).then_some(more))
         .chain(mapped.is_blank_if_null.then_some("if_null = \"\""))
         .collect();
+    let from = match &mapped.formerly {
+        Some(former) => list(&[mapped.from.clone(), former.clone()]),
+        None => quoted(&mapped.from),
+    };
     if keys.is_empty() {
-        quoted(&mapped.from)
+        from
     } else {
-        format!("{{ from = {}, {} }}", quoted(&mapped.from), keys.join(", "))
+        format!("{{ from = {from}, {} }}", keys.join(", "))
     }
 }
 
@@ -123,6 +127,12 @@ fn columns(map: &RowMap, missing: Missing) -> String {
     let mut text = "# If an event lacks a field, \"keep\" leaves the column as it is and \"null\" empties it.\n[source.effect.columns]\n".to_owned();
     let missing = format!("missing = \"{missing}\"");
     for mapped in &map.columns {
+        if let Some(current) = &mapped.current {
+            let _ = writeln!(
+                text,
+                "# This is the value as first ordered. After edits and refunds, it is in {current}."
+            );
+        }
         let _ = writeln!(text, "{} = {}", mapped.column, value(mapped, &missing));
     }
     if !map.starting.is_empty() {

@@ -31,6 +31,10 @@ pub(super) struct Object {
     pub(super) id: String,
     pub(super) fields: Vec<Field>,
     pub(super) aliases: BTreeMap<String, String>,
+    /// The name that a field has in older versions of the API.
+    pub(super) formerly: BTreeMap<String, String>,
+    /// The field that follows edits, for one that keeps its first value.
+    pub(super) current: BTreeMap<String, String>,
     /// The event types that change it. Empty means all types.
     pub(super) changed: Vec<String>,
     pub(super) ended: Vec<String>,
@@ -111,7 +115,17 @@ impl Object {
                 .rsplit('/')
                 .next()
                 .unwrap_or(list);
+            let within =
+                |name: &String| Some(name.strip_prefix(list)?.strip_prefix("/0/")?.to_owned());
+            let of_element = |pairs: &BTreeMap<String, String>| {
+                pairs
+                    .iter()
+                    .filter_map(|(one, other)| within(one).zip(within(other)))
+                    .collect()
+            };
             Self {
+                formerly: of_element(&self.formerly),
+                current: of_element(&self.current),
                 name: singular(name),
                 at: "item:/".to_owned(),
                 id: "id".to_owned(),
@@ -152,6 +166,17 @@ impl Object {
             .then_some(currency)
     }
 
+    /// Returns the value source of the field that `pairs` relates to this one.
+    pub(super) fn related(
+        &self,
+        pairs: &BTreeMap<String, String>,
+        field: &Field,
+    ) -> Option<String> {
+        pairs
+            .get(&field.name)
+            .map(|name| format!("{}{name}", self.at))
+    }
+
     /// Returns the value source of the row's key.
     pub(super) fn key_source(&self) -> &str {
         self.field(&self.id)
@@ -172,6 +197,8 @@ impl Object {
             is_part: object.is_part,
             fields: object.fields().map(field).collect(),
             aliases: object.aliases.clone(),
+            formerly: object.formerly.clone(),
+            current: object.current.clone(),
             changed: object.changed.clone(),
             ended: object.ended.clone(),
             ..Self::default()

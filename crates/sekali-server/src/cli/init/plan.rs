@@ -243,6 +243,12 @@ impl InitPlan {
             if let Some(lookup) = &mapped.lookup {
                 let _ = write!(text, ", looked up in {}.{}", lookup.table, lookup.by);
             }
+            if let Some(current) = &mapped.current {
+                let _ = write!(
+                    text,
+                    ", which edits and refunds do not change; {current} follows them"
+                );
+            }
             if mapped.minor_units.is_some() {
                 text.push_str(", converted from minor units such as cents");
             }

@@ -195,7 +195,6 @@ impl SamplePayload {
             .iter()
             .filter(|field| field.kind == Some(FieldKind::Text));
         Ok(Object {
-            minor_units: None,
             name: name.to_owned(),
             at: id.parent.clone(),
             id: id.pointer[id.parent.len()..].to_owned(),
@@ -212,6 +211,7 @@ impl SamplePayload {
             missing: Missing::Keep,
             is_part: false,
             has_order: self.time(&id.parent).is_some(),
+            ..Object::default()
         })
     }
 

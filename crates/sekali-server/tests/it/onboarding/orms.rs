@@ -59,6 +59,7 @@ fn laravels_orders_get_their_customers_and_items(store: &TestStore) {
     let (config, printed) = init(store, "shopify", &["orders", "customers", "order_items"]);
     assert_has(&printed, "looked up in customers.shopify_id");
     assert_has(&printed, "already writes order_items");
+    assert_has(&printed, "item:/current_quantity follows them");
     let server = serve(store, "shopify", &config);
     let event = |topic: &str, second: u8, body: &Value| {
         let headers = [
@@ -234,5 +235,29 @@ fn stripes_cents_are_converted_only_for_a_column_with_decimals() {
     assert_eq!(
         store.query("select total || '', amount_paid, attempt_count || '' from shop_invoice"),
         "19.99|1999|2.0"
+    );
+}
+
+#[test]
+fn a_field_that_stripe_has_moved_is_read_from_either_place() {
+    let store = &TestStore::sqlite();
+    create(
+        store,
+        "create table shop_subscription (id ID, stripe_id TEXT unique, current_period_end bigint)",
+    );
+    let (config, _) = init(store, "stripe", &["shop_subscription"]);
+    let server = serve(store, "stripe", &config);
+    let (before, after) = (
+        json!({ "id": "sub_1", "current_period_end": 1, "items": { "data": [{}] } }),
+        json!({ "id": "sub_2", "items": { "data": [{ "current_period_end": 2 }] } }),
+    );
+    for object in [before, after] {
+        let event = json!({ "id": object["id"], "type": "customer.subscription.created", "created": 1_790_000_000, "data": { "object": object } });
+        send(&server, "stripe", event.to_string(), &[]);
+    }
+    store.wait_applied();
+    assert_eq!(
+        store.query("select current_period_end from shop_subscription order by stripe_id"),
+        "1\n2"
     );
 }
