@@ -62,7 +62,7 @@ impl Default for Limits {
             rejected_queue_len: 1024,
             rejected_rows_per_minute: 600,
             claim_len: 256,
-            apply_len: 64,
+            apply_len: 256,
             claim_bytes: 4 * 1024 * 1024,
             lease: Duration::from_secs(30),
             apply_budget: Duration::from_millis(20),

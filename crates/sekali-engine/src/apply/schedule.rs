@@ -9,7 +9,7 @@ use sekali_db::error::Error;
 use sekali_model::reason::Reason;
 
 use super::prepare::{Prepared, source_of};
-use crate::queue::claims::{QueueConsumer, held};
+use crate::queue::claims::{CAUTIOUS_LEN, QueueConsumer, held};
 use crate::store::Leases;
 
 /// A worker's leased events and its progress through them.
@@ -85,7 +85,14 @@ impl<'e> Schedule<'e> {
         let alike = remaining
             .iter()
             .take_while(|prepared| is_new(prepared) == is_new(&remaining[0]));
-        let len = consumer.scheduler.transaction_len(alike.map(source_of));
+        let most = if self.next < self.savepoints_end {
+            CAUTIOUS_LEN
+        } else {
+            usize::MAX
+        };
+        let len = consumer
+            .scheduler
+            .transaction_len(alike.take(most).map(source_of));
         self.suspects
             .range(self.next..self.next + len)
             .next()

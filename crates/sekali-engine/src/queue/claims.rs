@@ -28,6 +28,7 @@ mod slots;
 mod source_queue;
 
 pub(crate) use handover::{IdleWorkers, Reservation};
+pub(crate) use policy::CAUTIOUS_LEN;
 pub(crate) use scheduler::FairScheduler;
 pub(crate) use slots::SlotGuard;
 pub(crate) use source_queue::SourceQueue;

@@ -18,6 +18,8 @@ mod sizing;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use sizing::CAUTIOUS_LEN;
+
 use refresh::RefreshTimer;
 use sizing::time_slice;
 

@@ -11,6 +11,9 @@ use super::{SchedulingPolicy, SourceState};
 
 /// The largest factor by which one measurement can increase a batch. Shrinking has no limit.
 const MAX_GROWTH: f64 = 4.0;
+/// The most events in a transaction that is likely to fail. Each may get a savepoint, and with more than 64 of them, PostgreSQL
+/// slows down every other session.
+pub(crate) const CAUTIOUS_LEN: usize = 64;
 /// How many time slices a claim should last.
 const SLICES_PER_CLAIM: f64 = 2.0;
 
@@ -47,7 +50,7 @@ impl SchedulingPolicy {
 
     /// Returns how many of the leading events fit into one time slice, and at least 1.
     ///
-    /// A failure rolls back every event in its transaction, so a source that failed recently shares none.
+    /// A failure rolls back every event in its transaction, so a source that failed recently shares none, and its own are short.
     pub(crate) fn transaction_len<'s>(
         &self,
         events: impl Iterator<Item = &'s str>,
@@ -62,10 +65,12 @@ impl SchedulingPolicy {
         let mut first = None;
         events
             .take(self.limits.apply_len)
-            .take_while(|&id| {
+            .enumerate()
+            .take_while(|&(index, id)| {
                 let first = *first.get_or_insert(id);
                 time_left -= self.cost(id);
-                time_left >= 0.0 && (first == id || !is_isolated(first) && !is_isolated(id))
+                let is_risky = || is_isolated(first) || is_isolated(id);
+                time_left >= 0.0 && ((first == id && index < CAUTIOUS_LEN) || !is_risky())
             })
             .count()
             .max(1)

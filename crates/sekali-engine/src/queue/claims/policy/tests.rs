@@ -57,8 +57,10 @@ fn batches_follow_the_measured_cost() {
         assert_eq!(eligibility(&policy, "a", now), ready(2 * len));
         policy.record_cost(repeat_n("a", len), ms(1));
     }
-    assert_eq!(policy.transaction_len(repeat("a"), now), 64);
+    assert_eq!(policy.transaction_len(repeat("a"), now), 256);
     assert_eq!(eligibility(&policy, "a", now), ready(256));
+    policy.record_failure("a", now);
+    assert_eq!(policy.transaction_len(repeat("a"), now), 64);
     assert_eq!(eligibility(&policy, "b", now), ready(2));
     policy.record_cost(once("a"), ms(700));
     assert_eq!(policy.transaction_len(repeat("a"), now), 1);
