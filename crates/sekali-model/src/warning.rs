@@ -126,6 +126,8 @@ pub enum WarningCode {
     GuardedWait,
     /// Two `sql` effects write overlapping columns, so skipping one of them loses values.
     OverlappingStatements,
+    /// Two lists of one parent may have the same row, so one may delete what the other still has.
+    OverlappingLists,
     /// Two effects write one column through different keys, so they cannot be ordered.
     DifferentKeys,
     /// A transition waits for the row that an upsert of the same event would create.
@@ -180,6 +182,7 @@ impl WarningCode {
             | Self::ImplicitNoRow
             | Self::GuardedWait
             | Self::OverlappingStatements
+            | Self::OverlappingLists
             | Self::DifferentKeys
             | Self::OwnRowAwaited
             | Self::UnknownParent

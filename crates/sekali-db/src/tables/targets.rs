@@ -175,21 +175,25 @@ impl<'c> ConvertedRow<'c> {
         received: Cow<'c, [Cell]>,
         converter: Converter<'_>,
         kind: WriteKind,
-    ) -> Result<Self, String> {
+    ) -> Self {
         let conversions = targets
             .columns
             .iter()
             .zip(&*received)
             .map(|(target, cell)| target.convert(converter, cell))
             .collect();
-        let row = Self {
+        Self {
             targets,
             received,
             conversions,
             must_exist: kind == WriteKind::Update,
             keeps_version: false,
-        };
-        let refusals: Vec<String> = row
+        }
+    }
+
+    /// Fails with a text that names every value that is refused.
+    fn check(&self) -> Result<(), String> {
+        let refusals: Vec<String> = self
             .columns()
             .filter_map(|((target, cell), conversion)| match conversion {
                 Conversion::Refused(why) => Some(format!("{}, but {why}", target.describe(cell))),
@@ -197,7 +201,7 @@ impl<'c> ConvertedRow<'c> {
             })
             .collect();
         if refusals.is_empty() {
-            Ok(row)
+            Ok(())
         } else {
             Err(refusals.join("; "))
         }
@@ -225,11 +229,6 @@ impl<'c> ConvertedRow<'c> {
 
     pub(super) fn cells(&self) -> impl Iterator<Item = &Cell> {
         (0..self.conversions.len()).map(|column| self.cell(column))
-    }
-
-    /// Returns the cells that it was converted from.
-    pub fn received(&self) -> &[Cell] {
-        &self.received
     }
 
     /// Returns the values to bind, with null for a column that gets none.
@@ -342,18 +341,50 @@ impl Write {
         cells: Cow<'c, [Cell]>,
         time_offset: Option<&str>,
     ) -> Result<Result<ConvertedRow<'c>, String>, DbError> {
+        let KeySpeller { targets, converter } = self.speller(conn, time_offset).await?;
+        let mut row = ConvertedRow::new(targets, cells, converter, self.kind);
+        Ok(self.confirm(conn, &mut row, converter).await?.map(|()| row))
+    }
+
+    /// Replaces the value of one column in a converted row. The inner error is as in [`Self::convert`].
+    pub async fn replace(
+        &self,
+        conn: &mut Conn<'_>,
+        row: &mut ConvertedRow<'_>,
+        (column, cell): (usize, Cell),
+        time_offset: Option<&str>,
+    ) -> Result<Result<(), String>, DbError> {
         let converter = Converter {
             vendor: vendor(conn),
             time_offset,
         };
-        // A refusal is final, so it is never based on cached types.
-        if let Some(cached) = self.cached()
-            && let Ok(row) = ConvertedRow::new(cached, cells.clone(), converter, self.kind)
-        {
-            return Ok(Ok(row));
+        row.conversions[column] = row.targets.columns[column].convert(converter, &cell);
+        row.received.to_mut()[column] = cell;
+        self.confirm(conn, row, converter).await
+    }
+
+    /// Converts a row again if one of its values is refused. A refusal is final, so it is never based on cached types.
+    async fn confirm(
+        &self,
+        conn: &mut Conn<'_>,
+        row: &mut ConvertedRow<'_>,
+        converter: Converter<'_>,
+    ) -> Result<Result<(), String>, DbError> {
+        if row.check().is_ok() {
+            return Ok(Ok(()));
         }
         let fresh = self.refresh(conn).await?;
-        Ok(ConvertedRow::new(fresh, cells, converter, self.kind))
+        *row = ConvertedRow {
+            must_exist: row.must_exist,
+            keeps_version: row.keeps_version,
+            ..ConvertedRow::new(
+                fresh,
+                std::mem::take(&mut row.received),
+                converter,
+                self.kind,
+            )
+        };
+        Ok(row.check())
     }
 
     /// Returns what spells the values of its columns.

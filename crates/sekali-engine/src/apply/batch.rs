@@ -299,10 +299,13 @@ impl<'e> Batch<'e> {
             inherit(conn, prepared, key, state).await?;
         }
         let entity = key.map(|key| (key, &self.ledger.entities[key]));
+        let origins = entity.map(|(_, state)| state.origins());
+        let last_reset = origins.as_ref().and_then(|origins| origins.epoch);
         let comparison = match gate(
             conn,
             prepared,
             entity,
+            last_reset,
             self.has_conflict(prepared),
             self.now,
         )
@@ -322,7 +325,7 @@ impl<'e> Batch<'e> {
         };
         let mut decisions = decide(prepared, &comparison);
         let mut order =
-            EventOrder::begin(conn, &self.ledger, prepared, key, comparison.standing).await?;
+            EventOrder::begin(conn, &self.ledger, prepared, key.zip(origins), comparison).await?;
         let mut readying = Readying::new(prepared, &mut order, &mut self.ledger, self.is_careful);
         let steps = match readying.all(conn, targets, &mut decisions).await {
             Ok(steps) => steps,

@@ -209,7 +209,8 @@ pub(super) fn decide<'p>(prepared: &'p Prepared, comparison: &Comparison) -> Vec
             columns: None,
             rows: None,
             statement_rows: None,
-            note: None,
+            note: (is_skipped && comparison.precedes_reset)
+                .then(|| "the event is from before its entity was reset".to_owned()),
             lacks_row: false,
         }
     };

@@ -2,15 +2,16 @@
 
 use sekali_db::Conn;
 use sekali_db::error::Result;
-use sekali_model::event::EntityKey;
-use sekali_model::order::{Standing, TieRule, is_regressed};
+use sekali_model::event::{ClaimedEvent, EntityKey};
+use sekali_model::order::{Position, Standing, TieRule, is_regressed};
 use sekali_model::reason::Reason;
 
 use super::prepare::Prepared;
 use super::tie::PositionedEvent;
 use crate::sources::source::gap_wait_ms;
 use crate::store::{
-    EntityState, find_event, find_event_seq, is_any_waiting, missing_versions, waiting_since,
+    EntityState, Run, find_event, find_event_seq, is_any_waiting, missing_versions, read_runs,
+    waiting_since,
 };
 
 /// The gate's decision about an event.
@@ -28,15 +29,18 @@ pub(super) struct Comparison {
     pub(super) has_version_conflict: bool,
     pub(super) is_version_regressed: bool,
     pub(super) gap_timed_out: bool,
+    /// Whether the event is from before its entity's reset, and so older than all that came after, whatever its position is.
+    pub(super) precedes_reset: bool,
     /// The tie-breaker that was used, if the entity's last event has the same version, time and rank.
     pub(super) tie: Option<TieRule>,
 }
 
-/// Compares an event with its entity. The caller looks up `has_version_conflict`.
+/// Compares an event with its entity. The caller looks up `last_reset` and `has_version_conflict`.
 pub(super) async fn gate(
     conn: &mut Conn<'_>,
     prepared: &Prepared,
     entity: Option<(&EntityKey, &EntityState)>,
+    last_reset: Option<i64>,
     has_version_conflict: bool,
     now_ms: i64,
 ) -> Result<Gate> {
@@ -51,6 +55,18 @@ pub(super) async fn gate(
     if let Some(standing) = compare_with_untimed(conn, prepared, key, state).await? {
         comparison.standing = standing;
     }
+    if comparison.standing == Standing::Stale(Reason::AlreadyApplied) {
+        // An event that changed no row has nothing to repeat, and its row may be there by now.
+        let last_run = read_runs(conn, event.seq).await?.pop();
+        if last_run.is_some_and(|run| run.reason == Some(Reason::Unchanged)) {
+            comparison.standing = Standing::Newer;
+        }
+    } else if let Some((reset, last)) = last_reset.zip(state.position.as_ref())
+        && precedes_reset(conn, event, (key, last), reset).await?
+    {
+        (comparison.standing, comparison.precedes_reset) =
+            (Standing::Stale(Reason::OlderTime), true);
+    }
     comparison.is_version_regressed = state
         .position
         .as_ref()
@@ -64,6 +80,32 @@ pub(super) async fn gate(
     }
     comparison.has_version_conflict = has_version_conflict;
     Ok(Gate::Open(comparison))
+}
+
+/// Returns whether an event belongs to what a reset has discarded, and the entity's `last` event does not.
+///
+/// Say a sender is restored after version 9, and its new version 1 is ignored. After the reset, a replay applies version 1. Version 9
+/// must then lose, because it was applied before the reset, and so must a version 8 that had come late, because its time is earlier.
+async fn precedes_reset(
+    conn: &mut Conn<'_>,
+    event: &ClaimedEvent,
+    (key, last): (&EntityKey, &Position),
+    reset_ms: i64,
+) -> Result<bool> {
+    if event.received_at > reset_ms {
+        return Ok(false);
+    }
+    let was_applied = |runs: Vec<Run>| {
+        runs.iter()
+            .any(|run| run.started_at <= reset_ms && !run.was_late())
+    };
+    if !is_regressed(last, &event.position) && !was_applied(read_runs(conn, event.seq).await?) {
+        return Ok(false);
+    }
+    Ok(match find_event_seq(conn, key, &last.event_id).await? {
+        Some(seq) => !was_applied(read_runs(conn, seq).await?),
+        None => true,
+    })
 }
 
 /// Overrides the comparison if the entity's last event has no time, because its position is then only a guess.
@@ -160,6 +202,7 @@ impl Comparison {
         has_version_conflict: false,
         is_version_regressed: false,
         gap_timed_out: false,
+        precedes_reset: false,
         tie: None,
     };
 

@@ -1,8 +1,8 @@
 //! Replaces values by what their lookups find. Many rows share one query for each lookup.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use foldhash::{HashMap, HashMapExt as _};
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn};
 

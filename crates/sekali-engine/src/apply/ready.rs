@@ -3,8 +3,7 @@
 //! A batch is first readied optimistically: every row that is looked up, and every row that a partial event updates, is taken
 //! to exist. If one does not, the batch runs again *carefully*, and asks the database before it decides.
 
-use std::collections::{HashMap, HashSet};
-
+use foldhash::{HashMap, HashSet};
 use sekali_db::Conn;
 use sekali_db::error::Error;
 use sekali_model::error::Failure;
@@ -73,9 +72,9 @@ impl<'e, 'r, 's: 'e> Readying<'e, 'r, 's> {
             tables: ledger.sources.tables(),
             ledger,
             is_careful,
-            touched: HashMap::new(),
-            is_gone: HashMap::new(),
-            taken_lists: HashSet::new(),
+            touched: HashMap::default(),
+            is_gone: HashMap::default(),
+            taken_lists: HashSet::default(),
             past: PastEvents::default(),
             steps: Vec::new(),
         }

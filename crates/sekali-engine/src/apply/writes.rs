@@ -5,9 +5,9 @@
 //!
 //! The user's own statements may touch any row. They are grouped in event order, and no write is moved in front of them.
 
-use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
+use foldhash::HashSet;
 use futures_util::FutureExt as _;
 use sekali_db::error::{DbError, DbErrorKind, Error, Result};
 use sekali_db::{Conn, Interruption};
@@ -114,8 +114,8 @@ impl<'e> Writes<'e> {
             groups: Vec::new(),
             first_open: 0,
             entity: None,
-            entities: HashSet::new(),
-            rows: HashSet::new(),
+            entities: HashSet::default(),
+            rows: HashSet::default(),
             results: Vec::new(),
             took: Duration::ZERO,
             unattributed: Duration::ZERO,

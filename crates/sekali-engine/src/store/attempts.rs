@@ -67,6 +67,41 @@ pub(super) fn record(attempts: &[Attempt]) -> BulkWrite<'_> {
     BulkWrite::insert(&ATTEMPTS, rows)
 }
 
+/// An attempt in which an event's effects ran.
+pub(crate) struct Run {
+    /// When it started, in milliseconds UTC.
+    pub(crate) started_at: i64,
+    pub(crate) reason: Option<Reason>,
+}
+
+impl Run {
+    /// Returns whether the entity was ahead of the event, so that only effects without an order ran.
+    pub(crate) fn was_late(&self) -> bool {
+        matches!(
+            self.reason,
+            Some(
+                Reason::OlderVersion
+                    | Reason::EqualVersion
+                    | Reason::VersionRegressed
+                    | Reason::OlderTime
+            )
+        )
+    }
+}
+
+/// Reads the attempts in which an event's effects ran, oldest first.
+pub(crate) async fn read_runs(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<Run>> {
+    const RUNS: &str = "select started_at, reason from webhook_attempts where inbox_seq = ? and attempt > 0 and status = 'processed' order by id";
+    let values = [seq.into()];
+    let runs = conn.query(RUNS, &values, |row| {
+        Ok(Run {
+            started_at: row.get("started_at")?,
+            reason: row.get("reason")?,
+        })
+    });
+    runs.await.step("read the attempts of an event")
+}
+
 /// Reads when an event started its current wait for a row, in milliseconds UTC. Only the start of a wait has an attempt
 /// row.
 pub(crate) struct ReadWaitingSince {

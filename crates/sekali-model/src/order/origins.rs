@@ -27,6 +27,7 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -60,7 +61,7 @@ struct TableRow {
     /// The newest event that wrote or deleted the row.
     newest: Index,
     /// The origins of the columns that `newest` did not set.
-    older: BTreeMap<String, Index>,
+    older: BTreeMap<Arc<str>, Index>,
     presence: Index,
     is_deleted: bool,
     /// The newest delete. It is the origin of the columns that only other sources write.
@@ -105,7 +106,7 @@ struct StoredOrigins {
 struct StoredRow {
     newest: Index,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    older: BTreeMap<String, Index>,
+    older: BTreeMap<Arc<str>, Index>,
     /// The newest upsert or delete, and whether it is a delete. By default it is `newest`, and the entity's tombstone decides.
     #[serde(skip_serializing_if = "Option::is_none")]
     presence: Option<(Index, bool)>,
@@ -300,7 +301,7 @@ impl Origins {
         let row = self.row(table);
         let columns = mapped
             .iter()
-            .map(|name| (name.clone(), row.of_column(name).copied()));
+            .map(|name| (Arc::from(&**name), row.of_column(name).copied()));
         RowOrigins {
             rest: self.wiped(table),
             columns: columns.collect(),
@@ -321,7 +322,7 @@ impl Origins {
             newest: row.newest,
             older: origins
                 .filter(|(_, origin)| *origin != row.newest)
-                .map(|(column, origin)| (column.clone(), origin))
+                .map(|(column, origin)| (Arc::from(&**column), origin))
                 .collect(),
             presence: row.presence,
             is_deleted: row.is_deleted,

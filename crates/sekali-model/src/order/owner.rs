@@ -59,7 +59,7 @@ impl TableOwner {
     /// Returns the entity that owns a row. It need not exist.
     pub fn of_row(&self, key: &KeyValues) -> Option<EntityKey> {
         let mut parts = self.fixed.clone();
-        for (column, value) in self.columns.iter().zip(key) {
+        for (column, value) in self.columns.iter().zip(key.iter()) {
             let value = value.as_deref()?;
             match column {
                 KeyColumn::Part(part) if is_storable(value) => {

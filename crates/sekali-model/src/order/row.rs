@@ -18,6 +18,7 @@
 //! [`super::shared`] those of all other rows.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +49,7 @@ pub struct RowOrigins<O> {
     /// The origin of every column that is not listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rest: Option<O>,
-    pub(super) columns: BTreeMap<String, Option<O>>,
+    pub(super) columns: BTreeMap<Arc<str>, Option<O>>,
 }
 
 impl<O> Default for RowOrigins<O> {
@@ -161,10 +162,7 @@ impl<O: Clone> RowOrigins<O> {
         for column in &extent.columns {
             match self.columns.get_mut(*column) {
                 Some(origin) => *origin = Some(event.clone()),
-                None => drop(
-                    self.columns
-                        .insert((*column).to_owned(), Some(event.clone())),
-                ),
+                None => drop(self.columns.insert(Arc::from(*column), Some(event.clone()))),
             }
         }
     }

@@ -31,14 +31,14 @@ pub struct Origin {
 impl Origin {
     /// Returns whether both are the same event.
     pub fn is(&self, other: &Self) -> bool {
-        let [one, other] = [self, other].map(|origin| {
+        let [own, theirs] = [self, other].map(|origin| {
             (
                 &origin.position.event_id,
                 &origin.entity.source,
                 &origin.entity.scope,
             )
         });
-        one == other
+        std::ptr::eq(self, other) || own == theirs
     }
 
     /// Returns whether both events are about one entity.
@@ -132,33 +132,42 @@ pub struct SharedRow {
     pub child: Child,
 }
 
+/// A digest of the value of each column that names a parent. The rows of one list share it.
+pub type Parents = Arc<BTreeMap<String, String>>;
+
 /// A row's place in its parent's list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Child {
     /// The name of the `each` that wrote it, if one did.
-    pub list: Option<String>,
-    /// A digest of the value of each column that names a parent.
-    pub parents: BTreeMap<String, String>,
+    pub list: Option<Arc<str>>,
+    /// The parents that its columns name.
+    pub parents: Parents,
     /// Whether it is absent because a newer list lacks it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_left: bool,
 }
 
 impl Child {
-    /// Records the value of a column that names a parent. Returns whether it is a new one.
-    pub fn set_parent(&mut self, column: &str, digest: &String) -> bool {
-        let is_new = self.parents.get(column) != Some(digest);
-        if is_new {
-            self.parents.insert(column.to_owned(), digest.clone());
+    /// Takes those of `parents` whose columns are written. Returns whether one of them is new.
+    pub fn set_parents(&mut self, parents: &Parents, is_written: impl Fn(&str) -> bool) -> bool {
+        let written = || parents.iter().filter(|(column, _)| is_written(column));
+        let new = written()
+            .filter(|(column, digest)| self.parents.get(*column) != Some(digest))
+            .count();
+        if new == parents.len() && self.parents.is_empty() {
+            self.parents = parents.clone();
+        } else if new > 0 {
+            Arc::make_mut(&mut self.parents)
+                .extend(written().map(|(column, digest)| (column.clone(), digest.clone())));
         }
-        is_new
+        new > 0
     }
 }
 
 /// The JSON of a [`SharedRow`]. Origins are indexes into `events`.
 #[derive(Serialize, Deserialize)]
 struct StoredRow {
-    events: Vec<Origin>,
+    events: Vec<Arc<Origin>>,
     row: RowOrigins<usize>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     waiting: BTreeSet<i64>,
@@ -168,9 +177,8 @@ struct StoredRow {
 
 impl From<StoredRow> for SharedRow {
     fn from(stored: StoredRow) -> Self {
-        let events: Vec<_> = stored.events.into_iter().map(Arc::new).collect();
         Self {
-            origins: stored.row.map(|index| events.get(*index).cloned()),
+            origins: stored.row.map(|index| stored.events.get(*index).cloned()),
             waiting: stored.waiting,
             child: stored.child.unwrap_or_default(),
         }
@@ -179,11 +187,11 @@ impl From<StoredRow> for SharedRow {
 
 impl From<&SharedRow> for StoredRow {
     fn from(shared: &SharedRow) -> Self {
-        let mut events: Vec<Origin> = Vec::new();
+        let mut events = Vec::new();
         let row = shared.origins.map(|origin| {
-            let known = events.iter().position(|known| *known == **origin);
+            let known = events.iter().position(|known| known == origin);
             known.or_else(|| {
-                events.push(Origin::clone(origin));
+                events.push(origin.clone());
                 Some(events.len() - 1)
             })
         });
@@ -211,7 +219,7 @@ impl SharedRow {
 }
 
 /// The values of a row's key, each in the one spelling of its column's type.
-pub type KeyValues = Vec<Option<String>>;
+pub type KeyValues = Arc<[Option<String>]>;
 
 /// What is known about the rows of one parent.
 ///
@@ -241,7 +249,7 @@ pub struct AlikeRows {
 /// The JSON of a [`SharedList`].
 #[derive(Default, Serialize, Deserialize)]
 struct StoredList<'l> {
-    newest: Option<Cow<'l, Origin>>,
+    newest: Option<Arc<Origin>>,
     key: Cow<'l, str>,
     rows: Cow<'l, BTreeSet<KeyValues>>,
     /// The state of each of `rows` that is not in `unlike`.
@@ -278,7 +286,7 @@ impl SharedList {
             rows: &*stored.rows - &stored.unlike,
         });
         let list = Self {
-            newest: stored.newest.map(|newest| Arc::new(newest.into_owned())),
+            newest: stored.newest,
             key: stored.key.into_owned(),
             rows: stored.rows.into_owned(),
         };
@@ -290,7 +298,7 @@ impl SharedList {
         let alike = alike.filter(|(_, rows)| !rows.is_empty());
         let is_unlike = |row: &&KeyValues| alike.is_some_and(|(_, rows)| !rows.contains(row));
         let stored = StoredList {
-            newest: self.newest.as_deref().map(Cow::Borrowed),
+            newest: self.newest.clone(),
             key: Cow::Borrowed(&self.key),
             rows: Cow::Borrowed(&self.rows),
             alike: alike.map(|(state, _)| state.into()),

@@ -95,17 +95,10 @@ pub(super) fn fold<'w>(
             version = Some(index);
         }
         if let Values::Computed(_, write) = values {
-            let is_written = |name: &String| {
-                write.effect.write.columns().keys.contains(name)
-                    || extent.columns.contains(&&**name)
-            };
-            child.parents.extend(
-                write
-                    .parents
-                    .clone()
-                    .into_iter()
-                    .filter(|(name, _)| is_written(name)),
-            );
+            let keys = &write.effect.write.columns().keys;
+            child.set_parents(&write.parents, |name| {
+                keys.iter().any(|key| key == name) || extent.columns.contains(&name)
+            });
             if write.list.is_some() && (extent.decides_presence || child.list.is_none()) {
                 child.list.clone_from(&write.list);
             }
@@ -137,14 +130,12 @@ impl<'w> Folded<'w> {
         let is_kept = |write: Option<&RowEvent<'_>>| {
             write.is_some_and(|write| write.values.computed().is_none())
         };
-        for (column, digest) in &stored.parents {
-            if is_kept(self.of_column(column)) {
-                self.child.set_parent(column, digest);
-            }
-        }
+        let mut child = self.child.clone();
+        child.set_parents(&stored.parents, |column| is_kept(self.of_column(column)));
         if stored.list.is_some() && is_kept(self.presence()) {
-            self.child.list.clone_from(&stored.list);
+            child.list.clone_from(&stored.list);
         }
+        self.child = child;
     }
 
     /// Lists the writes whose values are known.

@@ -280,6 +280,6 @@ async fn parent_id(
             table: table_identity(&key.parent),
             columns: names.join(","),
         }),
-        values,
+        values: values.into(),
     })
 }

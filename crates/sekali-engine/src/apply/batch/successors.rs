@@ -3,7 +3,6 @@
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::EntityKey;
-use sekali_model::order::Standing;
 use sekali_model::reason::Status;
 
 use super::Batch;
@@ -83,8 +82,9 @@ impl Batch<'_> {
             )
             .await?;
         let mut decisions = decide(later, &Comparison::NEWER);
+        let entity = Some((key, self.ledger.entities[key].origins()));
         let mut order =
-            EventOrder::begin(conn, &self.ledger, later, Some(key), Standing::Newer).await?;
+            EventOrder::begin(conn, &self.ledger, later, entity, Comparison::NEWER).await?;
         let steps = match Readying::new(later, &mut order, &mut self.ledger, true)
             .all(conn, &targets[0], &mut decisions)
             .await

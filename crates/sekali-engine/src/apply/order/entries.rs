@@ -12,9 +12,10 @@
 //!
 //! While a row is alike, its own entry is out of date and is not read.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::order::shared::{AlikeRows, KeyValues, SharedList, SharedRow};
@@ -127,9 +128,10 @@ impl Entries {
             wanted.insert(row_key(id), Wanted::Row(id));
         }
         let locks = !wanted.is_empty();
+        self.rows.reserve(rows.len());
         let mut stored = match now {
             Some(now) => lock_origins(conn, &Vec::from_iter(wanted.keys()), now).await?,
-            None => HashMap::new(),
+            None => Default::default(),
         };
         for (index, id) in wanted.into_values().enumerate() {
             let json = stored.remove(&index).flatten();
@@ -194,7 +196,7 @@ impl Entries {
 
     /// Encodes the entries that have changed.
     pub(super) fn changed(&self) -> Vec<ChangedOrigins> {
-        let (mut changed, mut residents) = (Vec::new(), HashMap::<_, Residents<'_>>::new());
+        let (mut changed, mut residents) = (Vec::new(), HashMap::<_, Residents<'_>>::default());
         for (id, RowEntry { row, home }) in &self.rows {
             match home {
                 Some(home) => drop(residents.entry(&**home).or_default().insert(id, row)),
@@ -232,7 +234,7 @@ impl ListEntry {
         }
         if let Some(former) = &self.alike {
             let shape = Arc::new(KeyShape {
-                table: id.table.clone(),
+                table: id.table.to_string(),
                 columns: former.key.clone(),
             });
             for values in &former.rows {
@@ -281,7 +283,7 @@ fn row_key(id: &RowId) -> OriginsKey {
 }
 
 fn list_key(id: &ListId) -> OriginsKey {
-    (id.table.clone(), id.digest.clone())
+    (id.table.to_string(), id.digest.to_string())
 }
 
 fn decode_row(json: Option<String>) -> SharedRow {

@@ -3,20 +3,21 @@
 //! Every write is recorded with the event's entity, as older nodes expect. That decides about an own row. A shared row is
 //! decided by its own origins, and by the entity's too if the event is older than a write that no row has recorded.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::EntityKey;
 use sekali_model::order::origins::{IncomingEvent, Origins};
 use sekali_model::order::row::{RowChange, RowOrigins, WriteExtent};
-use sekali_model::order::shared::{Origin, SharedList, SharedRow};
+use sekali_model::order::shared::{Origin, Parents, SharedList, SharedRow};
 use sekali_model::order::{EffectOrder, Standing};
 
 use super::ledger::Ledger;
 use super::rivals::{Rivals, Verdicts, origin_of};
 use super::targets::ListId;
+use crate::apply::gate::Comparison;
 use crate::apply::prepare::Prepared;
 use crate::apply::tie::PositionedEvent;
 use crate::sources::effect::{OrderedTable, RowId, TableWrite};
@@ -24,7 +25,7 @@ use crate::sources::effect::{OrderedTable, RowId, TableWrite};
 /// One event's pending changes to the order of its entity, rows and lists.
 pub(in crate::apply) struct EventOrder<'e> {
     prepared: &'e Prepared,
-    standing: Standing,
+    comparison: Comparison,
     entity: Option<EntityOrder<'e>>,
     /// Created when the event first meets a shared row.
     rivals: Option<Rivals<'e>>,
@@ -63,6 +64,15 @@ pub(in crate::apply) struct EventRef {
     pub(in crate::apply) event_id: String,
 }
 
+impl EventRef {
+    pub(in crate::apply) fn of(origin: &Origin) -> Self {
+        Self {
+            entity: origin.entity.clone(),
+            event_id: origin.position.event_id.clone(),
+        }
+    }
+}
+
 /// A decision about a write that is not recorded yet.
 pub(in crate::apply) struct Judged<'e> {
     /// How much of the row it may write.
@@ -79,6 +89,15 @@ impl Judged<'_> {
         self.shared.as_ref().map(|(_, row, _)| row)
     }
 
+    /// Gives a shared row those of `parents` that the write sets. `keys` are the columns of its key. Returns whether one is new.
+    pub(in crate::apply) fn set_parents(&mut self, parents: &Parents, keys: &[String]) -> bool {
+        let is_written =
+            |name: &str| keys.iter().any(|key| key == name) || self.extent.columns.contains(&name);
+        self.shared
+            .as_mut()
+            .is_some_and(|(_, row, _)| row.child.set_parents(parents, is_written))
+    }
+
     /// Returns an event that wrote the shared row and is newer.
     pub(in crate::apply) fn newer(&self) -> Option<&Origin> {
         self.shared.as_ref()?.2.newer().map(Arc::as_ref)
@@ -86,21 +105,20 @@ impl Judged<'_> {
 }
 
 impl<'e> EventOrder<'e> {
-    /// Compares the event with the origins that its entity has. `standing` is the gate's result for the entity's last event.
+    /// Compares the event with the origins that its entity has. `comparison` is the gate's result for the entity's last event.
     pub(in crate::apply) async fn begin(
         conn: &mut Conn<'_>,
         ledger: &Ledger<'_>,
         prepared: &'e Prepared,
-        key: Option<&'e EntityKey>,
-        standing: Standing,
+        known: Option<(&'e EntityKey, Origins)>,
+        comparison: Comparison,
     ) -> Result<Self> {
-        let mut entity = None;
-        if let Some(key) = key {
+        let (standing, mut entity) = (comparison.standing, None);
+        if let Some((key, mut origins)) = known {
             let (state, positioned) = (&ledger.entities[key], PositionedEvent::of(prepared, key));
-            let mut origins = state.origins();
             // An event that is newer than the entity's last one is newer than all origins.
             let mut is_newer = vec![standing == Standing::Newer; origins.events().len()];
-            if standing != Standing::Newer {
+            if standing != Standing::Newer && !comparison.precedes_reset {
                 // The first origin is the last event, which the gate has compared already.
                 for (is_newer, other) in is_newer.iter_mut().zip(origins.events()).skip(1) {
                     *is_newer = positioned.compare(conn, Some(other)).await?.0 == Standing::Newer;
@@ -117,11 +135,11 @@ impl<'e> EventOrder<'e> {
         }
         Ok(Self {
             prepared,
-            standing,
+            comparison,
             entity,
             rivals: None,
-            rows: HashMap::new(),
-            lists: HashMap::new(),
+            rows: HashMap::default(),
+            lists: HashMap::default(),
             has_written: false,
         })
     }
@@ -142,7 +160,7 @@ impl<'e> EventOrder<'e> {
             Rivals::new(
                 self.prepared,
                 own,
-                self.standing,
+                self.comparison,
                 earlier.first().map(|last| last.event_id.clone()),
             )
         })
@@ -224,10 +242,9 @@ impl<'e> EventOrder<'e> {
         request: &RowRequest<'_, 'e>,
     ) -> Result<Judged<'e>> {
         let row = self.row(conn, ledger, id).await?;
-        let origins = row.origins.events().collect();
         let verdicts = self
             .rivals()
-            .judge_all(conn, ledger, request.order, origins)
+            .judge_all(conn, ledger, request.order, &row)
             .await?;
         let extent = row.origins.extent(
             |origin| verdicts.overwrites(origin),
@@ -281,7 +298,10 @@ impl<'e> EventOrder<'e> {
     pub(in crate::apply) fn note_presence(&mut self, judged: &Judged<'e>) {
         let decides = match &judged.of_entity {
             Some((_, extent)) => extent.decides_presence,
-            None => self.standing == Standing::Newer && judged.extent.change != RowChange::Update,
+            None => {
+                self.comparison.standing == Standing::Newer
+                    && judged.extent.change != RowChange::Update
+            }
         };
         if let Some(entity) = self.entity.as_mut().filter(|_| decides) {
             *entity.is_deleted.get_or_insert(false) |= judged.extent.change == RowChange::Delete;
@@ -397,20 +417,23 @@ impl<'e> EventOrder<'e> {
             .map(String::as_str)
             .filter(|name| !judged.extent.columns.contains(name))
             .collect();
-        let refer = |entity: &EntityKey, event_id: &String| EventRef {
-            entity: entity.clone(),
-            event_id: event_id.clone(),
-        };
         match judged.row() {
             _ if left.is_empty() => Vec::new(),
             Some(row) => given(&row.origins, left)
-                .map(|(name, origin)| (name, refer(&origin.entity, &origin.position.event_id)))
+                .map(|(name, origin)| (name, EventRef::of(origin)))
                 .collect(),
             None => self.own_row(judged).map_or_else(Vec::new, |(entity, row)| {
                 let events = entity.origins.events();
                 given(&row, left)
                     .filter_map(|(name, index)| {
-                        Some((name, refer(entity.key, &events.get(*index)?.event_id)))
+                        let event_id = events.get(*index)?.event_id.clone();
+                        Some((
+                            name,
+                            EventRef {
+                                entity: entity.key.clone(),
+                                event_id,
+                            },
+                        ))
                     })
                     .collect()
             }),
@@ -440,7 +463,7 @@ impl<'e> EventOrder<'e> {
         if let Some(reached) = machine_state {
             state.machine_state = Some(reached.to_owned());
         }
-        if self.standing == Standing::Newer {
+        if self.comparison.standing == Standing::Newer {
             state.position = entity.origins.events().last().cloned();
             state.reset_at = None;
         }

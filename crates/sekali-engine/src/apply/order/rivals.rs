@@ -6,6 +6,8 @@
 //! | is about another entity                | it has the later time                       |
 //! | was applied before its entity's reset  | always                                      |
 //! | any, if the effect has `order = "none"` | it was admitted later, or an operator sent it again |
+//!
+//! An event that is replayed from before its own entity's reset overwrites nothing.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,10 +15,11 @@ use std::sync::Arc;
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::EntityKey;
-use sekali_model::order::shared::Origin;
+use sekali_model::order::shared::{Origin, SharedRow};
 use sekali_model::order::{EffectOrder, Position, Standing};
 
 use super::ledger::Ledger;
+use crate::apply::gate::Comparison;
 use crate::apply::prepare::Prepared;
 use crate::apply::tie::PositionedEvent;
 use crate::store::origins::was_requeued;
@@ -50,8 +53,10 @@ pub(super) struct Rivals<'e> {
     prepared: &'e Prepared,
     /// The event as an origin.
     pub(super) own: Arc<Origin>,
-    /// The gate's result, and the id of the entity's last event, which that result is about.
-    standing: (Standing, Option<String>),
+    /// The gate's result.
+    comparison: Comparison,
+    /// The id of the entity's last event, which that result is about.
+    last: Option<String>,
     /// The results that took a query.
     known: HashMap<Origin, bool>,
     is_requeued: Option<bool>,
@@ -75,13 +80,14 @@ impl<'e> Rivals<'e> {
     pub(super) fn new(
         prepared: &'e Prepared,
         own: Origin,
-        standing: Standing,
+        comparison: Comparison,
         last: Option<String>,
     ) -> Self {
         Self {
             prepared,
             own: Arc::new(own),
-            standing: (standing, last),
+            comparison,
+            last,
             known: HashMap::new(),
             is_requeued: None,
         }
@@ -92,15 +98,21 @@ impl<'e> Rivals<'e> {
         conn: &mut Conn<'_>,
         ledger: &Ledger<'_>,
         order: EffectOrder,
-        origins: Vec<&Arc<Origin>>,
+        row: &SharedRow,
     ) -> Result<Verdicts> {
-        let (mut seen, mut newer) = (vec![self.own.clone()], Vec::new());
-        for origin in origins {
-            if !seen.iter().any(|other| Arc::ptr_eq(other, origin)) {
-                seen.push(origin.clone());
-                if !self.overwrites(conn, ledger, order, origin).await? {
-                    newer.push(origin.clone());
-                }
+        let (mut others, mut newer) = (Vec::new(), Vec::new());
+        for origin in row.origins.events() {
+            if !others
+                .iter()
+                .chain([&&self.own])
+                .any(|other| Arc::ptr_eq(other, origin))
+            {
+                others.push(origin);
+            }
+        }
+        for origin in others {
+            if !self.overwrites(conn, ledger, order, origin).await? {
+                newer.push(origin.clone());
             }
         }
         Ok(Verdicts(newer))
@@ -116,11 +128,15 @@ impl<'e> Rivals<'e> {
     ) -> Result<bool> {
         if order == EffectOrder::None {
             return Ok(self.own.seq >= other.seq || self.is_requeued(conn).await?);
+        } else if self.comparison.precedes_reset {
+            return Ok(false);
         }
         let is_same_entity = self.own.has_entity_of(other);
-        if is_same_entity && (self.standing.0 == Standing::Newer || self.own.epoch > other.epoch) {
+        if is_same_entity
+            && (self.comparison.standing == Standing::Newer || self.own.epoch > other.epoch)
+        {
             return Ok(true);
-        } else if is_same_entity && self.standing.1.as_ref() == Some(&other.position.event_id) {
+        } else if is_same_entity && self.last.as_ref() == Some(&other.position.event_id) {
             return Ok(false);
         }
         let is_by_position = is_same_entity || self.is_renamed(other);

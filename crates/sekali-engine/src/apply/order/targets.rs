@@ -1,10 +1,11 @@
 //! Names the rows and lists that an event may write. That needs the types of their key columns, and no lookup.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Cell, Conn};
-use sekali_model::order::shared::Child;
+use sekali_model::order::shared::{Child, Parents};
 use serde::{Deserialize, Serialize};
 
 use crate::apply::prepare::Prepared;
@@ -30,7 +31,7 @@ pub(in crate::apply) struct ListTarget<'e> {
     /// The statements that suit its table.
     pub form: &'e ListRows,
     /// The digest of each of its parent's columns.
-    pub parents: BTreeMap<String, String>,
+    pub parents: Parents,
     /// The row of each element, or `None` if its whole key is null.
     pub rows: Vec<Option<RowId>>,
 }
@@ -39,11 +40,11 @@ pub(in crate::apply) struct ListTarget<'e> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ListId {
     /// The identity of the rows' table.
-    pub table: String,
+    pub table: Arc<str>,
     /// The name of the list.
-    pub name: String,
+    pub name: Arc<str>,
     /// A digest of the name and the parent.
-    pub digest: String,
+    pub digest: Arc<str>,
 }
 
 impl ListId {
@@ -66,13 +67,14 @@ impl ListId {
         digests: impl IntoIterator<Item = &'d str>,
     ) -> Self {
         Self {
-            table: table.to_owned(),
-            name: name.to_owned(),
+            table: table.into(),
+            name: name.into(),
             digest: digest(
                 [None, Some(name)]
                     .into_iter()
                     .chain(digests.into_iter().map(Some)),
-            ),
+            )
+            .into(),
         }
     }
 
@@ -195,7 +197,7 @@ async fn list_target<'e>(
     Ok(Target::List(ListTarget {
         id,
         form,
-        parents,
+        parents: parents.into(),
         rows,
     }))
 }
@@ -206,7 +208,7 @@ pub(in crate::apply) async fn parents_in(
     table: &WrittenTable,
     (effect, cells): (&RowEffect, &[Cell]),
     offset: Option<&str>,
-) -> Result<BTreeMap<String, String>> {
+) -> Result<Parents> {
     let mut parents = BTreeMap::new();
     for (name, _) in table.lists.iter().flat_map(|list| list.parent_columns()) {
         let cell = effect.cell(cells, name);
@@ -219,5 +221,5 @@ pub(in crate::apply) async fn parents_in(
             parents.insert(name.to_owned(), parent_digest(&signature, value.as_deref()));
         }
     }
-    Ok(parents)
+    Ok(parents.into())
 }

@@ -2,14 +2,18 @@
 //!
 //! The table is searched first. If the application has created the row again, the lookup finds it.
 
+use std::collections::{BTreeSet, HashSet};
+
 use sekali_db::error::{Error, StepContext as _};
 use sekali_db::{Cell, Conn, RowFinder};
+use sekali_model::order::shared::SharedRow;
 
 use super::rows::Draft;
 use super::{NotReady, Readying, Result};
 use crate::apply::lookups::{Found, Unresolved, unresolved};
+use crate::apply::order::EventRef;
 use crate::apply::writes::refused;
-use crate::sources::effect::{Effect, PlannedList, RowId};
+use crate::sources::effect::{Effect, PlannedList, RowId, WrittenTable};
 
 const STEP: &str = "look for deleted rows";
 
@@ -34,7 +38,7 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         one: &Unresolved,
     ) -> Result<bool> {
         if !self.tables.may_be_orphaned(&id.shape.table)
-            || self.ledger.peek(conn, id).await?.origins.presence.is_none()
+            || !self.has_deleted_ancestor(conn, id).await?
         {
             return Ok(false);
         }
@@ -43,6 +47,79 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         Ok(found
             .map_err(|error| failed(effect, error))?
             .is_ok_and(|found| found.get(one).is_none()))
+    }
+
+    /// Returns whether Sekali wrote a row, and has ever deleted one that it looks up, directly or not.
+    async fn has_deleted_ancestor(&mut self, conn: &mut Conn<'_>, id: &RowId) -> Result<bool> {
+        let (mut seen, mut next) = (HashSet::from([id.clone()]), vec![id.clone()]);
+        while let Some(ancestor) = next.pop() {
+            let row = self.ledger.peek(conn, &ancestor).await?;
+            let is_deleted = row.origins.wiped_by().is_some()
+                || row.child.has_left
+                || self.touched.get(&ancestor) == Some(&false);
+            if is_deleted && ancestor != *id {
+                return Ok(true);
+            }
+            match self.rows_looked_up(conn, &ancestor, &row).await? {
+                Some(parents) => next.extend(
+                    parents
+                        .into_iter()
+                        .filter(|parent| seen.insert(parent.clone())),
+                ),
+                // No replay can bring back the row of an event that is pruned or erased.
+                None => return Ok(true),
+            }
+        }
+        Ok(false)
+    }
+
+    /// Lists the rows that a row's values look up. Returns `None` if an event that gave such a value is no longer stored.
+    async fn rows_looked_up(
+        &mut self,
+        conn: &mut Conn<'_>,
+        id: &RowId,
+        row: &SharedRow,
+    ) -> Result<Option<Vec<RowId>>> {
+        let effects = self
+            .tables
+            .get(&id.shape.table)
+            .into_iter()
+            .flat_map(WrittenTable::rows);
+        let columns: BTreeSet<&str> = effects
+            .flat_map(|effect| effect.names().filter(|name| effect.lookup(name).is_some()))
+            .collect();
+        let mut parents = Vec::new();
+        for name in columns {
+            // A key has no origin of its own.
+            let Some(origin) = row
+                .origins
+                .of_column(name)
+                .filter(|origin| Some(*origin) != row.origins.wiped_by())
+                .or(row.origins.presence.as_ref())
+            else {
+                continue;
+            };
+            let Some(past) = self
+                .past
+                .find(conn, self.ledger.sources, &EventRef::of(origin))
+                .await?
+            else {
+                return Ok(None);
+            };
+            let value = past
+                .value(id, name)
+                .and_then(|(effect, cell)| Unresolved::of(0, effect.lookup(name), &cell));
+            if let Some(one) = value {
+                let offset = self.prepared.source.time_offset();
+                parents.push(
+                    one.lookup
+                        .identify(conn, &one.value, offset)
+                        .await
+                        .step(STEP)?,
+                );
+            }
+        }
+        Ok(Some(parents))
     }
 
     /// Returns those of the values whose row is gone.

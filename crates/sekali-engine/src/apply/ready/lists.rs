@@ -11,9 +11,9 @@
 //!
 //! Deleting the parent counts as an empty list.
 
-use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use foldhash::{HashMap, HashMapExt as _};
 use futures_util::future::BoxFuture;
 use sekali_db::{Cell, Conn};
 use sekali_model::error::Failure;
@@ -22,12 +22,14 @@ use sekali_model::order::row::RowChange;
 use sekali_model::order::shared::{Origin, SharedRow};
 use sekali_model::reason::Reason;
 
-use super::rows::{Draft, Placed, RowOutcome, RowValues};
+use super::rows::{Draft, Place, Placed, RowOutcome, RowValues};
 use super::{NotReady, Readying, Result};
 use crate::apply::decide::Decision;
 use crate::apply::order::{Judged, ListId, ListTarget, RowRequest};
 use crate::apply::steps::{RowWrite, Step};
 use crate::sources::effect::{Effect, PlannedList, RowId};
+
+const LEFT_OVER: &str = "the list's key, parent or path has changed, so rows that left it may be left over; run sekali rebuild";
 
 impl<'e, 's: 'e> Readying<'e, '_, 's> {
     pub(super) async fn list(
@@ -55,7 +57,7 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
             id: None,
             order,
             change: RowChange::Upsert,
-            columns: &row.given(None),
+            columns: &list.effect.row().given(None),
         };
         let by_entity = self.order.judge_by_entity(&request);
         // Before the rows had origins, a newer event of the entity may have had the list.
@@ -74,13 +76,17 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         self.order.record(by_entity, true);
         let stored = self.order.list(conn, self.ledger, &target.id).await?;
         if stored.key != row.key.shape.columns && !stored.rows.is_empty() {
-            decision.note("the list's key has changed, so rows that left it may be left over; run sekali rebuild".to_owned());
+            decision.note(LEFT_OVER.to_owned());
         }
         let mut changed = 0;
         if newer.is_none() && !list.is_cut_short {
             changed += self.replace_list(conn, effect, &target.id, &rows).await?;
         }
         self.ask_for_deleted(conn, effect, list).await?;
+        let place = Place {
+            list: Some(&target.id),
+            parents: &target.parents,
+        };
         let mut lacking = None;
         for id in target.rows.iter().flatten() {
             let Some(cells) = rows.remove(id) else {
@@ -95,6 +101,13 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
                 .order
                 .judge_shared(conn, self.ledger, id, &request)
                 .await?;
+            if judged
+                .row()
+                .and_then(|row| row.child.list.as_ref())
+                .is_some_and(|name| table.list(name).is_none())
+            {
+                decision.note(LEFT_OVER.to_owned());
+            }
             let values = RowValues {
                 effect,
                 row,
@@ -103,13 +116,7 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
                 id: Some(id),
             };
             match self
-                .write_row(
-                    conn,
-                    values,
-                    judged,
-                    (Some(list.effect.name()), &target.parents),
-                    decision,
-                )
+                .write_row(conn, values, judged, place, decision)
                 .await?
             {
                 RowOutcome::Written => changed += 1,
@@ -185,7 +192,9 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
                 .as_ref()
                 == Some(id)
             {
-                let placed = self.place(conn, effect, &member, &mut row, true).await?;
+                let placed = self
+                    .place(conn, effect, (&member, Some(id)), &mut row, true)
+                    .await?;
                 deleted += u64::from(matches!(placed, Placed::Left { .. }));
                 self.order.set_row(member, row);
             }
@@ -219,43 +228,44 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         })
     }
 
-    /// Records a write, and decides whether its row is in its list. `place` is as in [`Self::write_row`].
+    /// Records a write, and decides whether its row is in its list.
     pub(super) async fn record_child(
         &mut self,
         conn: &mut Conn<'_>,
         values: RowValues<'_, 'e>,
-        judged: Judged<'e>,
-        (list, parents): (Option<&str>, &BTreeMap<String, String>),
+        mut judged: Judged<'e>,
+        place: Place<'_>,
     ) -> Result<Placed> {
         let was_there = judged
             .row()
             .is_some_and(|row| row.origins.presence.is_some() && !row.origins.is_deleted);
         let is_recorded = judged.row().is_some() && self.ledger.is_stored(conn).await?;
-        let is_written = |name: &String| {
-            values.row.write.columns().keys.contains(name)
-                || judged.extent.columns.contains(&&**name)
-        };
-        let parents: Vec<_> = parents
-            .iter()
-            .filter(|(name, _)| is_written(name))
-            .collect();
+        let mut has_moved = judged.set_parents(place.parents, &values.row.write.columns().keys);
         let decides_presence = judged.extent.decides_presence;
         let Some((id, mut row)) = self.order.record(judged, is_recorded) else {
             return Ok(Placed::Stays);
         };
-        let mut has_moved = false;
-        for (column, digest) in parents {
-            has_moved |= row.child.set_parent(column, digest);
-        }
-        if row.child.list.as_deref() != list
-            && list.is_some()
+        let name = place.list.map(|list| &list.name);
+        if row.child.list.as_ref() != name
+            && name.is_some()
             && (decides_presence || row.child.list.is_none())
         {
-            (row.child.list, has_moved) = (list.map(str::to_owned), true);
+            (row.child.list, has_moved) = (name.cloned(), true);
         }
         let placed = if decides_presence || has_moved {
-            self.place(conn, values.effect, &id, &mut row, was_there)
-                .await?
+            let list = if row.child.list.as_ref() == name && row.child.parents == *place.parents {
+                place.list.cloned()
+            } else {
+                ListId::of_child(values.table, &row.child)
+            };
+            self.place(
+                conn,
+                values.effect,
+                (&id, list.as_ref()),
+                &mut row,
+                was_there,
+            )
+            .await?
         } else if row.child.has_left {
             // The row has left its list. Comparing those two events again could break their tie the other way.
             Placed::StaysAway
@@ -271,13 +281,11 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         &mut self,
         conn: &mut Conn<'_>,
         effect: &'e Effect,
-        id: &RowId,
+        (id, list_id): (&RowId, Option<&ListId>),
         row: &mut SharedRow,
         was_there: bool,
     ) -> Result<Placed> {
-        let table = self.tables.get(&id.shape.table);
-        let list_id = table.and_then(|table| ListId::of_child(table, &row.child));
-        let has_left = match &list_id {
+        let has_left = match list_id {
             Some(list_id) if !row.origins.is_deleted => {
                 self.has_left(conn, effect, list_id, id, row).await?
             }
@@ -291,9 +299,7 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
             (_, false) => Ok(Placed::Stays),
             (true, true) => Ok(Placed::StaysAway),
             (false, true) => {
-                let list = table
-                    .zip(list_id)
-                    .and_then(|(table, list)| table.list(&list.name));
+                let list = list_id.and_then(|list| self.tables.get(&list.table)?.list(&list.name));
                 if let Some(form) = list.and_then(|list| list.form_with(&id.shape.columns)) {
                     self.empty_lists_under(conn, effect, id).await?;
                     let draft = Draft::whole(

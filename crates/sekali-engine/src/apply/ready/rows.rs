@@ -1,19 +1,19 @@
 //! Readies an upsert, update or delete of one row.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sekali_db::error::StepContext as _;
 use sekali_db::{Cell, Conn, Write};
 use sekali_model::order::EffectOrder;
-use sekali_model::order::row::RowChange;
+use sekali_model::order::row::{RowChange, WriteExtent};
+use sekali_model::order::shared::Parents;
 use sekali_model::reason::{Reason, Status};
 
 use super::{NotReady, Readying, Result};
 use crate::apply::decide::Decision;
 use crate::apply::lookups::{Unresolved, unresolved};
-use crate::apply::order::{Judged, RowRequest, parents_in};
+use crate::apply::order::{Judged, ListId, RowRequest, parents_in};
 use crate::apply::steps::{IfAbsent, RowWrite, Step};
 use crate::apply::writes::refused;
 use crate::sources::effect::{Effect, NoRow, PlannedRow, RowEffect, RowId, WrittenTable};
@@ -27,6 +27,15 @@ pub(super) struct RowValues<'v, 'e> {
     pub(super) table: &'e WrittenTable,
     pub(super) cells: &'e [Cell],
     pub(super) id: Option<&'v RowId>,
+}
+
+/// Where a write puts its row.
+#[derive(Clone, Copy)]
+pub(super) struct Place<'p> {
+    /// The list that writes it, if one does.
+    pub(super) list: Option<&'p ListId>,
+    /// The parents that the write names.
+    pub(super) parents: &'p Parents,
 }
 
 /// A write whose values are not converted yet.
@@ -120,8 +129,7 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
             columns: &columns,
         };
         let judged = self.order.judge(conn, self.ledger, &request).await?;
-        let extent = judged.extent.clone();
-        decision.limit(&extent, judged.newer(), effect.order());
+        decision.limit(&judged.extent, judged.newer(), effect.order());
         let mut deleted = 0;
         if let Some(id) = id.filter(|_| change == RowChange::Delete) {
             deleted = self.empty_lists_under(conn, effect, id).await?;
@@ -135,7 +143,16 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         )
         .await?;
         match self
-            .write_row(conn, values, judged, (None, &parents), decision)
+            .write_row(
+                conn,
+                values,
+                judged,
+                Place {
+                    list: None,
+                    parents: &parents,
+                },
+                decision,
+            )
             .await?
         {
             RowOutcome::Written if change == RowChange::Update || deleted > 0 => {
@@ -149,14 +166,13 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         Ok(())
     }
 
-    /// Records a write and adds its step. `place` has the name of the list that writes the row, if one does, and the digests of the
-    /// parent columns that the write has.
+    /// Records a write and adds its step.
     pub(super) async fn write_row(
         &mut self,
         conn: &mut Conn<'_>,
         values: RowValues<'_, 'e>,
         judged: Judged<'e>,
-        place: (Option<&str>, &BTreeMap<String, String>),
+        place: Place<'_>,
         decision: &mut Decision<'e>,
     ) -> Result<RowOutcome> {
         let has_work =
@@ -175,16 +191,20 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
                 draft = Some(drafted);
             }
         }
-        let (is_superseded, extent) = (judged.extent.is_superseded(), judged.extent.clone());
+        let WriteExtent {
+            change,
+            decides_presence,
+            ..
+        } = judged.extent;
+        let is_superseded = judged.extent.is_superseded();
         let placed = self.record_child(conn, values, judged, place).await?;
         if let Some(id) = values
             .id
-            .filter(|_| self.is_careful && (extent.decides_presence || placed != Placed::Stays))
+            .filter(|_| self.is_careful && (decides_presence || placed != Placed::Stays))
         {
             self.touched.insert(
                 id.clone(),
-                extent.change != RowChange::Delete
-                    && matches!(placed, Placed::Stays | Placed::Returns),
+                change != RowChange::Delete && matches!(placed, Placed::Stays | Placed::Returns),
             );
         }
         match (placed, draft) {
@@ -195,12 +215,12 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
                     RowOutcome::Superseded
                 });
             }
-            (Placed::StaysAway, _) if extent.change == RowChange::Upsert => {
+            (Placed::StaysAway, _) if change == RowChange::Upsert => {
                 return Ok(RowOutcome::Superseded);
             }
             (Placed::Returns, Some(draft)) => self.add(conn, values, draft).await?,
             (_, Some(mut draft)) if !is_superseded => {
-                if extent.change == RowChange::Upsert && !extent.decides_presence {
+                if change == RowChange::Upsert && !decides_presence {
                     draft.if_absent = Some(IfAbsent::Skip);
                 }
                 self.add(conn, values, draft).await?;
@@ -217,12 +237,12 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         conn: &mut Conn<'_>,
         values: RowValues<'_, 'e>,
         judged: Judged<'e>,
-        place: (Option<&str>, &BTreeMap<String, String>),
+        place: Place<'_>,
     ) -> Result<()> {
         self.record_child(conn, values, judged, place).await?;
         if let Some(id) = values
             .id
-            .filter(|id| place.0.is_none() && !self.touched.contains_key(id))
+            .filter(|id| place.list.is_none() && !self.touched.contains_key(id))
             && !self.exists(conn, values).await?
         {
             self.touched.insert(id.clone(), false);

@@ -7,7 +7,7 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Cell, ChangeKind, Conn, TableChange};
 use sekali_model::order::EffectOrder;
 use sekali_model::order::row::RowChange;
-use sekali_model::order::shared::Origin;
+use sekali_model::order::shared::{Origin, Parents};
 use sekali_model::private::Private;
 
 use crate::apply::order::{Ledger, ListId, Target, origin_of, parents_in, targets};
@@ -42,9 +42,9 @@ pub struct ComputedWrite {
     /// The values.
     pub cells: Vec<Cell>,
     /// The name of the list that it belongs to.
-    pub list: Option<String>,
+    pub list: Option<Arc<str>>,
     /// The digests of its values in columns that name a parent.
-    pub parents: BTreeMap<String, String>,
+    pub parents: Parents,
 }
 
 /// A write whose values only the table has.
@@ -132,7 +132,7 @@ impl TableEvent {
             self.lists.extend(
                 under
                     .into_iter()
-                    .filter(|list| list.table == table_identity(name)),
+                    .filter(|list| *list.table == table_identity(name)),
             );
         }
         match (plan, target) {

@@ -1,7 +1,9 @@
 //! Runs the buffered writes of one effect: its lookups first, and then its statement.
 
+use std::vec;
+
 use sekali_db::error::DbError;
-use sekali_db::{Conn, ConvertedRow, Write, WriteOutcome};
+use sekali_db::{Cell, Conn, ConvertedRow, Write, WriteOutcome};
 
 use super::outcome::{EffectResult, EventEffect, GroupError};
 use crate::apply::lookups::{Found, Unresolvable};
@@ -20,23 +22,20 @@ pub(super) async fn run<'e>(
             first.is_guarded,
             owner.prepared.source.time_offset(),
         );
-        let resolved = resolve(conn, &pending, offset).await?;
-        let (mut rows, mut owners, mut rest, mut absent) =
-            (Vec::new(), Vec::new(), Vec::new(), None);
-        for ((owner, step), resolved) in pending.into_iter().zip(resolved) {
-            match resolved {
-                Resolved::Row(row) => {
+        let mut found = look_up(conn, &pending, offset).await?.into_iter();
+        let (mut rows, mut owners) = (
+            Vec::with_capacity(pending.len()),
+            Vec::with_capacity(pending.len()),
+        );
+        let (mut rest, mut absent) = (Vec::new(), None);
+        for (owner, mut step) in pending {
+            match resolve(conn, &mut step, &mut found, offset).await? {
+                Resolved::Row => {
                     owners.push((owner, step.if_absent));
-                    rows.push(row.unwrap_or(step.row));
+                    rows.push(step.row);
                 }
                 Resolved::NoRow => results.push(EffectResult::absent(owner, step.if_absent)),
-                Resolved::Absent {
-                    problem,
-                    is_in_own_table,
-                } => {
-                    if !is_in_own_table {
-                        return Err(problem.into());
-                    }
+                Resolved::AbsentInOwnTable(problem) => {
                     absent.get_or_insert(problem);
                     rest.push((owner, step));
                 }
@@ -52,53 +51,59 @@ pub(super) async fn run<'e>(
     Ok(())
 }
 
-enum Resolved<'e> {
-    /// The row can be written. It is `None` if it had nothing to look up.
-    Row(Option<ConvertedRow<'e>>),
+enum Resolved {
+    /// The row can be written.
+    Row,
     /// Its key names a parent that is not there, so there is no such row to change either.
     NoRow,
-    Absent {
-        problem: Unresolvable,
-        is_in_own_table: bool,
-    },
+    /// It needs a row that another write of its group may create.
+    AbsentInOwnTable(Unresolvable),
 }
 
-async fn resolve<'e>(
+/// Returns the result of each lookup of each row.
+async fn look_up(
     conn: &mut Conn<'_>,
-    pending: &[(EventEffect<'e>, RowWrite<'e>)],
+    pending: &[(EventEffect<'_>, RowWrite<'_>)],
     offset: Option<&str>,
-) -> Result<Vec<Resolved<'e>>, GroupError> {
-    let all = pending.iter().flat_map(|(_, step)| &step.unresolved);
-    let found = Found::of(conn, all.collect(), offset)
+) -> Result<Vec<Option<Cell>>, GroupError> {
+    let all: Vec<_> = pending
+        .iter()
+        .flat_map(|(_, step)| &step.unresolved)
+        .collect();
+    let found = Found::of(conn, all.clone(), offset)
         .await?
         .map_err(Unresolvable::Refused)?;
-    let mut resolved = Vec::with_capacity(pending.len());
-    for (_, step) in pending {
-        if step.unresolved.is_empty() {
-            resolved.push(Resolved::Row(None));
-            continue;
+    Ok(all.into_iter().map(|one| found.get(one).cloned()).collect())
+}
+
+/// Gives a row the results of its lookups, which are the next ones in `found`.
+async fn resolve(
+    conn: &mut Conn<'_>,
+    step: &mut RowWrite<'_>,
+    found: &mut vec::IntoIter<Option<Cell>>,
+    offset: Option<&str>,
+) -> Result<Resolved, GroupError> {
+    let (write, mut absent) = (step.write, None);
+    for (one, cell) in step.unresolved.iter().zip(found) {
+        match cell {
+            Some(cell) => write
+                .replace(conn, &mut step.row, (one.index, cell), offset)
+                .await?
+                .map_err(Unresolvable::Refused)?,
+            None => absent = absent.or(Some(one)),
         }
-        let may_be_absent = step.write.kind().deletes()
-            || (step.row.must_exist
-                && matches!(step.if_absent, IfAbsent::Skip | IfAbsent::SkipDeleted));
-        resolved.push(match found.fill(step.row.received(), &step.unresolved) {
-            Ok(cells) => {
-                let mut row = step
-                    .write
-                    .convert(conn, cells.into(), offset)
-                    .await?
-                    .map_err(Unresolvable::Refused)?;
-                (row.must_exist, row.keeps_version) = (step.row.must_exist, step.row.keeps_version);
-                Resolved::Row(Some(row))
-            }
-            Err(one) if may_be_absent && one.index < step.write.key_len() => Resolved::NoRow,
-            Err(one) => Resolved::Absent {
-                problem: one.absent(),
-                is_in_own_table: one.lookup.table() == step.write.table(),
-            },
-        });
     }
-    Ok(resolved)
+    let may_be_absent = write.kind().deletes()
+        || (step.row.must_exist
+            && matches!(step.if_absent, IfAbsent::Skip | IfAbsent::SkipDeleted));
+    match absent {
+        None => Ok(Resolved::Row),
+        Some(one) if may_be_absent && one.index < write.key_len() => Ok(Resolved::NoRow),
+        Some(one) if one.lookup.table() == write.table() => {
+            Ok(Resolved::AbsentInOwnTable(one.absent()))
+        }
+        Some(one) => Err(one.absent().into()),
+    }
 }
 
 async fn write_rows(

@@ -34,7 +34,7 @@ pub struct RowId {
 
 impl Hash for RowId {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (&self.shape.table, &self.values).hash(state);
+        self.values.hash(state);
     }
 }
 
@@ -111,11 +111,25 @@ impl RowLookup {
         value: &Cell,
         time_offset: Option<&str>,
     ) -> Result<RowId, DbError> {
-        let speller = self.finder.key().speller(conn, time_offset).await?;
         Ok(RowId {
             shape: self.shape.clone(),
-            values: vec![speller.spell(0, value)],
+            values: [self.spell(conn, value, time_offset).await?].into(),
         })
+    }
+
+    /// Returns the one spelling of a value that is looked up.
+    pub(super) async fn spell(
+        &self,
+        conn: &mut Conn<'_>,
+        value: &Cell,
+        time_offset: Option<&str>,
+    ) -> Result<Option<String>, DbError> {
+        Ok(self
+            .finder
+            .key()
+            .speller(conn, time_offset)
+            .await?
+            .spell(0, value))
     }
 
     /// Says which row a value names, for messages.
@@ -252,24 +266,20 @@ impl RowKey {
         for &index in &self.sorted {
             values.push(match &self.lookups[index] {
                 None => speller.spell(index, &cells[index]),
-                Some(lookup) => lookup
-                    .identify(conn, &cells[index], time_offset)
-                    .await?
-                    .values
-                    .remove(0),
+                Some(lookup) => lookup.spell(conn, &cells[index], time_offset).await?,
             });
         }
         let shape = self.shape.clone();
-        Ok(values
-            .iter()
-            .any(Option::is_some)
-            .then_some(RowId { shape, values }))
+        Ok(values.iter().any(Option::is_some).then(|| RowId {
+            shape,
+            values: values.into(),
+        }))
     }
 
     /// Returns the cells of a row's key, in the order of an event's values.
     pub fn cells(&self, values: &KeyValues) -> Vec<Cell> {
         let mut cells = vec![Cell::Null; self.sorted.len()];
-        for (index, value) in self.sorted.iter().zip(values) {
+        for (index, value) in self.sorted.iter().zip(values.iter()) {
             cells[*index] = value.clone().map_or(Cell::Null, Cell::Text);
         }
         cells

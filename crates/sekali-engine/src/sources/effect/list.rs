@@ -21,12 +21,12 @@ pub const MAX_LIST_LEN: usize = 50_000;
 /// The rows that a list in an event stands for.
 #[derive(Debug)]
 pub struct ListEffect {
-    /// A digest of its parent's columns.
+    /// A digest of its parent's columns, and of the literals in its parent and key.
     short_name: String,
-    /// The same with its path and the literals in its key.
+    /// The same with its path.
     full_name: String,
-    /// Whether it reads the same as the table's first list with such a parent. See [`Self::name`].
-    is_first: OnceLock<bool>,
+    /// Whether only its path tells it from another list. See [`Self::name`].
+    has_twin: OnceLock<bool>,
     from: ValueDefinition,
     /// Its two possible forms: with a key that lacks the parent's columns, and with one that has them.
     forms: [ListRows; 2],
@@ -123,16 +123,20 @@ impl ListEffect {
         let columns = parent.columns.iter().zip(&parent.lookups);
         let signatures =
             columns.map(|((name, _), lookup)| column_signature(name, lookup.as_deref()));
-        let (columns, path) = (&*parent.shape.columns, from.from.to_string());
-        let literals = settings.key.values().filter(|value| value.is_literal());
-        let literals: Vec<String> = literals.map(|value| value.from.to_string()).collect();
-        let full = [columns, &path]
-            .into_iter()
-            .chain(literals.iter().map(String::as_str));
+        let literals = settings
+            .parent
+            .values()
+            .chain(settings.key.values())
+            .filter(|value| value.is_literal());
+        let mut parts = vec![parent.shape.columns.clone()];
+        parts.extend(literals.map(|value| value.from.to_string()));
+        let name = |path: Option<&str>| {
+            digest(parts.iter().map(|part| Some(&**part)).chain([path]))[..12].to_owned()
+        };
         Ok(Self {
-            short_name: digest([Some(columns)])[..12].to_owned(),
-            full_name: digest(full.map(Some))[..12].to_owned(),
-            is_first: OnceLock::new(),
+            short_name: name(None),
+            full_name: name(Some(&from.from.to_string())),
+            has_twin: OnceLock::new(),
             from: from.clone(),
             forms,
             parent_signatures: signatures.collect(),
@@ -142,23 +146,28 @@ impl ListEffect {
 
     /// Returns what identifies its rows among those of the table. Effects that read the same list for the same parent share it.
     ///
-    /// The first list's name does not depend on its path, so that it keeps its rows if the path is edited.
+    /// The name lacks the path if it can, so that the list keeps its rows if the path is edited. It never depends on the order of the
+    /// effects, or a new one could take over another's rows.
     pub fn name(&self) -> &str {
-        if self.is_first.get() == Some(&true) {
-            &self.short_name
-        } else {
+        if self.has_twin.get() == Some(&true) {
             &self.full_name
+        } else {
+            &self.short_name
         }
     }
 
-    /// Settles the names of all lists, which are in the order of the configuration.
-    pub(crate) fn name_all<'l>(lists: impl Iterator<Item = &'l Arc<Self>>) {
-        let mut first = HashMap::new();
-        for list in lists {
-            let first = first
-                .entry((&list.parent.shape.table, &list.short_name))
-                .or_insert(&list.full_name);
-            list.is_first.get_or_init(|| **first == list.full_name);
+    /// Returns whether only their paths tell two lists apart. One row may then be in both.
+    pub(super) fn is_twin_of(&self, other: &Self) -> bool {
+        self.parent.shape.table == other.parent.shape.table
+            && self.short_name == other.short_name
+            && self.full_name != other.full_name
+    }
+
+    /// Settles the names of all lists.
+    pub(crate) fn name_all<'l>(lists: impl Iterator<Item = &'l Arc<Self>> + Clone) {
+        for list in lists.clone() {
+            list.has_twin
+                .get_or_init(|| lists.clone().any(|other| list.is_twin_of(other)));
         }
     }
 

@@ -93,7 +93,28 @@ pub(crate) fn between(one: &Effect, other: &Effect, is_same_source: bool) -> Opt
             .or_else(|| own_row_awaited(one, other))
             .or_else(|| own_row_awaited(other, one))
     };
-    different_keys(one, other).or_else(|| is_same_source.then(within_source)?)
+    different_keys(one, other)
+        .or_else(|| twin_lists(one, other))
+        .or_else(|| is_same_source.then(within_source)?)
+}
+
+/// Finds two lists of one parent whose rows nothing keeps apart.
+fn twin_lists(one: &Effect, other: &Effect) -> Option<Warning> {
+    let (own, theirs) = one
+        .list()
+        .zip(other.list())
+        .filter(|(own, theirs)| own.is_twin_of(theirs))?;
+    let (own_path, their_path) = (&own.from().from, &theirs.from().from);
+    let message = format!(
+        "{} and {} keep the lists {own_path} and {their_path} of one parent in {}. A row belongs to the list that wrote it last, and is \
+         deleted when it leaves that one, even if the other still has it. If they are one list, give both effects both paths in each. If not, \
+         add a column with a different literal to each one's key, such as key.role = \"literal:author\". Run sekali rebuild after \
+         you add, remove or edit either",
+        one.name,
+        other.name,
+        own.row().write.table()
+    );
+    Some(Warning::new(WarningCode::OverlappingLists, message).about(&other.name))
 }
 
 /// Finds an upsert that can never create its row, because each of its events first reads a state from that row.

@@ -315,11 +315,7 @@ impl RowEffect {
             .position(|name| name == column)
             .ok_or(DbError::Gone)?;
         Ok(match &self.lookups[index] {
-            Some(lookup) => lookup
-                .identify(conn, cell, time_offset)
-                .await?
-                .values
-                .remove(0),
+            Some(lookup) => lookup.spell(conn, cell, time_offset).await?,
             None => self
                 .write
                 .speller(conn, time_offset)

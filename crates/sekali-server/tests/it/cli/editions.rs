@@ -112,6 +112,10 @@ fn effects_that_may_write_wrong_rows_fail_a_strict_check() {
             list.replace("key.sku", "key.tenant = '/shop'\nkey.sku"),
         ),
         (
+            "overlapping_lists",
+            list.replace("'/items'", "'/saved'") + &list,
+        ),
+        (
             "own_row_awaited",
             row("kind = 'upsert'\ntable = 'orders'\nkey.id = '/id'")
                 + &row(

@@ -124,20 +124,61 @@ async fn a_list_keeps_the_order_of_its_rows_in_one_entry_that_outlives_it() {
 }
 
 #[tokio::test]
-async fn a_list_keeps_its_rows_if_its_path_is_edited_or_another_is_added() {
+async fn a_list_keeps_its_rows_if_its_path_is_edited_or_another_is_put_first() {
     let mut shop = Shop::open(TABLES, EFFECTS).await;
-    shop.send(2, "order", "o", items(&["a", "b"])).await;
-    let list = EFFECTS.lines().find(|line| line.contains("each")).unwrap();
-    let effects = EFFECTS.replace("'/items/data'", "'/lines'")
-        + "\n"
-        + &list.replace("/items/data", "/saved");
-    shop.rig = shop.rig.restart(app(&effects), &[]).await.unwrap();
+    shop.send(2, "order", "o", items(&["a", "b", "c"])).await;
+    let edited = EFFECTS.replace("'/items/data'", "'/lines'");
+    shop.rig = shop.rig.restart(app(&edited), &[]).await.unwrap();
     shop.send(1, "order", "o", json!({ "lines": ["late"] }))
         .await;
-    shop.send(3, "order", "o", json!({ "saved": ["s"] })).await;
+    shop.send(3, "order", "o", json!({ "lines": ["a", "b"] }))
+        .await;
+    assert_eq!(shop.rows(ITEMS).await, "a 0, b 1");
+
+    let list = edited.lines().find(|line| line.contains("each")).unwrap();
+    let both = edited.replace(
+        list,
+        &format!("{}\n{list}", list.replace("/lines", "/saved")),
+    );
+    shop.rig = shop.rig.restart(app(&both), &[]).await.unwrap();
+    shop.sources = sekali::Sources::new(app(&both)).unwrap();
+    shop.send(4, "order", "o", json!({ "saved": ["s"] })).await;
     assert_eq!(shop.rows(ITEMS).await, "a 0, b 1, s 0");
-    shop.send(4, "order", "o", json!({ "lines": ["b"] })).await;
+    let shorter = shop.send(5, "order", "o", json!({ "lines": ["b"] })).await;
+    assert_names(
+        &shop.rig.story(&shorter).await.attempts[0]
+            .decisions
+            .to_string(),
+        &["run sekali rebuild"],
+    );
+    shop.rebuild("items").await;
     assert_eq!(shop.rows(ITEMS).await, "b 0, s 0");
+}
+
+#[tokio::test]
+async fn lists_with_different_literals_keep_their_rows_through_any_edit() {
+    let tables = TABLES
+        .replace("unique (order_n, sku)", "unique (order_n, sku, own)")
+        .leak();
+    let effects = EFFECTS.replace("key.sku", "key.own = 'literal:bought', key.sku");
+    let mut shop = Shop::open(tables, &effects).await;
+    shop.send(1, "order", "o", items(&["a", "b"])).await;
+    let list = effects.lines().find(|line| line.contains("each")).unwrap();
+    let saved = list
+        .replace("/items/data", "/saved")
+        .replace("bought", "saved");
+    let both = effects.replace(
+        list,
+        &format!("{saved}\n{}", list.replace("/items/data", "/lines")),
+    );
+    shop.rig = shop.rig.restart(app(&both), &[]).await.unwrap();
+    shop.send(2, "order", "o", json!({ "saved": ["a", "b"] }))
+        .await;
+    shop.send(3, "order", "o", json!({ "lines": ["b"] })).await;
+    assert_eq!(
+        shop.rows("select own, sku from items order by 1, 2").await,
+        "bought b, saved a, saved b"
+    );
 }
 
 #[tokio::test]
@@ -212,4 +253,31 @@ async fn a_row_that_an_erased_event_moved_stays_with_its_new_parent() {
         .unwrap();
     shop.rebuild("items").await;
     assert_eq!(shop.rows(ITEMS).await, "a 0");
+}
+
+#[tokio::test]
+async fn a_lookup_waits_for_a_row_that_only_the_application_removed() {
+    let tables =
+        TABLES.to_owned() + "; create table notes (code varchar(20) primary key, item_n bigint)";
+    let effects = EFFECTS.to_owned()
+        + "\nkind = 'upsert', when = ['note'], table = 'notes', key.code = '/id', \
+        columns.item_n = { from = '/sku', lookup = { table = 'items', by = 'sku', take = 'n' } }";
+    let shop = Shop::open(
+        tables
+            .replace("unique (order_n, sku)", "unique (sku)")
+            .leak(),
+        &effects,
+    )
+    .await;
+    shop.send(1, "order", "o", items(&["a"])).await;
+    shop.rig.script("delete from items").await.unwrap();
+    let note = shop.send(2, "note", "n", json!({ "sku": "a" })).await;
+    assert_eq!(shop.state(&note).await, "received waiting_for_row");
+    shop.send(3, "order", "o", items(&["a"])).await;
+    shop.retry().await;
+    assert_eq!(
+        shop.rows("select sku from notes join items on n = item_n")
+            .await,
+        "a"
+    );
 }

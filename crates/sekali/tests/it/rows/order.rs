@@ -45,22 +45,78 @@ async fn a_table_that_mirrors_its_entities_stores_no_order_of_its_own() {
     assert_eq!(shop.rows("select count(*) from webhook_origins").await, "0");
 }
 
-#[tokio::test]
-async fn a_reset_of_its_entity_resets_a_shared_row() {
-    let shop = Shop::open(USERS, BY_CUSTOMER).await;
-    shop.send(900, "plan", "s", plan("from the future")).await;
+async fn reset(shop: &Shop, id: &str) {
     let entity = sekali::event::EntityKey {
         source: "app".into(),
         scope: String::new(),
         entity_type: String::new(),
-        entity_id: "s".into(),
+        entity_id: id.into(),
     };
+    shop.rig.advance(1000);
     shop.rig
         .engine
         .store()
         .write(ResetEntity { entity })
         .await
         .unwrap();
+    shop.rig.advance(1000);
+}
+
+#[tokio::test]
+async fn what_a_reset_discarded_does_not_win_when_it_is_replayed() {
+    let versioned = || {
+        sources(
+            &config("edition = 2", BY_CUSTOMER).replace("time_unit", "version = '/v', time_unit"),
+        )
+    };
+    // The first row is the entity's own, and the second is shared.
+    for customer in ["s", "c"] {
+        let shop = Shop::with(USERS, versioned).await;
+        let mut sent = Vec::new();
+        for (at, version) in [(2, 9), (1, 8), (3, 1), (4, 2)] {
+            let body = json!({ "customer": customer, "v": version, "plan": format!("v{version}") });
+            sent.push(shop.send(at, "plan", "s", body).await);
+        }
+        reset(&shop, "s").await;
+        for (replayed, expected) in [(2, "v1"), (0, "v1"), (1, "v1"), (3, "v2"), (0, "v2")] {
+            shop.redrive(&sent[replayed]).await;
+            assert_eq!(
+                shop.rows("select plan from users").await,
+                expected,
+                "{customer} {replayed}"
+            );
+        }
+        assert_eq!(
+            shop.state(&sent[0]).await,
+            "ignored_out_of_order older_time"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_replay_runs_an_event_again_that_changed_no_row() {
+    let effects = BY_CUSTOMER.replace("'upsert'", "'update', no_row = 'skip'");
+    for entity in ["c", "s"] {
+        let shop = Shop::open(USERS, &effects).await;
+        let id = shop.send(1, "plan", entity, plan("pro")).await;
+        shop.redrive(&id).await;
+        assert_eq!(shop.state(&id).await, "processed unchanged");
+        shop.rig
+            .script("insert into users (customer) values ('c')")
+            .await
+            .unwrap();
+        shop.redrive(&id).await;
+        assert_eq!(shop.rows("select plan from users").await, "pro");
+        shop.redrive(&id).await;
+        assert_eq!(shop.state(&id).await, "processed already_applied");
+    }
+}
+
+#[tokio::test]
+async fn a_reset_of_its_entity_resets_a_shared_row() {
+    let shop = Shop::open(USERS, BY_CUSTOMER).await;
+    shop.send(900, "plan", "s", plan("from the future")).await;
+    reset(&shop, "s").await;
     shop.send(1, "plan", "other", plan("true")).await;
     assert_eq!(shop.rows("select plan from users").await, "true");
 }
