@@ -120,6 +120,8 @@ pub struct Columns {
     pub optional: Vec<String>,
     /// The columns that are written only when a row is created.
     pub insert_only: Vec<String>,
+    /// The columns that get a Unix time as text, if they are declared as times on SQLite.
+    pub spelled_times: Vec<String>,
 }
 
 impl Columns {

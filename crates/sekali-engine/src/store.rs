@@ -37,7 +37,8 @@ mod summaries;
 mod variants;
 
 pub(crate) use answers::{DeliveryAnswer, ReadAnswers, StoreAnswers};
-pub(crate) use attempts::{Attempt, ReadWaitingSince, Run, read_runs};
+pub(crate) use attempts::{Attempt, ReadWaitingSince};
+pub use attempts::{PastAttempt, read_attempts};
 pub(crate) use claim::{
     Claim, FairShare, QueueBounds, QueueHead, ReadQueueBounds, ReleaseLeases, Renew,
     WORKER_TIMEOUT, expire_all_leases,

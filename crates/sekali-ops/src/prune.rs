@@ -148,7 +148,9 @@ const KEYS: &str = "select seq as row_id, received_at as at_ms, \
 const DELIVERIES: &str = "select id as row_id, received_at as at_ms, 1 as is_deletable, source \
     from webhook_deliveries where id > ? order by id limit ?";
 
-const ATTEMPTS: &str = "select id as row_id, started_at as at_ms, 1 as is_deletable, \
+/// The note of a reset stays as long as its event, because a rebuild orders the entity's events by it.
+const ATTEMPTS: &str = "select id as row_id, started_at as at_ms, \
+    coalesce(reason, '') <> 'entity_reset' or not exists (select 1 from webhook_inbox i where i.seq = a.inbox_seq) as is_deletable, \
     (select i.source from webhook_inbox i where i.seq = a.inbox_seq) as source \
     from webhook_attempts a where id > ? order by id limit ?";
 

@@ -99,7 +99,7 @@ struct EffectWrites {
 /// The result of a pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rebuilt {
-    /// How many entities were processed.
+    /// How many entities have events that concern the table.
     pub entities: u64,
     /// How many of them may have incomplete rows, because an event has lost its body, lacks a value or no longer
     /// matches an effect.

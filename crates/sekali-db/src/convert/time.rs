@@ -59,6 +59,20 @@ impl Converter<'_> {
         }
     }
 
+    /// Spells a number as the time that it is, for a column of dates or times. Django reads such a number in SQLite as no time at all.
+    pub(crate) fn spell_unix_time(self, cell: &Cell, column: &ColumnType) -> Option<String> {
+        let is_time = matches!(column, ColumnType::Date | ColumnType::Timestamp { .. });
+        let text = is_time.then(|| cell.to_text())??;
+        if text.trim().parse::<f64>().is_err() || is_date(text.trim()) {
+            return None;
+        }
+        let time = compact(text.trim()).or_else(|| cell.to_time())?;
+        match column {
+            ColumnType::Date => Some(time.date()),
+            _ => time.to_utc(self.time_offset.or(Some("Z"))),
+        }
+    }
+
     /// The databases read more spellings, such as `January 2, 2026`.
     fn unknown_spelling(self, text: &str) -> Conversion {
         let is_word = self.vendor == Vendor::Postgres

@@ -32,12 +32,18 @@ struct TargetColumn {
     default: Option<String>,
     /// Whether it is optional in the effect and `not null` with a default in the table.
     replaces_null: bool,
+    /// Whether it gets a Unix time as text, although SQLite would take the number.
+    spells_time: bool,
 }
 
 impl TargetColumn {
     fn convert(&self, converter: Converter<'_>, cell: &Cell) -> Conversion {
         let conversion = if self.is_key {
             converter.convert_key(cell, &self.column_type)
+        } else if self.spells_time
+            && let Some(text) = converter.spell_unix_time(cell, &self.column_type)
+        {
+            Conversion::Becomes(Cell::Text(text))
         } else {
             converter.convert(cell, &self.column_type)
         };
@@ -502,6 +508,7 @@ impl Write {
                     && column.default.is_none()
                     && !column.is_generated,
                 default: column.default.clone(),
+                spells_time: vendor == Vendor::Sqlite && written.spelled_times.contains(name),
                 replaces_null: written.optional.contains(name)
                     && !column.is_nullable
                     && column.default.is_some(),

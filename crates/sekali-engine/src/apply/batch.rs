@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::{ClaimedEvent, EntityKey, StoredAnswer};
-use sekali_model::order::TieRule;
+use sekali_model::order::{Standing, TieRule};
 use sekali_model::reason::{Reason, Status};
 
 use super::decide::{
@@ -324,8 +324,14 @@ impl<'e> Batch<'e> {
             NotReady::Store(error) => Err(error),
         };
         let mut decisions = decide(prepared, &comparison);
-        let mut order =
-            EventOrder::begin(conn, &self.ledger, prepared, key.zip(origins), comparison).await?;
+        let mut order = EventOrder::begin(
+            conn,
+            &self.ledger,
+            prepared,
+            key.zip(origins),
+            comparison.standing,
+        )
+        .await?;
         let mut readying = Readying::new(prepared, &mut order, &mut self.ledger, self.is_careful);
         let steps = match readying.all(conn, targets, &mut decisions).await {
             Ok(steps) => steps,
@@ -359,7 +365,10 @@ impl<'e> Batch<'e> {
             settlement.status == Status::Processed,
             kept_state(prepared, &decisions),
         );
-        if let Some(key) = key.filter(|_| comparison.tie == Some(TieRule::Sequence)) {
+        // A late event may be the one that the tied events follow.
+        let is_late =
+            comparison.standing == Standing::Stale(Reason::OlderTime) && !comparison.precedes_reset;
+        if let Some(key) = key.filter(|_| is_late || comparison.tie == Some(TieRule::Sequence)) {
             let note = self.write_successors(conn, index, key).await?;
             settlement.message = settlement.message.or(note);
         }

@@ -29,6 +29,9 @@ pub(super) async fn chain(
         .into_iter()
         .partition(|event| moment(&event.position) == moment(at));
     tied.truncate(MAX_CHAIN);
+    if tied.len() < 2 {
+        return Ok(Vec::new());
+    }
     match source.tie {
         Tie::Arrival => tied.sort_by_key(|event| event.seq),
         Tie::Id => tied.sort_by(|one, other| one.position.event_id.cmp(&other.position.event_id)),
@@ -57,8 +60,7 @@ pub(super) async fn chain(
             let [previous, current] = [&change.previous, &change.current]
                 .map(|pointer| json.as_ref()?.get(pointer).ok()?);
             let progress = source.mapping.rules.progress.as_ref().zip(json.as_ref());
-            let stage =
-                progress.map_or(0, |(progress, json)| progress.stage(&key.entity_type, json));
+            let stage = progress.map(|(progress, json)| progress.stage(&key.entity_type, json));
             ChangedFields {
                 previous,
                 current,

@@ -58,6 +58,9 @@ pub(super) struct Decision<'a> {
     /// Whether it was left out because it needs a row that Sekali deleted.
     #[serde(skip)]
     lacks_row: bool,
+    /// Whether it is skipped whatever its rows' origins are, because the event is from before its entity's reset.
+    #[serde(skip)]
+    pub(super) is_discarded: bool,
 }
 
 impl<'a> Decision<'a> {
@@ -193,6 +196,7 @@ pub(super) fn decide<'p>(prepared: &'p Prepared, comparison: &Comparison) -> Vec
             Standing::Newer => (None, false),
         };
         let is_skipped = stale && effect.order() == EffectOrder::LatestWins;
+        let is_discarded = is_skipped && comparison.precedes_reset;
         // An event that is applied again is still the newest.
         let stale = stale && reason != Some(Reason::AlreadyApplied);
         Decision {
@@ -209,8 +213,8 @@ pub(super) fn decide<'p>(prepared: &'p Prepared, comparison: &Comparison) -> Vec
             columns: None,
             rows: None,
             statement_rows: None,
-            note: (is_skipped && comparison.precedes_reset)
-                .then(|| "the event is from before its entity was reset".to_owned()),
+            is_discarded,
+            note: is_discarded.then(|| "the event is from before its entity was reset".to_owned()),
             lacks_row: false,
         }
     };

@@ -3,15 +3,15 @@
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::{ClaimedEvent, EntityKey};
-use sekali_model::order::{Position, Standing, TieRule, is_regressed};
+use sekali_model::order::{Standing, TieRule, is_regressed};
 use sekali_model::reason::Reason;
 
 use super::prepare::Prepared;
 use super::tie::PositionedEvent;
 use crate::sources::source::gap_wait_ms;
 use crate::store::{
-    EntityState, Run, find_event, find_event_seq, is_any_waiting, missing_versions, read_runs,
-    waiting_since,
+    EntityState, EventSummary, find_event, find_event_seq, history, is_any_waiting,
+    missing_versions, read_attempts, waiting_since,
 };
 
 /// The gate's decision about an event.
@@ -57,12 +57,16 @@ pub(super) async fn gate(
     }
     if comparison.standing == Standing::Stale(Reason::AlreadyApplied) {
         // An event that changed no row has nothing to repeat, and its row may be there by now.
-        let last_run = read_runs(conn, event.seq).await?.pop();
-        if last_run.is_some_and(|run| run.reason == Some(Reason::Unchanged)) {
+        let mut attempts = read_attempts(conn, event.seq).await?;
+        attempts.retain(|attempt| attempt.was_newest);
+        if attempts
+            .last()
+            .is_some_and(|last| last.reason == Some(Reason::Unchanged))
+        {
             comparison.standing = Standing::Newer;
         }
-    } else if let Some((reset, last)) = last_reset.zip(state.position.as_ref())
-        && precedes_reset(conn, event, (key, last), reset).await?
+    } else if let Some(reset) = last_reset
+        && precedes_reset(conn, event, (key, state), reset).await?
     {
         (comparison.standing, comparison.precedes_reset) =
             (Standing::Stale(Reason::OlderTime), true);
@@ -82,30 +86,59 @@ pub(super) async fn gate(
     Ok(Gate::Open(comparison))
 }
 
-/// Returns whether an event belongs to what a reset has discarded, and the entity's `last` event does not.
+/// Returns whether an event belongs to what a reset has discarded.
 ///
-/// Say a sender is restored after version 9, and its new version 1 is ignored. After the reset, a replay applies version 1. Version 9
-/// must then lose, because it was applied before the reset, and so must a version 8 that had come late, because its time is earlier.
+/// Say a sender is restored after version 9, and its new version 1 is ignored. After the reset, a replay must apply version 1, and
+/// not version 9. Their times show that. Without times, version 9 loses once an event was applied that had not been before.
 async fn precedes_reset(
     conn: &mut Conn<'_>,
     event: &ClaimedEvent,
-    (key, last): (&EntityKey, &Position),
+    (key, state): (&EntityKey, &EntityState),
     reset_ms: i64,
 ) -> Result<bool> {
     if event.received_at > reset_ms {
         return Ok(false);
     }
-    let was_applied = |runs: Vec<Run>| {
-        runs.iter()
-            .any(|run| run.started_at <= reset_ms && !run.was_late())
+    let restored_after = last_before_restore(&history(conn, key).await?);
+    if restored_after
+        .zip(event.position.occurred_at)
+        .is_some_and(|(last, own)| own <= last)
+    {
+        return Ok(true);
+    }
+    let Some(last) = &state.position else {
+        return Ok(false);
     };
-    if !is_regressed(last, &event.position) && !was_applied(read_runs(conn, event.seq).await?) {
+    if !was_applied_by(conn, event.seq, reset_ms).await? {
         return Ok(false);
     }
     Ok(match find_event_seq(conn, key, &last.event_id).await? {
-        Some(seq) => !was_applied(read_runs(conn, seq).await?),
+        Some(seq) => !was_applied_by(conn, seq, reset_ms).await?,
         None => true,
     })
+}
+
+/// Returns the time of the highest version before the sender started over, if it has. `events` is in arrival order.
+fn last_before_restore(events: &[EventSummary]) -> Option<i64> {
+    let mut highest = &events.first()?.position;
+    for EventSummary { position, .. } in events {
+        if is_regressed(position, highest) {
+            return highest.occurred_at;
+        } else if position.version > highest.version {
+            highest = position;
+        }
+    }
+    None
+}
+
+/// Returns whether an event had been its entity's newest by a time. If a replay is the first that is known of it, its attempts are
+/// pruned, and it may have been.
+async fn was_applied_by(conn: &mut Conn<'_>, seq: i64, time_ms: i64) -> Result<bool> {
+    let attempts = read_attempts(conn, seq).await?;
+    Ok(attempts.first().is_some_and(|first| first.is_replay)
+        || attempts
+            .iter()
+            .any(|attempt| attempt.was_newest && attempt.started_at <= time_ms))
 }
 
 /// Overrides the comparison if the entity's last event has no time, because its position is then only a guess.

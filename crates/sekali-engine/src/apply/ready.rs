@@ -94,6 +94,7 @@ impl<'e, 'r, 's: 'e> Readying<'e, 'r, 's> {
             let effect = &self.prepared.source.effects[*index];
             let id = target.rows().next();
             match (plan, target) {
+                _ if decision.is_discarded => {}
                 (Ok(Plan::Row(row)), _) => self.row(conn, effect, row, id, decision).await?,
                 (Ok(Plan::List(list)), Target::List(target)) => {
                     self.list(conn, effect, list, target, decision).await?

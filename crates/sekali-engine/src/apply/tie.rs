@@ -19,7 +19,7 @@ use sekali_verify::{Sequence, ValueSource};
 use super::chain::chain;
 use super::prepare::Prepared;
 use crate::sources::source::Source;
-use crate::store::{EventSummary, find_event, find_event_seq};
+use crate::store::{EventSummary, find_event, find_event_seq, read_attempts};
 
 /// An event that is to be compared with its entity's position.
 pub struct PositionedEvent<'p> {
@@ -118,9 +118,15 @@ impl<'p> PositionedEvent<'p> {
             }
             Some(Sequence::Follows(_)) => {
                 let chain = chain(conn, self.source, self.key, self.position).await?;
-                let [event, last] = [&self.position.event_id, last]
+                let [own, theirs] = [&self.position.event_id, last]
                     .map(|id| chain.iter().position(|event| event.position.event_id == id));
-                event.zip(last).map(|(event, last)| event.cmp(&last))
+                match own.zip(theirs) {
+                    Some((own, theirs)) => Some(own.cmp(&theirs)),
+                    None => self
+                        .has_lost_to_erased(conn, last)
+                        .await?
+                        .then_some(Ordering::Less),
+                }
             }
         };
         let (ordering, reason, rule) = match (by_sequence, self.source.tie) {
@@ -142,6 +148,23 @@ impl<'p> PositionedEvent<'p> {
         Ok(match ordering {
             Ordering::Greater => (Standing::Newer, rule),
             _ => (Standing::Stale(reason), rule),
+        })
+    }
+
+    /// Returns whether the sequence has put the event behind before, and the body that showed it may be gone.
+    async fn has_lost_to_erased(&self, conn: &mut Conn<'_>, last: &str) -> Result<bool> {
+        let attempts = read_attempts(conn, self.seq).await?;
+        if attempts
+            .iter()
+            .all(|attempt| attempt.reason != Some(Reason::EarlierInSequence))
+        {
+            return Ok(false);
+        }
+        Ok(match find_event_seq(conn, self.key, last).await? {
+            Some(seq) => find_event(conn, seq)
+                .await?
+                .is_none_or(|event| event.body.is_none()),
+            None => true,
         })
     }
 

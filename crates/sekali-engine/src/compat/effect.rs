@@ -212,6 +212,7 @@ fn definition(settings: EffectSettings) -> Result<EffectDefinition, String> {
             missing: column.missing,
             insert_only: false,
             if_null: None,
+            unix_time: None,
         }),
         parameters: map_values(settings.parameters, |parameter| ParameterDefinition {
             value: value(parameter.column),
@@ -294,6 +295,7 @@ impl<'de> Deserialize<'de> for ColumnSettings {
             missing,
             insert_only: false,
             if_null: None,
+            unix_time: None,
         } = Deserialize::deserialize(deserializer)?
         else {
             return Err(too_new());

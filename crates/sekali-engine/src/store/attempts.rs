@@ -4,6 +4,7 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_model::reason::{Reason, Status};
+use serde::Deserialize;
 
 /// One try at applying an event.
 #[derive(Clone, Debug)]
@@ -67,39 +68,40 @@ pub(super) fn record(attempts: &[Attempt]) -> BulkWrite<'_> {
     BulkWrite::insert(&ATTEMPTS, rows)
 }
 
-/// An attempt in which an event's effects ran.
-pub(crate) struct Run {
+/// A finished attempt, as far as a later one of the same event cares.
+pub struct PastAttempt {
     /// When it started, in milliseconds UTC.
-    pub(crate) started_at: i64,
+    pub started_at: i64,
+    /// Whether the event was applied as its entity's newest.
+    pub was_newest: bool,
+    /// Whether it is an operator's replay instead of an attempt.
+    pub(crate) is_replay: bool,
     pub(crate) reason: Option<Reason>,
 }
 
-impl Run {
-    /// Returns whether the entity was ahead of the event, so that only effects without an order ran.
-    pub(crate) fn was_late(&self) -> bool {
-        matches!(
-            self.reason,
-            Some(
-                Reason::OlderVersion
-                    | Reason::EqualVersion
-                    | Reason::VersionRegressed
-                    | Reason::OlderTime
-            )
-        )
+/// Reads an event's attempts and replays, oldest first.
+pub async fn read_attempts(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<PastAttempt>> {
+    const ALL: &str = "select started_at, attempt, status, reason, decisions from webhook_attempts \
+        where inbox_seq = ? and (attempt > 0 or reason = 'replayed') order by id";
+    #[derive(Deserialize)]
+    struct Decision {
+        #[serde(default)]
+        stale: bool,
     }
-}
-
-/// Reads the attempts in which an event's effects ran, oldest first.
-pub(crate) async fn read_runs(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<Run>> {
-    const RUNS: &str = "select started_at, reason from webhook_attempts where inbox_seq = ? and attempt > 0 and status = 'processed' order by id";
     let values = [seq.into()];
-    let runs = conn.query(RUNS, &values, |row| {
-        Ok(Run {
+    let attempts = conn.query(ALL, &values, |row| {
+        let decisions: Vec<Decision> =
+            serde_json::from_str(&row.get::<String>("decisions")?).unwrap_or_default();
+        let is_replay = row.get::<i64>("attempt")? == 0;
+        let has_run = !is_replay && row.get::<Option<Status>>("status")? == Some(Status::Processed);
+        Ok(PastAttempt {
             started_at: row.get("started_at")?,
+            was_newest: has_run && decisions.iter().all(|decision| !decision.stale),
+            is_replay,
             reason: row.get("reason")?,
         })
     });
-    runs.await.step("read the attempts of an event")
+    attempts.await.step("read the attempts of an event")
 }
 
 /// Reads when an event started its current wait for a row, in milliseconds UTC. Only the start of a wait has an attempt

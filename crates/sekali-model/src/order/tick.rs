@@ -78,8 +78,8 @@ pub struct ChangedFields<'j> {
     pub previous: Option<&'j Json<'j>>,
     /// The current values of all fields.
     pub current: Option<&'j Json<'j>>,
-    /// How far its entity has come among states that it passes in one direction only. It is 0 before the first of them.
-    pub stage: usize,
+    /// How far its entity has come among states that it passes in one direction only. It is `None` if that is unknown.
+    pub stage: Option<usize>,
 }
 
 impl ChangedFields<'_> {
@@ -121,7 +121,8 @@ pub fn link(events: &[ChangedFields<'_>], base: Option<ChangedFields<'_>>) -> Op
     // With symmetric scores, every order is as good as its reverse. For two events, that says nothing. For more, the
     // links still show which events are neighbours, and the input decides the direction.
     let shows_neighbours = events.len() > 2 && total >= LINK_SCORE;
-    let has_stages = events.iter().any(|event| event.stage != events[0].stage);
+    let stages = || events.iter().filter_map(|event| event.stage);
+    let has_stages = stages().min() != stages().max();
     (!scores.are_symmetric() || shows_neighbours || has_stages).then_some(order)
 }
 
@@ -130,7 +131,7 @@ struct Scores {
     /// Indexed by the predecessor, then by the event. The base is the last predecessor.
     after: Vec<Vec<u8>>,
     /// The stage of each event.
-    stages: Vec<usize>,
+    stages: Vec<Option<usize>>,
     /// The number of events, which is also the index of the base.
     len: usize,
 }
@@ -175,10 +176,10 @@ impl Scores {
         let mut best = vec![vec![Continuation::default(); self.len + 1]; all + 1];
         for left in 1..=all {
             let events = || (0..self.len).filter(|event| left & (1 << event) != 0);
-            let lowest = events().map(|event| self.stages[event]).min();
+            let lowest = events().filter_map(|event| self.stages[event]).min();
             for (before, scores) in self.after.iter().enumerate() {
                 best[left][before] = events()
-                    .filter(|next| Some(self.stages[*next]) == lowest)
+                    .filter(|next| self.stages[*next] <= lowest)
                     .map(|next| Continuation {
                         total: scores[next] + best[without(left, next)][next].total,
                         first: Reverse(next),
@@ -280,7 +281,7 @@ mod tests {
         let changed = |previous, current| ChangedFields {
             previous,
             current: Some(current),
-            stage: 0,
+            stage: None,
         };
         let base = base.map(|text| changed(None, read(text)));
         link(&[changed(one, one_now), changed(other, other_now)], base)
@@ -303,7 +304,7 @@ mod tests {
             .iter()
             .map(|[previous, current]| ChangedFields {
                 previous: Some(previous),
-                stage: 0,
+                stage: None,
                 current: Some(current),
             })
             .collect();
@@ -312,7 +313,7 @@ mod tests {
             .as_ref()
             .map(|text| Json::parse(text.as_bytes()).unwrap());
         let base = base.as_ref().map(|json| ChangedFields {
-            stage: 0,
+            stage: None,
             previous: None,
             current: Some(json),
         });

@@ -116,7 +116,7 @@ impl Pass<'_> {
         if self.build.job.mode == Mode::InPlace {
             self.record_lists(conn, &events).await?;
         }
-        self.built.entities += u64::from(events.exists);
+        self.built.entities += u64::from(!events.events.is_empty() || events.has_unmatched);
         self.built.incomplete += u64::from(!is_complete);
         Ok(())
     }

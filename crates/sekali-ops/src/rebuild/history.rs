@@ -1,6 +1,6 @@
 //! The stored events that one transaction of a rebuild has read, and their order.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use sekali_db::error::Result;
@@ -13,7 +13,7 @@ use sekali_model::order::shared::Origin;
 use sekali_model::reason::Status;
 
 use super::Job;
-use super::sort::{is_applied, sort};
+use super::sort::{is_applied, revive, sort};
 
 /// A stored event that a rebuild takes into account.
 #[derive(Clone)]
@@ -33,8 +33,6 @@ pub(super) struct EntityEvents {
     pub(super) events: Vec<Known>,
     /// Whether one of them wrote the table and no longer matches any of its effects.
     pub(super) has_unmatched: bool,
-    /// Whether the entity has any event at all.
-    pub(super) exists: bool,
 }
 
 /// Where an event stands among those that were stored under one entity.
@@ -90,13 +88,18 @@ impl<'j> History<'j> {
         }
         let mut found = EntityEvents::default();
         if let Some(source) = self.job.sources.get(&key.source) {
-            let (state, all) = (read_entity(conn, key).await?, history(conn, key).await?);
+            let (state, mut all) = (read_entity(conn, key).await?, history(conn, key).await?);
             let reset_at = all
                 .iter()
                 .rev()
                 .find(|event| event.precedes_reset)
                 .map(|event| event.seq);
-            found.exists = !all.is_empty() || state.position.is_some();
+            revive(conn, &state, &mut all).await?;
+            let discarded = all
+                .iter()
+                .rposition(|event| event.precedes_reset)
+                .map_or(&[][..], |last| &all[..=last]);
+            let discarded: HashSet<i64> = discarded.iter().map(|event| event.seq).collect();
             let sorted = sort(conn, source, key, all, state.position.as_ref()).await?;
             let last = state.position.as_ref().map(|last| {
                 sorted
@@ -106,7 +109,7 @@ impl<'j> History<'j> {
             for (place, event) in sorted.iter().enumerate() {
                 let follows_position =
                     last.is_none_or(|last| last.is_some_and(|last| place > last));
-                let reset_at = reset_at.filter(|reset| event.seq <= *reset);
+                let reset_at = reset_at.filter(|_| discarded.contains(&event.seq));
                 self.ranks.insert(
                     event.seq,
                     Rank {

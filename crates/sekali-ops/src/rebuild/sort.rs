@@ -4,7 +4,7 @@ use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_engine::apply::stored::PositionedEvent;
 use sekali_engine::sources::source::Source;
-use sekali_engine::store::EventSummary;
+use sekali_engine::store::{EntityState, EventSummary, read_attempts};
 use sekali_model::event::EntityKey;
 use sekali_model::order::{Position, Standing};
 use sekali_model::reason::{Reason, Status};
@@ -22,7 +22,48 @@ pub(super) fn is_applied(status: Option<Status>) -> bool {
     )
 }
 
-/// Sorts events from oldest to newest. `events` is in arrival order, and `last` is the entity's position.
+/// Moves the events that arrived before the entity's last reset, and were applied after it, behind those that it discarded.
+pub(super) async fn revive(
+    conn: &mut Conn<'_>,
+    state: &EntityState,
+    events: &mut Vec<EventSummary>,
+) -> Result<()> {
+    let origins = state.origins();
+    let Some((reset_ms, last)) = origins
+        .epoch
+        .zip(events.iter().rposition(|event| event.precedes_reset))
+    else {
+        return Ok(());
+    };
+    let (later, mut revived) = (events.split_off(last + 1), Vec::new());
+    for event in std::mem::take(events) {
+        // A reset clears the origins, and they outlive the attempts.
+        let is_origin = origins
+            .events()
+            .iter()
+            .any(|origin| origin.event_id == event.position.event_id);
+        let attempts = read_attempts(conn, event.seq).await?;
+        if is_origin
+            || attempts
+                .iter()
+                .any(|attempt| attempt.was_newest && attempt.started_at > reset_ms)
+        {
+            revived.push(EventSummary {
+                precedes_reset: false,
+                ..event
+            });
+        } else {
+            events.push(event);
+        }
+    }
+    if let Some(discarded) = events.last_mut() {
+        discarded.precedes_reset = true;
+    }
+    events.extend(revived.into_iter().chain(later));
+    Ok(())
+}
+
+/// Sorts events from oldest to newest. `events` is in arrival order, apart from what [`revive`] has moved, and `last` is the entity's position.
 ///
 /// This is an insertion sort because it reuses the workers' comparison. That comparison may query the database, and it
 /// prefers the earlier of two events with the same version.

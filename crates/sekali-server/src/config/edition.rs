@@ -108,6 +108,7 @@ fn effect_changes(source: &Source) -> Vec<String> {
     };
     if source.effects.iter().any(writes) {
         changes.push("an upsert or update that violates a unique index waits before it becomes a dead letter; no key keeps today's behaviour".to_owned());
+        changes.push("on SQLite, a datetime column gets a Unix time as text; unix_time = \"number\" on the column keeps the number".to_owned());
     }
     for effect in source
         .effects

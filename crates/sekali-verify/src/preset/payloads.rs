@@ -122,6 +122,10 @@ pub struct PayloadObject {
     pub ended: Vec<String>,
     /// Maps alternative column names to fields.
     pub aliases: BTreeMap<String, String>,
+    /// The numbers that only some of these objects have, as a metered item has no quantity.
+    pub occasional: Vec<String>,
+    /// Maps the name of a boolean column that no field fills to a jq filter that computes it.
+    pub flags: BTreeMap<String, String>,
     /// Maps a field to its name in older versions of the API, which endpoints may be pinned to.
     pub formerly: BTreeMap<String, String>,
     /// Maps a field that keeps its first value to the one that follows edits and refunds.
@@ -205,7 +209,8 @@ mod tests {
                     .formerly
                     .keys()
                     .chain(object.current.keys())
-                    .chain(object.current.values());
+                    .chain(object.current.values())
+                    .chain(&object.occasional);
                 for named in object.aliases.values().chain([&object.id]).chain(others) {
                     assert_eq!(
                         object.fields().filter(|(field, _)| field == named).count(),

@@ -50,7 +50,11 @@ async fn the_later_subscription_change_wins_in_either_arrival_order() {
         let before = stripe("0", "updated", "active", Some("incomplete"), AT - 60);
         let fails = stripe(first, "updated", "past_due", Some("active"), AT);
         let works = stripe(second, "updated", "active", Some("past_due"), AT);
-        for bodies in [[&before, &fails, &works], [&before, &works, &fails]] {
+        for bodies in [
+            [&before, &fails, &works],
+            [&before, &works, &fails],
+            [&works, &fails, &before],
+        ] {
             let rig = Rig::start(&subscriptions("")).await;
             assert_eq!(end(&rig, &bodies).await, "active", "{bodies:?}");
             let last = rig.story(&format!("evt_{second}")).await;
@@ -80,6 +84,31 @@ async fn an_invoice_that_is_finalized_and_paid_in_one_second_ends_paid() {
         }
     }
     assert_eq!(rig.column("select distinct title from docs").await, "paid");
+}
+
+#[tokio::test]
+async fn an_erased_event_keeps_the_tie_that_it_has_won() {
+    for order in [["open", "paid"], ["paid", "open"]] {
+        let rig = Rig::start(&subscriptions("")).await;
+        let [first, second] = order.map(|status| {
+            stripe(status, "sent", status, None, AT).replace("subscription", "invoice")
+        });
+        end(&rig, &[&first, &second]).await;
+        let seq = rig.event("evt_paid").await.seq;
+        rig.engine
+            .store()
+            .write(sekali::store::Erase { seq })
+            .await
+            .unwrap();
+        rig.redrive(vec![rig.event("evt_open").await.seq], true)
+            .await;
+        rig.drain().await;
+        assert_eq!(
+            rig.column("select title from docs").await,
+            "paid",
+            "{order:?}"
+        );
+    }
 }
 
 #[tokio::test]

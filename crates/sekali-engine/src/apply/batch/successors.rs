@@ -3,6 +3,7 @@
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::EntityKey;
+use sekali_model::order::Standing;
 use sekali_model::reason::Status;
 
 use super::Batch;
@@ -84,7 +85,7 @@ impl Batch<'_> {
         let mut decisions = decide(later, &Comparison::NEWER);
         let entity = Some((key, self.ledger.entities[key].origins()));
         let mut order =
-            EventOrder::begin(conn, &self.ledger, later, entity, Comparison::NEWER).await?;
+            EventOrder::begin(conn, &self.ledger, later, entity, Standing::Newer).await?;
         let steps = match Readying::new(later, &mut order, &mut self.ledger, true)
             .all(conn, &targets[0], &mut decisions)
             .await

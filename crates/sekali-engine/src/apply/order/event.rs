@@ -17,7 +17,6 @@ use sekali_model::order::{EffectOrder, Standing};
 use super::ledger::Ledger;
 use super::rivals::{Rivals, Verdicts, origin_of};
 use super::targets::ListId;
-use crate::apply::gate::Comparison;
 use crate::apply::prepare::Prepared;
 use crate::apply::tie::PositionedEvent;
 use crate::sources::effect::{OrderedTable, RowId, TableWrite};
@@ -25,7 +24,7 @@ use crate::sources::effect::{OrderedTable, RowId, TableWrite};
 /// One event's pending changes to the order of its entity, rows and lists.
 pub(in crate::apply) struct EventOrder<'e> {
     prepared: &'e Prepared,
-    comparison: Comparison,
+    standing: Standing,
     entity: Option<EntityOrder<'e>>,
     /// Created when the event first meets a shared row.
     rivals: Option<Rivals<'e>>,
@@ -105,20 +104,20 @@ impl Judged<'_> {
 }
 
 impl<'e> EventOrder<'e> {
-    /// Compares the event with the origins that its entity has. `comparison` is the gate's result for the entity's last event.
+    /// Compares the event with the origins that its entity has. `standing` is the gate's result for the entity's last event.
     pub(in crate::apply) async fn begin(
         conn: &mut Conn<'_>,
         ledger: &Ledger<'_>,
         prepared: &'e Prepared,
         known: Option<(&'e EntityKey, Origins)>,
-        comparison: Comparison,
+        standing: Standing,
     ) -> Result<Self> {
-        let (standing, mut entity) = (comparison.standing, None);
+        let mut entity = None;
         if let Some((key, mut origins)) = known {
             let (state, positioned) = (&ledger.entities[key], PositionedEvent::of(prepared, key));
             // An event that is newer than the entity's last one is newer than all origins.
             let mut is_newer = vec![standing == Standing::Newer; origins.events().len()];
-            if standing != Standing::Newer && !comparison.precedes_reset {
+            if standing != Standing::Newer {
                 // The first origin is the last event, which the gate has compared already.
                 for (is_newer, other) in is_newer.iter_mut().zip(origins.events()).skip(1) {
                     *is_newer = positioned.compare(conn, Some(other)).await?.0 == Standing::Newer;
@@ -135,7 +134,7 @@ impl<'e> EventOrder<'e> {
         }
         Ok(Self {
             prepared,
-            comparison,
+            standing,
             entity,
             rivals: None,
             rows: HashMap::default(),
@@ -160,7 +159,7 @@ impl<'e> EventOrder<'e> {
             Rivals::new(
                 self.prepared,
                 own,
-                self.comparison,
+                self.standing,
                 earlier.first().map(|last| last.event_id.clone()),
             )
         })
@@ -298,10 +297,7 @@ impl<'e> EventOrder<'e> {
     pub(in crate::apply) fn note_presence(&mut self, judged: &Judged<'e>) {
         let decides = match &judged.of_entity {
             Some((_, extent)) => extent.decides_presence,
-            None => {
-                self.comparison.standing == Standing::Newer
-                    && judged.extent.change != RowChange::Update
-            }
+            None => self.standing == Standing::Newer && judged.extent.change != RowChange::Update,
         };
         if let Some(entity) = self.entity.as_mut().filter(|_| decides) {
             *entity.is_deleted.get_or_insert(false) |= judged.extent.change == RowChange::Delete;
@@ -463,7 +459,7 @@ impl<'e> EventOrder<'e> {
         if let Some(reached) = machine_state {
             state.machine_state = Some(reached.to_owned());
         }
-        if self.comparison.standing == Standing::Newer {
+        if self.standing == Standing::Newer {
             state.position = entity.origins.events().last().cloned();
             state.reset_at = None;
         }

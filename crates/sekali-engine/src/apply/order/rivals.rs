@@ -6,8 +6,6 @@
 //! | is about another entity                | it has the later time                       |
 //! | was applied before its entity's reset  | always                                      |
 //! | any, if the effect has `order = "none"` | it was admitted later, or an operator sent it again |
-//!
-//! An event that is replayed from before its own entity's reset overwrites nothing.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +17,6 @@ use sekali_model::order::shared::{Origin, SharedRow};
 use sekali_model::order::{EffectOrder, Position, Standing};
 
 use super::ledger::Ledger;
-use crate::apply::gate::Comparison;
 use crate::apply::prepare::Prepared;
 use crate::apply::tie::PositionedEvent;
 use crate::store::origins::was_requeued;
@@ -53,10 +50,8 @@ pub(super) struct Rivals<'e> {
     prepared: &'e Prepared,
     /// The event as an origin.
     pub(super) own: Arc<Origin>,
-    /// The gate's result.
-    comparison: Comparison,
-    /// The id of the entity's last event, which that result is about.
-    last: Option<String>,
+    /// The gate's result, and the id of the entity's last event, which that result is about.
+    standing: (Standing, Option<String>),
     /// The results that took a query.
     known: HashMap<Origin, bool>,
     is_requeued: Option<bool>,
@@ -80,14 +75,13 @@ impl<'e> Rivals<'e> {
     pub(super) fn new(
         prepared: &'e Prepared,
         own: Origin,
-        comparison: Comparison,
+        standing: Standing,
         last: Option<String>,
     ) -> Self {
         Self {
             prepared,
             own: Arc::new(own),
-            comparison,
-            last,
+            standing: (standing, last),
             known: HashMap::new(),
             is_requeued: None,
         }
@@ -128,15 +122,11 @@ impl<'e> Rivals<'e> {
     ) -> Result<bool> {
         if order == EffectOrder::None {
             return Ok(self.own.seq >= other.seq || self.is_requeued(conn).await?);
-        } else if self.comparison.precedes_reset {
-            return Ok(false);
         }
         let is_same_entity = self.own.has_entity_of(other);
-        if is_same_entity
-            && (self.comparison.standing == Standing::Newer || self.own.epoch > other.epoch)
-        {
+        if is_same_entity && (self.standing.0 == Standing::Newer || self.own.epoch > other.epoch) {
             return Ok(true);
-        } else if is_same_entity && self.last.as_ref() == Some(&other.position.event_id) {
+        } else if is_same_entity && self.standing.1.as_ref() == Some(&other.position.event_id) {
             return Ok(false);
         }
         let is_by_position = is_same_entity || self.is_renamed(other);

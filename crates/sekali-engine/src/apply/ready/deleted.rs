@@ -2,7 +2,7 @@
 //!
 //! The table is searched first. If the application has created the row again, the lookup finds it.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
 use sekali_db::error::{Error, StepContext as _};
 use sekali_db::{Cell, Conn, RowFinder};
@@ -13,7 +13,7 @@ use super::{NotReady, Readying, Result};
 use crate::apply::lookups::{Found, Unresolved, unresolved};
 use crate::apply::order::EventRef;
 use crate::apply::writes::refused;
-use crate::sources::effect::{Effect, PlannedList, RowId, WrittenTable};
+use crate::sources::effect::{Effect, PlannedList, RowId};
 
 const STEP: &str = "look for deleted rows";
 
@@ -37,89 +37,102 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         id: &RowId,
         one: &Unresolved,
     ) -> Result<bool> {
-        if !self.tables.may_be_orphaned(&id.shape.table)
-            || !self.has_deleted_ancestor(conn, id).await?
-        {
-            return Ok(false);
-        }
-        // Another worker may have created it since it was looked for.
-        let found = Found::of(conn, vec![one], self.prepared.source.time_offset()).await;
-        Ok(found
-            .map_err(|error| failed(effect, error))?
-            .is_ok_and(|found| found.get(one).is_none()))
+        Ok(self.tables.may_be_orphaned(&id.shape.table)
+            && self.has_lost_an_ancestor(conn, effect, id).await?
+            // Another worker may have created it since it was looked for.
+            && self.is_absent(conn, effect, one).await?)
     }
 
-    /// Returns whether Sekali wrote a row, and has ever deleted one that it looks up, directly or not.
-    async fn has_deleted_ancestor(&mut self, conn: &mut Conn<'_>, id: &RowId) -> Result<bool> {
-        let (mut seen, mut next) = (HashSet::from([id.clone()]), vec![id.clone()]);
-        while let Some(ancestor) = next.pop() {
-            let row = self.ledger.peek(conn, &ancestor).await?;
-            let is_deleted = row.origins.wiped_by().is_some()
-                || row.child.has_left
-                || self.touched.get(&ancestor) == Some(&false);
-            if is_deleted && ancestor != *id {
-                return Ok(true);
-            }
-            match self.rows_looked_up(conn, &ancestor, &row).await? {
-                Some(parents) => next.extend(
-                    parents
-                        .into_iter()
-                        .filter(|parent| seen.insert(parent.clone())),
-                ),
+    /// Returns whether Sekali wrote a row, and one that it looks up, directly or not, is absent or has ever been deleted.
+    async fn has_lost_an_ancestor(
+        &mut self,
+        conn: &mut Conn<'_>,
+        effect: &Effect,
+        id: &RowId,
+    ) -> Result<bool> {
+        let (row, offset) = (
+            self.ledger.peek(conn, id).await?,
+            self.prepared.source.time_offset(),
+        );
+        let (mut seen, mut next) = (HashSet::from([id.clone()]), vec![(id.clone(), row)]);
+        while let Some((child, row)) = next.pop() {
+            let Some(lookups) = self.lookups_of(conn, &child, &row).await? else {
                 // No replay can bring back the row of an event that is pruned or erased.
-                None => return Ok(true),
+                return Ok(true);
+            };
+            for one in &lookups {
+                let id = one
+                    .lookup
+                    .identify(conn, &one.value, offset)
+                    .await
+                    .step(STEP)?;
+                if !seen.insert(id.clone()) {
+                    continue;
+                }
+                let parent = self.ledger.peek(conn, &id).await?;
+                let was_deleted =
+                    parent.origins.wiped_by().is_some() || self.touched.get(&id) == Some(&false);
+                if was_deleted || self.is_absent(conn, effect, one).await? {
+                    return Ok(true);
+                }
+                next.push((id, parent));
             }
         }
         Ok(false)
     }
 
-    /// Lists the rows that a row's values look up. Returns `None` if an event that gave such a value is no longer stored.
-    async fn rows_looked_up(
+    /// Lists what a row's newest upsert and its current values look up. Returns `None` if one of those events no longer says.
+    async fn lookups_of(
         &mut self,
         conn: &mut Conn<'_>,
         id: &RowId,
         row: &SharedRow,
-    ) -> Result<Option<Vec<RowId>>> {
-        let effects = self
-            .tables
-            .get(&id.shape.table)
-            .into_iter()
-            .flat_map(WrittenTable::rows);
-        let columns: BTreeSet<&str> = effects
-            .flat_map(|effect| effect.names().filter(|name| effect.lookup(name).is_some()))
-            .collect();
-        let mut parents = Vec::new();
-        for name in columns {
-            // A key has no origin of its own.
-            let Some(origin) = row
-                .origins
-                .of_column(name)
-                .filter(|origin| Some(*origin) != row.origins.wiped_by())
-                .or(row.origins.presence.as_ref())
-            else {
-                continue;
-            };
-            let Some(past) = self
-                .past
-                .find(conn, self.ledger.sources, &EventRef::of(origin))
-                .await?
-            else {
-                return Ok(None);
-            };
-            let value = past
-                .value(id, name)
-                .and_then(|(effect, cell)| Unresolved::of(0, effect.lookup(name), &cell));
-            if let Some(one) = value {
-                let offset = self.prepared.source.time_offset();
-                parents.push(
-                    one.lookup
-                        .identify(conn, &one.value, offset)
-                        .await
-                        .step(STEP)?,
+    ) -> Result<Option<Vec<Unresolved>>> {
+        let (Some(table), Some(presence)) =
+            (self.tables.get(&id.shape.table), &row.origins.presence)
+        else {
+            return Ok(Some(Vec::new()));
+        };
+        let mut origins = HashSet::new();
+        for effect in table.rows() {
+            for name in effect.names().filter(|name| effect.lookup(name).is_some()) {
+                origins.extend(
+                    [Some(presence), row.origins.of_column(name)]
+                        .into_iter()
+                        .flatten()
+                        .map(|origin| EventRef::of(origin)),
                 );
             }
         }
-        Ok(Some(parents))
+        let mut lookups = Vec::new();
+        for origin in &origins {
+            let past = self.past.find(conn, self.ledger.sources, origin).await?;
+            let Some(writes) = past
+                .as_ref()
+                .map(|past| past.writes(id))
+                .filter(|writes| !writes.is_empty())
+            else {
+                return Ok(None);
+            };
+            lookups.extend(
+                writes
+                    .iter()
+                    .flat_map(|(effect, cells)| unresolved(&effect.lookups, cells)),
+            );
+        }
+        Ok(Some(lookups))
+    }
+
+    async fn is_absent(
+        &self,
+        conn: &mut Conn<'_>,
+        effect: &Effect,
+        one: &Unresolved,
+    ) -> Result<bool> {
+        let found = Found::of(conn, vec![one], self.prepared.source.time_offset()).await;
+        Ok(found
+            .map_err(|error| failed(effect, error))?
+            .is_ok_and(|found| found.get(one).is_none()))
     }
 
     /// Returns those of the values whose row is gone.

@@ -67,6 +67,18 @@ pub struct ColumnDefinition {
     pub insert_only: bool,
     /// The text that it gets in place of null.
     pub if_null: Option<String>,
+    /// What a Unix time becomes in a column of times on SQLite. The default depends on the edition.
+    pub unix_time: Option<UnixTime>,
+}
+
+/// How a Unix time is stored in a column of times on SQLite, which has no type for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UnixTime {
+    /// As `2026-01-02 03:04:05`, in UTC.
+    Text,
+    /// As it was sent.
+    Number,
 }
 
 impl From<ValueDefinition> for ColumnDefinition {
@@ -76,6 +88,7 @@ impl From<ValueDefinition> for ColumnDefinition {
             missing: None,
             insert_only: false,
             if_null: None,
+            unix_time: None,
         }
     }
 }
@@ -111,6 +124,7 @@ struct Written {
     #[serde(default)]
     insert_only: bool,
     if_null: Option<String>,
+    unix_time: Option<UnixTime>,
     #[serde(rename = "type")]
     kind: Option<ParameterKind>,
 }
@@ -156,6 +170,7 @@ impl Written {
             missing: self.missing,
             insert_only: self.insert_only,
             if_null: self.if_null.clone(),
+            unix_time: self.unix_time,
             value: self.into_value()?,
         })
     }
@@ -166,6 +181,7 @@ impl Written {
             .map(|_| "missing")
             .or(self.insert_only.then_some("insert_only"))
             .or(self.if_null.as_ref().map(|_| "if_null"))
+            .or(self.unix_time.map(|_| "unix_time"))
     }
 }
 

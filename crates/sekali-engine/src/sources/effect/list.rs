@@ -131,7 +131,7 @@ impl ListEffect {
         let mut parts = vec![parent.shape.columns.clone()];
         parts.extend(literals.map(|value| value.from.to_string()));
         let name = |path: Option<&str>| {
-            digest(parts.iter().map(|part| Some(&**part)).chain([path]))[..12].to_owned()
+            digest(parts.iter().map(|part| Some(&**part)).chain(path.map(Some)))[..12].to_owned()
         };
         Ok(Self {
             short_name: name(None),

@@ -11,6 +11,7 @@ use sekali_model::order::row::RowChange;
 use sekali_verify::Payloads;
 use serde::Deserialize;
 
+use super::column::UnixTime;
 use super::key::{RowKey, RowLookup, lookup_checks};
 use super::value::{Reader, read_all};
 use super::{ColumnDefinition, Missing, ValueDefinition, ValuePath, check_name, samples};
@@ -165,6 +166,11 @@ impl RowEffect {
                 version,
                 optional: names(others, |column| column.value.optional),
                 insert_only: names(others, |column| column.insert_only),
+                spelled_times: if edition >= Edition::Second {
+                    names(others, |column| column.unix_time != Some(UnixTime::Number))
+                } else {
+                    names(others, |column| column.unix_time == Some(UnixTime::Text))
+                },
             },
         );
         let key = identifying()

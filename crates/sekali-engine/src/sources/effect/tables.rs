@@ -270,6 +270,10 @@ fn widened(row: &RowEffect, mapped: &BTreeSet<&str>, all: &[&Arc<RowEffect>]) ->
             .iter()
             .flat_map(|row| row.write.columns().optional.clone())
             .collect(),
+        spelled_times: all
+            .iter()
+            .flat_map(|row| row.write.columns().spelled_times.clone())
+            .collect(),
         others,
         ..base.clone()
     };

@@ -25,8 +25,12 @@ pub(super) struct MappedColumn {
     pub(super) lookup: Option<Lookup>,
     /// The value source of its currency, if minor units go into a column with decimals.
     pub(super) minor_units: Option<String>,
-    /// Whether it is required text, which gets empty text in place of null, as Django's `blank=True` does.
-    pub(super) is_blank_if_null: bool,
+    /// What a required column gets in place of null. For text that is empty, as with Django's `blank=True`.
+    pub(super) if_null: Option<&'static str>,
+    /// Whether an event that lacks the field says that the object has no such value.
+    pub(super) is_occasional: bool,
+    /// Whether `from` is a jq filter.
+    pub(super) is_computed: bool,
 }
 
 /// How the provider's id of another object becomes the key of its row.
@@ -67,7 +71,9 @@ impl MappedColumn {
             current: None,
             lookup: None,
             minor_units: None,
-            is_blank_if_null: false,
+            if_null: None,
+            is_occasional: false,
+            is_computed: false,
         }
     }
 }
@@ -301,6 +307,16 @@ impl Matcher<'_> {
         {
             return mapped;
         }
+        let is_flag = matches!(
+            column.column_type,
+            ColumnType::Boolean | ColumnType::Flag(_)
+        );
+        if let Some(filter) = self.object.flags.get(&column.name).filter(|_| is_flag) {
+            return Ok(MappedColumn {
+                is_computed: true,
+                ..MappedColumn::new(&column.name, filter)
+            });
+        }
         let (strength, field) = self.field(column).ok_or("no such field is known")?;
         check_name(&column.name).map_err(|_| "its name is not allowed in an effect")?;
         if !fits(field, column) {
@@ -321,14 +337,20 @@ impl Matcher<'_> {
             .unique
             .iter()
             .any(|index| index.columns.contains(&column.name));
-        let is_blank_if_null = !is_unique && self.starting_value(column) == Some("literal:");
+        let is_occasional = self.object.occasional.contains(&field.name);
+        let if_null = match self.starting_value(column).filter(|_| !is_unique) {
+            Some("literal:") => Some(""),
+            Some("literal:0") if is_occasional => Some("0"),
+            _ => None,
+        };
         Ok(MappedColumn {
             minor_units: self
                 .object
                 .currency_of(field)
                 .filter(|_| column.has_decimals())
                 .cloned(),
-            is_blank_if_null,
+            if_null,
+            is_occasional,
             ..self.plain(column, field)
         })
     }

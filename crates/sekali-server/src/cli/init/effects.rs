@@ -105,18 +105,23 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
         .minor_units
         .as_ref()
         .map(|currency| format!("minor_units = {}", quoted(currency)));
+    let if_null = mapped
+        .if_null
+        .map(|text| format!("if_null = {}", quoted(text)));
     let keys: Vec<&str> = lookup
         .as_deref()
         .into_iter()
         .chain(units.as_deref())
         .chain((!more.is_empty()).then_some(more))
-        .chain(mapped.is_blank_if_null.then_some("if_null = \"\""))
+        .chain(if_null.as_deref())
         .collect();
     let from = match &mapped.formerly {
         Some(former) => list(&[mapped.from.clone(), former.clone()]),
         None => quoted(&mapped.from),
     };
-    if keys.is_empty() {
+    if mapped.is_computed {
+        format!("{{ jq = {from} }}")
+    } else if keys.is_empty() {
         from
     } else {
         format!("{{ from = {from}, {} }}", keys.join(", "))
@@ -125,8 +130,15 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
 
 fn columns(map: &RowMap, missing: Missing) -> String {
     let mut text = "# If an event lacks a field, \"keep\" leaves the column as it is and \"null\" empties it.\n[source.effect.columns]\n".to_owned();
-    let missing = format!("missing = \"{missing}\"");
     for mapped in &map.columns {
+        let missing = format!(
+            "missing = \"{}\"",
+            if mapped.is_occasional {
+                Missing::Null
+            } else {
+                missing
+            }
+        );
         if let Some(current) = &mapped.current {
             let _ = writeln!(
                 text,
@@ -136,7 +148,7 @@ fn columns(map: &RowMap, missing: Missing) -> String {
         let _ = writeln!(text, "{} = {}", mapped.column, value(mapped, &missing));
     }
     if !map.starting.is_empty() {
-        text.push_str("# Required, and in no event. A new row starts with these values, and after that they are yours.\n");
+        text.push_str("# Required, and no field is known for them. A new row starts with these values, and after that they are yours.\n");
     }
     for mapped in &map.starting {
         let _ = writeln!(

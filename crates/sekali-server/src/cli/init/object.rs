@@ -31,6 +31,10 @@ pub(super) struct Object {
     pub(super) id: String,
     pub(super) fields: Vec<Field>,
     pub(super) aliases: BTreeMap<String, String>,
+    /// The numbers that only some of these objects have.
+    pub(super) occasional: Vec<String>,
+    /// The jq filter for each boolean column that no field fills.
+    pub(super) flags: BTreeMap<String, String>,
     /// The name that a field has in older versions of the API.
     pub(super) formerly: BTreeMap<String, String>,
     /// The field that follows edits, for one that keeps its first value.
@@ -124,6 +128,8 @@ impl Object {
                     .collect()
             };
             Self {
+                occasional: self.occasional.iter().filter_map(within).collect(),
+                flags: BTreeMap::new(),
                 formerly: of_element(&self.formerly),
                 current: of_element(&self.current),
                 name: singular(name),
@@ -197,6 +203,8 @@ impl Object {
             is_part: object.is_part,
             fields: object.fields().map(field).collect(),
             aliases: object.aliases.clone(),
+            occasional: object.occasional.clone(),
+            flags: object.flags.clone(),
             formerly: object.formerly.clone(),
             current: object.current.clone(),
             changed: object.changed.clone(),

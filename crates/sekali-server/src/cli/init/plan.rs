@@ -249,6 +249,9 @@ impl InitPlan {
                     ", which edits and refunds do not change; {current} follows them"
                 );
             }
+            if let Some(number) = mapped.if_null.filter(|_| mapped.is_occasional) {
+                let _ = write!(text, ", or {number} if there is none");
+            }
             if mapped.minor_units.is_some() {
                 text.push_str(", converted from minor units such as cents");
             }

@@ -261,3 +261,32 @@ fn a_field_that_stripe_has_moved_is_read_from_either_place() {
         "1\n2"
     );
 }
+
+#[test]
+fn djangos_columns_on_sqlite_get_what_django_can_read() {
+    let store = &TestStore::sqlite();
+    create(
+        store,
+        "create table shop_invoice (id ID, stripe_id TEXT unique, paid bool not null, period_end datetime, due_date date, created bigint);
+        create table shop_invoiceline (id ID, stripe_id TEXT unique, invoice_id bigint not null references shop_invoice (id), quantity integer not null)",
+    );
+    let (config, _) = init(store, "stripe", &["shop_invoice"]);
+    let at = 1_767_323_045;
+    let invoice = json!({
+        "id": "in_1", "status": "paid", "period_end": at, "due_date": at, "created": at, "lines": { "data": [{ "id": "il_1" }] }
+    });
+    let kept = config.replace("period_end\", ", "period_end\", unix_time = 'number', ");
+    for (number, (config, end)) in [(config, "2026-01-02 03:04:05"), (kept, "1767323045")]
+        .into_iter()
+        .enumerate()
+    {
+        let server = serve(store, "stripe", &config);
+        let event = json!({ "id": format!("evt_{number}"), "type": "invoice.paid", "created": at + number, "data": { "object": invoice } });
+        send(&server, "stripe", event.to_string(), &[]);
+        store.wait_applied();
+        assert_eq!(
+            store.query("select paid, period_end, due_date, created, quantity from shop_invoice, shop_invoiceline"),
+            format!("1|{end}|2026-01-02|{at}|0")
+        );
+    }
+}

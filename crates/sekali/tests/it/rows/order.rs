@@ -63,32 +63,60 @@ async fn reset(shop: &Shop, id: &str) {
 }
 
 #[tokio::test]
-async fn what_a_reset_discarded_does_not_win_when_it_is_replayed() {
-    let versioned = || {
-        sources(
-            &config("edition = 2", BY_CUSTOMER).replace("time_unit", "version = '/v', time_unit"),
-        )
-    };
-    // The first row is the entity's own, and the second is shared.
-    for customer in ["s", "c"] {
-        let shop = Shop::with(USERS, versioned).await;
+async fn what_a_reset_discarded_does_not_win_a_replay_or_a_rebuild() {
+    let effects = BY_CUSTOMER.replace("columns.plan = '/plan'", "columns = { plan = { from = '/plan', missing = 'keep' }, email = { from = '/email', missing = 'keep' } }");
+    let with_ledger = effects.clone()
+        + "\nkind = 'sql', order = 'none', statements = ['insert into ledger values (1)']";
+    let tables = &*format!("{USERS}; create table ledger (amount bigint)").leak();
+    // The row `s` is the entity's own, and `c` is shared.
+    for (customer, effects) in [("s", &effects), ("c", &effects), ("s", &with_ledger)] {
+        let versioned = || {
+            sources(
+                &config("edition = 2", effects).replace("time_unit", "version = '/v', time_unit"),
+            )
+        };
+        let shop = Shop::with(tables, versioned).await;
         let mut sent = Vec::new();
-        for (at, version) in [(2, 9), (1, 8), (3, 1), (4, 2)] {
-            let body = json!({ "customer": customer, "v": version, "plan": format!("v{version}") });
+        for (at, version, plan) in [
+            (2, 9, "old 9"),
+            (1, 7, "old 7"),
+            (3, 8, "new 8"),
+            (4, 9, "new 9"),
+        ] {
+            let mut body = json!({ "customer": customer, "v": version, "plan": plan });
+            if at < 3 {
+                body["email"] = json!(plan);
+            }
             sent.push(shop.send(at, "plan", "s", body).await);
         }
         reset(&shop, "s").await;
-        for (replayed, expected) in [(2, "v1"), (0, "v1"), (1, "v1"), (3, "v2"), (0, "v2")] {
+        for (replayed, plan) in [
+            (0, "old 9"),
+            (2, "new 8"),
+            (1, "new 8"),
+            (0, "new 8"),
+            (3, "new 9"),
+            (0, "new 9"),
+        ] {
             shop.redrive(&sent[replayed]).await;
             assert_eq!(
-                shop.rows("select plan from users").await,
-                expected,
+                shop.rows("select plan, email from users").await,
+                format!("{plan} old 9"),
                 "{customer} {replayed}"
             );
         }
+        shop.send(
+            5,
+            "plan",
+            "s",
+            json!({ "customer": customer, "v": 10, "email": "new 10" }),
+        )
+        .await;
+        shop.rebuild("users").await;
         assert_eq!(
-            shop.state(&sent[0]).await,
-            "ignored_out_of_order older_time"
+            shop.rows("select plan, email from users").await,
+            "new 9 new 10",
+            "{customer}"
         );
     }
 }
