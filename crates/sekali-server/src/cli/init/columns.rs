@@ -27,10 +27,12 @@ pub(super) struct MappedColumn {
     pub(super) minor_units: Option<String>,
     /// What a required column gets in place of null. For text that is empty, as with Django's `blank=True`.
     pub(super) if_null: Option<&'static str>,
-    /// Whether an event that lacks the field says that the object has no such value.
+    /// Whether a missing field means null, and not that the value is unchanged.
     pub(super) is_occasional: bool,
     /// Whether `from` is a jq filter.
     pub(super) is_computed: bool,
+    /// Whether it needs `unix_time = "text"`, because that is not the default of its file.
+    pub(super) needs_time_as_text: bool,
 }
 
 /// How the provider's id of another object becomes the key of its row.
@@ -74,6 +76,7 @@ impl MappedColumn {
             if_null: None,
             is_occasional: false,
             is_computed: false,
+            needs_time_as_text: false,
         }
     }
 }
@@ -105,6 +108,8 @@ pub(super) struct Matcher<'a> {
     /// Returns whether the rows of a table may be looked up. They may not if they wait for this table's rows.
     pub(super) may_look_up: &'a dyn Fn(&str) -> bool,
     pub(super) provider: &'a str,
+    /// Whether the effects go into an existing file that lacks `edition = 2`.
+    pub(super) is_first_edition: bool,
     pub(super) object: &'a Object,
     pub(super) table: &'a Table,
 }
@@ -155,6 +160,12 @@ impl Matcher<'_> {
         MappedColumn {
             formerly: object.related(&object.formerly, field),
             current: object.related(&object.current, field),
+            needs_time_as_text: self.is_first_edition
+                && matches!(self.database, Database::Sqlite(_))
+                && matches!(
+                    column.column_type,
+                    ColumnType::Date | ColumnType::Timestamp { .. }
+                ),
             ..MappedColumn::new(&column.name, &field.path)
         }
     }

@@ -114,6 +114,7 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
         .chain(units.as_deref())
         .chain((!more.is_empty()).then_some(more))
         .chain(if_null.as_deref())
+        .chain(mapped.needs_time_as_text.then_some("unix_time = \"text\""))
         .collect();
     let from = match &mapped.formerly {
         Some(former) => list(&[mapped.from.clone(), former.clone()]),

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use anyhow::Context as _;
 use sekali_db::{Table, is_same_table};
 use sekali_engine::sources::effect::{EffectDefinition, check_name};
+use sekali_model::edition::Edition;
 use sekali_verify::Preset;
 
 use super::Init;
@@ -87,6 +88,7 @@ impl InitPlan {
                 is_same_table(other, name) || !waits_for(&written, other, name, written.len())
             },
             provider: init.source_id(),
+            is_first_edition: init.add && config.edition < Edition::Second,
             object: &plan.object,
             table,
         };

@@ -290,3 +290,32 @@ fn djangos_columns_on_sqlite_get_what_django_can_read() {
         );
     }
 }
+
+#[test]
+fn a_table_that_is_added_to_an_older_file_gets_its_times_as_text() {
+    let store = &TestStore::sqlite();
+    create(
+        store,
+        "create table shop_price (id ID, stripe_id TEXT unique, created datetime)",
+    );
+    let old = format!(
+        "[store]\nurl = {:?}\n[[source]]\nid = 'stripe'\npreset = 'stripe'\nsecrets = ['env:SECRET']\n",
+        store.url
+    );
+    let start = Start::new("")
+        .file("sekali.toml", old)
+        .env("SECRET", SECRET);
+    start.succeeds(&["init", "--add", "--table", "shop_price"]);
+    let server = store
+        .receiver(&start.read("sekali.toml"), "")
+        .env("SECRET", SECRET)
+        .serve();
+    let price = json!({ "id": "price_1", "created": 1_767_323_045 });
+    let event = json!({ "id": "evt_1", "type": "price.created", "created": 1_767_323_045, "data": { "object": price } });
+    send(&server, "stripe", event.to_string(), &[]);
+    store.wait_applied();
+    assert_eq!(
+        store.query("select created from shop_price"),
+        "2026-01-02 03:04:05"
+    );
+}
