@@ -34,8 +34,8 @@ pub struct EntityKey {
 impl EntityKey {
     /// Returns what is compared, with `None` for an empty part.
     ///
-    /// The tenant and the type are often empty. An empty `String` points to an unmapped page, and with AVX-512, glibc's `memcmp`
-    /// takes hundreds of cycles to not read it. That was a tenth of a worker's time.
+    /// The tenant and the type are often empty. With AVX-512, glibc's `memcmp` is very slow for an empty `String`, because that points
+    /// to an unmapped page. Comparing `None` does not call it.
     fn parts(&self) -> [Option<&str>; 4] {
         [
             &*self.source,

@@ -59,7 +59,7 @@ impl Converter<'_> {
         }
     }
 
-    /// Spells a number as the time that it is, for a column of dates or times. Django reads such a number in SQLite as no time at all.
+    /// Converts a Unix time to text for a column of dates or times. On SQLite, Django would read the number as `None`.
     pub(crate) fn spell_unix_time(self, cell: &Cell, column: &ColumnType) -> Option<String> {
         let is_time = matches!(column, ColumnType::Date | ColumnType::Timestamp { .. });
         let text = is_time.then(|| cell.to_text())??;

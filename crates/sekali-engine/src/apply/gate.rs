@@ -89,7 +89,8 @@ pub(super) async fn gate(
 /// Returns whether an event belongs to what a reset has discarded.
 ///
 /// Say a sender is restored after version 9, and its new version 1 is ignored. After the reset, a replay must apply version 1, and
-/// not version 9. Their times show that. Without times, version 9 loses once an event was applied that had not been before.
+/// not version 9. If the events have times, those show which came before the restore. Otherwise version 9 is discarded only
+/// after version 1 has been applied.
 async fn precedes_reset(
     conn: &mut Conn<'_>,
     event: &ClaimedEvent,
@@ -131,8 +132,8 @@ fn last_before_restore(events: &[EventSummary]) -> Option<i64> {
     None
 }
 
-/// Returns whether an event had been its entity's newest by a time. If a replay is the first that is known of it, its attempts are
-/// pruned, and it may have been.
+/// Returns whether an event had been its entity's newest by a time. If its earlier attempts are pruned, a replay is its first
+/// record, and the answer is yes.
 async fn was_applied_by(conn: &mut Conn<'_>, seq: i64, time_ms: i64) -> Result<bool> {
     let attempts = read_attempts(conn, seq).await?;
     Ok(attempts.first().is_some_and(|first| first.is_replay)

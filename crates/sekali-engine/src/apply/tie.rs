@@ -151,7 +151,7 @@ impl<'p> PositionedEvent<'p> {
         })
     }
 
-    /// Returns whether the sequence has put the event behind before, and the body that showed it may be gone.
+    /// Returns whether the event lost a tie in an earlier attempt, and the body of `last` has been erased or pruned.
     async fn has_lost_to_erased(&self, conn: &mut Conn<'_>, last: &str) -> Result<bool> {
         let attempts = read_attempts(conn, self.seq).await?;
         if attempts

@@ -68,7 +68,7 @@ pub(super) fn record(attempts: &[Attempt]) -> BulkWrite<'_> {
     BulkWrite::insert(&ATTEMPTS, rows)
 }
 
-/// A finished attempt, as far as a later one of the same event cares.
+/// An earlier attempt of an event, or an operator's replay of it.
 pub struct PastAttempt {
     /// When it started, in milliseconds UTC.
     pub started_at: i64,
