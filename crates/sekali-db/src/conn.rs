@@ -25,6 +25,7 @@ mod named_row;
 mod postgres;
 mod row;
 mod state;
+mod text_rows;
 mod value;
 
 pub(crate) use mysql::{lacks_savepoint, script};
@@ -32,6 +33,7 @@ use named_row::ResultNames;
 pub use named_row::{FromColumn, NamedRow};
 pub use row::Row;
 pub(crate) use state::ConnectionState;
+pub use text_rows::TextRows;
 pub use value::Value;
 
 /// A connection inside a transaction.

@@ -33,6 +33,7 @@ macro_rules! savepoint {
 
 mod conn;
 mod convert;
+mod direct;
 pub mod error;
 mod exact;
 mod foreign;
@@ -40,22 +41,25 @@ mod guard;
 mod migrations;
 mod network;
 pub mod rows;
+mod sandbox;
 mod settings;
 mod sql;
 mod sqlite;
 mod statement_batch;
 mod tables;
 
-pub use conn::{Conn, FromColumn, NamedRow, QueryOutput, Row, Value};
+pub use conn::{Conn, FromColumn, NamedRow, QueryOutput, Row, TextRows, Value};
 pub use convert::{Cell, ColumnType, shift_decimal};
+pub use direct::DirectConnection;
 #[doc(hidden)]
 pub use foreign::{TextRow, query_foreign};
 pub use guard::Interruption;
 use network::CommitMode;
 pub use network::ListenerEvent;
 pub use rows::Kind;
+pub use sandbox::{Sandbox, TableName};
 pub use settings::{Pooler, Safeguard, Schema, StoreSettings};
-pub use sql::{ChangeKind, ParameterKind, Sql, TableChange};
+pub use sql::{ChangeKind, Loss, ParameterKind, Sql, TableChange};
 pub use statement_batch::StatementBatch;
 pub use tables::{Check, CheckAll, ListTables, ReadTable, Setup, Table, TableColumn, UniqueIndex};
 pub use tables::{
@@ -190,6 +194,7 @@ enum Backend {
     Sqlite(sqlite::SqliteStore),
     Postgres(network::PostgresStore),
     MySql(network::MySqlStore),
+    Sandbox(sandbox::SharedSession),
 }
 
 /// Selects a transaction's connection pool, or its queue on SQLite.
@@ -217,14 +222,18 @@ impl Store {
             }
             Database::MySql(url) => Backend::MySql(network::MySqlStore::open(url, &options).await?),
         };
-        Ok(Self {
+        Ok(Self::new(backend, options))
+    }
+
+    fn new(backend: Backend, options: StoreSettings) -> Self {
+        Self {
             inner: Arc::new(StoreState {
                 backend,
                 options,
                 is_used: AtomicBool::new(false),
                 supervisor: Supervisor::default(),
             }),
-        })
+        }
     }
 
     /// Returns the clock that the store was opened with.
@@ -268,6 +277,11 @@ impl Store {
             Backend::Sqlite(store) => store.run(transaction, priority).await,
             Backend::Postgres(store) => store.run(&transaction, priority, mode).await,
             Backend::MySql(store) => store.run(&transaction, priority, mode).await,
+            Backend::Sandbox(session) => {
+                session
+                    .run(&transaction, mode == CommitMode::Autocommit)
+                    .await
+            }
         }
     }
 
@@ -275,7 +289,7 @@ impl Store {
     pub async fn read<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
         match &self.inner.backend {
             Backend::Sqlite(store) => store.read(transaction).await,
-            Backend::Postgres(_) | Backend::MySql(_) => {
+            Backend::Postgres(_) | Backend::MySql(_) | Backend::Sandbox(_) => {
                 self.run(transaction, Priority::Normal, CommitMode::Autocommit)
                     .await
             }
@@ -305,7 +319,7 @@ impl Store {
     pub async fn notify_nodes(&self, sender: u64) -> Result<()> {
         match &self.inner.backend {
             Backend::Postgres(store) => store.notify_nodes(sender).await,
-            Backend::Sqlite(_) | Backend::MySql(_) => Ok(()),
+            Backend::Sqlite(_) | Backend::MySql(_) | Backend::Sandbox(_) => Ok(()),
         }
     }
 
@@ -320,7 +334,7 @@ impl Store {
     /// Returns the risks that were found in the connection and in the server's settings when the store was opened.
     pub fn warnings(&self) -> &[Warning] {
         match &self.inner.backend {
-            Backend::Sqlite(_) => &[],
+            Backend::Sqlite(_) | Backend::Sandbox(_) => &[],
             Backend::Postgres(store) => &store.warnings,
             Backend::MySql(store) => &store.warnings,
         }
@@ -330,7 +344,7 @@ impl Store {
     pub fn max_packet(&self) -> Option<usize> {
         match &self.inner.backend {
             Backend::MySql(store) => store.max_packet,
-            Backend::Sqlite(_) | Backend::Postgres(_) => None,
+            Backend::Sqlite(_) | Backend::Postgres(_) | Backend::Sandbox(_) => None,
         }
     }
 
@@ -341,7 +355,7 @@ impl Store {
 
     /// Returns whether the database supports only one node, as SQLite does.
     pub fn is_alone(&self) -> bool {
-        matches!(self.inner.backend, Backend::Sqlite(_))
+        matches!(self.database(), Database::Sqlite(_))
     }
 
     /// Marks the store as used by an engine. Returns `true` only for the first call.

@@ -18,15 +18,15 @@ use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
 use crate::{Priority, Transaction};
 
 pub(crate) mod driver;
-mod durability;
-mod migrate;
+pub(crate) mod durability;
+pub(crate) mod migrate;
 mod mysql;
 mod notifications;
 mod open;
 mod pool;
 mod pooler;
 mod postgres;
-mod reach;
+pub(crate) mod reach;
 mod tls;
 
 use driver::{Driver, Session};

@@ -15,10 +15,12 @@ use crate::{Cell, Conn, Value, quoted};
 
 mod changes;
 mod comparison;
+mod losses;
 mod reading;
 
 pub use changes::{ChangeKind, TableChange};
 use comparison::Comparison;
+pub use losses::Loss;
 use reading::Reading;
 
 /// The type of a parameter.

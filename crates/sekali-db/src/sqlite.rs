@@ -130,10 +130,7 @@ impl WriterThread {
         let mut db = open_writer(path).step("open the database")?;
         migrate(&mut db)?;
         let queues = Arc::new(JobQueues::default());
-        let guard = queues.guard.clone();
-        db.progress_handler(GUARD_STEPS, Some(move || guard.should_interrupt()))
-            .map_err(DbError::from)
-            .step("set up the database")?;
+        guard_with(&db, queues.guard.clone())?;
         let no_thread = |error: std::io::Error| Error::Conflict {
             problem: format!("could not start a database thread: {error}"),
         };
@@ -327,6 +324,13 @@ fn ready<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
+/// Lets the guard interrupt the connection's statements.
+pub(crate) fn guard_with(db: &Connection, guard: Arc<StatementGuard>) -> Result<()> {
+    db.progress_handler(GUARD_STEPS, Some(move || guard.should_interrupt()))
+        .map_err(DbError::from)
+        .step("set up the database")
+}
+
 fn open_writer(path: &Path) -> Result<Connection, DbError> {
     let db = Connection::open(path)?;
     db.busy_timeout(BUSY_TIMEOUT)?;
@@ -365,7 +369,7 @@ fn open_reader(path: &Path) -> Result<Connection, DbError> {
 }
 
 /// Migrates the schema. Fails if the schema is newer than this program.
-fn migrate(db: &mut Connection) -> Result<()> {
+pub(crate) fn migrate(db: &mut Connection) -> Result<()> {
     const STEP: &str = "bring the schema up to date";
     let transaction = db
         .transaction_with_behavior(rusqlite::TransactionBehavior::Immediate)

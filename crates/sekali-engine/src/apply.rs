@@ -115,7 +115,8 @@ impl Worker {
         while detached.join_next().await.is_some() {}
     }
 
-    async fn work(self: Arc<Self>, job: Job, is_slow: Arc<Notify>) {
+    /// Applies the events of a job, and releases those that are left.
+    pub(crate) async fn work(self: Arc<Self>, job: Job, is_slow: Arc<Notify>) {
         let leases = Mutex::new(job.taken);
         let turn = Some(WorkerTurn {
             holding: job.holding,

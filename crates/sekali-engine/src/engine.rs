@@ -27,8 +27,10 @@ use crate::store::{
 };
 
 mod emitter;
+mod stepper;
 
 pub use emitter::AlertEmitter;
+pub use stepper::Stepper;
 
 /// The configuration of an engine.
 pub struct EngineOptions {

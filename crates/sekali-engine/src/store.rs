@@ -28,6 +28,7 @@ mod readiness;
 mod redrive;
 mod rejected;
 pub mod replays;
+pub mod results;
 pub mod scan;
 mod scheduled;
 mod settle;

@@ -328,6 +328,21 @@ impl ClaimedEvent {
         }
     }
 
+    /// Creates the first attempt at a delivery's event, if admission has stored it as a new one.
+    #[doc(hidden)]
+    pub fn accepted(delivery: &Delivery, receipt: &Receipt) -> Option<Self> {
+        let seq = receipt
+            .seq
+            .filter(|_| receipt.outcome == Outcome::Accepted)?;
+        Some(Self::new(
+            &delivery.event,
+            &delivery.source.id,
+            seq,
+            None,
+            delivery.received_at,
+        ))
+    }
+
     /// Returns the event's entity, if it has one.
     pub fn entity(&self) -> Option<EntityKey> {
         (!self.entity_id.is_empty()).then(|| EntityKey {

@@ -32,11 +32,15 @@ mod reconcile;
 #[cfg(test)]
 mod reference;
 mod replays;
+mod samples;
 mod send;
 mod status;
 mod store;
+mod storm;
+mod test;
 mod token;
 mod traffic;
+mod trial;
 mod verify;
 
 /// The exit code for success.
@@ -141,6 +145,16 @@ enum Command {
     /// processed_at, response_code, response_body and content_type. Rename others in --query. Rows that failed or are
     /// unfinished are skipped. It is safe to repeat.
     ImportKeys(import_keys::ImportKeysArgs),
+    /// Apply events to a test database in every order, and compare the rows
+    ///
+    /// Runs the real engine without a port or a secret, calls no application or broker, and leaves the database as it found it.
+    /// Exit codes: 0 all is right, 1 a fault was found, 2 the test could not run.
+    Test(Box<test::Test>),
+    /// Send duplicates, races, late events and forgeries to any local endpoint, and check its data
+    ///
+    /// Sends the events calmly first. Every other way of sending them must give --check the same result.
+    /// Exit codes: 0 all is right, 1 a fault was found, 2 the storm could not run.
+    Storm(Box<storm::Storm>),
     /// Sign and send events, as a provider would
     Send(send::Send),
     /// Forward events from a running server to a local application
@@ -189,7 +203,11 @@ enum Command {
 
 /// Parses the command line and runs the command.
 pub(crate) fn main() -> ExitCode {
-    let result = match parse() {
+    let parsed = parse();
+    let is_trial = parsed
+        .as_ref()
+        .is_ok_and(|cli| matches!(cli.command, Command::Test(_) | Command::Storm(_)));
+    let result = match parsed {
         Ok(cli) => execute(cli.command),
         Err(usage) if usage.use_stderr() => usage.exit(),
         Err(help) => {
@@ -199,6 +217,11 @@ pub(crate) fn main() -> ExitCode {
     };
     match result.and_then(|code| output::check().map(|()| code)) {
         Ok(code) => ExitCode::from(code),
+        // For these commands, 1 means that they found a fault.
+        Err(error) if is_trial => {
+            output::error(&error);
+            ExitCode::from(trial::COULD_NOT_RUN)
+        }
         Err(error) => report_error(&error),
     }
 }
@@ -229,6 +252,8 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
         Command::Doctor { config, json } => doctor::doctor(&config, json).await,
         Command::Migrate { config } => store::migrate(config.load()?).await,
         Command::ImportKeys(import) => import.run().await,
+        Command::Test(test) => test.run().await,
+        Command::Storm(storm) => storm.run().await,
         Command::Send(send) => send.run().await,
         Command::Listen(listen) => listen.run().await,
         Command::Verify(verify) => verify.run().await,

@@ -39,6 +39,7 @@ mod store;
 mod tls;
 mod trace;
 mod units;
+mod variables;
 mod warnings;
 
 pub(crate) use accept::CheckConfig;
@@ -55,6 +56,8 @@ pub(crate) use store::{StoreConfig, parse_database};
 pub(crate) use tls::TlsConfig;
 pub(crate) use trace::{TraceConfig, TraceFormat};
 pub(crate) use units::{Keep, Size};
+use variables::OrVariable;
+pub(crate) use variables::resolve_url;
 
 /// The file that is read unless another is named.
 pub(crate) const DEFAULT_FILE: &str = "sekali.toml";
@@ -67,11 +70,11 @@ pub(crate) const TEMPLATE: &str = include_str!("config.default.toml");
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ServerConfig {
     /// The address that receives webhooks.
-    pub(crate) listen: SocketAddr,
+    listen: OrVariable<SocketAddr>,
     /// The address that serves metrics. It must not be public.
-    pub(crate) internal_listen: Option<SocketAddr>,
+    internal_listen: OrVariable<SocketAddr>,
     /// The URL that senders call, if it is fixed.
-    pub(crate) public_url: Option<PublicUrl>,
+    public_url: Option<OrVariable<PublicUrl>>,
     /// The proxies whose `Forwarded` and `X-Forwarded-*` headers are trusted.
     pub(crate) trusted_proxies: Addresses,
     /// The largest body. Defaults to 5 MiB, or to the largest body that a source's provider sends.
@@ -97,8 +100,8 @@ pub(crate) struct ServerConfig {
 impl Default for ServerConfig {
     fn default() -> Self {
         Self {
-            listen: SocketAddr::from(([127, 0, 0, 1], 8686)),
-            internal_listen: Some(SocketAddr::from(([127, 0, 0, 1], 8687))),
+            listen: OrVariable::Value(SocketAddr::from(([127, 0, 0, 1], 8686))),
+            internal_listen: OrVariable::Value(SocketAddr::from(([127, 0, 0, 1], 8687))),
             public_url: None,
             trusted_proxies: Addresses::default(),
             max_body: None,
@@ -114,6 +117,23 @@ impl Default for ServerConfig {
                 burst: Some(200),
             },
         }
+    }
+}
+
+impl ServerConfig {
+    pub(crate) fn listen(&self) -> anyhow::Result<SocketAddr> {
+        self.listen.get("server.listen").copied()
+    }
+
+    pub(crate) fn internal_listen(&self) -> anyhow::Result<SocketAddr> {
+        self.internal_listen.get("server.internal_listen").copied()
+    }
+
+    pub(crate) fn public_url(&self) -> anyhow::Result<Option<&PublicUrl>> {
+        self.public_url
+            .as_ref()
+            .map(|url| url.get("server.public_url"))
+            .transpose()
     }
 }
 
@@ -234,6 +254,10 @@ impl Config {
         let mut config: Self =
             toml::from_str(text).map_err(|error| anyhow::anyhow!(explain(&error, text, name)))?;
         config.file = (name.to_owned(), text.to_owned());
+        config.source.iter_mut().for_each(variables::read_urls);
+        if let Some(trace) = &mut config.trace {
+            variables::read_url(&mut trace.endpoint);
+        }
         config.check()?;
         config.apply_edition();
         Ok(config)
@@ -259,15 +283,15 @@ impl Config {
 
     /// Adds the file name and line number to an error about a setting.
     pub(crate) fn placed(&self, error: Error) -> Error {
-        let (name, text) = &self.file;
         match error {
             Error::Config { field, problem } => {
                 let field = field
                     .strip_prefix(&format!("source.{ALERTS}."))
                     .filter(|_| self.alerts.is_some())
                     .map_or(field.clone(), |rest| format!("alerts.{rest}"));
-                let line = line_of(text, &field);
-                let location = line.map_or_else(String::new, |line| format!("{name}:{line}: "));
+                let location = self
+                    .place_of(&field)
+                    .map_or_else(String::new, |place| format!("{place}: "));
                 Error::config(format!("{location}{field}"), problem)
             }
             other => other,
@@ -306,8 +330,8 @@ impl Config {
     pub(crate) fn sources(&self) -> anyhow::Result<Sources> {
         let resolve = |reference: &str| resolve_secret(reference, &self.folder);
         let sources = self.source.iter().map(|source| {
-            let source =
-                Source::from_definition(source.clone(), &resolve)?.hiding(self.private().to_vec());
+            let source = Source::from_definition(variables::with_urls(source)?, &resolve)?
+                .hiding(self.private().to_vec());
             Ok(if self.server.max_body.is_some() {
                 source
             } else {
@@ -319,6 +343,49 @@ impl Config {
             .collect::<Result<_, _>>()
             .and_then(Sources::new)
             .map_err(|error| self.placed(error).into())
+    }
+
+    /// Validates and builds the sources for a test, which needs no secret and no variable.
+    pub(crate) fn sources_without_secrets(&self) -> anyhow::Result<Sources> {
+        self.source
+            .iter()
+            .map(|source| Source::without_secrets(variables::with_placeholders(source)))
+            .collect::<Result<_, _>>()
+            .and_then(Sources::new)
+            .map_err(|error| self.placed(error).into())
+    }
+
+    /// Builds as much of one source as it takes to send events in its provider's place.
+    pub(crate) fn sender(&self, id: Option<&str>) -> anyhow::Result<Source> {
+        let mut source = self.source_or_only(id)?.clone();
+        (source.forward, source.api, source.reconcile) = (None, None, None);
+        let resolve = |reference: &str| resolve_secret(reference, &self.folder);
+        variables::with_urls(&source)
+            .and_then(|source| Source::from_definition(source, &resolve))
+            .map_err(|error| self.placed(error).into())
+    }
+
+    /// Finds the source that `--source` names, or the only one.
+    pub(crate) fn source_or_only(&self, id: Option<&str>) -> anyhow::Result<&SourceDefinition> {
+        let (name, ids) = (
+            &self.file.0,
+            Vec::from_iter(self.source.iter().map(|source| &*source.id)).join(", "),
+        );
+        match (id, &self.source[..]) {
+            (_, []) => bail!("{name} has no source"),
+            (None, [only]) => Ok(only),
+            (None, _) => bail!("{name} has several sources; choose one of {ids} with --source"),
+            (Some(id), all) => all
+                .iter()
+                .find(|source| source.id == id)
+                .with_context(|| format!("--source: {name} has no source {id}, only {ids}")),
+        }
+    }
+
+    /// Returns the file and line of a setting, such as `sekali.toml:12`.
+    pub(crate) fn place_of(&self, field: &str) -> Option<String> {
+        let (name, text) = &self.file;
+        line_of(text, field).map(|line| format!("{name}:{line}"))
     }
 
     /// Returns the paths of the body values that must be hidden.
@@ -337,7 +404,7 @@ impl Config {
     pub(crate) fn receiver(&self, lock: Option<Lock>) -> anyhow::Result<ReceiverOptions> {
         let (server, keys) = (&self.server, &self.keys);
         Ok(ReceiverOptions {
-            public_url: server.public_url.clone(),
+            public_url: server.public_url()?.cloned(),
             trusted_proxies: server.trusted_proxies.clone(),
             max_body: self.max_body(),
             body_timeout: server.body_timeout.into(),

@@ -54,10 +54,13 @@ impl Listeners {
                 .map(Some),
             None => Ok(None),
         };
-        let public = role.receives().then_some(config.server.listen);
+        let public = role
+            .receives()
+            .then(|| config.server.listen())
+            .transpose()?;
         Ok(Self {
-            admin: bind(config.admin.as_ref().map(|admin| admin.listen)).await?,
-            internal: bind(config.server.internal_listen).await?,
+            admin: bind(config.admin_listen()?).await?,
+            internal: bind(Some(config.server.internal_listen()?)).await?,
             public: bind(public).await?,
         })
     }
@@ -65,12 +68,9 @@ impl Listeners {
     /// Returns the configured addresses that are in use, as they are if the server is already running. Any other
     /// failure to bind is an error.
     pub(crate) async fn in_use(config: &Config) -> anyhow::Result<Vec<SocketAddr>> {
-        let inside = [
-            config.admin.as_ref().map(|admin| admin.listen),
-            config.server.internal_listen,
-        ];
+        let always = [config.server.internal_listen()?, config.server.listen()?];
         let (mut in_use, mut held) = (Vec::new(), Vec::<(SocketAddr, TcpListener)>::new());
-        for address in inside.into_iter().flatten().chain([config.server.listen]) {
+        for address in config.admin_listen()?.into_iter().chain(always) {
             // The sockets stay open, to detect two listeners configured with the same address.
             let is_ours = held.iter().any(|(other, _)| other.port() == address.port());
             match TcpListener::bind(address).await {

@@ -25,7 +25,7 @@ const TABLE_LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 const LOCK: i64 = 0x5e6a_11b0;
 
 /// Returns whether the schema has to be migrated, or fails if it cannot be used as it is.
-pub(super) async fn is_needed<DB: Driver>(db: &mut DB::Connection, schema: Schema) -> Result<bool> {
+pub(crate) async fn is_needed<DB: Driver>(db: &mut DB::Connection, schema: Schema) -> Result<bool> {
     needs_migration(schema, DB::schema_version(db).await.step(STEP)?)
 }
 
@@ -40,6 +40,20 @@ pub(super) async fn run<DB: Driver>(db: &mut DB::Connection) -> Result<()> {
 
 pub(super) async fn postgres(db: &mut PgConnection) -> Result<()> {
     migrate_postgres(db).await.step(STEP)
+}
+
+/// Brings the schema up to date within the open transaction, which blocks other sessions until it ends.
+pub(crate) async fn postgres_in_transaction(db: &mut PgConnection) -> Result<()> {
+    let current = postgres_schema_version(db).await.step(STEP)?;
+    if !needs_migration(Schema::Make, current)? {
+        return Ok(());
+    }
+    let missing = &POSTGRES[usize::try_from(current.unwrap_or(0)).unwrap_or(0)..];
+    let sql = missing.join(";\n").replace("index concurrently", "index");
+    let migrated = db.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await;
+    migrated
+        .map(drop)
+        .map_err(|error| migration_error(error.into(), current))
 }
 
 pub(super) async fn postgres_schema_version(db: &mut PgConnection) -> Result<Option<i64>, DbError> {
@@ -147,7 +161,7 @@ fn statements(sql: &'static str) -> impl Iterator<Item = &'static str> {
         .filter(|statement| !statement.is_empty())
 }
 
-pub(super) async fn mysql(db: &mut MySqlConnection) -> Result<()> {
+pub(crate) async fn mysql(db: &mut MySqlConnection) -> Result<()> {
     let name = "sekali_schema";
     let taken: Option<i64> = sqlx::query("select get_lock(?, ?)")
         .bind(name)

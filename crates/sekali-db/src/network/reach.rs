@@ -19,8 +19,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 const PLUGIN_NOT_LOADED: u16 = 1524;
 
 /// A connection, the options that it was made from, and the risks that were found.
-pub(super) struct Connected<DB: Driver> {
-    pub(super) db: DB::Connection,
+pub(crate) struct Connected<DB: Driver> {
+    pub(crate) db: DB::Connection,
     pub(super) options: Options<DB>,
     pub(super) warnings: Vec<Warning>,
 }
@@ -28,7 +28,7 @@ pub(super) struct Connected<DB: Driver> {
 /// Connects, and waits for a database that cannot be reached yet for at most `within`.
 ///
 /// A permanent error, such as a wrong password or a missing database, is returned immediately.
-pub(super) async fn reach<DB: Driver>(
+pub(crate) async fn reach<DB: Driver>(
     url: &str,
     parse_step: &'static str,
     database: &Database,

@@ -37,6 +37,28 @@ impl Table {
         })
     }
 
+    /// Lists the columns that a counter fills if an insert leaves them out.
+    #[doc(hidden)]
+    pub fn counted_columns(&self, database: &Database) -> impl Iterator<Item = &str> {
+        let has_row_number = matches!(database, Database::Sqlite(_))
+            && self
+                .columns
+                .iter()
+                .filter(|column| column.is_primary)
+                .count()
+                == 1;
+        let is_counted = move |column: &&TableColumn| {
+            let has_counter = column.is_generated
+                && !column.is_computed
+                && matches!(column.column_type, ColumnType::Integer(_));
+            has_counter || (has_row_number && column.is_row_number(Vendor::Sqlite))
+        };
+        self.columns
+            .iter()
+            .filter(is_counted)
+            .map(|column| &*column.name)
+    }
+
     /// Returns whether the rows of a list are unique only with their parent's columns, which the second write has in its key.
     #[doc(hidden)]
     pub fn needs_parent_in_key(&self, plain: &Write, with_parent: &Write) -> bool {

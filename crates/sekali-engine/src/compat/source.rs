@@ -64,7 +64,7 @@ predecessor! {
 impl Source {
     /// Validates the settings and creates the source.
     pub fn new(config: SourceSettings, resolve: Resolve<'_>) -> Result<Self> {
-        Self::with_effects(config, Effect::from_settings, resolve)
+        Self::with_effects(config, Effect::from_settings, Some(resolve))
     }
 
     /// Like [`Source::new`], but takes the older [`SourceConfig`].

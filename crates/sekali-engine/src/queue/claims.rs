@@ -108,6 +108,17 @@ impl QueueConsumer {
         None
     }
 
+    /// Claims due work without waiting for any.
+    pub(crate) async fn next_due(&self) -> Result<Option<Job>> {
+        let (shares, holding) = self.scheduler.next();
+        let taken = self.claim(shares).await?;
+        Ok((!taken.is_empty() || taken.is_more).then_some(Job {
+            taken,
+            holding,
+            events: None,
+        }))
+    }
+
     fn new_token(&self) -> String {
         format!(
             "{:016x}-{}",

@@ -9,8 +9,8 @@ use sekali_model::limits::{MAX_KEY_BYTES, MAX_TEXT_BYTES, MAX_URL_BYTES};
 use sekali_model::pattern::matches_pattern;
 use sekali_model::reason::Reason;
 use sekali_verify::{
-    Condition, Decode, EventIds, Json, Pattern, Request, Sequence, ValueSource, ValueSources,
-    VersionIs, View,
+    Condition, Decode, EventIds, Json, MapRule, Pattern, Request, Sequence, ValueSource,
+    ValueSources, VersionIs, View,
 };
 
 mod rules;
@@ -75,6 +75,32 @@ impl Mapping {
     /// Returns all value sources of the event id, including those that only repeat it.
     pub fn all_id_places(&self) -> impl Iterator<Item = &ValueSource> {
         self.id_places().iter().chain(&self.event_id_same_as)
+    }
+
+    /// Lists every value source that may hold an event's version, and every one that may hold its time.
+    #[doc(hidden)]
+    pub fn position_places(&self) -> (ValueSources, ValueSources) {
+        let places = |own: &[ValueSource], key: fn(&MapRule) -> &Option<ValueSources>| {
+            let of_rules = self
+                .rules
+                .all
+                .iter()
+                .flat_map(key)
+                .flat_map(|places| &places.0);
+            ValueSources(own.iter().chain(of_rules).cloned().collect())
+        };
+        let mut versions = places(&self.version, |rule| &rule.version);
+        let mut times = places(&self.occurred_at, |rule| &rule.occurred_at);
+        if !self.counts_changes() {
+            times.0.append(&mut versions.0);
+        }
+        (versions, times)
+    }
+
+    /// Returns the paths of the events in a delivery that carries several.
+    #[doc(hidden)]
+    pub fn batch(&self) -> &[Pattern] {
+        &self.batch
     }
 
     /// Returns the value sources of the sequence, if it is a value that rises with each event.

@@ -18,8 +18,8 @@ use sekali_model::reason::Outcome;
 use sekali_model::retry::Retry;
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_verify::{
-    Handshake, KeyDocuments, Pointer, Preset, Rejection, Request, Scheme, Sequence, Verified,
-    Verifier, Verify, Window, signs_places,
+    Handshake, KeyDocuments, Pointer, Preset, Rejection, Request, Scheme, Sequence, Settings,
+    Verified, Verifier, Verify, Window, signs_places,
 };
 
 use crate::sources::effect::{ContextPaths, Effect, OrderedTable};
@@ -48,6 +48,9 @@ use verification::verifier;
 
 /// Resolves a secret reference (`env:NAME`, `file:PATH`) to its bytes, or returns an error message.
 pub type Resolve<'a> = &'a dyn Fn(&str) -> std::result::Result<Vec<u8>, String>;
+
+/// Signs the forwards of a source without secrets.
+const UNUSED_SECRET: &str = "whsec_dGhpcy1zZWNyZXQtaXMtbmV2ZXItdXNlZA==";
 
 /// Where a source's events come in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,14 +139,20 @@ pub struct Source {
 impl Source {
     /// Validates a definition and creates the source. Unlike [`Source::new`], it takes every key of the config file.
     pub fn from_definition(config: SourceDefinition, resolve: Resolve<'_>) -> Result<Self> {
-        Self::with_effects(config, Effect::from_definition, resolve)
+        Self::with_effects(config, Effect::from_definition, Some(resolve))
+    }
+
+    /// Creates a source that reads no secret, and so refuses every signature. Tests give it events that count as verified.
+    #[doc(hidden)]
+    pub fn without_secrets(config: SourceDefinition) -> Result<Self> {
+        Self::with_effects(config, Effect::from_definition, None)
     }
 
     /// Creates a source whose effects are validated by `build`.
     pub(crate) fn with_effects<E>(
         mut config: SourceDefinition<E>,
         build: BuildEffect<E>,
-        resolve: Resolve<'_>,
+        resolve: Option<Resolve<'_>>,
     ) -> Result<Self> {
         config.apply_edition();
         config.check_names()?;
@@ -154,7 +163,10 @@ impl Source {
             None => config,
         };
         let (schemes, window) = (config.schemes()?, config.window()?);
-        let verifier = verifier(&config, preset, &schemes, window, resolve)?;
+        let verifier = match resolve {
+            Some(resolve) => verifier(&config, preset, &schemes, window, resolve)?,
+            None => Verifier::keyless(Settings::default(), window),
+        };
         config.check_handshakes(!schemes.is_empty())?;
         let effects = config.effects(build, &rules)?;
         config.check_order(&effects, &rules)?;
@@ -179,6 +191,8 @@ impl Source {
         let covers_body = !schemes.is_empty() && schemes.iter().all(Scheme::covers_whole_body);
         let can_guard =
             covers_body && !mapping.has_batches() && !signs_places(&schemes, mapping.id_places());
+        // Without a signature the guard would compare bodies alone, although their signed times differ.
+        let signs_time = schemes.iter().any(Scheme::signs_time);
         Ok(Self {
             id,
             sender,
@@ -204,7 +218,10 @@ impl Source {
             allow_from: config.allow_from.clone(),
             keep_rejected: config.keep_rejected()?,
             preset,
-            forward: config.forward(has_transitions, resolve)?,
+            forward: config.forward(
+                has_transitions,
+                resolve.unwrap_or(&|_| Ok(UNUSED_SECRET.into())),
+            )?,
             key_form: config.key_form(),
             entrance: Entrance::Hook,
             sync_lease,
@@ -219,7 +236,7 @@ impl Source {
             verifier,
             custom: None,
             window,
-            replay_guard: config.replay_guard(can_guard)?,
+            replay_guard: config.replay_guard(can_guard)? && (resolve.is_some() || !signs_time),
         })
     }
 

@@ -92,7 +92,10 @@ async fn validate(args: &CheckArgs, report: &mut Report) -> anyhow::Result<u8> {
     report.warn(row_order_warnings(&store, &sources).await);
     for source in sources.iter() {
         describe_source(source, report);
-        if config.server.public_url.is_none() && source.public_url.is_none() && source.signs_url() {
+        if config.server.public_url()?.is_none()
+            && source.public_url.is_none()
+            && source.signs_url()
+        {
             report.line(
                 "  its signatures cover the URL, which is currently inferred from each request: set public_url",
             );

@@ -121,7 +121,7 @@ async fn run_checks(
     for source in sources.received() {
         if let Some(url) = source.public_url.clone() {
             report(check_public_url(source, &url).await);
-        } else if let Some(url) = &config.server.public_url {
+        } else if let Some(url) = config.server.public_url()? {
             report(check_public_url(source, &format!("{url}/hooks/{}", source.path)).await);
         }
     }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use clap::Command;
 
 /// Each heading with its commands, as in `docs/guide/commands.md`. A test keeps the list complete.
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Set up",
         &[
@@ -18,6 +18,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "completions",
         ],
     ),
+    ("Test", &["test", "storm"]),
     ("Run", &["serve", "status", "doctor", "prune"]),
     (
         "Try and debug",

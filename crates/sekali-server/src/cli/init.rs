@@ -24,6 +24,7 @@ mod new_table;
 mod object;
 mod plan;
 mod sample;
+mod trial;
 
 #[derive(Clone, Debug, Default, Args)]
 #[command(group = ArgGroup::new("payload").args(["preset", "sample", "add"]).multiple(true))]
@@ -111,7 +112,16 @@ impl Init {
         files.extend(self.deployment(&path, setup.map(Path::new))?);
         files.extend(generated.schema.map(|sql| (schema, sql)));
         write_all(&files)?;
-        output::note(&format!("\n{}{}", generated.summary, generated.next_steps));
+        let test = match &generated.plan {
+            Some(plan) => trial::next_step(&self, &path, plan).await,
+            None => None,
+        };
+        output::note(&format!(
+            "\n{}{}{}",
+            generated.summary,
+            generated.next_steps,
+            test.unwrap_or_default()
+        ));
         Ok(super::DONE)
     }
 

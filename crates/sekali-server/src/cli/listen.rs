@@ -23,7 +23,7 @@ use serde::Deserialize;
 
 use super::output;
 use super::send::{parse_setting, preset_verifier};
-use crate::config::resolve_secret;
+use crate::config::{resolve_secret, resolve_url};
 
 /// The size limit for an answer, which may contain an event.
 const MAX_ANSWER_BYTES: usize = 64 << 20;
@@ -92,7 +92,11 @@ struct ListenSession {
 }
 
 impl Listen {
-    pub(crate) async fn run(self) -> anyhow::Result<u8> {
+    pub(crate) async fn run(mut self) -> anyhow::Result<u8> {
+        (self.from, self.to) = (
+            resolve_url("URL", &self.from)?,
+            resolve_url("--to", &self.to)?,
+        );
         let secret = resolve_secret(&self.secret, Path::new(""))
             .map_err(|problem| anyhow!("--secret: {problem}"))?;
         let bearer = [b"Bearer ", secret.as_slice()].concat();

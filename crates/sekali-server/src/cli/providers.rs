@@ -8,6 +8,7 @@ use sekali_verify::api::Api;
 use sekali_verify::{EventIds, Preset, Sequence, ValueSource, ValueSources};
 use serde_json::{Value, json};
 
+use super::samples::scenarios;
 use super::{DONE, output};
 
 #[derive(Debug, Args)]
@@ -105,6 +106,7 @@ fn to_json(preset: &Preset) -> Value {
         "can_send": preset.can_sign(),
         "revision_2": preset.rules().revision_2,
         "can_reconcile": preset.rules().api.is_some(),
+        "scenarios": Vec::from_iter(scenarios::of(preset).iter().map(|scenario| json!({ "name": scenario.name, "about": scenario.about }))),
         "limits": preset.limits,
         "confirmed": preset.confirmed,
         "unconfirmed": preset.unconfirmed,
@@ -210,7 +212,12 @@ fn section(preset: &Preset) -> String {
         .into_iter()
         .chain(mapping(preset))
         .chain(delivery(preset))
-        .chain(preset.rules().api.iter().flat_map(reconciling));
+        .chain(preset.rules().api.iter().flat_map(reconciling))
+        .chain(
+            scenarios::of(preset)
+                .into_iter()
+                .map(|scenario| (format!("scenario `{}`", scenario.name), scenario.about)),
+        );
     for (name, value) in lines {
         if !value.is_empty() && value != "`-`" {
             let _ = writeln!(text, "- {name}: {value}");

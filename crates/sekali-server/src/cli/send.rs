@@ -8,35 +8,31 @@ use std::time::Instant;
 use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
-use http::{HeaderMap, HeaderName, HeaderValue, header};
+use http::{HeaderMap, HeaderValue, header};
 use sekali_db::error::Error;
 use sekali_model::clock::Clock;
 use sekali_verify::{
     Outgoing as Request, Pointer, Preset, Scheme, Secret, Settings, Verifier, Window,
 };
 
+use super::samples::SampleArgs;
+use super::samples::ids::IdLocation;
+use super::samples::input::EventInput;
 use super::traffic::{SendRate, SendStats, SendTarget, SignedRequest, progress, send};
 use super::{ConfigArgs, DONE, FAILED, output};
-use crate::config::{files, resolve_secret};
-
-mod ids;
-mod input;
-
-use ids::IdLocation;
-pub(super) use ids::event_id;
-use input::EventInput;
+use crate::config::{files, resolve_secret, resolve_url};
 
 #[derive(Debug, Args)]
 pub(crate) struct Send {
     #[command(flatten)]
     config: ConfigArgs,
     /// File with a single event, or one event per line (.jsonl). `-` streams lines from standard input
-    #[arg(default_value = "-")]
+    #[arg(default_value = "-", conflicts_with = "scenario")]
     file: PathBuf,
     /// Use the address, scheme, secret and event id location of this configured source
     #[arg(long, value_name = "ID", conflicts_with_all = ["url", "secret", "preset", "settings"], required_unless_present = "url")]
     source: Option<String>,
-    /// URL to send to: http://HOST:PORT/PATH or https://… (redirects are not followed)
+    /// URL to send to: http://HOST:PORT/PATH, https://… or env:NAME (redirects are not followed)
     #[arg(long, requires = "secret")]
     url: Option<String>,
     /// PEM file with an additional certificate authority to trust
@@ -63,9 +59,8 @@ pub(crate) struct Send {
     /// Header to send the event id in, or `none` [default: from the source or preset, otherwise X-Webhook-Id]
     #[arg(long, value_name = "NAME")]
     id_header: Option<String>,
-    /// Additional header, such as the event type (repeatable)
-    #[arg(long = "header", value_name = "NAME:VALUE", value_parser = header)]
-    headers: Vec<(HeaderName, HeaderValue)>,
+    #[command(flatten)]
+    samples: SampleArgs,
     /// Number of extra copies to send of each event
     #[arg(long, default_value_t = 0, value_name = "TIMES")]
     duplicates: usize,
@@ -98,22 +93,13 @@ pub(super) fn parse_setting(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-fn header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
-    let (name, value) = text.split_once(':').ok_or("expected NAME:VALUE")?;
-    let name = name
-        .trim()
-        .parse()
-        .map_err(|_| format!("{name} is not a valid header name"))?;
-    let value = HeaderValue::from_str(value.trim());
-    Ok((name, value.map_err(|_| "invalid header value".to_owned())?))
-}
-
 /// Unsigned requests in sending order, read lazily.
 type Requests = Box<dyn Iterator<Item = anyhow::Result<Request>> + std::marker::Send>;
 
 struct Signer {
     verifier: Verifier,
     ids: IdLocation,
+    preset: Option<&'static Preset>,
     /// The receiver's public URL, which some schemes sign.
     url: String,
 }
@@ -161,7 +147,7 @@ impl Send {
 
     fn signer(&self) -> anyhow::Result<(SendTarget, Signer)> {
         let Some(id) = &self.source else {
-            let url = self.url.clone().unwrap_or_default();
+            let url = resolve_url("--url", self.url.as_deref().unwrap_or_default())?;
             let secret = self.secret.as_deref().unwrap_or_default();
             let (ids, verifier) = match &self.preset {
                 Some(name) => {
@@ -185,8 +171,20 @@ impl Send {
                 files::read(path).with_context(|| format!("could not read {}", path.display()))
             });
             let target = SendTarget::with_roots(&url, roots.transpose()?.as_deref())?;
-            let url = self.public_url.clone().unwrap_or(url);
-            return Ok((target, Signer { verifier, ids, url }));
+            let url = self
+                .public_url
+                .as_deref()
+                .map_or(Ok(url), |url| resolve_url("--public-url", url))?;
+            let preset = self.preset.as_deref().and_then(Preset::find);
+            return Ok((
+                target,
+                Signer {
+                    verifier,
+                    ids,
+                    preset,
+                    url,
+                },
+            ));
         };
         let config = self.config.load()?;
         let sources = config.sources()?;
@@ -203,11 +201,16 @@ impl Send {
         } else {
             "http"
         };
-        let address = format!("{scheme}://{}/hooks/{}", config.server.listen, source.path);
+        let address = format!(
+            "{scheme}://{}/hooks/{}",
+            config.server.listen()?,
+            source.path
+        );
         let target = SendTarget::parse(&address)?;
         let signer = Signer {
             verifier: verifier.clone(),
             ids: IdLocation::from_sources(source.mapping.all_id_places()),
+            preset: source.preset,
             url: source.public_url.clone().unwrap_or(address),
         };
         Ok((target, signer))
@@ -218,7 +221,11 @@ impl Send {
         let ids = signer
             .ids
             .with_overrides(self.id_header.as_deref(), self.id.as_ref())?;
-        let (url, extra_headers) = (signer.url.clone(), self.headers.clone());
+        let copies = self.duplicates.saturating_add(1);
+        if self.samples.scenario.is_some() || !self.samples.set.is_empty() {
+            return self.edited_requests(signer, &ids, copies);
+        }
+        let (url, extra_headers) = (signer.url.clone(), self.samples.headers.clone());
         let prepare = move |body: Bytes| {
             let mut headers = HeaderMap::new();
             headers.insert(
@@ -234,7 +241,6 @@ impl Send {
             anyhow::Ok(Request::post(&url, headers, body))
         };
         let mut input = EventInput::open(&self.file)?;
-        let copies = self.duplicates.saturating_add(1);
         if let Some(seed) = self.shuffle {
             let requests = input.shuffled(seed, copies, prepare)?;
             let len = requests.len();
@@ -255,6 +261,27 @@ impl Send {
             Some(request)
         });
         Ok((Box::new(requests), len))
+    }
+
+    /// Returns the requests of a scenario, or of a file that `--set` edits. Editing needs all events at once.
+    fn edited_requests(
+        &self,
+        signer: &Signer,
+        ids: &IdLocation,
+        copies: usize,
+    ) -> anyhow::Result<(Requests, Option<usize>)> {
+        let files = Vec::from_iter(self.samples.scenario.is_none().then(|| self.file.clone()));
+        let samples = self.samples.load(&files, signer.preset, ids)?.into_iter();
+        let requests =
+            samples.map(|sample| Request::post(&signer.url, sample.headers, sample.body));
+        let mut requests: Vec<_> = requests
+            .flat_map(|request| iter::repeat_n(request, copies))
+            .collect();
+        if let Some(seed) = self.shuffle {
+            fastrand::Rng::with_seed(seed).shuffle(&mut requests);
+        }
+        let len = requests.len();
+        Ok((Box::new(requests.into_iter().map(Ok)), Some(len)))
     }
 
     fn print(&self, stats: &SendStats, count: usize, per_second: f64) -> anyhow::Result<()> {
@@ -369,7 +396,7 @@ fn print_requests(signer: &Signer, requests: Requests) -> anyhow::Result<u8> {
     Ok(DONE)
 }
 
-fn read_secret(reference: &str) -> anyhow::Result<Secret> {
+pub(super) fn read_secret(reference: &str) -> anyhow::Result<Secret> {
     anyhow::ensure!(
         reference.starts_with("env:") || reference.starts_with("file:"),
         "a secret on the command line would stay in the shell's history; put it into a variable (export NAME=…) and write \

@@ -294,7 +294,7 @@ fn source_setup(config: &Config, id: &str) -> anyhow::Result<VerificationSetup> 
         settings: verifier.settings().clone(),
         window: verifier.window(),
         public_url: source.public_url.clone(),
-        server_url: config.server.public_url.as_ref().map(ToString::to_string),
+        server_url: config.server.public_url()?.map(ToString::to_string),
     })
 }
 

@@ -6,14 +6,14 @@ use sekali_console::ConsoleSettings;
 use sekali_verify::Pointer;
 use serde::Deserialize;
 
-use super::Config;
+use super::{Config, OrVariable};
 
 /// The settings of the console and the API.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct AdminConfig {
     /// The address that serves them. It must not be public.
-    pub(crate) listen: SocketAddr,
+    listen: OrVariable<SocketAddr>,
     /// Whether a proxy serves the console over HTTPS. If so, cookies are marked `Secure`.
     pub(crate) https: bool,
     /// The paths of the body values to hide. `*` matches any name or index.
@@ -23,7 +23,7 @@ pub(crate) struct AdminConfig {
 impl Default for AdminConfig {
     fn default() -> Self {
         Self {
-            listen: SocketAddr::from(([127, 0, 0, 1], 8688)),
+            listen: OrVariable::Value(SocketAddr::from(([127, 0, 0, 1], 8688))),
             https: false,
             private: Vec::new(),
         }
@@ -31,6 +31,14 @@ impl Default for AdminConfig {
 }
 
 impl Config {
+    /// Returns the address of the console and the API, if they are enabled.
+    pub(crate) fn admin_listen(&self) -> anyhow::Result<Option<SocketAddr>> {
+        self.admin
+            .as_ref()
+            .map(|admin| admin.listen.get("admin.listen").copied())
+            .transpose()
+    }
+
     /// Returns the settings of the console and the API, if they are enabled.
     pub(crate) fn console(&self) -> Option<ConsoleSettings> {
         let admin = self.admin.as_ref()?;

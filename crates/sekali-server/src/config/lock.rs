@@ -4,7 +4,7 @@ use sekali_engine::queue::lock::{Lock, LockOptions};
 use sekali_engine::sources::source::Span;
 use serde::Deserialize;
 
-use super::environment;
+use super::resolve_url;
 
 /// The settings of the optional Redis lock.
 #[derive(Clone, Debug, Deserialize)]
@@ -25,11 +25,7 @@ pub(crate) struct LockConfig {
 impl LockConfig {
     /// Starts the lock.
     pub(crate) fn start(&self) -> anyhow::Result<Lock> {
-        let url = match self.url.strip_prefix("env:") {
-            Some(name) => environment(name)
-                .ok_or_else(|| anyhow::anyhow!("lock.url: the variable {name} is not set"))?,
-            None => self.url.clone(),
-        };
+        let url = resolve_url("lock.url", &self.url)?;
         let defaults = LockOptions::new(url);
         let options = LockOptions {
             ttl: self.ttl.map_or(defaults.ttl, Into::into),

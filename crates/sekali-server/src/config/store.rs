@@ -8,7 +8,7 @@ use sekali_db::{Database, Pooler, Safeguard, StoreSettings};
 use sekali_engine::sources::source::Span;
 use serde::Deserialize;
 
-use super::{Config, environment, files};
+use super::{Config, files, resolve_url};
 
 /// The settings of the database that stores events.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -91,11 +91,6 @@ impl Config {
 
 /// Parses a database URL, or the one that `env:NAME` refers to. `key` names the setting in errors.
 pub(crate) fn parse_database(key: &str, url: &str) -> anyhow::Result<Database> {
-    let url = match url.strip_prefix("env:") {
-        Some(name) => {
-            environment(name).with_context(|| format!("{key}: the variable {name} is not set"))?
-        }
-        None => url.to_owned(),
-    };
+    let url = resolve_url(key, url)?;
     Database::parse(&url).map_err(|problem| anyhow!("{key}: {problem}"))
 }

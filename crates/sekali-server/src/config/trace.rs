@@ -47,6 +47,9 @@ impl TraceConfig {
     /// Checks the settings, and reads the headers' values.
     pub(crate) fn headers(&self, config: &Config) -> Result<BTreeMap<String, String>> {
         let error = |name: &str, problem: String| Error::config(format!("trace.{name}"), problem);
+        if let Some(name) = self.endpoint.strip_prefix("env:") {
+            return Err(error("endpoint", format!("the variable {name} is not set")));
+        }
         let uri = self.endpoint.parse::<http::Uri>().ok();
         let is_http = |uri: &http::Uri| matches!(uri.scheme_str(), Some("http" | "https"));
         if !uri.is_some_and(|uri| is_http(&uri)) {

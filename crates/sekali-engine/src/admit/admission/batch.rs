@@ -256,13 +256,7 @@ impl BatchWriter {
                 Some(ClaimedEvent {
                     waited_ms: i64::try_from(delivery.started.elapsed().as_millis())
                         .unwrap_or(i64::MAX),
-                    ..ClaimedEvent::new(
-                        &delivery.event,
-                        &delivery.source.id,
-                        receipt.seq?,
-                        None,
-                        delivery.received_at,
-                    )
+                    ..ClaimedEvent::accepted(delivery, receipt)?
                 })
             });
             worker.hand_over(chunk, events.collect());

@@ -61,6 +61,16 @@ impl QueueConsumer {
         })
     }
 
+    /// Reserves the caller as the worker for a batch. Also returns the channel through which it gets the job.
+    pub(crate) fn reserve_for_caller(
+        &self,
+        batch: &[Delivery],
+    ) -> Option<(Reservation, oneshot::Receiver<Job>)> {
+        let (job, handed) = oneshot::channel();
+        *self.idle.lock() = vec![IdleWorker { ticket: 0, job }];
+        self.reserve(batch).map(|worker| (worker, handed))
+    }
+
     /// Waits until this worker is woken, or admission hands it a job.
     pub(super) async fn idle(&self) -> Option<Job> {
         let (job, mut handed) = oneshot::channel();

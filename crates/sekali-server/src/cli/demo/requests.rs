@@ -6,7 +6,8 @@ use http::{HeaderName, HeaderValue};
 use sekali_model::clock::Clock;
 use sekali_verify::{Pointer, Verifier};
 
-use super::super::send::{event_id, standard_verifier};
+use super::super::samples::ids::event_id;
+use super::super::send::standard_verifier;
 use super::super::traffic::SignedRequest;
 
 /// A dummy secret. The demo listens only on loopback.

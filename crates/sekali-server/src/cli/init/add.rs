@@ -10,7 +10,7 @@ use sekali_model::edition::Edition;
 use sekali_verify::Revision;
 
 use super::plan::InitPlan;
-use super::{Init, file};
+use super::{Init, file, trial};
 use crate::cli::output;
 use crate::config::{Config, files};
 
@@ -88,9 +88,12 @@ pub(super) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
     grow(path, before.len(), &after)
         .with_context(|| format!("could not write {}", path.display()))?;
     output::note(&format!(
-        "{} was changed\n\n{}next: sekali check --strict",
+        "{} was changed\n\n{}next: sekali check --strict{}",
         path.display(),
-        plan.summary(sample.as_ref())
+        plan.summary(sample.as_ref()),
+        trial::next_step(&init, path, &plan)
+            .await
+            .unwrap_or_default()
     ));
     Ok(())
 }

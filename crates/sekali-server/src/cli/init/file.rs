@@ -17,6 +17,8 @@ pub(super) struct GeneratedConfig {
     /// What events will do to the table.
     pub(super) summary: String,
     pub(super) next_steps: String,
+    /// How events will write the table, if there is one.
+    pub(super) plan: Option<InitPlan>,
 }
 
 impl GeneratedConfig {
@@ -26,6 +28,7 @@ impl GeneratedConfig {
             config: text.to_owned(),
             schema: None,
             summary: String::new(),
+            plan: None,
             next_steps:
                 "next: add a source, validate the file with `sekali check`, then run `sekali serve`"
                     .to_owned(),
@@ -79,7 +82,8 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
             .as_ref()
             .map(|plan| plan.summary(sample.as_ref()))
             .unwrap_or_default(),
-        schema: plan.and_then(|plan| plan.schema),
+        schema: plan.as_ref().and_then(|plan| plan.schema.clone()),
+        plan,
         next_steps: next_steps(id, preset, &secret),
     })
 }

@@ -27,7 +27,7 @@ pub(super) struct InitPlan {
     /// The tables that hold the elements of the object's lists.
     lists: Vec<ListMap>,
     /// The tables that it looks rows up in, and that no effect writes.
-    unwritten: Vec<String>,
+    pub(super) unwritten: Vec<String>,
     /// The statement that creates the table, if it does not exist.
     pub(super) schema: Option<String>,
     /// An existing table with a similar name, suggested if the table is missing.

@@ -96,7 +96,7 @@ pub(super) struct PullConfig {
 
 /// The settings of every kind that is reached over the network.
 pub(super) struct Connection {
-    /// A broker's URL may be given as `env:NAME`.
+    /// The URL may be given as `env:NAME`.
     url: Option<String>,
     schemes: Schemes,
     /// The certificates of a private authority, in PEM; relative to the config file.
@@ -229,7 +229,7 @@ impl HttpConfig {
             ),
             None => forwarder.clone(),
         };
-        let url = self.connection.written_url()?.to_owned();
+        let url = self.connection.url()?;
         let reference = self
             .secret
             .clone()
@@ -308,14 +308,11 @@ impl Connection {
         }
     }
 
-    fn written_url(&self) -> Result<&str, Invalid> {
-        self.url
-            .as_deref()
-            .ok_or_else(|| Invalid::new("url", "a URL is required"))
-    }
-
     fn url(&self) -> Result<String, Invalid> {
-        let url = self.written_url()?;
+        let url = self
+            .url
+            .as_deref()
+            .ok_or_else(|| Invalid::new("url", "a URL is required"))?;
         match url.strip_prefix("env:") {
             Some(name) => environment(name)
                 .ok_or_else(|| Invalid::new("url", format!("the variable {name} is not set"))),

@@ -1,4 +1,4 @@
-//! Finds an event's id, so that `send` can repeat it in the header that the receiver reads.
+//! Finds an event's id, so that it can be repeated in the header that the receiver reads.
 
 use anyhow::Context as _;
 use http::HeaderName;
@@ -6,14 +6,14 @@ use sekali_verify::{Json, Pointer, ValueSource};
 use sha2::{Digest as _, Sha256};
 
 /// Where a receiver looks for the event id.
-pub(super) struct IdLocation {
-    pub(super) header: Option<HeaderName>,
+pub(in crate::cli) struct IdLocation {
+    pub(in crate::cli) header: Option<HeaderName>,
     body: Option<Pointer>,
 }
 
 impl IdLocation {
     /// Picks the first header and the first JSON pointer from a receiver's value sources.
-    pub(super) fn from_sources<'p>(sources: impl Iterator<Item = &'p ValueSource>) -> Self {
+    pub(in crate::cli) fn from_sources<'p>(sources: impl Iterator<Item = &'p ValueSource>) -> Self {
         let (mut header, mut body) = (None, None);
         for source in sources {
             match source {
@@ -26,7 +26,7 @@ impl IdLocation {
     }
 
     /// Returns the default location for senders without a preset.
-    pub(super) fn generic() -> anyhow::Result<Self> {
+    pub(in crate::cli) fn generic() -> anyhow::Result<Self> {
         Ok(Self {
             header: Some(HeaderName::from_static("x-webhook-id")),
             body: Some("/event_id".parse()?),
@@ -34,7 +34,7 @@ impl IdLocation {
     }
 
     /// Applies `--id-header` and `--id`, if given.
-    pub(super) fn with_overrides(
+    pub(in crate::cli) fn with_overrides(
         &self,
         header: Option<&str>,
         body: Option<&Pointer>,
@@ -52,14 +52,19 @@ impl IdLocation {
     }
 
     /// Reads the id from a body. If the id is sent only in a header, derives it from the body's hash.
-    pub(super) fn id_for(&self, body: &[u8]) -> anyhow::Result<String> {
+    pub(in crate::cli) fn id_for(&self, body: &[u8]) -> anyhow::Result<String> {
         match &self.body {
             Some(pointer) => {
                 event_id(body, pointer).with_context(|| format!("an event has no id at {pointer}"))
             }
-            None => Ok(format!("evt_{}", hex::encode(&Sha256::digest(body)[..12]))),
+            None => Ok(id_from_hash(body)),
         }
     }
+}
+
+/// Derives an id from a body's hash.
+pub(super) fn id_from_hash(body: &[u8]) -> String {
+    format!("evt_{}", hex::encode(&Sha256::digest(body)[..12]))
 }
 
 /// Reads the event id out of a body.

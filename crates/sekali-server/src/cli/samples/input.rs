@@ -1,4 +1,4 @@
-//! Reads the events of `sekali send` one at a time, from a file or a pipe.
+//! Reads events one at a time, from a file or a pipe.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom, Write as _};
@@ -15,7 +15,7 @@ use crate::cli::output;
 const MAX_EVENT_BYTES: u64 = 256 << 20;
 
 /// A file or standard input that holds a single event, or one event per line.
-pub(super) struct EventInput {
+pub(in crate::cli) struct EventInput {
     reader: BufReader<File>,
     name: String,
     has_lines: bool,
@@ -28,7 +28,7 @@ pub(super) struct EventInput {
 
 impl EventInput {
     /// Opens a path; `-` is standard input.
-    pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
+    pub(in crate::cli) fn open(path: &Path) -> anyhow::Result<Self> {
         let is_stdin = path.as_os_str() == "-";
         let (name, file) = if is_stdin {
             let stdin = io::stdin().as_fd().try_clone_to_owned();
@@ -54,8 +54,17 @@ impl EventInput {
         Ok(input)
     }
 
+    /// Names the file, and the line that was read last if it has several events.
+    pub(super) fn place(&self) -> String {
+        if self.has_lines {
+            format!("{}:{}", self.name, self.line)
+        } else {
+            self.name.clone()
+        }
+    }
+
     /// Reads the next event and passes it to `prepare`, whose errors get the line number.
-    pub(super) fn next<T>(
+    pub(in crate::cli) fn next<T>(
         &mut self,
         prepare: impl Fn(Bytes) -> anyhow::Result<T>,
     ) -> anyhow::Result<Option<T>> {
@@ -71,7 +80,7 @@ impl EventInput {
 
     /// Validates and counts the events in a regular file, so that an invalid file is not partly sent. Returns `None`
     /// for a pipe.
-    pub(super) fn check<T>(
+    pub(in crate::cli) fn check<T>(
         &mut self,
         prepare: impl Fn(Bytes) -> anyhow::Result<T>,
     ) -> anyhow::Result<Option<usize>> {
@@ -89,7 +98,7 @@ impl EventInput {
     }
 
     /// Reads to the end, and returns each event `copies` times in a random order. The bodies wait in a temporary file.
-    pub(super) fn shuffled<T>(
+    pub(in crate::cli) fn shuffled<T>(
         mut self,
         seed: u64,
         copies: usize,

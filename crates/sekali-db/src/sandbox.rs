@@ -1,0 +1,253 @@
+//! A store on a user's test database, whose changes are never kept.
+//!
+//! The engine's transactions run on it as on any store, and fail as they would there, also at a deferred constraint. How they
+//! are undone depends on the database:
+//!
+//! | database | a transaction is | undone by |
+//! | --- | --- | --- |
+//! | [`sqlite`] | a real one, on a copy in memory | dropping the copy |
+//! | [`postgres`] | a savepoint in one long transaction | rolling that back |
+//! | [`mysql`] | the same | rolling that back, and dropping the tables that were created |
+//!
+//! So even a killed process leaves no row behind. The price is that there is one connection, and nothing runs concurrently.
+
+use std::sync::Arc;
+
+use sekali_model::clock::Clock;
+use tokio::sync::{Mutex, MutexGuard};
+
+use crate::error::{DbError, Error, Result, StepContext as _};
+use crate::{Backend, Database, DirectConnection, Store, StoreSettings, TextRows, Transaction};
+
+mod mysql;
+mod postgres;
+mod server;
+mod sqlite;
+mod tables;
+
+pub use tables::TableName;
+
+/// A test database. Call [`Self::close`] at the end, also after an error or a cancelled call.
+pub struct Sandbox {
+    store: Store,
+    session: SharedSession,
+}
+
+/// The sandbox's one connection, which transactions take turns on.
+#[derive(Clone)]
+pub(crate) struct SharedSession(Arc<Mutex<Session>>);
+
+struct Session {
+    db: DirectConnection,
+    undo: Undo,
+    /// Whether an operation began and did not end, so that the connection is in an unknown state.
+    is_busy: bool,
+}
+
+/// What it takes to undo changes.
+enum Undo {
+    Sqlite(sqlite::Copies),
+    Postgres(postgres::Outer),
+    MySql(mysql::Outer),
+}
+
+/// The statements around one of the engine's transactions.
+struct Brackets<'s> {
+    begin: Option<&'s str>,
+    commit: &'s str,
+    roll_back: &'s str,
+}
+
+impl Sandbox {
+    /// Connects, and changes nothing. Until [`Self::begin`], only the methods that read tables may be used.
+    pub async fn open(database: Database, clock: Clock) -> Result<Self> {
+        let (mut db, undo) = match &database {
+            Database::Sqlite(path) => {
+                sqlite::Copies::open(path).map(|(db, undo)| (db, Undo::Sqlite(undo)))?
+            }
+            Database::Postgres(_) => {
+                let mut db = server::connect(&database).await?;
+                let undo = postgres::Outer::open(&mut db).await?;
+                (db, Undo::Postgres(undo))
+            }
+            Database::MySql(_) => {
+                let mut db = server::connect(&database).await?;
+                let undo = mysql::Outer::open(&mut db).await?;
+                (db, Undo::MySql(undo))
+            }
+        };
+        db.clock = clock.clone();
+        let session = SharedSession(Arc::new(Mutex::new(Session {
+            db,
+            undo,
+            is_busy: false,
+        })));
+        let mut settings = StoreSettings::beside(database);
+        settings.clock = clock;
+        Ok(Self {
+            store: Store::new(Backend::Sandbox(session.clone()), settings),
+            session,
+        })
+    }
+
+    /// Returns the store, whose transactions run in the sandbox.
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Undoes everything so far, creates Sekali's tables if they are missing, and runs the set-up statements. Returns whether
+    /// those ran: MySQL skips them if they could not be undone.
+    pub async fn begin(&self, setup: Option<&str>) -> Result<bool> {
+        let mut session = self.session.enter("prepare the test database").await?;
+        let Session { db, undo, .. } = &mut *session;
+        let has_run = match undo {
+            Undo::Sqlite(copies) => copies.begin(db, setup).await.map(|()| true),
+            Undo::Postgres(outer) => outer.begin(db, setup).await.map(|()| true),
+            Undo::MySql(outer) => outer.begin(db, setup).await,
+        }?;
+        session.is_busy = false;
+        Ok(has_run)
+    }
+
+    /// Runs a user's statements. One that would commit fails.
+    pub async fn script(&self, sql: &str) -> Result<()> {
+        const STEP: &str = "run the statements";
+        let mut session = self.session.enter(STEP).await?;
+        let Session { db, undo, .. } = &mut *session;
+        match undo {
+            Undo::Sqlite(_) => db.script(sql).await,
+            Undo::Postgres(outer) => outer.script(db, sql).await,
+            Undo::MySql(_) => db.script(&server::without_brackets(sql)).await,
+        }
+        .step(STEP)?;
+        session.is_busy = false;
+        Ok(())
+    }
+
+    /// Remembers the present state for [`Self::rewind`].
+    pub async fn mark(&self) -> Result<()> {
+        const STEP: &str = "remember the state of the test database";
+        let mut session = self.session.enter(STEP).await?;
+        let Session { db, undo, .. } = &mut *session;
+        match undo {
+            Undo::Sqlite(copies) => copies.mark(db),
+            Undo::Postgres(_) => db.script(postgres::MARK).await,
+            Undo::MySql(_) => db.script(mysql::MARK).await,
+        }
+        .step(STEP)?;
+        session.is_busy = false;
+        Ok(())
+    }
+
+    /// Returns to the state that was marked. On a server, sequences keep counting.
+    pub async fn rewind(&self) -> Result<()> {
+        const STEP: &str = "undo the changes to the test database";
+        let mut session = self.session.enter(STEP).await?;
+        let Session { db, undo, .. } = &mut *session;
+        match undo {
+            Undo::Sqlite(copies) => copies.rewind(db),
+            Undo::Postgres(_) => db.script(postgres::REWIND).await,
+            Undo::MySql(_) => db.script(mysql::REWIND).await,
+        }
+        .step(STEP)?;
+        session.is_busy = false;
+        Ok(())
+    }
+
+    /// Lists the tables that may be read, Sekali's own included.
+    pub async fn tables(&self) -> Result<Vec<TableName>> {
+        let mut session = self.session.0.lock().await;
+        let tables = tables::list(&mut session.db.conn()).await;
+        tables.step("list the tables")
+    }
+
+    /// Returns the indexes of those tables that have a row.
+    pub async fn filled(&self, tables: &[TableName]) -> Result<Vec<usize>> {
+        let mut session = self.session.0.lock().await;
+        let filled = tables::filled(&mut session.db.conn(), tables).await;
+        filled.step("find the tables that have rows")
+    }
+
+    /// Reads at most `limit` rows of a table.
+    pub async fn rows(&self, table: &TableName, limit: usize) -> Result<TextRows> {
+        let sql = format!("select * from {} limit {limit}", table.quoted);
+        let mut session = self.session.0.lock().await;
+        session.db.rows(&sql).await.step("read a table")
+    }
+
+    /// Undoes everything.
+    pub async fn close(self) -> Result<()> {
+        let mut session = self.session.0.lock().await;
+        let Session { db, undo, is_busy } = &mut *session;
+        let backend = match undo {
+            Undo::Sqlite(_) => return Ok(()),
+            Undo::Postgres(outer) => outer.backend,
+            Undo::MySql(outer) => outer.backend,
+        };
+        // Closing a connection does not stop its statement, which would keep its locks.
+        if *is_busy {
+            *db = server::replace(self.store.database(), backend).await?;
+        }
+        match undo {
+            Undo::MySql(outer) => outer.close(db, !*is_busy).await,
+            Undo::Postgres(_) | Undo::Sqlite(_) => db.script("rollback").await,
+        }
+        .step("restore the test database")
+    }
+}
+
+impl SharedSession {
+    /// Takes the connection for an operation, which clears `is_busy` at its end.
+    async fn enter(&self, step: &'static str) -> Result<MutexGuard<'_, Session>> {
+        let mut session = self.0.lock().await;
+        if std::mem::replace(&mut session.is_busy, true) {
+            return Err(DbError::Broken).step(step);
+        }
+        Ok(session)
+    }
+
+    /// Runs one of the engine's transactions.
+    pub(crate) async fn run<T: Transaction>(
+        &self,
+        transaction: &T,
+        is_read_only: bool,
+    ) -> Result<T::Output> {
+        let mut session = self.enter(T::STEP).await?;
+        let limit = transaction.within();
+        let work = Box::pin(session.run(transaction, is_read_only));
+        let ended = tokio::time::timeout(limit, work).await;
+        ended.unwrap_or_else(|_| Err(DbError::TooSlow(limit)).step(T::STEP))
+    }
+}
+
+impl Session {
+    async fn run<T: Transaction>(
+        &mut self,
+        transaction: &T,
+        is_read_only: bool,
+    ) -> Result<T::Output> {
+        let brackets = match &self.undo {
+            Undo::Sqlite(_) => sqlite::BRACKETS,
+            Undo::Postgres(outer) => outer.brackets(),
+            Undo::MySql(_) => mysql::BRACKETS,
+        };
+        let mut conn = self.db.conn();
+        if let Some(begin) = brackets.begin.filter(|_| !is_read_only) {
+            conn.script(begin).await.step(T::STEP)?;
+        }
+        let mut result = transaction.run(&mut conn).await;
+        conn.unguard();
+        if result.is_ok()
+            && !is_read_only
+            && let Err(source) = conn.script(brackets.commit).await
+        {
+            let step = T::STEP;
+            result = Err(Error::Store { step, source });
+        }
+        // SQLite refuses a rollback only if it has already rolled back.
+        if result.is_ok() || conn.script(brackets.roll_back).await.is_ok() || conn.is_local() {
+            self.is_busy = false;
+        }
+        result
+    }
+}

@@ -1,0 +1,178 @@
+//! The sandbox on MySQL and MariaDB: an XA transaction, because that refuses the statements that would commit implicitly.
+//!
+//! New tables and auto-increment counters are not part of any transaction, so they are undone by statements.
+
+use std::collections::BTreeMap;
+
+use super::{Brackets, server, tables};
+use crate::direct::DriverConnection;
+use crate::error::{DbError, Result, StepContext as _};
+use crate::network::migrate;
+use crate::{DirectConnection, Schema, Setup, Transaction as _};
+
+/// Sets the savepoints with which one of the engine's transactions begins.
+macro_rules! next_step {
+    () => {
+        concat!("savepoint sekali_step; ", savepoint!())
+    };
+}
+
+pub(super) const MARK: &str = concat!("savepoint sekali_mark; ", next_step!());
+pub(super) const REWIND: &str = concat!("rollback to savepoint sekali_mark; ", next_step!());
+pub(super) const BRACKETS: Brackets<'static> = Brackets {
+    begin: None,
+    commit: next_step!(),
+    roll_back: concat!("rollback to savepoint sekali_step; ", savepoint!()),
+};
+
+/// The kind and name of each table, view and routine, with its auto-increment counter if it has one.
+type Objects = BTreeMap<(String, String), Option<String>>;
+
+pub(super) struct Outer {
+    pub(super) backend: i64,
+    /// What the database had at the start.
+    found: Objects,
+    /// The set-up statements that were run. `None` until the tables are being created.
+    setup: Option<String>,
+    has_transaction: bool,
+}
+
+impl Outer {
+    pub(super) async fn open(db: &mut DirectConnection) -> Result<Self> {
+        Ok(Self {
+            backend: server::lock(db).await?,
+            found: objects(db).await.step("list the tables")?,
+            setup: None,
+            has_transaction: false,
+        })
+    }
+
+    pub(super) async fn begin(
+        &mut self,
+        db: &mut DirectConnection,
+        setup: Option<&str>,
+    ) -> Result<bool> {
+        const STEP: &str = "begin a transaction";
+        let can_undo = setup.is_none_or(|sql| self.can_undo(sql));
+        if self.setup.is_none() {
+            self.create_tables(db, setup.filter(|_| can_undo)).await?;
+        }
+        self.roll_back(db).await.step(STEP)?;
+        let start = format!("xa start 'sekali{}'; {}", self.backend, next_step!());
+        db.script(&start).await.step(STEP)?;
+        self.has_transaction = true;
+        Ok(can_undo)
+    }
+
+    /// Returns whether dropping what the statements create undoes them.
+    fn can_undo(&self, sql: &str) -> bool {
+        let lines = sql.lines().filter(|line| !line.trim().starts_with("--"));
+        let sql = lines.collect::<Vec<_>>().join(" ").to_ascii_lowercase();
+        let mut statements = sql.split(';').map(str::trim);
+        self.found.keys().all(|(_, name)| tables::is_own(name))
+            || statements.all(|sql| sql.is_empty() || sql.starts_with("create table "))
+    }
+
+    async fn create_tables(
+        &mut self,
+        db: &mut DirectConnection,
+        setup: Option<&str>,
+    ) -> Result<()> {
+        self.setup = Some(setup.unwrap_or_default().to_owned());
+        if let DriverConnection::MySql(db) = &mut db.driver {
+            // A migration of existing tables could not be undone.
+            if self.found.keys().any(|(_, name)| name == "webhook_schema") {
+                migrate::is_needed::<sqlx::MySql>(db, Schema::Expect).await?;
+            } else {
+                migrate::mysql(db).await?;
+            }
+        }
+        match setup {
+            Some(sql) => db.script(sql).await.step(Setup::STEP),
+            None => Ok(()),
+        }
+    }
+
+    /// Rolls back the transaction, and the counters that it advanced.
+    async fn roll_back(&mut self, db: &mut DirectConnection) -> Result<(), DbError> {
+        if std::mem::take(&mut self.has_transaction) {
+            let xid = format!("'sekali{}'", self.backend);
+            db.script(&format!("xa end {xid}; xa rollback {xid}"))
+                .await?;
+        }
+        for (object, counter) in objects(db).await? {
+            let found = self.found.get(&object).cloned().flatten();
+            // The server raises a counter that is too low to just above the table's highest key.
+            let found = found.unwrap_or_else(|| "1".to_owned());
+            if counter.is_some_and(|counter| counter != found)
+                && self.is_ours_or_empty(db, &object).await?
+            {
+                let table = quoted(&object.1);
+                db.script(&format!("alter table {table} auto_increment = {found}"))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a table may be altered. One that has rows may be in use.
+    async fn is_ours_or_empty(
+        &self,
+        db: &mut DirectConnection,
+        object: &(String, String),
+    ) -> Result<bool, DbError> {
+        let any = format!("select 1 from {} limit 1", quoted(&object.1));
+        Ok(self.has_created(object) || db.rows(&any).await?.rows.is_empty())
+    }
+
+    fn has_created(&self, object: &(String, String)) -> bool {
+        let (_, name) = object;
+        let creates = |setup: &String| tables::is_own(name) || setup.contains(name);
+        !self.found.contains_key(object) && self.setup.as_ref().is_some_and(creates)
+    }
+
+    /// Undoes everything. A new connection finds the transaction already rolled back.
+    pub(super) async fn close(
+        &mut self,
+        db: &mut DirectConnection,
+        is_same_connection: bool,
+    ) -> Result<(), DbError> {
+        if self.setup.is_none() {
+            return Ok(());
+        }
+        self.has_transaction &= is_same_connection;
+        self.roll_back(db).await?;
+        let mut sql = "set foreign_key_checks = 0".to_owned();
+        for object @ (kind, name) in objects(db).await?.keys() {
+            if self.has_created(object) {
+                sql += &format!("; drop {kind} if exists {}", quoted(name));
+            }
+        }
+        db.script(&sql).await
+    }
+}
+
+async fn objects(db: &mut DirectConnection) -> Result<Objects, DbError> {
+    // MySQL caches counters for a day.
+    const FRESH: &str = "set @sekali = 0 /*!80003 , information_schema_stats_expiry = 0 */";
+    const ALL: &str = "select if(table_type = 'VIEW', 'view', 'table'), table_name, auto_increment
+            from information_schema.tables where table_schema = database()
+        union all select if(routine_type = 'FUNCTION', 'function', 'procedure'), routine_name, null
+            from information_schema.routines where routine_schema = database()";
+    db.script(FRESH).await?;
+    let object = |row: Vec<Option<String>>| {
+        let [kind, name, counter] = row.try_into().ok()?;
+        Some(((kind?, name?), counter))
+    };
+    Ok(db
+        .rows(ALL)
+        .await?
+        .rows
+        .into_iter()
+        .filter_map(object)
+        .collect())
+}
+
+fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}

@@ -1,0 +1,115 @@
+//! The sandbox on PostgreSQL: one transaction, which also holds the new tables and the sequences' new values.
+
+use sqlx::Connection as _;
+
+use super::{Brackets, server, tables};
+use crate::direct::DriverConnection;
+use crate::error::{DbError, Result, StepContext as _};
+use crate::network::migrate;
+use crate::{DirectConnection, Setup, Transaction as _};
+
+pub(super) const MARK: &str = "savepoint sekali_mark; savepoint sekali_step";
+pub(super) const REWIND: &str = "rollback to savepoint sekali_mark; savepoint sekali_step";
+const RELEASE: &str = "release savepoint sekali_step; savepoint sekali_step";
+
+pub(super) struct Outer {
+    pub(super) backend: i64,
+    /// The statements that take the place of a commit.
+    commit: String,
+}
+
+impl Outer {
+    pub(super) async fn open(db: &mut DirectConnection) -> Result<Self> {
+        Ok(Self {
+            backend: server::lock(db).await?,
+            commit: RELEASE.to_owned(),
+        })
+    }
+
+    pub(super) fn brackets(&self) -> Brackets<'_> {
+        Brackets {
+            begin: None,
+            commit: &self.commit,
+            roll_back: "rollback to savepoint sekali_step",
+        }
+    }
+
+    pub(super) async fn begin(
+        &mut self,
+        db: &mut DirectConnection,
+        setup: Option<&str>,
+    ) -> Result<()> {
+        const STEP: &str = "begin a transaction";
+        db.script("rollback; begin").await.step(STEP)?;
+        detach_sequences(db).await.step(STEP)?;
+        if let DriverConnection::Postgres(db, types) = &mut db.driver {
+            // Both describe tables that may have been rolled back.
+            types.forget();
+            let cleared = db.clear_cached_statements().await;
+            cleared.map_err(DbError::from).step(STEP)?;
+            migrate::postgres_in_transaction(db).await?;
+        }
+        db.script("savepoint sekali_step").await.step(STEP)?;
+        let setup = setup.unwrap_or_default();
+        self.script(db, setup).await.step(Setup::STEP)
+    }
+
+    /// Runs a user's statements in a block, because that refuses a `commit`. A dump empties the search path, so it is put back.
+    pub(super) async fn script(
+        &mut self,
+        db: &mut DirectConnection,
+        sql: &str,
+    ) -> Result<(), DbError> {
+        let (sql, tag) = (server::without_brackets(sql), fastrand::u64(..));
+        let block = format!(
+            "do $block{tag}$ declare path text := current_setting('search_path'); begin \
+             execute $sql{tag}${sql}$sql{tag}$; perform set_config('search_path', path, false); end $block{tag}$"
+        );
+        db.script(&block).await?;
+        self.commit = check_deferred(db).await? + RELEASE;
+        db.script(&self.commit).await
+    }
+}
+
+/// Makes the rollback undo `nextval`: an altered sequence counts in a new file, which belongs to the transaction.
+///
+/// That locks the sequence, so those of tables with rows are left alone. So are those that the role does not own.
+async fn detach_sequences(db: &mut DirectConnection) -> Result<(), DbError> {
+    const SEQUENCES: &str = "select format('alter sequence %s increment by %s;', c.oid::regclass, s.seqincrement) as statement,
+            d.refobjid::regclass::text as owner
+        from pg_sequence s join pg_class c on c.oid = s.seqrelid
+        left join pg_depend d on d.classid = 'pg_class'::regclass and d.objid = c.oid and d.deptype in ('a', 'i')
+        where c.relpersistence <> 't' and pg_has_role(c.relowner, 'usage') and has_schema_privilege(c.relnamespace, 'usage')";
+    let conn = &mut db.conn();
+    let all = tables::list(conn).await?;
+    let filled = tables::filled(conn, &all).await?;
+    let statements = conn.query(SEQUENCES, &[], |row| {
+        let (statement, owner): (String, Option<String>) =
+            (row.get("statement")?, row.get("owner")?);
+        let is_owner = |index: &usize| owner.as_ref() == Some(&all[*index].quoted);
+        Ok((!filled.iter().any(is_owner)).then_some(statement))
+    });
+    let statements: String = statements.await?.into_iter().flatten().collect();
+    conn.script(&statements).await
+}
+
+/// Returns the statements that check deferred constraints, as a commit does, and then defer them again.
+async fn check_deferred(db: &mut DirectConnection) -> Result<String, DbError> {
+    const DEFERRABLE: &str = "select distinct format('%s.%I', connamespace::regnamespace, conname) as name, condeferred as is_deferred
+        from pg_constraint where condeferrable and has_schema_privilege(connamespace, 'usage')";
+    let conn = &mut db.conn();
+    let all: Vec<(String, bool)> = conn
+        .query(DEFERRABLE, &[], |row| {
+            Ok((row.get("name")?, row.get("is_deferred")?))
+        })
+        .await?;
+    if all.iter().all(|(_, is_deferred)| !is_deferred) {
+        return Ok(String::new());
+    }
+    // Django defers every foreign key, so naming the others is much shorter.
+    let mut sql = "set constraints all immediate; set constraints all deferred; ".to_owned();
+    for (name, _) in all.iter().filter(|(_, is_deferred)| !is_deferred) {
+        sql += &format!("set constraints {name} immediate; ");
+    }
+    Ok(sql)
+}

@@ -1,0 +1,92 @@
+//! The sandbox on SQLite: a copy of the file in memory. The file is only read, and need not exist.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rusqlite::Connection;
+use rusqlite::backup::{Backup, StepResult};
+
+use super::Brackets;
+use crate::direct::{DriverConnection, open_file};
+use crate::error::{DbError, Result, StepContext as _};
+use crate::guard::StatementGuard;
+use crate::{DirectConnection, Setup, Transaction as _, sqlite};
+
+const STEP: &str = "copy the test database";
+
+pub(super) const BRACKETS: Brackets<'static> = Brackets {
+    begin: Some("begin"),
+    commit: "commit",
+    roll_back: "rollback",
+};
+
+pub(super) struct Copies {
+    path: PathBuf,
+    marked: Option<Connection>,
+}
+
+impl Copies {
+    /// Returns a connection to the file itself, so that a large database that is refused is never copied.
+    pub(super) fn open(path: &Path) -> Result<(DirectConnection, Self)> {
+        let driver = DriverConnection::Sqlite(original(path)?, Arc::default());
+        let copies = Self {
+            path: path.to_owned(),
+            marked: None,
+        };
+        Ok((DirectConnection::new(driver), copies))
+    }
+
+    pub(super) async fn begin(&self, db: &mut DirectConnection, setup: Option<&str>) -> Result<()> {
+        let mut copy = in_memory(&original(&self.path)?).step(STEP)?;
+        sqlite::migrate(&mut copy)?;
+        let guard = Arc::<StatementGuard>::default();
+        sqlite::guard_with(&copy, guard.clone())?;
+        db.driver = DriverConnection::Sqlite(copy, guard);
+        let setup = setup.unwrap_or_default();
+        db.script(setup).await.step(Setup::STEP)
+    }
+
+    pub(super) fn mark(&mut self, db: &mut DirectConnection) -> Result<(), DbError> {
+        self.marked = Some(in_memory(db.conn().sqlite().ok_or(DbError::OtherStore)?)?);
+        Ok(())
+    }
+
+    pub(super) fn rewind(&self, db: &mut DirectConnection) -> Result<(), DbError> {
+        let marked = self.marked.as_ref().ok_or(DbError::Gone)?;
+        copy(marked, db.conn().sqlite().ok_or(DbError::OtherStore)?)
+    }
+}
+
+fn original(path: &Path) -> Result<Connection> {
+    let db = if path.exists() {
+        open_file(path)?
+    } else {
+        Connection::open_in_memory()
+            .map_err(DbError::from)
+            .step(STEP)?
+    };
+    db.pragma_update(None, "query_only", "on")
+        .map_err(DbError::from)
+        .step(STEP)?;
+    Ok(db)
+}
+
+fn in_memory(from: &Connection) -> Result<Connection, DbError> {
+    let mut db = Connection::open_in_memory()?;
+    let page_bytes: i64 = from.pragma_query_value(None, "page_size", |row| row.get(0))?;
+    db.pragma_update(None, "page_size", page_bytes)?;
+    db.pragma_update(None, "foreign_keys", "on")?;
+    db.set_prepared_statement_cache_capacity(128);
+    copy(from, &mut db)?;
+    Ok(db)
+}
+
+fn copy(from: &Connection, to: &mut Connection) -> Result<(), DbError> {
+    match Backup::new(from, to)?.step(-1)? {
+        StepResult::Done => Ok(()),
+        _ => {
+            let busy = rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_BUSY);
+            Err(rusqlite::Error::SqliteFailure(busy, None).into())
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Runs admission and a worker one step at a time, so that a test decides the order of everything.
+//!
+//! It starts no task and never waits for time to pass. The caller moves the clock, and asks for the work that is then due.
+
+use std::sync::Arc;
+
+use sekali_db::Store;
+use sekali_db::error::{Error, Result};
+use sekali_model::event::{ClaimedEvent, Delivery, InitialState, Receipt};
+
+use super::{DeliverySetup, EngineOptions, StopSignal, worker};
+use crate::apply::Worker;
+use crate::queue::wake::Wake;
+use crate::store::{Admit, Admitted};
+
+/// An engine without tasks. Messages stay in the outbox.
+pub struct Stepper {
+    worker: Arc<Worker>,
+    _running: StopSignal,
+}
+
+impl Stepper {
+    /// Creates an engine that remembers nothing. Unlike [`Engine::start`](super::Engine::start), it checks nothing.
+    pub fn new(store: &Store, options: &EngineOptions) -> Self {
+        let (wake, (running, stopped)) = (Wake::new(), StopSignal::new());
+        let delivery = DeliverySetup::new(options, &wake);
+        Self {
+            worker: Arc::new(worker(store, options, &wake, &delivery, stopped)),
+            _running: running,
+        }
+    }
+
+    /// Admits the events of one request, and applies them and the events that they wake.
+    pub async fn deliver(&self, mut deliveries: Vec<Delivery>) -> Result<Vec<Receipt>> {
+        for delivery in &mut deliveries {
+            // No request waits for the answer, so the worker applies the event.
+            if let InitialState::Leased(_) = delivery.event.initial_state {
+                delivery.event.initial_state = InitialState::Due;
+            }
+        }
+        let (claims, deliveries) = (&self.worker.claims, Arc::<[Delivery]>::from(deliveries));
+        let reserved = claims.reserve_for_caller(&deliveries);
+        let admit = Admit {
+            deliveries: deliveries.clone(),
+            lease: reserved.as_ref().map(|(worker, _)| worker.lease.clone()),
+        };
+        let Admitted { receipts, leased } = claims.store.write(admit).await?;
+        if let Some(((worker, job), chunk)) = reserved.zip(leased) {
+            let new = deliveries.iter().zip(&receipts);
+            let events =
+                new.filter_map(|(delivery, receipt)| ClaimedEvent::accepted(delivery, receipt));
+            worker.hand_over(chunk, events.collect());
+            let job = job.await.map_err(|_| Error::Closed)?;
+            self.worker.clone().work(job, Arc::default()).await;
+            self.check_store()?;
+            if !claims.wake.take() {
+                return Ok(receipts);
+            }
+        }
+        self.apply_due().await?;
+        Ok(receipts)
+    }
+
+    /// Applies events until none is due.
+    pub async fn apply_due(&self) -> Result<()> {
+        while let Some(job) = self.worker.claims.next_due().await? {
+            self.worker.clone().work(job, Arc::default()).await;
+            self.check_store()?;
+        }
+        self.worker.claims.wake.take();
+        Ok(())
+    }
+
+    /// Fails if the store has. A running worker would log that and try again.
+    fn check_store(&self) -> Result<()> {
+        let problem = self.worker.claims.take_store_error();
+        problem.map_or(Ok(()), |problem| Err(Error::Unreachable { problem }))
+    }
+}

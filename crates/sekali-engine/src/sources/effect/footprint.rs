@@ -1,0 +1,112 @@
+//! Which tables and columns an effect writes, as far as its configuration shows. Triggers and functions are not followed.
+
+use sekali_db::{ChangeKind, is_same_table};
+
+use super::{Effect, Statements, ValuePath};
+
+/// A column to which an effect gives its value.
+#[derive(Clone, Copy, Debug)]
+pub struct GivenColumn<'e> {
+    /// The table, as the effect names it.
+    pub table: &'e str,
+    /// The column.
+    pub column: &'e str,
+    /// Where the value comes from.
+    pub value: ColumnValue<'e>,
+}
+
+/// Where a column's value comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ColumnValue<'e> {
+    /// From the event.
+    Event,
+    /// It is a new UUID.
+    Random,
+    /// From a row of another table.
+    LookedUp {
+        /// That table.
+        table: &'e str,
+        /// The column whose value is taken.
+        column: &'e str,
+    },
+}
+
+impl Effect {
+    /// Lists the tables that it writes. One may be listed twice.
+    #[doc(hidden)]
+    pub fn written_tables(&self) -> impl Iterator<Item = &str> {
+        let changes = self.all_statements().flat_map(Statements::changes);
+        let named = self.key().map(|key| key.table());
+        named
+            .into_iter()
+            .chain(changes.map(|change| &*change.table))
+    }
+
+    /// Returns whether it may write a column, or with `None`, create or delete a row.
+    #[doc(hidden)]
+    pub fn may_write(&self, table: &str, column: Option<&str>) -> bool {
+        let is_column = |name: &str| column.is_some_and(|column| column.eq_ignore_ascii_case(name));
+        let by_row = self.any_row().is_some_and(|row| {
+            let kind = row.write.kind();
+            let creates_or_deletes = column.is_none() && (kind.inserts() || kind.deletes());
+            let mut names = row.write.columns().names();
+            is_same_table(row.write.table(), table)
+                && (creates_or_deletes || names.any(|name| is_column(name)))
+        });
+        let by_transition = self
+            .transition()
+            .and_then(|transition| transition.column.as_ref())
+            .is_some_and(|state| is_same_table(state.table(), table) && is_column(state.column()));
+        let by_statement = self
+            .all_statements()
+            .flat_map(Statements::changes)
+            .any(|change| {
+                change.is_of(table)
+                    && match &change.kind {
+                        ChangeKind::Update(columns) => columns.iter().any(|name| is_column(name)),
+                        ChangeKind::Insert | ChangeKind::Delete => true,
+                    }
+            });
+        by_row || by_transition || by_statement
+    }
+
+    /// Lists the columns that it maps, and those that its inserts give a parameter.
+    #[doc(hidden)]
+    pub fn given_columns(&self) -> Vec<GivenColumn<'_>> {
+        let mut given = Vec::new();
+        if let Some(row) = self.any_row() {
+            given.extend(row.columns.iter().map(|(column, definition)| GivenColumn {
+                table: row.write.table(),
+                column,
+                value: ColumnValue::of(&definition.value),
+            }));
+        }
+        for statements in self.all_statements() {
+            let values: Vec<_> = statements.columns().collect();
+            for change in statements
+                .changes()
+                .filter(|change| change.kind == ChangeKind::Insert)
+            {
+                given.extend(change.pinned.iter().map(|(column, parameter)| GivenColumn {
+                    table: &change.table,
+                    column,
+                    value: ColumnValue::of(values[*parameter]),
+                }));
+            }
+        }
+        given
+    }
+}
+
+impl<'e> ColumnValue<'e> {
+    fn of(value: &'e super::ValueDefinition) -> Self {
+        match &value.lookup {
+            Some(lookup) => Self::LookedUp {
+                table: &lookup.table,
+                column: &lookup.take,
+            },
+            None if value.paths().any(ValuePath::is_random) => Self::Random,
+            None => Self::Event,
+        }
+    }
+}

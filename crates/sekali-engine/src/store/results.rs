@@ -1,0 +1,95 @@
+//! Reads what became of events and of their messages, for a test that has just delivered them.
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Transaction};
+use sekali_model::reason::{Reason, Status};
+
+/// The state of an event.
+#[derive(Clone, Debug)]
+pub struct EventResult {
+    /// Its number in the inbox.
+    pub seq: i64,
+    /// Its status.
+    pub status: Option<Status>,
+    /// The reason for that status.
+    pub reason: Option<Reason>,
+    /// What went wrong, or what else a reader should know.
+    pub message: Option<String>,
+    /// When it is next due, in milliseconds UTC.
+    pub due_at: Option<i64>,
+}
+
+/// Reads the events from a number on.
+pub struct ReadEventResults {
+    /// The first event's number.
+    pub from_seq: i64,
+}
+
+impl Transaction for ReadEventResults {
+    type Output = Vec<EventResult>;
+    const STEP: &'static str = "read the states of events";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        const ALL: &str = "select seq, processing_status, status_reason, error_message, next_attempt_at \
+            from webhook_inbox where seq >= ? order by seq";
+        conn.query(ALL, &[self.from_seq.into()], |row| {
+            Ok(EventResult {
+                seq: row.get("seq")?,
+                status: row.get("processing_status")?,
+                reason: row.get("status_reason")?,
+                message: row.get("error_message")?,
+                due_at: row.get("next_attempt_at")?,
+            })
+        })
+        .await
+        .step(Self::STEP)
+    }
+}
+
+/// A message in the outbox.
+#[derive(Clone, Debug)]
+pub struct QueuedMessage {
+    /// Its event's number in the inbox.
+    pub inbox_seq: i64,
+    /// The id of its destination.
+    pub destination: String,
+    /// The topic that brokers route by.
+    pub topic: Option<String>,
+    /// The output of its transform. Without one, it has the event's body.
+    pub body: Option<Vec<u8>>,
+    /// Why it could not be built.
+    pub problem: Option<String>,
+}
+
+/// Reads the messages of the events from a number on.
+pub struct ReadQueuedMessages {
+    /// The first event's number.
+    pub from_seq: i64,
+}
+
+impl Transaction for ReadQueuedMessages {
+    type Output = Vec<QueuedMessage>;
+    const STEP: &'static str = "read the messages of events";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        const ALL: &str = "select inbox_seq, destination, topic, body, error_message, status_reason \
+            from webhook_outbox where inbox_seq >= ? order by inbox_seq, seq";
+        conn.query(ALL, &[self.from_seq.into()], |row| {
+            let message = QueuedMessage {
+                inbox_seq: row.get("inbox_seq")?,
+                destination: row.get("destination")?,
+                topic: row.get("topic")?,
+                body: row.get("body")?,
+                problem: row.get("error_message")?,
+            };
+            let is_built =
+                row.get::<Option<Reason>>("status_reason")? != Some(Reason::TransformFailed);
+            Ok(QueuedMessage {
+                problem: message.problem.filter(|_| !is_built),
+                ..message
+            })
+        })
+        .await
+        .step(Self::STEP)
+    }
+}

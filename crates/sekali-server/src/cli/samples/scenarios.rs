@@ -1,0 +1,191 @@
+//! The scenarios of the presets: short stories, each told by the events that its provider would send.
+//!
+//! To add one, edit the preset's file in `scenarios`. A file has `[objects]`, each a body as JSON, and `[[scenario]]` tables. An event
+//! is the object that `like` names, with the members of its own `body` merged in. Use the fields of the preset's file in
+//! `sekali-verify/src/payloads`, because `init` maps those. Six events or fewer get every order.
+
+use std::collections::{BTreeMap, HashMap};
+
+use anyhow::Context as _;
+use http::HeaderMap;
+use sekali_verify::{Json, Preset};
+use serde::Deserialize;
+
+use super::Sample;
+
+macro_rules! files {
+    ($($name:literal),+) => {
+        &[$(($name, include_str!(concat!("scenarios/", $name, ".toml")))),+]
+    };
+}
+
+static FILES: &[(&str, &str)] = files![
+    "clerk", "github", "midtrans", "paddle", "shopify", "stripe", "xendit"
+];
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ScenarioFile {
+    /// The headers of every event.
+    #[serde(default)]
+    headers: HashMap<String, String>,
+    objects: BTreeMap<String, String>,
+    scenario: Vec<Scenario>,
+}
+
+/// The events of one story, in the order in which they happened.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::cli) struct Scenario {
+    pub(in crate::cli) name: String,
+    pub(in crate::cli) about: String,
+    /// The objects for whose tables `init` suggests it.
+    tests: Vec<String>,
+    event: Vec<ScenarioEvent>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ScenarioEvent {
+    /// As written, the name of an object. Once the file is read, its JSON.
+    like: Option<String>,
+    #[serde(default)]
+    headers: HashMap<String, String>,
+    body: String,
+}
+
+/// Lists the scenarios of a preset.
+pub(in crate::cli) fn of(preset: &Preset) -> Vec<Scenario> {
+    let Some((name, text)) = FILES.iter().find(|(name, _)| *name == preset.name) else {
+        return Vec::new();
+    };
+    let mut file: ScenarioFile = toml::from_str(text)
+        .unwrap_or_else(|problem| panic!("the scenarios of {name} cannot be read: {problem}"));
+    for event in file
+        .scenario
+        .iter_mut()
+        .flat_map(|scenario| &mut scenario.event)
+    {
+        event.like = event.like.as_ref().map(|name| file.objects[name].clone());
+        event.headers.extend(file.headers.clone());
+    }
+    file.scenario
+}
+
+/// Finds the scenario for a table that holds one of the preset's objects.
+pub(in crate::cli) fn for_object(preset: &Preset, object: &str) -> Option<Scenario> {
+    let mut all = of(preset).into_iter();
+    all.find(|scenario| scenario.tests.iter().any(|name| name == object))
+}
+
+pub(super) fn find(preset: Option<&Preset>, name: &str) -> anyhow::Result<Scenario> {
+    let mut all = preset.into_iter().flat_map(of);
+    all.find(|scenario| scenario.name == name)
+        .with_context(|| format!("there is no scenario {name}. {}", offer(preset)))
+}
+
+/// Says which scenarios there are.
+pub(super) fn offer(preset: Option<&Preset>) -> String {
+    match preset.map(|preset| (preset, of(preset))) {
+        Some((preset, all)) if !all.is_empty() => {
+            let names: Vec<String> = all.into_iter().map(|scenario| scenario.name).collect();
+            format!("The preset {} has these: {}", preset.name, names.join(", "))
+        }
+        _ => {
+            let names: Vec<&str> = FILES.iter().map(|(name, _)| *name).collect();
+            format!("Only these presets have scenarios: {}", names.join(", "))
+        }
+    }
+}
+
+impl Scenario {
+    pub(super) fn samples(&self) -> anyhow::Result<Vec<Sample>> {
+        let sample = |(number, event): (usize, &ScenarioEvent)| {
+            let mut body = Json::parse(event.like.as_deref().unwrap_or("{}").as_bytes())?;
+            merge(&mut body, Json::parse(event.body.as_bytes())?);
+            Ok(Sample {
+                place: format!("event {number}"),
+                headers: HeaderMap::try_from(&event.headers)?,
+                body: body.to_string().into(),
+            })
+        };
+        (1..).zip(&self.event).map(sample).collect()
+    }
+}
+
+/// Merges objects member by member, and lists element by element. A list keeps the length that it has in `changes`.
+fn merge<'a>(base: &mut Json<'a>, changes: Json<'a>) {
+    match (base, changes) {
+        (Json::Object(members), Json::Object(changes)) => {
+            for (key, change) in changes {
+                match members.iter_mut().find(|(known, _)| *known == key) {
+                    Some((_, member)) => merge(member, change),
+                    None => members.push((key, change)),
+                }
+            }
+        }
+        (Json::Array(items), Json::Array(changes)) => {
+            items.resize(changes.len(), Json::Null);
+            for (item, change) in items.iter_mut().zip(changes) {
+                merge(item, change);
+            }
+        }
+        (base, change) => *base = change,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sekali_verify::FieldKind;
+
+    use super::*;
+
+    #[test]
+    fn events_have_the_fields_and_types_that_their_preset_describes() {
+        for (name, _) in FILES {
+            let preset = Preset::find(name).unwrap();
+            for scenario in of(preset) {
+                let samples = scenario.samples().unwrap();
+                for object in &scenario.tests {
+                    let described = &preset.payloads().objects[object];
+                    let fits = |body: &Json<'_>| {
+                        let value = |field: &str| {
+                            let path = format!("{}{field}", described.at);
+                            body.get(&path.parse().unwrap()).unwrap()
+                        };
+                        let fields: Vec<_> = described.fields().collect();
+                        let found: Vec<_> = fields
+                            .iter()
+                            .filter_map(|(field, kind)| Some((*kind, value(field)?)))
+                            .collect();
+                        found.len() * 3 >= fields.len()
+                            && found.iter().all(|(kind, value)| has_kind(value, *kind))
+                    };
+                    let mut bodies = samples
+                        .iter()
+                        .map(|sample| Json::parse(&sample.body).unwrap());
+                    assert!(
+                        bodies.any(|body| fits(&body)),
+                        "{name} {}: {object}",
+                        scenario.name
+                    );
+                }
+            }
+        }
+    }
+
+    fn has_kind(value: &Json<'_>, kind: FieldKind) -> bool {
+        match value {
+            Json::Null => true,
+            Json::Bool(_) => kind == FieldKind::Boolean,
+            Json::Number(_) => matches!(
+                kind,
+                FieldKind::Integer | FieldKind::Decimal | FieldKind::Time
+            ),
+            Json::String(_) => {
+                matches!(kind, FieldKind::Text | FieldKind::Decimal | FieldKind::Time)
+            }
+            Json::Array(_) | Json::Object(_) => kind == FieldKind::Json,
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! The cases of a storm. To add one, add it to [`all`]; a new [`Way`] also needs its requests in `round` and its words in `verdict`.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+
+use super::attacks::Attack;
+use super::endpoint::Cut;
+use crate::cli::trial::counted;
+use crate::cli::trial::orders::{self, Order};
+
+/// How many shuffled orders are sent.
+const SHUFFLES: usize = 4;
+/// How many swaps of neighbours are sent. With more events, the shuffled orders have to find the rest.
+const MAX_SWAPS: usize = 20;
+/// The twins of each case: how many copies, and how many milliseconds apart. More than five would overflow the backlog of a
+/// development server. The races with five are repeated, because the gap between a check and an insert can be very short.
+const TWINS: [(usize, u64); 7] = [(2, 0), (2, 3), (2, 15), (5, 0), (5, 0), (5, 0), (5, 1)];
+
+/// The groups in which cases are reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Duplicates,
+    Twins,
+    Order,
+    Cut,
+    Attack(Attack),
+}
+
+/// How the events of a case are delivered.
+#[derive(Clone, Debug)]
+pub(super) enum Way {
+    /// One after the other, in this order.
+    Sequence(Order),
+    /// Each as several concurrent copies.
+    Twins { copies: usize, apart: Duration },
+    /// Each on a connection that is cut, and then again.
+    Cut(Cut),
+    /// All as attacks, which must change nothing, and then as the provider sends them.
+    Attack(Attack),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct StormCase {
+    pub(super) name: String,
+    pub(super) kind: Kind,
+    pub(super) way: Way,
+}
+
+impl Kind {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Duplicates => "duplicates",
+            Self::Twins => "twins",
+            Self::Order => "order",
+            Self::Cut => "cut",
+            Self::Attack(attack) => attack.name(),
+        }
+    }
+
+    /// Says what it means that `count` cases of this kind have passed.
+    pub(super) fn passed(self, count: usize) -> String {
+        match self {
+            Self::Duplicates => "a repeated event changes nothing".to_owned(),
+            Self::Twins => format!(
+                "concurrent copies count once, in {}",
+                counted(count, "race")
+            ),
+            Self::Order => format!(
+                "the result is the same in {}",
+                counted(count, "other order")
+            ),
+            Self::Cut => {
+                "an event counts once if its connection is cut and it is retried".to_owned()
+            }
+            Self::Attack(attack) => format!("a request {} changes nothing", attack.description()),
+        }
+    }
+}
+
+/// Lists the cases for `len` events that `only` names, or all.
+pub(super) fn plan(len: usize, seed: u64, only: &[String]) -> anyhow::Result<Vec<StormCase>> {
+    let mut cases = all(len, seed);
+    let fits = |case: &StormCase, name: &String| case.name == *name || case.kind.name() == name;
+    for name in only {
+        let names = || {
+            cases
+                .iter()
+                .map(|case| &*case.name)
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
+        ensure!(
+            cases.iter().any(|case| fits(case, name)),
+            "--only: there is no case {name}, only {}",
+            names()
+        );
+    }
+    cases.retain(|case| only.is_empty() || only.iter().any(|name| fits(case, name)));
+    Ok(cases)
+}
+
+fn all(len: usize, seed: u64) -> Vec<StormCase> {
+    let twins = TWINS.map(|(copies, ms)| Way::Twins {
+        copies,
+        apart: Duration::from_millis(ms),
+    });
+    // The first is the calm order.
+    let mut orders = orders::sample(len, seed, SHUFFLES).split_off(1);
+    orders.drain(MAX_SWAPS.min(len - 1)..len - 1);
+    let numbered: [(Kind, Vec<Way>); 4] = [
+        (
+            Kind::Duplicates,
+            orders::with_duplicates(len).map(Way::Sequence).into(),
+        ),
+        (Kind::Twins, twins.into()),
+        (Kind::Order, orders.into_iter().map(Way::Sequence).collect()),
+        (
+            Kind::Cut,
+            [Cut::BeforeAnswer, Cut::InBody].map(Way::Cut).into(),
+        ),
+    ];
+    let numbered = numbered.into_iter().flat_map(|(kind, ways)| {
+        (1..).zip(ways).map(move |(number, way)| StormCase {
+            name: format!("{}-{number}", kind.name()),
+            kind,
+            way,
+        })
+    });
+    let attacks = Attack::ALL.map(|attack| StormCase {
+        name: attack.name().to_owned(),
+        kind: Kind::Attack(attack),
+        way: Way::Attack(attack),
+    });
+    numbered.chain(attacks).collect()
+}

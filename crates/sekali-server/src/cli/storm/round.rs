@@ -1,0 +1,437 @@
+//! Plays one case: resets the data, sends the events, retries as the provider would, and waits for the result.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::bail;
+use futures_util::future::try_join_all;
+use sekali_model::clock::Clock;
+use sekali_verify::Outgoing;
+use tokio::sync::Barrier;
+use tokio::time::{Instant, sleep};
+
+use super::attacks::{Attack, Signer};
+use super::cases::{StormCase, Way};
+use super::endpoint::{Answer, Cut, Endpoint, Exchange, Manner};
+use super::probe::Probe;
+use super::renew::{Renewed, Renewer};
+use super::state::State;
+
+/// The pause before each retry. A provider's own are minutes, but it would not go on for longer than this in a test.
+const RETRY_PAUSES_MS: [u64; 6] = [25, 50, 100, 300, 1000, 2000];
+/// The pause between a cut and its retry.
+const CUT_PAUSE: Duration = Duration::from_millis(20);
+/// The least time for which a right result has to stay right.
+pub(super) const MIN_QUIET: Duration = Duration::from_millis(100);
+/// A result that keeps changing is watched for at most this many times `--within`.
+const MAX_EXTENSIONS: u32 = 6;
+
+/// Everything that a round needs.
+pub(super) struct Player<'s> {
+    pub(super) endpoint: Endpoint,
+    pub(super) signer: Signer<'s>,
+    pub(super) renewer: Renewer<'s>,
+    pub(super) probe: Probe,
+    /// The name of each event.
+    pub(super) names: Vec<String>,
+    pub(super) within: Duration,
+}
+
+/// What the calm rounds have shown.
+pub(super) struct Baseline {
+    pub(super) before: State,
+    pub(super) after: State,
+    /// The result after each event.
+    pub(super) steps: Vec<State>,
+    /// The columns that differ between calm rounds.
+    pub(super) varying: BTreeSet<usize>,
+    /// How long the endpoint may have taken to apply an event after its answer.
+    pub(super) lag: Duration,
+}
+
+/// A round that has ended.
+pub(super) struct Played {
+    pub(super) requests: Vec<Request>,
+    pub(super) expected: State,
+    pub(super) found: State,
+    /// Whether it ended after the attacks, before the real events were sent.
+    pub(super) has_taken_attack: bool,
+    /// An event that was never answered with a success.
+    pub(super) unanswered: Option<(String, Answer)>,
+}
+
+/// One request of a round.
+pub(super) struct Request {
+    pub(super) event: usize,
+    pub(super) name: String,
+    pub(super) role: Role,
+    pub(super) exchange: Exchange,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    First,
+    Duplicate,
+    Twin,
+    Retry,
+    Attack(Attack),
+}
+
+/// A round in progress.
+pub(super) struct Round<'p, 's> {
+    player: &'p mut Player<'s>,
+    events: Renewed,
+    varying: BTreeSet<usize>,
+    began_ms: i64,
+    pub(super) requests: Vec<Request>,
+}
+
+impl Role {
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::First => "first",
+            Self::Duplicate => "duplicate",
+            Self::Twin => "twin",
+            Self::Retry => "retry",
+            Self::Attack(attack) => attack.name(),
+        }
+    }
+}
+
+impl Played {
+    pub(super) fn is_right(&self) -> bool {
+        self.found == self.expected
+    }
+}
+
+impl Baseline {
+    pub(super) fn note(&self) -> Option<String> {
+        let names: Vec<String> = self
+            .varying
+            .iter()
+            .map(|index| self.after.column_name(*index))
+            .collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "ignored, because they differ between two calm rounds: {}",
+                names.join(", ")
+            )
+        })
+    }
+}
+
+impl<'s> Player<'s> {
+    /// Returns why a case cannot be played, if there is a reason.
+    pub(super) fn cannot_play(&self, case: &StormCase) -> Option<String> {
+        let Way::Attack(attack) = case.way else {
+            return None;
+        };
+        let mut samples = self.renewer.samples().iter();
+        samples
+            .find_map(|sample| self.signer.attack(attack, sample).err())
+            .map(str::to_owned)
+    }
+
+    /// Resets the data, and renews the events.
+    pub(super) async fn begin(
+        &mut self,
+        varying: &BTreeSet<usize>,
+    ) -> anyhow::Result<Round<'_, 's>> {
+        let events = self.renewer.next().await;
+        self.probe.reset().await?;
+        Ok(Round {
+            player: self,
+            events,
+            varying: varying.clone(),
+            began_ms: Clock::System.now_ms(),
+            requests: Vec::new(),
+        })
+    }
+
+    pub(super) async fn play(
+        &mut self,
+        case: &StormCase,
+        baseline: &Baseline,
+    ) -> anyhow::Result<Played> {
+        let mut round = self.begin(&baseline.varying).await?;
+        let all = 0..round.events.samples.len();
+        match case.way {
+            Way::Sequence(ref order) => round.send_all(order.iter().copied()).await?,
+            Way::Twins { copies, apart } => {
+                for event in all {
+                    round.send_twins(event, copies, apart).await?;
+                }
+            }
+            Way::Cut(cut) => {
+                for event in all {
+                    round.send_cut(event, cut).await?;
+                }
+            }
+            Way::Attack(attack) => {
+                let before = round.check().await?;
+                if let Some(found) = round
+                    .attack(attack, &before, MIN_QUIET * 2 + baseline.lag * 2)
+                    .await?
+                {
+                    return Ok(Played {
+                        has_taken_attack: true,
+                        unanswered: None,
+                        ..round.end(before, found)
+                    });
+                }
+                // An endpoint may have remembered the attacks' ids.
+                round.send_all(all).await?;
+            }
+        }
+        round.retry().await?;
+        let found = round
+            .settle(|state| *state == baseline.after, MIN_QUIET)
+            .await?;
+        Ok(round.end(baseline.after.clone(), found))
+    }
+}
+
+impl Round<'_, '_> {
+    pub(super) fn end(self, expected: State, found: State) -> Played {
+        let unanswered = self
+            .unanswered()
+            .first()
+            .map(|request| (request.name.clone(), request.exchange.answer.clone()));
+        Played {
+            requests: self.requests,
+            expected,
+            found,
+            has_taken_attack: false,
+            unanswered,
+        }
+    }
+
+    pub(super) async fn check(&mut self) -> anyhow::Result<State> {
+        Ok(State::new(self.player.probe.check().await?, &self.events).without(&self.varying))
+    }
+
+    async fn exchange(
+        &self,
+        event: usize,
+        role: Role,
+        request: &Outgoing,
+        manner: Manner<'_>,
+    ) -> anyhow::Result<Request> {
+        let Player {
+            endpoint,
+            signer,
+            names,
+            ..
+        } = &*self.player;
+        let path = format!("{}{}", endpoint.path, signer.added(request));
+        let exchange = endpoint.send(request, &path, manner).await?;
+        Ok(Request {
+            event,
+            name: names[event].clone(),
+            role,
+            exchange,
+        })
+    }
+
+    fn sign(&self, event: usize) -> anyhow::Result<Outgoing> {
+        let signer = &self.player.signer;
+        let at_ms = if signer.keeps_time() {
+            self.began_ms
+        } else {
+            Clock::System.now_ms()
+        };
+        signer.genuine(&self.events.samples[event], at_ms)
+    }
+
+    async fn send(&mut self, event: usize, role: Role, manner: Manner<'_>) -> anyhow::Result<()> {
+        let request = self
+            .exchange(event, role, &self.sign(event)?, manner)
+            .await?;
+        self.requests.push(request);
+        Ok(())
+    }
+
+    pub(super) async fn send_all(
+        &mut self,
+        order: impl IntoIterator<Item = usize>,
+    ) -> anyhow::Result<()> {
+        for event in order {
+            let is_known = self
+                .requests
+                .iter()
+                .any(|request| request.event == event && request.role == Role::First);
+            self.send(
+                event,
+                if is_known {
+                    Role::Duplicate
+                } else {
+                    Role::First
+                },
+                Manner::Plain,
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn send_twins(
+        &mut self,
+        event: usize,
+        copies: usize,
+        apart: Duration,
+    ) -> anyhow::Result<()> {
+        let (request, barrier) = (self.sign(event)?, Barrier::new(copies));
+        let twin = |number: u32| {
+            self.exchange(
+                event,
+                Role::Twin,
+                &request,
+                Manner::Twin(&barrier, apart * number),
+            )
+        };
+        let twins = try_join_all((0..).take(copies).map(twin)).await?;
+        self.requests.extend(twins);
+        Ok(())
+    }
+
+    /// Also a provider that does not retry lets its users resend an event.
+    async fn send_cut(&mut self, event: usize, cut: Cut) -> anyhow::Result<()> {
+        self.send(event, Role::First, Manner::Cut(cut)).await?;
+        sleep(CUT_PAUSE).await;
+        self.send(event, Role::Retry, Manner::Plain).await
+    }
+
+    /// Sends every event as an attack. Returns the first result that is not `before`, if there is one within `quiet` after the last.
+    async fn attack(
+        &mut self,
+        attack: Attack,
+        before: &State,
+        quiet: Duration,
+    ) -> anyhow::Result<Option<State>> {
+        let len = self.events.samples.len();
+        for event in 0..len {
+            let request = self
+                .player
+                .signer
+                .attack(attack, &self.events.samples[event])
+                .map_err(anyhow::Error::msg)?;
+            let request = self
+                .exchange(event, Role::Attack(attack), &request, Manner::Plain)
+                .await?;
+            if let Answer::Unreachable(cause) = &request.exchange.answer {
+                bail!("the endpoint went down: {cause}");
+            }
+            self.requests.push(request);
+            // A later event may undo this one.
+            let found = self
+                .await_change(
+                    before,
+                    if event + 1 == len {
+                        quiet.min(self.player.within)
+                    } else {
+                        Duration::ZERO
+                    },
+                )
+                .await?;
+            if found != *before {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Lists the last request of each event that the endpoint has not accepted, in the order in which they were sent.
+    pub(super) fn unanswered(&self) -> Vec<&Request> {
+        let genuine = self
+            .requests
+            .iter()
+            .filter(|request| !matches!(request.role, Role::Attack(_)));
+        let accepted = genuine
+            .clone()
+            .filter(|request| request.exchange.answer.is_success());
+        let mut seen: BTreeSet<usize> = accepted.map(|request| request.event).collect();
+        let mut last: Vec<_> = genuine
+            .rev()
+            .filter(|request| seen.insert(request.event))
+            .collect();
+        last.reverse();
+        last
+    }
+
+    /// Sends the events again that were not accepted, if the provider would. Fails if the endpoint is down.
+    pub(super) async fn retry(&mut self) -> anyhow::Result<()> {
+        for pause in RETRY_PAUSES_MS
+            .into_iter()
+            .filter(|_| self.player.signer.retries())
+            .collect::<Vec<_>>()
+        {
+            let events: Vec<usize> = self
+                .unanswered()
+                .iter()
+                .map(|request| request.event)
+                .collect();
+            if events.is_empty() {
+                break;
+            }
+            sleep(Duration::from_millis(pause)).await;
+            for event in events {
+                self.send(event, Role::Retry, Manner::Plain).await?;
+            }
+        }
+        match self.requests.last().map(|request| &request.exchange.answer) {
+            Some(Answer::Unreachable(cause)) => bail!("the endpoint went down: {cause}"),
+            _ => Ok(()),
+        }
+    }
+
+    /// Polls the check until it differs from `state`, for at most `limit`. Returns the last result.
+    pub(super) async fn await_change(
+        &mut self,
+        state: &State,
+        limit: Duration,
+    ) -> anyhow::Result<State> {
+        let began = Instant::now();
+        loop {
+            let is_last = began.elapsed() >= limit;
+            let found = self.check().await?;
+            if is_last || found != *state {
+                return Ok(found);
+            }
+            // Quick at first, and calmer the longer it takes.
+            sleep(
+                (began.elapsed() / 4)
+                    .clamp(Duration::from_millis(5), Duration::from_millis(100))
+                    .min(limit),
+            )
+            .await;
+        }
+    }
+
+    /// Waits until the result is right and stays so, or has been wrong and unchanged for `--within`. Returns the last result.
+    ///
+    /// A right result may be passing: a queue that has applied an event may still hold its duplicate. So it has to last for `quiet`, plus twice
+    /// as long as it took to appear.
+    pub(super) async fn settle(
+        &mut self,
+        is_right: impl Fn(&State) -> bool,
+        quiet: Duration,
+    ) -> anyhow::Result<State> {
+        let (began, within) = (Instant::now(), self.player.within);
+        let (mut state, mut took) = (self.check().await?, Duration::ZERO);
+        while took < within * MAX_EXTENSIONS {
+            let limit = if is_right(&state) {
+                quiet + (took * 2).min(within)
+            } else {
+                within
+            };
+            let found = self.await_change(&state, limit).await?;
+            if found == state {
+                return Ok(found);
+            }
+            (state, took) = (found, began.elapsed());
+        }
+        bail!(
+            "the result of the check never stops changing; select only what the events write, and not the present time"
+        )
+    }
+}

@@ -1,0 +1,468 @@
+//! Words what a search found: the verdicts, their evidence, and the likely remedies.
+
+use std::collections::BTreeSet;
+
+use sekali_engine::sources::effect::{Disorder, Effect};
+use sekali_model::event::NewEvent;
+use sekali_model::reason::{Outcome, Reason, Status};
+use serde_json::json;
+
+use super::diff::Difference;
+use super::runner::{Fate, Message};
+use super::search::{Found, MESSAGES, Occurrence, Pair, Trouble};
+use super::subject::Subject;
+use crate::cli::trial::{Case, CaseResult, Report, counted, shortened};
+
+/// How many troubled events are explained.
+const MAX_TROUBLES: usize = 10;
+
+pub(super) fn report(subject: &Subject, found: &Found, report: &mut Report) {
+    let (ran, differing) = found.orders;
+    let rows = found.rows(&found.given, false);
+    let mut add = |name: &str, faults: Vec<Case>, verdict: String| {
+        let passed = faults
+            .is_empty()
+            .then(|| Case::new(name, CaseResult::Ok, verdict));
+        report.cases.extend(faults.into_iter().chain(passed));
+    };
+    let pairs = |has_duplicates: bool| {
+        let meant = found
+            .pairs
+            .iter()
+            .filter(|pair| pair.has_duplicates == has_duplicates);
+        meant
+            .map(|pair| explain_pair(subject, found, pair))
+            .collect()
+    };
+    let left = rows
+        .iter()
+        .map(|(table, rows)| format!("{} in {table}", counted(rows.len(), "row")));
+    let sent = Some(found.given.messages.len())
+        .filter(|len| *len > 0)
+        .map(|len| counted(len, "message"));
+    let result =
+        Some(left.chain(sent).collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty());
+    let faults = event_faults(subject, found);
+    add(
+        "events",
+        faults,
+        format!("they leave {}", result.as_deref().unwrap_or("no rows")),
+    );
+    if found.has_effect {
+        add("duplicates", pairs(true), "they change nothing".to_owned());
+    }
+    // An order may do what the given one does not.
+    if found.has_effect || differing > 0 {
+        let verdict = match (ran, differing) {
+            (1, _) => "one event has one order".to_owned(),
+            (_, 0) => format!("all {ran} end with the same rows"),
+            _ => "they differ only where duplicates do".to_owned(),
+        };
+        add("orders", pairs(false), verdict);
+    }
+    report.notes = notes(subject, found);
+    report.summary = format!(
+        "{} in {}",
+        counted(subject.events.len(), "event"),
+        counted(ran, "order")
+    );
+    let varying = found
+        .normalizer
+        .varying
+        .iter()
+        .map(|(table, column)| format!("{table}.{column}"));
+    report.facts.extend([
+        ("events".to_owned(), json!(subject.events.len())),
+        ("orders".to_owned(), json!(ran)),
+        ("differing_orders".to_owned(), json!(differing)),
+        ("rows".to_owned(), json!(rows)),
+        ("messages".to_owned(), json!(found.given.messages)),
+        (
+            "varying_columns".to_owned(),
+            json!(varying.collect::<Vec<_>>()),
+        ),
+    ]);
+}
+
+fn event_faults(subject: &Subject, found: &Found) -> Vec<Case> {
+    let troubles = found.troubles.iter().take(MAX_TROUBLES);
+    let mut faults: Vec<Case> = troubles
+        .map(|((_, trouble), seen)| explain_trouble(subject, *trouble, seen, found.orders.0))
+        .collect();
+    if let (more @ 1.., Some(last)) = (found.troubles.len() - faults.len(), faults.last_mut()) {
+        last.details
+            .push(format!("{more} more events are lost, and are not listed"));
+    }
+    faults.extend(found.given.messages.iter().filter_map(|message| {
+        let verdict = format!(
+            "the message of {} to {} becomes a dead letter: {}",
+            message.event,
+            message.to,
+            message.problem.as_ref()?
+        );
+        Some(Case::new("events", CaseResult::Fault, verdict))
+    }));
+    if faults.is_empty() && !found.has_effect {
+        faults.push(Case {
+            remedy: Some("compare the events' types with the effects' when, and create the rows that they update with --before".to_owned()),
+            ..Case::new("events", CaseResult::Fault, "they change nothing, so nothing was tested")
+        });
+    }
+    faults
+}
+
+fn explain_trouble(subject: &Subject, trouble: Trouble, seen: &Occurrence, orders: usize) -> Case {
+    let Occurrence { order, fate, runs } = seen;
+    let result = fate.result.as_ref();
+    let reason = result.and_then(|result| result.reason);
+    let (what, remedy) = match (trouble, fate.outcome) {
+        (Trouble::WaitsForEver, _) if fate.has_waited_for_row => (
+            "waits for ever for a row",
+            Some(
+                "if your application creates that row, create it with --before; if an event does, add that event and an effect for it",
+            ),
+        ),
+        (Trouble::WaitsForEver, _) => (
+            "waits for ever",
+            Some("add the events that come before it, or the transition that it needs"),
+        ),
+        (Trouble::DeadLetter, _) => ("becomes a dead letter", None),
+        (Trouble::Refused, Outcome::Replay) => (
+            "is dropped as a replay, because an event with another id has the same body",
+            Some("if the provider really sends both, write replay_guard = false"),
+        ),
+        (Trouble::Refused, _) => (
+            "is dropped, because an event with other content has the same id",
+            Some(
+                "give each event its own id, or add a field that tells them apart to map.event_id",
+            ),
+        ),
+    };
+    let name = part_name(subject, fate);
+    let when = if *runs < orders {
+        format!(", in {runs} of {orders} orders")
+    } else {
+        String::new()
+    };
+    let cause = reason.map(|reason| {
+        let message = result.and_then(|result| result.message.as_deref());
+        format!("{reason}: {}", message.unwrap_or(reason.sentence()))
+    });
+    let example = (*runs < orders).then(|| format!("as in: {}", spell_order(subject, order)));
+    Case {
+        details: cause.into_iter().chain(example).collect(),
+        remedy: remedy.map(str::to_owned),
+        facts: [
+            ("event".to_owned(), json!(name)),
+            ("reason".to_owned(), json!(reason)),
+        ]
+        .into_iter()
+        .collect(),
+        ..Case::new("events", CaseResult::Fault, format!("{name} {what}{when}"))
+    }
+}
+
+fn part<'s>(subject: &'s Subject, fate: &Fate) -> &'s NewEvent {
+    &subject.events[fate.event.0].parts[fate.event.1]
+}
+
+/// Names an event, also one within a batch.
+fn part_name(subject: &Subject, fate: &Fate) -> String {
+    let request = &subject.events[fate.event.0];
+    match request.parts.len() {
+        1 => request.name.clone(),
+        _ => format!("event {} of {}", fate.event.1 + 1, request.name),
+    }
+}
+
+fn spell_order(subject: &Subject, order: &[usize]) -> String {
+    shortened(
+        subject
+            .spell(order)
+            .into_iter()
+            .map(str::to_owned)
+            .collect(),
+    )
+    .join(", ")
+}
+
+fn explain_pair(subject: &Subject, found: &Found, pair: &Pair) -> Case {
+    let differences = found.differences(pair);
+    let places = differences
+        .iter()
+        .map(|difference| match &difference.column {
+            Some(column) => format!("{}.{column}", difference.table),
+            None if difference.table == MESSAGES => "the messages".to_owned(),
+            None => format!("the rows of {}", difference.table),
+        });
+    let places = Vec::from_iter(BTreeSet::from_iter(places)).join(", ");
+    let (name, verdict) = if pair.has_duplicates {
+        ("duplicates", format!("a duplicate changes {places}"))
+    } else {
+        (
+            "orders",
+            format!(
+                "the order of {} changes {places}",
+                counted(pair.orders[0].len(), "event")
+            ),
+        )
+    };
+    let writers = writers(subject, pair, &differences);
+    let names: Vec<String> = writers
+        .iter()
+        .map(|(index, effect)| {
+            let place = subject
+                .config
+                .place_of(&format!("source.{}.effect[{index}]", subject.source.id));
+            place.map_or_else(
+                || effect.name().to_owned(),
+                |place| format!("{} ({place})", effect.name()),
+            )
+        })
+        .collect();
+    let mut details = Vec::from(["A", "B"].map(str::to_owned));
+    for (line, order) in details.iter_mut().zip(&pair.orders) {
+        *line += &format!(": {}", spell_order(subject, order));
+    }
+    details.extend(shortened(
+        differences
+            .iter()
+            .map(|difference| difference.describe(["after A", "after B"]))
+            .collect(),
+    ));
+    if !names.is_empty() {
+        details.push(format!("written by: {}", names.join("; ")));
+    } else if differences
+        .iter()
+        .any(|difference| difference.table != MESSAGES)
+    {
+        details.push("written by: a trigger, a function or a foreign key".to_owned());
+    }
+    let facts = [
+        (
+            "orders",
+            json!(pair.orders.each_ref().map(|order| subject.spell(order))),
+        ),
+        ("differences", json!(differences)),
+        ("effects", json!(names)),
+    ];
+    Case {
+        details,
+        remedy: Some(remedy(subject, found, pair, &differences, &writers)),
+        facts: facts
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect(),
+        ..Case::new(name, CaseResult::Fault, verdict)
+    }
+}
+
+/// Lists the effects that the pair's events match and that may write what differs, each with its index.
+fn writers<'s>(
+    subject: &'s Subject,
+    pair: &Pair,
+    differences: &[Difference],
+) -> Vec<(usize, &'s Effect)> {
+    let effects = subject.source.effects.iter().enumerate();
+    let matching = effects.filter(|(_, effect)| {
+        pair.runs[0]
+            .fates
+            .iter()
+            .any(|fate| effect.matches(&part(subject, fate).event_type))
+    });
+    let writes = |effect: &Effect, column: bool| {
+        let mut all = differences.iter();
+        all.any(|found| effect.may_write(&found.table, found.column.as_deref().filter(|_| column)))
+    };
+    let exact: Vec<_> = matching
+        .clone()
+        .filter(|(_, effect)| writes(effect, true))
+        .collect();
+    if exact.is_empty() {
+        // A row that is deleted and created again loses the columns that no effect writes.
+        matching
+            .filter(|(_, effect)| writes(effect, false))
+            .collect()
+    } else {
+        exact
+    }
+}
+
+fn remedy(
+    subject: &Subject,
+    found: &Found,
+    pair: &Pair,
+    differences: &[Difference],
+    writers: &[(usize, &Effect)],
+) -> String {
+    if pair.has_duplicates {
+        return "the source cannot tell a duplicate from a new event; set map.event_id to the provider's id, or to \"hash:body\"".to_owned();
+    }
+    let fates = || pair.runs.iter().flat_map(|run| &run.fates);
+    let is_lost = |fate: &Fate| {
+        found.troubles.keys().any(|(event, _)| *event == fate.event) && !is_finished(fate)
+    };
+    let lost = pair.runs.each_ref().map(|run| {
+        BTreeSet::from_iter(
+            run.fates
+                .iter()
+                .filter(|fate| is_lost(fate))
+                .map(|fate| fate.event),
+        )
+    });
+    if let Some(fate) = fates().find(|fate| is_lost(fate) && lost[0] != lost[1]) {
+        let name = part_name(subject, fate);
+        let message = fate
+            .result
+            .as_ref()
+            .and_then(|result| result.message.as_deref());
+        return if message.is_some_and(|text| {
+            text.to_lowercase().contains("unique") || text.contains("Duplicate entry")
+        }) && !fate.has_waited_for_row
+        {
+            format!(
+                "{name} needs a unique value that another row still has; in edition = 2, an upsert waits for it"
+            )
+        } else {
+            format!("{name} is lost in one of the orders; mend that first")
+        };
+    }
+    let of_effect = |(_, effect): &(usize, &Effect)| {
+        let own = || fates().filter(|fate| effect.matches(&part(subject, fate).event_type));
+        let entities = own()
+            .map(|fate| part(subject, fate))
+            .map(|event| (&event.entity_type, &event.entity_id));
+        let mut columns = differences.iter().filter_map(|found| {
+            found
+                .column
+                .as_deref()
+                .filter(|name| effect.may_write(&found.table, Some(name)))
+        });
+        let remedy = effect.remedy(Disorder {
+            column: columns.next(),
+            has_missed_row: own().any(|fate| reason(fate) == Some(Reason::Unchanged)),
+            has_several_entities: BTreeSet::from_iter(entities).len() > 1,
+        })?;
+        Some(if writers.len() > 1 {
+            format!("in {}, {remedy}", effect.name())
+        } else {
+            remedy.to_owned()
+        })
+    };
+    let mut remedies: Vec<String> = writers.iter().filter_map(of_effect).collect();
+    remedies.dedup();
+    if remedies.is_empty() {
+        of_events(subject, pair, writers.is_empty()).to_owned()
+    } else {
+        remedies.join(". Also, ")
+    }
+}
+
+/// Suggests a remedy if no effect is to blame.
+fn of_events(subject: &Subject, pair: &Pair, is_indirect: bool) -> &'static str {
+    let events: Vec<&NewEvent> = pair.runs[0]
+        .fates
+        .iter()
+        .map(|fate| part(subject, fate))
+        .collect();
+    let are_tied = |(index, one): (usize, &&NewEvent)| {
+        let key = |event: &NewEvent| {
+            (
+                event.entity_id.clone(),
+                event.position.version,
+                event.position.occurred_at,
+            )
+        };
+        let mut others = events[..index].iter();
+        others.any(|other| {
+            key(other) == key(one)
+                && (one.position.version.is_some() || other.position.rank == one.position.rank)
+        })
+    };
+    if is_indirect {
+        "a trigger runs only for the events that are applied, and a late event is skipped; if the table is a log, leave it out with --ignore"
+    } else if events.iter().any(|event| !event.position.is_placed()) {
+        "an event has neither a version nor a time, so its arrival decides; set map.version or map.occurred_at if it has one"
+    } else if events.iter().enumerate().any(are_tied) {
+        "two events of one entity have the same version or time; order their types with rank, or write tie = \"id\" and equal_version = \"tie_break\""
+    } else {
+        "give all effects that write this row the same key; the page Guarantees lists the other cases in which the order of arrival matters"
+    }
+}
+
+fn reason(fate: &Fate) -> Option<Reason> {
+    fate.result.as_ref()?.reason
+}
+
+fn is_finished(fate: &Fate) -> bool {
+    let status = fate.result.as_ref().and_then(|result| result.status);
+    status.is_some_and(|status| !status.is_pending() && status != Status::DeadLetter)
+}
+
+fn notes(subject: &Subject, found: &Found) -> Vec<String> {
+    let list = |what: &str, names: Vec<String>| {
+        (!names.is_empty()).then(|| format!("{what}: {}", shortened(names).join(", ")))
+    };
+    let with = |is_meant: &dyn Fn(&Fate) -> bool| {
+        let fates = found.given.fates.iter().filter(|fate| is_meant(fate));
+        fates.map(|fate| part_name(subject, fate)).collect()
+    };
+    let has_status = |fate: &Fate, status| {
+        fate.result
+            .as_ref()
+            .is_some_and(|result| result.status == Some(status))
+    };
+    let has_reason = |wanted| with(&|fate| reason(fate) == Some(wanted));
+    let varying = found
+        .normalizer
+        .varying
+        .difference(&found.normalizer.ignored);
+    let lists = [
+        list(
+            "no effect matches",
+            with(&|fate| has_status(fate, Status::IgnoredUnmatched)),
+        ),
+        list("no row was changed by", has_reason(Reason::Unchanged)),
+        list(
+            "the state machine ignores",
+            with(&|fate| has_status(fate, Status::IgnoredTransition)),
+        ),
+        list(
+            "applied only after waiting in vain for earlier versions",
+            has_reason(Reason::GapTimedOut),
+        ),
+        list(
+            "given more than once",
+            with(&|fate| fate.outcome == Outcome::Duplicate),
+        ),
+        list(
+            "ignored, because they differ between two runs of the same order",
+            varying
+                .map(|(table, column)| format!("{table}.{column}"))
+                .collect(),
+        ),
+        found.do_messages_differ.then(|| {
+            "which messages are sent depends on the order; those of the given order follow"
+                .to_owned()
+        }),
+    ];
+    let messages = shortened(found.given.messages.iter().map(describe_message).collect());
+    lists.into_iter().flatten().chain(messages).collect()
+}
+
+fn describe_message(
+    Message {
+        event,
+        to,
+        topic,
+        body,
+        ..
+    }: &Message,
+) -> String {
+    let topic = topic.iter().map(|topic| format!(" with the topic {topic}"));
+    let body = body.iter().map(|body| format!(": {body}"));
+    format!(
+        "{event} would be sent to {to}{}",
+        topic.chain(body).collect::<String>()
+    )
+}

@@ -1,0 +1,282 @@
+//! Renames generated keys, so that two runs are equal if they differ only in which row got which key.
+//!
+//! One run leaves the customers `(1, cus_a), (2, cus_b)` and an invoice of customer 1. Another leaves `(1, cus_b), (2, cus_a)` and an
+//! invoice of customer 2. In both, the customers lose their `id`, and the invoice's customer becomes `<customers cus_a>`.
+//!
+//! If a row has no other unique key, it gets a number, as in `<orders #1>`. The number depends only on the row's values and on the
+//! rows that refer to it. Such a row keeps its key if `--before` created it, because events may name it by that key.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::rows::{Column, Normalizer, RawTables, Row, Tables, VARIES, values};
+
+/// How many references a name follows. They may form a cycle.
+const MAX_DEPTH: usize = 8;
+
+/// A value that is not NULL.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Cell<'t> {
+    Text(&'t str),
+    /// The row's own generated key.
+    OwnKey,
+    /// The generated key of the row with this index. While rows are numbered, it is that row's class instead.
+    Reference(usize),
+}
+
+struct KeyedRow<'t> {
+    table: &'t str,
+    cells: BTreeMap<&'t str, Cell<'t>>,
+    /// The columns of a unique key whose values are the same in every run.
+    natural_key: Option<&'t [String]>,
+}
+
+pub(super) fn rename(normalizer: &Normalizer, tables: &RawTables, before: &RawTables) -> Tables {
+    let rows = link(normalizer, tables, before);
+    let references = rows.iter().flat_map(|row| row.cells.values());
+    let unnamed = references.filter_map(|cell| match cell {
+        Cell::Reference(index) if rows[*index].natural_key.is_none() => Some(*index),
+        _ => None,
+    });
+    let numbers = number(&rows, &unnamed.collect());
+    let mut renamed = Tables::new();
+    for (index, row) in rows.iter().enumerate() {
+        let text = |cell: &Cell<'_>| match *cell {
+            Cell::Text(text) => Some(text.to_owned()),
+            Cell::OwnKey => numbers
+                .contains_key(&index)
+                .then(|| name(&rows, &numbers, index, 0)),
+            Cell::Reference(other) => Some(name(&rows, &numbers, other, 0)),
+        };
+        let cells = row.cells.iter();
+        let cells: Row = cells
+            .filter_map(|(column, cell)| Some(((*column).to_owned(), text(cell)?)))
+            .collect();
+        renamed.entry(row.table.to_owned()).or_default().push(cells);
+    }
+    renamed
+}
+
+fn name(
+    rows: &[KeyedRow<'_>],
+    numbers: &HashMap<usize, usize>,
+    index: usize,
+    depth: usize,
+) -> String {
+    let row = &rows[index];
+    let part = |column: &String| match row.cells[&**column] {
+        Cell::Text(text) => text.to_owned(),
+        Cell::Reference(other) if depth < MAX_DEPTH => name(rows, numbers, other, depth + 1),
+        Cell::Reference(_) | Cell::OwnKey => "…".to_owned(),
+    };
+    match row.natural_key {
+        Some(columns) => format!(
+            "<{} {}>",
+            row.table,
+            columns.iter().map(part).collect::<Vec<_>>().join(", ")
+        ),
+        None => format!("<{} #{}>", row.table, numbers[&index]),
+    }
+}
+
+/// Lists the rows of all tables, with references in place of the generated keys that they hold.
+fn link<'t>(
+    normalizer: &'t Normalizer,
+    tables: &'t RawTables,
+    before: &RawTables,
+) -> Vec<KeyedRow<'t>> {
+    let mut rows = Vec::new();
+    let mut owners = HashMap::<(Column, &str), usize>::new();
+    let mut referring = Vec::new();
+    for (table, found) in tables {
+        let columns: Vec<Column> = found
+            .columns
+            .iter()
+            .map(|name| (table.clone(), name.clone()))
+            .collect();
+        if columns
+            .iter()
+            .all(|column| normalizer.ignored.contains(column))
+        {
+            continue;
+        }
+        let is_varying = |column: &Column| normalizer.varying.contains(column);
+        let is_own_key = |column: &Column| normalizer.key_of(column) == Some(column);
+        let is_stable = |name: &String| {
+            let column = (table.clone(), name.clone());
+            !is_varying(&column) && !is_own_key(&column) && !normalizer.ignored.contains(&column)
+        };
+        let unique = normalizer.unique.get(table).into_iter().flatten();
+        let unique: Vec<_> = unique.filter(|key| key.iter().all(is_stable)).collect();
+        let counted = columns
+            .iter()
+            .filter(|column| normalizer.counted.contains(*column));
+        let old_keys: BTreeMap<_, _> = counted
+            .map(|column| (column, values(before, column)))
+            .collect();
+        for raw in &found.rows {
+            let cells = found.columns.iter().zip(&columns).zip(raw);
+            let cells: Vec<_> = cells
+                .filter_map(|((name, column), value)| Some((&**name, column, value.as_deref()?)))
+                .collect();
+            let has_value = |name: &String| cells.iter().any(|(other, ..)| other == name);
+            let natural_key = unique
+                .iter()
+                .find(|key| key.iter().all(has_value))
+                .map(|key| &key[..]);
+            let mut row = KeyedRow {
+                table,
+                cells: BTreeMap::new(),
+                natural_key,
+            };
+            for (name, column, value) in cells {
+                let is_old = old_keys.get(column).is_some_and(|old| old.contains(value));
+                let cell = if is_own_key(column) && (natural_key.is_some() || !is_old) {
+                    owners.insert((column.clone(), value), rows.len());
+                    Cell::OwnKey
+                } else {
+                    Cell::Text(if is_varying(column) { VARIES } else { value })
+                };
+                if normalizer.ignored.contains(column) {
+                    continue;
+                }
+                row.cells.insert(name, cell);
+                let key = normalizer.key_of(column).filter(|key| *key != column);
+                referring.extend(key.map(|key| (rows.len(), name, (key.clone(), value))));
+            }
+            rows.push(row);
+        }
+    }
+    for (index, name, key) in referring {
+        // A reference to a row that is gone has a value that no other run shares.
+        let unowned = || {
+            if values(before, &key.0).contains(key.1) {
+                key.1
+            } else {
+                "<no such row>"
+            }
+        };
+        let cell = owners
+            .get(&key)
+            .map_or_else(|| Cell::Text(unowned()), |owner| Cell::Reference(*owner));
+        rows[index].cells.insert(name, cell);
+    }
+    rows
+}
+
+/// Numbers some of the rows, within each table.
+///
+/// Rows are sorted into classes by their values, then by the classes of the rows that they refer to and that refer to them, until no
+/// class splits any more. If two rows still share a class, nothing tells them apart, so either may come first.
+fn number(rows: &[KeyedRow<'_>], unnamed: &BTreeSet<usize>) -> HashMap<usize, usize> {
+    let mut classes = vec![0; rows.len()];
+    let mut sorted = Vec::from_iter(unnamed.iter().copied());
+    while !sorted.is_empty() {
+        refine(rows, &mut classes);
+        sorted.sort_by_key(|index| classes[*index]);
+        let Some(tie) = sorted
+            .windows(2)
+            .find(|pair| classes[pair[0]] == classes[pair[1]])
+        else {
+            break;
+        };
+        let first = tie[0];
+        classes = ranks(&Vec::from_iter(
+            classes
+                .iter()
+                .enumerate()
+                .map(|(index, class)| (*class, index != first)),
+        ));
+    }
+    let mut counts = HashMap::<&str, usize>::new();
+    let number = |index: usize| {
+        (
+            index,
+            *counts
+                .entry(rows[index].table)
+                .and_modify(|count| *count += 1)
+                .or_insert(1),
+        )
+    };
+    sorted.into_iter().map(number).collect()
+}
+
+fn refine(rows: &[KeyedRow<'_>], classes: &mut Vec<usize>) {
+    loop {
+        let mut referrers = vec![Vec::new(); rows.len()];
+        let mut contents = Vec::with_capacity(rows.len());
+        for (row, class) in rows.iter().zip(&*classes) {
+            let mut cells = row.cells.clone();
+            for (column, cell) in &mut cells {
+                if let Cell::Reference(other) = *cell {
+                    referrers[other].push((*class, *column));
+                    *cell = Cell::Reference(classes[other]);
+                }
+            }
+            contents.push((*class, row.table, cells));
+        }
+        referrers.iter_mut().for_each(|all| all.sort_unstable());
+        let finer = ranks(&Vec::from_iter(contents.into_iter().zip(referrers)));
+        if finer == *classes {
+            return;
+        }
+        *classes = finer;
+    }
+}
+
+/// Replaces each value with the number of distinct values that are lower.
+fn ranks<T: Ord>(values: &[T]) -> Vec<usize> {
+    let distinct = Vec::from_iter(BTreeSet::from_iter(values));
+    let rank = |value| distinct.partition_point(|other| *other < value);
+    values.iter().map(rank).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use sekali_db::TextRows;
+
+    use super::*;
+
+    /// Normalizes orders `(id, note)` without a unique key, and their items `(order, sku)`.
+    fn normalized(orders: &[[&str; 2]], items: &[[&str; 2]]) -> Tables {
+        let table = |columns: [&str; 2], rows: &[[&str; 2]]| TextRows {
+            columns: columns.map(str::to_owned).into(),
+            rows: rows
+                .iter()
+                .map(|row| row.map(|value| Some(value.to_owned())).into())
+                .collect(),
+        };
+        let key = ("orders".to_owned(), "id".to_owned());
+        let normalizer = Normalizer {
+            counted: [key.clone()].into(),
+            references: [(("items".to_owned(), "order".to_owned()), key)].into(),
+            ..Normalizer::default()
+        };
+        let tables = [
+            ("orders".to_owned(), table(["id", "note"], orders)),
+            ("items".to_owned(), table(["order", "sku"], items)),
+        ];
+        normalizer.normalize(&tables.into(), &RawTables::new())
+    }
+
+    #[test]
+    fn equal_parents_are_told_apart_by_their_children() {
+        let orders = [["1", "x"], ["2", "x"]];
+        let one = normalized(&orders, &[["1", "a"], ["1", "b"], ["2", "c"], ["2", "d"]]);
+        assert_eq!(
+            one,
+            normalized(&orders, &[["2", "b"], ["1", "d"], ["1", "c"], ["2", "a"]])
+        );
+        assert_ne!(
+            one,
+            normalized(&orders, &[["1", "a"], ["1", "c"], ["2", "b"], ["2", "d"]])
+        );
+    }
+
+    #[test]
+    fn parents_that_nothing_tells_apart_still_get_two_names() {
+        let orders = [["7", "x"], ["9", "x"]];
+        let apart = normalized(&orders, &[["9", "a"], ["7", "a"]]);
+        assert_eq!(apart["items"][1]["order"], "<orders #2>");
+        assert_ne!(apart, normalized(&orders, &[["7", "a"], ["7", "a"]]));
+    }
+}

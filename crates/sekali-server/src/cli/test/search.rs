@@ -1,0 +1,386 @@
+//! Runs all orders, and finds the shortest pairs of them that end differently.
+//!
+//! Every order is compared with the given one. Before a difference counts, both orders are run again, which shows the columns that
+//! differ for another reason.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::ensure;
+use sekali_model::reason::{Outcome, Reason, Status};
+use tokio::time::Instant;
+
+use super::diff::{self, Difference, Place};
+use super::rows::{Normalizer, Tables};
+use super::runner::{Fate, Run, Runner};
+use crate::cli::trial::Progress;
+use crate::cli::trial::orders::{self, MAX_EXHAUSTIVE, Order};
+
+/// The search ends after this many pairs. More would mostly repeat their causes.
+const MAX_PAIRS: usize = 5;
+/// The resolution of `current_timestamp` on SQLite and MySQL.
+const CLOCK_TICK: Duration = Duration::from_secs(1);
+/// The name under which messages are compared and expected, as if they were a table.
+pub(super) const MESSAGES: &str = "sekali.messages";
+
+/// The result of a search.
+pub(super) struct Found {
+    pub(super) normalizer: Normalizer,
+    /// The run of the given order.
+    pub(super) given: Run,
+    /// Whether the given order changes a row at any point, or queues a message.
+    pub(super) has_effect: bool,
+    /// How many orders were run, without those that have duplicates, and how many of them ended differently.
+    pub(super) orders: (usize, usize),
+    pub(super) pairs: Vec<Pair>,
+    /// What went wrong with each event.
+    pub(super) troubles: BTreeMap<((usize, usize), Trouble), Occurrence>,
+    /// Whether an order queued other messages than the given one.
+    pub(super) do_messages_differ: bool,
+}
+
+/// Two orders of the same events that end differently.
+pub(super) struct Pair {
+    pub(super) orders: [Order; 2],
+    pub(super) runs: [Run; 2],
+    pub(super) has_duplicates: bool,
+}
+
+/// A way in which an event is lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Trouble {
+    DeadLetter,
+    WaitsForEver,
+    /// Admission took it for a variant or a replay of another event.
+    Refused,
+}
+
+/// The first run with a trouble, and the number of all such runs.
+pub(super) struct Occurrence {
+    pub(super) order: Order,
+    pub(super) fate: Fate,
+    pub(super) runs: usize,
+}
+
+pub(super) struct Search<'s> {
+    runner: Runner<'s>,
+    given: (Order, Run),
+    /// The given order's rows, normalized with what is known so far.
+    expected: Tables,
+    /// The places that a pair already explains.
+    explained: BTreeSet<Place>,
+    pairs: Vec<Pair>,
+    troubles: BTreeMap<((usize, usize), Trouble), Occurrence>,
+}
+
+impl Found {
+    /// Returns the rows that a run left, and with `has_messages` its messages too.
+    pub(super) fn rows(&self, run: &Run, has_messages: bool) -> Tables {
+        rows(&self.normalizer, run, has_messages)
+    }
+
+    pub(super) fn differences(&self, pair: &Pair) -> Vec<Difference> {
+        differences(
+            &self.normalizer,
+            &pair.runs[0],
+            &pair.runs[1],
+            pair.has_duplicates,
+        )
+    }
+}
+
+fn rows(normalizer: &Normalizer, run: &Run, has_messages: bool) -> Tables {
+    let mut tables = normalizer.normalize(&run.after, &run.before);
+    for message in run.messages.iter().filter(|_| has_messages) {
+        let fields = [
+            ("event", Some(&message.event)),
+            ("to", Some(&message.to)),
+            ("topic", message.topic.as_ref()),
+            ("body", message.body.as_ref()),
+        ];
+        let row = fields
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?.clone())));
+        tables
+            .entry(MESSAGES.to_owned())
+            .or_default()
+            .push(row.collect());
+    }
+    tables
+}
+
+fn differences(
+    normalizer: &Normalizer,
+    one: &Run,
+    other: &Run,
+    has_messages: bool,
+) -> Vec<Difference> {
+    let [one, other] = [one, other].map(|run| rows(normalizer, run, has_messages));
+    diff::compare(normalizer, [&one, &other])
+}
+
+impl<'s> Search<'s> {
+    /// `orders` starts with the given order.
+    pub(super) async fn run(runner: Runner<'s>, orders: &[Order]) -> anyhow::Result<Found> {
+        let duplicated = orders::with_duplicates(orders[0].len());
+        let mut progress = Progress::new(orders.len() + duplicated.len());
+        progress.step("orders");
+        let given = runner.run(&orders[0]).await?;
+        let first_ended = Instant::now();
+        runner.check_last_run().await?;
+        let mut search = Self {
+            expected: rows(&runner.normalizer, &given, false),
+            runner,
+            explained: BTreeSet::new(),
+            pairs: Vec::new(),
+            troubles: BTreeMap::new(),
+            given: (orders[0].clone(), given),
+        };
+        note_troubles(&mut search.troubles, &orders[0], &search.given.1);
+        for order in &duplicated {
+            progress.step("duplicates");
+            let run = search.runner.run(order).await?;
+            search.compare(order, run, true).await?;
+        }
+        let (mut ran, mut differing, mut do_messages_differ) = (1, 0, false);
+        for order in &orders[1..] {
+            if search.pairs.len() >= MAX_PAIRS {
+                break;
+            }
+            progress.step("orders");
+            let run = search.runner.run(order).await?;
+            ran += 1;
+            if ran == orders.len() {
+                search.runner.check_last_run().await?;
+            }
+            note_troubles(&mut search.troubles, order, &run);
+            do_messages_differ |= run.messages != search.given.1.messages;
+            differing += usize::from(search.compare(order, run, false).await?);
+        }
+        tokio::time::sleep_until(first_ended + CLOCK_TICK).await;
+        search.repeat_given().await?;
+        Ok(Found {
+            has_effect: search.has_effect().await?,
+            normalizer: search.runner.normalizer,
+            given: search.given.1,
+            orders: (ran, differing),
+            pairs: search.pairs,
+            troubles: search.troubles,
+            do_messages_differ,
+        })
+    }
+
+    /// Returns whether a run ended differently from the given order. If it did so in a new place, this finds a pair that shows it.
+    async fn compare(
+        &mut self,
+        order: &Order,
+        run: Run,
+        has_duplicates: bool,
+    ) -> anyhow::Result<bool> {
+        if !has_duplicates && rows(&self.runner.normalizer, &run, false) == self.expected {
+            return Ok(false);
+        }
+        if !self
+            .places(&self.given.1, &run, has_duplicates)
+            .is_subset(&self.explained)
+        {
+            self.repeat_given().await?;
+            let again = self.runner.run(order).await?;
+            self.learn(&run, &again)?;
+        }
+        let places = self.places(&self.given.1, &run, has_duplicates);
+        let new: BTreeSet<Place> = places.difference(&self.explained).cloned().collect();
+        if !new.is_empty() {
+            let pair = self.shorten(order, &new, has_duplicates).await?;
+            let shown = self.places(&pair.runs[0], &pair.runs[1], has_duplicates);
+            self.explained.extend(shown);
+            self.pairs.push(pair);
+        }
+        Ok(!places.is_empty())
+    }
+
+    fn places(&self, one: &Run, other: &Run, has_messages: bool) -> BTreeSet<Place> {
+        let all = differences(&self.runner.normalizer, one, other, has_messages);
+        all.iter().map(Difference::place).collect()
+    }
+
+    /// Runs the given order again, at another time.
+    async fn repeat_given(&mut self) -> anyhow::Result<()> {
+        self.runner.start_over().await?;
+        let again = self.runner.run(&self.given.0).await?;
+        self.runner
+            .normalizer
+            .learn(&self.given.1.after, &again.after);
+        self.expect_alike(&self.given.1, &again)?;
+        self.expected = rows(&self.runner.normalizer, &self.given.1, false);
+        Ok(())
+    }
+
+    /// Learns from two runs of one order.
+    fn learn(&mut self, one: &Run, other: &Run) -> anyhow::Result<()> {
+        self.runner.normalizer.learn(&one.after, &other.after);
+        self.expected = rows(&self.runner.normalizer, &self.given.1, false);
+        self.expect_alike(one, other)
+    }
+
+    fn expect_alike(&self, one: &Run, other: &Run) -> anyhow::Result<()> {
+        let tables = BTreeSet::from_iter(
+            self.places(one, other, false)
+                .into_iter()
+                .map(|(table, _)| table),
+        );
+        ensure!(
+            tables.is_empty(),
+            "two runs of the same order leave different rows in {}, so orders cannot be compared; remove what is random, or use --ignore",
+            Vec::from_iter(tables).join(", ")
+        );
+        Ok(())
+    }
+
+    /// Finds the fewest events that show a difference in one of these places.
+    ///
+    /// It first drops events from `order`, ever fewer at a time. What is left may still be longer than another pair, so if there are few
+    /// enough events, it then tries every order of every smaller set.
+    async fn shorten(
+        &self,
+        order: &Order,
+        places: &BTreeSet<Place>,
+        has_duplicates: bool,
+    ) -> anyhow::Result<Pair> {
+        let mut best = self.pair(order.clone(), has_duplicates).await?;
+        let mut len = best.orders[0].len().div_ceil(2);
+        loop {
+            let count = best.orders[0].len();
+            for dropped in best.orders[0].clone().chunks(len) {
+                let rest = best.orders[1]
+                    .iter()
+                    .filter(|event| !dropped.contains(event));
+                let pair = self.pair(rest.copied().collect(), has_duplicates).await?;
+                if self.shows(&pair, places) {
+                    best = pair;
+                }
+            }
+            if len == 1 && best.orders[0].len() == count {
+                break;
+            }
+            len = len.div_ceil(2);
+        }
+        let all = [&self.given.0, &best.orders[0]]
+            .into_iter()
+            .find(|all| all.len() <= MAX_EXHAUSTIVE);
+        for events in subsets(
+            all.filter(|_| !has_duplicates).map_or(&[], |all| all),
+            best.orders[0].len(),
+        ) {
+            let natural = self.runner.run(&events).await?;
+            for order in orders::all(&events).into_iter().skip(1) {
+                let run = self.runner.run(&order).await?;
+                if !self.places(&natural, &run, false).is_disjoint(places) {
+                    return Ok(Pair {
+                        orders: [events, order],
+                        runs: [natural, run],
+                        has_duplicates,
+                    });
+                }
+            }
+        }
+        Ok(best)
+    }
+
+    /// Runs an order, and its events once each in the given order.
+    async fn pair(&self, order: Order, has_duplicates: bool) -> anyhow::Result<Pair> {
+        let natural = Order::from_iter(BTreeSet::from_iter(order.iter().copied()));
+        Ok(Pair {
+            runs: [
+                self.runner.run(&natural).await?,
+                self.runner.run(&order).await?,
+            ],
+            orders: [natural, order],
+            has_duplicates,
+        })
+    }
+
+    fn shows(&self, pair: &Pair, places: &BTreeSet<Place>) -> bool {
+        !self
+            .places(&pair.runs[0], &pair.runs[1], pair.has_duplicates)
+            .is_disjoint(places)
+    }
+
+    /// Later events may undo earlier ones, so the shorter beginnings of the given order count too.
+    async fn has_effect(&self) -> anyhow::Result<bool> {
+        let normalizer = &self.runner.normalizer;
+        let has_changed = |run: &Run| {
+            rows(normalizer, run, true) != normalizer.normalize(&run.before, &run.before)
+        };
+        let (order, given) = &self.given;
+        if has_changed(given) {
+            return Ok(true);
+        }
+        let is_applied = |fate: &&Fate| {
+            fate.result
+                .as_ref()
+                .is_some_and(|result| result.status == Some(Status::Processed))
+        };
+        for fate in given.fates.iter().filter(is_applied) {
+            if has_changed(&self.runner.run(&order[..=fate.event.0]).await?) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Lists the sets of at least two and fewer than `limit` events, the smallest first.
+fn subsets(events: &[usize], limit: usize) -> Vec<Order> {
+    let chosen = |mask: u32| {
+        let members = events
+            .iter()
+            .enumerate()
+            .filter(|(bit, _)| mask >> bit & 1 == 1);
+        members.map(|(_, event)| *event).collect::<Order>()
+    };
+    let mut all: Vec<Order> = (0..1 << events.len()).map(chosen).collect();
+    all.retain(|set| (2..limit).contains(&set.len()));
+    all.sort_by_key(Vec::len);
+    all
+}
+
+fn note_troubles(
+    troubles: &mut BTreeMap<((usize, usize), Trouble), Occurrence>,
+    order: &Order,
+    run: &Run,
+) {
+    for fate in &run.fates {
+        if let Some(trouble) = Trouble::of(fate) {
+            let occurrence = troubles
+                .entry((fate.event, trouble))
+                .or_insert_with(|| Occurrence {
+                    order: order.clone(),
+                    fate: fate.clone(),
+                    runs: 0,
+                });
+            occurrence.runs += 1;
+        }
+    }
+}
+
+impl Trouble {
+    fn of(fate: &Fate) -> Option<Self> {
+        let Some(result) = &fate.result else {
+            return (fate.outcome != Outcome::Duplicate).then_some(Self::Refused);
+        };
+        match (result.status?, result.reason) {
+            (Status::DeadLetter, Some(Reason::Constraint | Reason::RowMissing))
+                if fate.has_waited_for_row =>
+            {
+                Some(Self::WaitsForEver)
+            }
+            (_, Some(Reason::TransitionTimedOut)) | (Status::Received, _) => {
+                Some(Self::WaitsForEver)
+            }
+            // An event that fails in every round will run out of attempts.
+            (Status::DeadLetter | Status::Failed | Status::Processing, _) => Some(Self::DeadLetter),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! What is tested: a source, its events, and the statements that prepare the database.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_engine::engine::EngineOptions;
+use sekali_engine::sources::forward::{Call, Calling, Forwarder};
+use sekali_engine::sources::outbox::Destination;
+use sekali_engine::sources::source::{Source, Sources};
+use sekali_model::clock::Clock;
+use sekali_model::event::{NewEvent, StoredAnswer};
+use sekali_model::limits::Limits;
+
+use super::{Test, read_text};
+use crate::cli::samples::{Sample, describe};
+use crate::config::Config;
+
+/// A busy CI machine must not turn an effect into a dead letter.
+const EFFECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Long enough that no lease is renewed, which would interleave with the transaction that holds it.
+const LEASE: Duration = Duration::from_secs(3600);
+
+pub(super) struct Subject {
+    pub(super) config: Config,
+    pub(super) source: Arc<Source>,
+    pub(super) events: Vec<TestEvent>,
+    pub(super) setup: Option<String>,
+    /// The name and the text of the `--before` file.
+    pub(super) before: Option<(String, String)>,
+    sources: Sources,
+}
+
+/// One request.
+pub(super) struct TestEvent {
+    pub(super) name: String,
+    pub(super) sample: Sample,
+    /// Its events, of which there are several if it is a batch.
+    pub(super) parts: Vec<NewEvent>,
+}
+
+/// Takes the place of an application, and accepts every event.
+struct Accepting;
+
+impl Forwarder for Accepting {
+    fn call(&self, _: Call) -> Calling<'_> {
+        Box::pin(std::future::ready(Ok(StoredAnswer {
+            status: 200,
+            headers: Vec::new(),
+            body: Vec::new(),
+        })))
+    }
+}
+
+impl Subject {
+    pub(super) fn read(test: &Test) -> anyhow::Result<Self> {
+        let config = test.config.load()?;
+        let id = &config.source_or_only(test.source.as_deref())?.id;
+        let sources = config.sources_without_secrets()?;
+        let source = sources.get(id).cloned();
+        let source = source.ok_or_else(|| anyhow::anyhow!("there is no source {id}"))?;
+        let ids = config.destination.iter().map(|destination| &destination.id);
+        let destinations: Vec<_> = ids.map(|id| Destination::fetched(id)).collect();
+        let checked = sources.check_destinations(&destinations);
+        checked.map_err(|error| config.placed(error))?;
+        let event = |(sample, parts): (Sample, Vec<NewEvent>)| TestEvent {
+            name: describe(&sample, &parts, &source),
+            sample,
+            parts,
+        };
+        let events = test.samples.load_for(&test.files, &source)?;
+        let before = test
+            .before
+            .as_ref()
+            .map(|path| read_text("--before", path).map(|sql| (path.display().to_string(), sql)));
+        Ok(Self {
+            events: events.into_iter().map(event).collect(),
+            setup: config.setup()?,
+            before: before.transpose()?,
+            config,
+            source,
+            sources,
+        })
+    }
+
+    pub(super) fn engine_options(&self, clock: &Clock) -> EngineOptions {
+        let limits = self.config.limits();
+        EngineOptions {
+            limits: Limits {
+                lease: LEASE,
+                effect_timeout: limits.effect_timeout.max(EFFECT_TIMEOUT),
+                ..limits
+            },
+            clock: clock.clone(),
+            forwarder: Some(Arc::new(Accepting)),
+            ..EngineOptions::new(self.sources.clone())
+        }
+    }
+
+    /// Returns a time at which all events have happened, in milliseconds UTC.
+    pub(super) fn arrival_ms(&self) -> i64 {
+        let parts = self.events.iter().flat_map(|event| &event.parts);
+        let times = parts.filter_map(|part| Some(part.position.occurred_at? / 1_000_000));
+        times.fold(Clock::System.now_ms(), i64::max)
+    }
+
+    /// Lists the events of an order by name.
+    pub(super) fn spell(&self, order: &[usize]) -> Vec<&str> {
+        order
+            .iter()
+            .map(|index| &*self.events[*index].name)
+            .collect()
+    }
+}

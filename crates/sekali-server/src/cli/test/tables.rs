@@ -1,0 +1,157 @@
+//! Decides which tables a test watches, and refuses to start if it would write one that has rows.
+//!
+//! A trigger or a function may write any table. So every table that is empty at the start is watched, and the others are only
+//! checked for changes.
+
+use anyhow::{bail, ensure};
+use sekali_db::{Sandbox, TableName, is_same_table};
+use sekali_engine::sources::effect::Effect;
+
+use super::rows::RawTables;
+use super::subject::Subject;
+
+/// Sekali's tables that applying an event writes.
+const OWN_WRITTEN: [&str; 10] = [
+    "webhook_inbox",
+    "webhook_payloads",
+    "webhook_deliveries",
+    "webhook_attempts",
+    "webhook_entities",
+    "webhook_positions",
+    "webhook_origins",
+    "webhook_row_owners",
+    "webhook_parcels",
+    "webhook_outbox",
+];
+/// The most rows that events may leave in one table.
+const MAX_ROWS: usize = 1_000_000;
+/// A table that has more rows than this at the start is not checked for changes.
+const MAX_CHECKED_ROWS: usize = 10_000;
+
+/// The tables that had rows when the test began.
+pub(super) struct Filled(Vec<TableName>);
+
+impl Filled {
+    /// Finds them. Fails if the source writes one of them.
+    pub(super) async fn find(sandbox: &Sandbox, subject: &Subject) -> anyhow::Result<Self> {
+        let all = sandbox.tables().await?;
+        let filled = sandbox.filled(&all).await?.into_iter();
+        let filled: Vec<TableName> = filled.map(|index| all[index].clone()).collect();
+        let written = subject
+            .source
+            .effects
+            .iter()
+            .flat_map(Effect::written_tables);
+        let written: Vec<_> = written.filter_map(|name| find(&all, name)).collect();
+        let before = subject.before.as_ref().map_or("", |(_, sql)| sql);
+        let is_named = |table: &TableName| {
+            before
+                .split(|c: char| !c.is_alphanumeric() && c != '_')
+                .any(|word| word == table.name)
+        };
+        if let Some(table) = all
+            .iter()
+            .find(|table| !table.has_transactions && (written.contains(table) || is_named(table)))
+        {
+            bail!(
+                "the table {0} has no transactions, so nothing can be applied once or undone; run: alter table {0} engine = InnoDB",
+                table.name
+            );
+        }
+        let names = |is_meant: &dyn Fn(&TableName) -> bool| {
+            let names = filled
+                .iter()
+                .filter(|table| is_meant(table))
+                .map(|table| &*table.name);
+            names.collect::<Vec<_>>().join(", ")
+        };
+        let theirs = names(&|table| written.contains(&table));
+        ensure!(
+            theirs.is_empty(),
+            "these tables are not empty, and the test would write them: {theirs}. Use a test database, and create the rows that the events \
+             need with --before"
+        );
+        let own = names(&|table| OWN_WRITTEN.contains(&&*table.name));
+        ensure!(
+            own.is_empty(),
+            "Sekali has received events in this database, so these tables are not empty: {own}. Use a test database"
+        );
+        Ok(Self(
+            filled.into_iter().filter(|table| !table.is_own()).collect(),
+        ))
+    }
+
+    /// Lists the user's other tables, those that the set-up statements created included.
+    pub(super) async fn others(&self, sandbox: &Sandbox) -> anyhow::Result<Vec<TableName>> {
+        let mut all = sandbox.tables().await?;
+        all.retain(|table| !table.is_own() && !self.0.contains(table));
+        Ok(all)
+    }
+
+    /// Reads those that are small enough to be checked.
+    pub(super) async fn read(&self, sandbox: &Sandbox) -> anyhow::Result<RawTables> {
+        let mut tables = RawTables::new();
+        for table in &self.0 {
+            let mut found = sandbox.rows(table, MAX_CHECKED_ROWS + 1).await?;
+            if found.rows.len() <= MAX_CHECKED_ROWS {
+                found.rows.sort_unstable();
+                tables.insert(table.name.clone(), found);
+            }
+        }
+        Ok(tables)
+    }
+
+    /// Fails if `writer` has changed one of the tables since they were read.
+    pub(super) async fn check(
+        &self,
+        sandbox: &Sandbox,
+        read: &RawTables,
+        writer: &str,
+    ) -> anyhow::Result<()> {
+        let now = self.read(sandbox).await?;
+        match read
+            .iter()
+            .find(|(name, rows)| now.get(*name) != Some(rows))
+        {
+            None => Ok(()),
+            Some((name, _)) => bail!(
+                "the table {name} is not empty, and {writer} would write it. Use a test database, and create the rows that the events \
+                 need with --before"
+            ),
+        }
+    }
+}
+
+/// Reads those of the tables that have rows.
+pub(super) async fn read(sandbox: &Sandbox, watched: &[TableName]) -> anyhow::Result<RawTables> {
+    let mut tables = RawTables::new();
+    for table in sandbox
+        .filled(watched)
+        .await?
+        .into_iter()
+        .map(|index| &watched[index])
+    {
+        let found = sandbox.rows(table, MAX_ROWS + 1).await?;
+        ensure!(
+            found.rows.len() <= MAX_ROWS,
+            "{} has more than {MAX_ROWS} rows; use fewer events",
+            table.name
+        );
+        tables.insert(table.name.clone(), found);
+    }
+    Ok(tables)
+}
+
+/// Finds a table by the name that an effect or a foreign key gives it. One in the search path wins over one in another schema.
+pub(super) fn find<'t>(tables: &'t [TableName], name: &str) -> Option<&'t TableName> {
+    let fitting = tables
+        .iter()
+        .filter(|table| is_same_table(&table.name, name));
+    fitting.min_by_key(|table| {
+        (
+            table.name != name,
+            !table.name.eq_ignore_ascii_case(name),
+            table.name.len(),
+        )
+    })
+}
