@@ -117,7 +117,7 @@ impl Sandbox {
         match undo {
             Undo::Sqlite(_) => db.script(sql).await,
             Undo::Postgres(outer) => outer.script(db, sql).await,
-            Undo::MySql(_) => db.script(&server::without_brackets(sql)).await,
+            Undo::MySql(_) => mysql::script(db, &server::without_brackets(sql)).await,
         }
         .step(STEP)?;
         session.is_busy = false;

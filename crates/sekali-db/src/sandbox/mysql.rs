@@ -87,10 +87,7 @@ impl Outer {
                 migrate::mysql(db).await?;
             }
         }
-        match setup {
-            Some(sql) => db.script(sql).await.step(Setup::STEP),
-            None => Ok(()),
-        }
+        script(db, setup.unwrap_or_default()).await.step(Setup::STEP)
     }
 
     /// Rolls back the transaction, and the counters that it advanced.
@@ -150,6 +147,14 @@ impl Outer {
         }
         db.script(&sql).await
     }
+}
+
+/// Runs a user's statements. The server would refuse a text without any.
+pub(super) async fn script(db: &mut DirectConnection, sql: &str) -> Result<(), DbError> {
+    if sql.trim().is_empty() {
+        return Ok(());
+    }
+    db.script(sql).await
 }
 
 async fn objects(db: &mut DirectConnection) -> Result<Objects, DbError> {

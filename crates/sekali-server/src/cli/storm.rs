@@ -85,7 +85,7 @@ pub(crate) struct Storm {
     /// Name of the database, to confirm that the reset may destroy its data
     #[arg(long, value_name = "NAME")]
     destroy: Option<String>,
-    /// How long the endpoint may take to apply an event after it has answered
+    /// How long the endpoint may take to start, and to apply an event after it has answered
     #[arg(long, value_name = "TIME", default_value = "5s")]
     within: String,
     /// Run only this case, such as twins-2, or this kind of case, such as twins (repeatable)
@@ -151,7 +151,7 @@ impl Storm {
             .transpose()?
             .or_else(|| source.public_url.clone());
         let signer = attacks::Signer::new(&source, public_url.unwrap_or(url), &events[0].0)?;
-        endpoint.check_is_up().await?;
+        endpoint.await_start(within).await?;
         let mut player = Player {
             names: events
                 .iter()

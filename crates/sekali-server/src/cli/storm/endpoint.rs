@@ -168,12 +168,16 @@ impl Endpoint {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// Fails if nothing listens, before a reset destroys anything.
-    pub(super) async fn check_is_up(&self) -> anyhow::Result<()> {
-        let connected = timeout(ANSWER_TIMEOUT, self.connect()).await;
-        connected
-            .context("the endpoint does not accept the connection")?
-            .map(drop)
+    /// Waits for an endpoint that is starting. This comes before the first reset, so that a wrong URL destroys nothing.
+    pub(super) async fn await_start(&self, within: Duration) -> anyhow::Result<()> {
+        let deadline = Instant::now() + within;
+        loop {
+            let connected = timeout(ANSWER_TIMEOUT, self.connect()).await;
+            match connected.context("the endpoint does not accept the connection")? {
+                Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(50)).await,
+                connected => return connected.map(drop),
+            }
+        }
     }
 
     async fn connect(&self) -> anyhow::Result<Box<dyn Socket>> {

@@ -185,7 +185,7 @@ impl<'s> Player<'s> {
         }
         round.retry().await?;
         let found = round
-            .settle(|state| *state == baseline.after, MIN_QUIET)
+            .settle(|state| *state == baseline.after, MIN_QUIET + baseline.lag)
             .await?;
         Ok(round.end(baseline.after.clone(), found))
     }
@@ -409,8 +409,8 @@ impl Round<'_, '_> {
 
     /// Waits until the result is right and stays so, or has been wrong and unchanged for `--within`. Returns the last result.
     ///
-    /// A right result may be passing: a queue that has applied an event may still hold its duplicate. So it has to last for `quiet`, plus twice
-    /// as long as it took to appear.
+    /// A right result may be passing: a queue that has applied an event may still hold its duplicate. So it has to last for `quiet`, and for longer
+    /// than it took to appear.
     pub(super) async fn settle(
         &mut self,
         is_right: impl Fn(&State) -> bool,
@@ -420,7 +420,7 @@ impl Round<'_, '_> {
         let (mut state, mut took) = (self.check().await?, Duration::ZERO);
         while took < within * MAX_EXTENSIONS {
             let limit = if is_right(&state) {
-                quiet + (took * 2).min(within)
+                quiet.max(MIN_QUIET + took.min(within))
             } else {
                 within
             };
