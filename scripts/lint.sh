@@ -8,7 +8,7 @@ source scripts/install.sh
 # Files or folders that are linted and type-checked.
 typed=(bench/peers/{express-orders.mjs,common.d.mts} examples/switch packaging scripts/record-release crates/sekali-console/src/pages/script.js)
 # Files or folders that are only linted.
-tests=(crates/sekali-server/tests/it/switch)
+tests=(crates/sekali-server/tests/it/{storm,switch})
 
 tools=$PWD/target/lint
 

@@ -154,11 +154,28 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Lists the tables that may be read, Sekali's own included.
+    /// Returns the name of the database.
+    pub async fn name(&self) -> Result<String> {
+        let mut session = self.session.0.lock().await;
+        session.db.name().await.step("read the database's name")
+    }
+
+    /// Lists the tables, Sekali's own included.
     pub async fn tables(&self) -> Result<Vec<TableName>> {
         let mut session = self.session.0.lock().await;
         let tables = tables::list(&mut session.db.conn()).await;
         tables.step("list the tables")
+    }
+
+    /// Returns the statements of all triggers on MySQL, which may write a table that has no transactions.
+    pub async fn triggers(&self) -> Result<String> {
+        const SQL: &str = "select action_statement from information_schema.triggers where trigger_schema = database()";
+        let mut session = self.session.0.lock().await;
+        let found = match session.undo {
+            Undo::MySql(_) => session.db.rows(SQL).await.step("list the triggers")?.rows,
+            Undo::Sqlite(_) | Undo::Postgres(_) => Vec::new(),
+        };
+        Ok(Vec::from_iter(found.into_iter().flatten().flatten()).join(";"))
     }
 
     /// Returns the indexes of those tables that have a row.
@@ -170,7 +187,10 @@ impl Sandbox {
 
     /// Reads at most `limit` rows of a table.
     pub async fn rows(&self, table: &TableName, limit: usize) -> Result<TextRows> {
-        let sql = format!("select * from {} limit {limit}", table.quoted);
+        let sql = format!(
+            "select {} from {} limit {limit}",
+            table.columns, table.quoted
+        );
         let mut session = self.session.0.lock().await;
         session.db.rows(&sql).await.step("read a table")
     }

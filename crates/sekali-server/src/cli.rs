@@ -156,7 +156,7 @@ enum Command {
     /// Exit codes: 0 all is right, 1 a fault was found, 2 the storm could not run.
     Storm(Box<storm::Storm>),
     /// Sign and send events, as a provider would
-    Send(send::Send),
+    Send(Box<send::Send>),
     /// Forward events from a running server to a local application
     Listen(listen::Listen),
     /// Verify the signature of a captured request and explain any failure

@@ -1,6 +1,6 @@
 //! The sandbox on MySQL and MariaDB: an XA transaction, because that refuses the statements that would commit implicitly.
 //!
-//! New tables and auto-increment counters are not part of any transaction, so they are undone by statements.
+//! New tables, auto-increment counters and MariaDB's sequences are not part of any transaction, so they are undone by statements.
 
 use std::collections::BTreeMap;
 
@@ -25,13 +25,15 @@ pub(super) const BRACKETS: Brackets<'static> = Brackets {
     roll_back: concat!("rollback to savepoint sekali_step; ", savepoint!()),
 };
 
-/// The kind and name of each table, view and routine, with its auto-increment counter if it has one.
+/// The kind and name of each table, view, sequence, routine and event, with its auto-increment counter if it has one.
 type Objects = BTreeMap<(String, String), Option<String>>;
 
 pub(super) struct Outer {
     pub(super) backend: i64,
     /// What the database had at the start.
     found: Objects,
+    /// The sequences that had never given a value. Others may be in use, and must not go back.
+    unused: Vec<String>,
     /// The set-up statements that were run. `None` until the tables are being created.
     setup: Option<String>,
     has_transaction: bool,
@@ -39,9 +41,19 @@ pub(super) struct Outer {
 
 impl Outer {
     pub(super) async fn open(db: &mut DirectConnection) -> Result<Self> {
+        const STEP: &str = "list the tables";
+        let backend = server::lock(db).await?;
+        let found = objects(db).await.step(STEP)?;
+        let mut unused = Vec::new();
+        for (_, name) in found.keys().filter(|(kind, _)| kind == "sequence") {
+            if is_unused(db, name).await.step(STEP)? {
+                unused.push(name.clone());
+            }
+        }
         Ok(Self {
-            backend: server::lock(db).await?,
-            found: objects(db).await.step("list the tables")?,
+            backend,
+            found,
+            unused,
             setup: None,
             has_transaction: false,
         })
@@ -87,7 +99,9 @@ impl Outer {
                 migrate::mysql(db).await?;
             }
         }
-        script(db, setup.unwrap_or_default()).await.step(Setup::STEP)
+        script(db, setup.unwrap_or_default())
+            .await
+            .step(Setup::STEP)
     }
 
     /// Rolls back the transaction, and the counters that it advanced.
@@ -96,6 +110,12 @@ impl Outer {
             let xid = format!("'sekali{}'", self.backend);
             db.script(&format!("xa end {xid}; xa rollback {xid}"))
                 .await?;
+        }
+        for name in &self.unused {
+            if !is_unused(db, name).await? {
+                db.script(&format!("alter sequence {} restart", quoted(name)))
+                    .await?;
+            }
         }
         for (object, counter) in objects(db).await? {
             let found = self.found.get(&object).cloned().flatten();
@@ -157,13 +177,22 @@ pub(super) async fn script(db: &mut DirectConnection, sql: &str) -> Result<(), D
     db.script(sql).await
 }
 
+async fn is_unused(db: &mut DirectConnection, sequence: &str) -> Result<bool, DbError> {
+    let sql = format!(
+        "select 1 from {} where next_not_cached_value = start_value",
+        quoted(sequence)
+    );
+    Ok(!db.rows(&sql).await?.rows.is_empty())
+}
+
 async fn objects(db: &mut DirectConnection) -> Result<Objects, DbError> {
     // MySQL caches counters for a day.
     const FRESH: &str = "set @sekali = 0 /*!80003 , information_schema_stats_expiry = 0 */";
-    const ALL: &str = "select if(table_type = 'VIEW', 'view', 'table'), table_name, auto_increment
+    const ALL: &str = "select case table_type when 'VIEW' then 'view' when 'SEQUENCE' then 'sequence' else 'table' end, table_name, auto_increment
             from information_schema.tables where table_schema = database()
         union all select if(routine_type = 'FUNCTION', 'function', 'procedure'), routine_name, null
-            from information_schema.routines where routine_schema = database()";
+            from information_schema.routines where routine_schema = database()
+        union all select 'event', event_name, null from information_schema.events where event_schema = database()";
     db.script(FRESH).await?;
     let object = |row: Vec<Option<String>>| {
         let [kind, name, counter] = row.try_into().ok()?;
@@ -178,6 +207,6 @@ async fn objects(db: &mut DirectConnection) -> Result<Objects, DbError> {
         .collect())
 }
 
-fn quoted(name: &str) -> String {
+pub(super) fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }

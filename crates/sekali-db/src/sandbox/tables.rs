@@ -1,5 +1,7 @@
 //! Finds the tables of a test database, and which of them have rows.
 
+use std::collections::BTreeMap;
+
 use crate::Conn;
 use crate::error::DbError;
 use crate::migrations::SQLITE;
@@ -12,8 +14,12 @@ const TABLES_PER_QUERY: usize = 200;
 pub struct TableName {
     /// Its name, as an effect would write it.
     pub name: String,
-    /// Whether a rollback undoes its changes. It does not with MyISAM.
-    pub has_transactions: bool,
+    /// Whether a rollback undoes its changes. It does not with MyISAM, or with a sequence that the role does not own.
+    pub can_be_restored: bool,
+    /// Whether the role may read it.
+    pub is_readable: bool,
+    /// The select list that reads its rows.
+    pub(super) columns: String,
     /// Its name as SQL.
     pub(super) quoted: String,
 }
@@ -38,33 +44,66 @@ pub(super) fn is_own(name: &str) -> bool {
 pub(super) async fn list(conn: &mut Conn<'_>) -> Result<Vec<TableName>, DbError> {
     let sql = match conn {
         Conn::Sqlite { .. } => {
-            r#"select name as plain, '"' || replace(name, '"', '""') || '"' as quoted, 1 as has_transactions from pragma_table_list
+            r#"select name as plain, '"' || replace(name, '"', '""') || '"' as quoted, 1 as can_be_restored, 1 as is_readable
+            from pragma_table_list
             where schema = 'main' and type = 'table' and name not like 'sqlite\_%' escape '\' order by 1"#
         }
         Conn::Postgres { .. } => {
             "select concat(case when not pg_table_is_visible(c.oid) then n.nspname || '.' end, c.relname) as plain,
-                c.oid::regclass::text as quoted, true as has_transactions
+                c.oid::regclass::text as quoted, has_table_privilege(c.oid, 'select') as is_readable,
+                not exists (select from pg_depend d join pg_class s on s.oid = d.objid and s.relkind = 'S'
+                    where d.classid = 'pg_class'::regclass and d.refobjid = c.oid and not pg_has_role(s.relowner, 'usage')) as can_be_restored
             from pg_class c join pg_namespace n on n.oid = c.relnamespace
             where c.relkind in ('r', 'p') and not c.relispartition and c.relpersistence <> 't'
                 and n.nspname not in ('pg_catalog', 'information_schema')
-                and has_schema_privilege(n.oid, 'usage') and has_table_privilege(c.oid, 'select')
+                and has_schema_privilege(n.oid, 'usage')
             order by 1"
         }
         Conn::MySql { .. } => {
             "select table_name as plain, concat('`', replace(table_name, '`', '``'), '`') as quoted,
-                cast(engine in (select engine from information_schema.engines where transactions = 'YES') as signed) as has_transactions
+                cast(engine in (select engine from information_schema.engines where transactions = 'YES') as signed) as can_be_restored,
+                1 as is_readable
             from information_schema.tables
             where table_schema = database() and table_type in ('BASE TABLE', 'SYSTEM VERSIONED') order by 1"
         }
     };
+    let floats = with_floats(conn).await?;
     conn.query(sql, &[], |row| {
+        let name = row.get("plain")?;
         Ok(TableName {
-            name: row.get("plain")?,
+            columns: floats
+                .get(&name)
+                .map_or_else(|| "*".to_owned(), |columns| columns.join(", ")),
+            name,
             quoted: row.get("quoted")?,
-            has_transactions: row.get("has_transactions")?,
+            can_be_restored: row.get("can_be_restored")?,
+            is_readable: row.get("is_readable")?,
         })
     })
     .await
+}
+
+/// Returns the select list of each table that has a `float` column on MySQL, which would print only six of its digits.
+async fn with_floats(conn: &mut Conn<'_>) -> Result<BTreeMap<String, Vec<String>>, DbError> {
+    const COLUMNS: &str =
+        "select table_name, column_name, data_type from information_schema.columns
+        where table_schema = database() order by ordinal_position";
+    let (mut all, mut meant) = (BTreeMap::<String, Vec<String>>::new(), Vec::new());
+    if let Conn::MySql { .. } = conn {
+        for row in conn.text_rows(COLUMNS).await?.rows {
+            let [Some(table), Some(column), Some(kind)] = &row[..] else {
+                continue;
+            };
+            let mut column = super::mysql::quoted(column);
+            if kind == "float" {
+                column = format!("cast({column} as double) as {column}");
+                meant.push(table.clone());
+            }
+            all.entry(table.clone()).or_default().push(column);
+        }
+    }
+    all.retain(|table, _| meant.contains(table));
+    Ok(all)
 }
 
 pub(super) async fn filled(
@@ -77,7 +116,11 @@ pub(super) async fn filled(
             table.quoted
         )
     };
-    let probes: Vec<String> = tables.iter().enumerate().map(probe).collect();
+    let readable = tables
+        .iter()
+        .enumerate()
+        .filter(|(_, table)| table.is_readable);
+    let probes: Vec<String> = readable.map(probe).collect();
     let mut filled = Vec::new();
     for probes in probes.chunks(TABLES_PER_QUERY) {
         let found: Vec<i64> = conn.query_column(&probes.join(" union all "), &[]).await?;

@@ -26,6 +26,12 @@ pub struct TableChange {
     /// The columns that it compares with a parameter, as in `where id = :id`, or that an insert gives one. Each has the index
     /// of that parameter.
     pub pinned: Vec<(String, usize)>,
+    /// The table's name as the statement has it, with its schema.
+    pub qualified: String,
+    /// The columns that an insert names. Empty if it gives all in their order.
+    inserted: Vec<String>,
+    /// The positions at which an insert gives `null` or `default`.
+    skipped: Vec<usize>,
 }
 
 /// The ways in which a statement changes rows.
@@ -47,6 +53,23 @@ impl TableChange {
             adds_to_a_column: false,
             guards_itself: false,
             pinned: Vec::new(),
+            qualified: Vec::from_iter(parts(table).iter().map(|part| &*part.value)).join("."),
+            inserted: Vec::new(),
+            skipped: Vec::new(),
+        }
+    }
+
+    /// Returns whether it gives a value to the column that has this name, and this position in its table.
+    pub fn sets(&self, column: &str, position: usize) -> bool {
+        let is_column = |name: &String| name.eq_ignore_ascii_case(column);
+        match &self.kind {
+            ChangeKind::Insert if self.inserted.is_empty() => !self.skipped.contains(&position),
+            ChangeKind::Insert => {
+                let position = self.inserted.iter().position(is_column);
+                position.is_some_and(|position| !self.skipped.contains(&position))
+            }
+            ChangeKind::Update(columns) => columns.iter().any(is_column),
+            ChangeKind::Delete => false,
         }
     }
 
@@ -97,7 +120,11 @@ fn of_insert(insert: &Insert) -> Option<TableChange> {
         _ => &[],
     };
     let pairs = insert.columns.iter().zip(values);
+    let is_skipped =
+        |at: &usize| ["null", "default"].contains(&&*values[*at].to_string().to_lowercase());
     Some(TableChange {
+        inserted: Vec::from_iter(insert.columns.iter().map(|name| lower(parts(name).last()))),
+        skipped: (0..values.len()).filter(is_skipped).collect(),
         pinned: pairs
             .filter_map(|(name, value)| Some((lower(parts(name).last()), placeholder(value)?)))
             .collect(),

@@ -1,16 +1,27 @@
 //! Finds out whether statements would delete or overwrite rows, without running them.
 //!
-//! Each statement is turned into a query for the rows that it would touch. A statement that is not understood counts as a loss.
+//! Each statement is turned into a query for the rows that it would touch. A statement that is not understood counts as a loss, and so
+//! does one that may run other code: a function, a trigger, or a conflict clause in a table's definition.
+
+use std::ops::ControlFlow;
 
 use sqlparser::ast::{
     AssignmentTarget, Delete, Expr, FromTable, Insert, ObjectName, ObjectType, OnConflictAction,
-    OnInsert, SqliteOnConflict, Statement, TableObject, Update,
+    OnInsert, SqliteOnConflict, Statement, TableFactor, TableObject, Update, Visit as _, Visitor,
+    visit_relations, visit_statements,
 };
 use sqlparser::dialect::{Dialect, MySqlDialect, PostgreSqlDialect, SQLiteDialect};
 use sqlparser::parser::Parser;
 
+use super::changes::{named, parts};
 use crate::error::DbError;
 use crate::{Conn, DirectConnection, read_referrers};
+
+/// The built-in functions that a reset is likely to use.
+const HARMLESS: &str = "coalesce concat count current_date current_timestamp date datetime gen_random_uuid length lower max min now \
+    strftime unixepoch upper utc_timestamp uuid";
+/// An update of more rows counts as a loss.
+const MAX_UPDATED: usize = 1000;
 
 /// Why statements may not be run without asking.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,13 +33,20 @@ pub enum Loss {
 }
 
 /// The rows that a statement would delete or overwrite.
-enum Touched {
+enum Touched<'s> {
     Nothing,
-    /// Those that a query's `from` and `where` clauses find.
-    Found(String),
+    /// None, unless the table runs code.
+    Added(&'s ObjectName),
+    /// Those of a table that a condition finds.
+    Found {
+        table: &'s TableFactor,
+        condition: Option<&'s Expr>,
+        /// For an update, each column followed by its new value.
+        values: Vec<String>,
+    },
     /// All rows of these tables. With `cascades`, also those of the tables that refer to them.
     All {
-        tables: Vec<ObjectName>,
+        tables: Vec<&'s ObjectName>,
         cascades: bool,
     },
     Unknown,
@@ -47,30 +65,42 @@ impl DirectConnection {
         let Ok(statements) = statements else {
             return Some(Loss::Unknown(sql.trim().to_owned()));
         };
+        let mut has_added = false;
         for statement in statements {
-            let has_rows = match touched(&statement) {
-                Touched::Nothing => Some(false),
-                Touched::Found(rows) => exists(conn, &rows).await,
-                Touched::All { tables, cascades } => any_filled(conn, &tables, cascades).await,
-                Touched::Unknown => None,
-            };
-            match has_rows {
+            match loses_rows(conn, touched(&statement, has_added)).await {
                 Some(false) => {}
                 Some(true) => return Some(Loss::Rows(statement.to_string())),
                 None => return Some(Loss::Unknown(statement.to_string())),
             }
+            has_added |= matches!(statement, Statement::Insert(_) | Statement::CreateTable(_));
         }
         None
     }
 }
 
-fn touched(statement: &Statement) -> Touched {
+/// With `has_added`, earlier statements add rows, so a subquery will find more than it does now.
+fn touched(statement: &Statement, has_added: bool) -> Touched<'_> {
+    let (mut statements, mut tables) = (0, 0);
+    let _ = visit_statements(statement, |_| {
+        statements += 1;
+        ControlFlow::<()>::Continue(())
+    });
+    let _ = visit_relations(statement, |_| {
+        tables += 1;
+        ControlFlow::<()>::Continue(())
+    });
     match statement {
+        _ if statements > 1 => Touched::Unknown,
+        Statement::CreateTable(table) if !table.or_replace && table.query.is_none() => {
+            Touched::Nothing
+        }
+        _ if statement.visit(&mut Calls).is_break() => Touched::Unknown,
+        Statement::Delete(_) | Statement::Update(_) if has_added && tables > 1 => Touched::Unknown,
         Statement::Delete(delete) => of_delete(delete),
         Statement::Update(update) => of_update(update),
         Statement::Insert(insert) => of_insert(insert),
         Statement::Truncate(truncate) => Touched::All {
-            tables: Vec::from_iter(truncate.table_names.iter().map(|table| table.name.clone())),
+            tables: Vec::from_iter(truncate.table_names.iter().map(|table| &table.name)),
             cascades: truncate.cascade.is_some(),
         },
         Statement::Drop {
@@ -79,10 +109,9 @@ fn touched(statement: &Statement) -> Touched {
             cascade,
             ..
         } => Touched::All {
-            tables: names.clone(),
+            tables: names.iter().collect(),
             cascades: *cascade,
         },
-        Statement::CreateTable(table) if !table.or_replace => Touched::Nothing,
         Statement::Set(set)
             if set
                 .to_string()
@@ -98,60 +127,146 @@ fn touched(statement: &Statement) -> Touched {
     }
 }
 
-fn of_delete(delete: &Delete) -> Touched {
-    let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = &delete.from;
-    let tables = from.iter().chain(delete.using.iter().flatten());
-    let tables: Vec<String> = tables.map(ToString::to_string).collect();
-    Touched::Found(format!(
-        "{} where {}",
-        tables.join(", "),
-        condition(delete.selection.as_ref())
-    ))
+/// Stops at a call of a function that may be the user's own.
+struct Calls;
+
+impl Visitor for Calls {
+    type Break = ();
+
+    fn pre_visit_expr(&mut self, expression: &Expr) -> ControlFlow<()> {
+        let is_harmless = |name: &ObjectName| {
+            HARMLESS
+                .split(' ')
+                .any(|known| name.to_string().eq_ignore_ascii_case(known))
+        };
+        match expression {
+            Expr::Function(function) if !is_harmless(&function.name) => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        }
+    }
+
+    fn pre_visit_table_factor(&mut self, table: &TableFactor) -> ControlFlow<()> {
+        match table {
+            TableFactor::Table { args: None, .. } | TableFactor::Derived { .. } => {
+                ControlFlow::Continue(())
+            }
+            _ => ControlFlow::Break(()),
+        }
+    }
 }
 
-/// An update that writes the values that a row already has destroys nothing.
-fn of_update(update: &Update) -> Touched {
-    let mut changes = Vec::new();
+fn of_delete(delete: &Delete) -> Touched<'_> {
+    let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = &delete.from;
+    match &from[..] {
+        [table] if table.joins.is_empty() && delete.using.is_none() => Touched::Found {
+            table: &table.relation,
+            condition: delete.selection.as_ref(),
+            values: Vec::new(),
+        },
+        _ => Touched::Unknown,
+    }
+}
+
+fn of_update(update: &Update) -> Touched<'_> {
+    if !update.table.joins.is_empty() || update.from.is_some() {
+        return Touched::Unknown;
+    }
+    let mut values = Vec::new();
     for assignment in &update.assignments {
-        let (AssignmentTarget::ColumnName(column), value) = (&assignment.target, &assignment.value)
-        else {
+        let AssignmentTarget::ColumnName(column) = &assignment.target else {
             return Touched::Unknown;
         };
-        changes.push(format!(
-            "not coalesce({column} = ({value}), {column} is null and ({value}) is null)"
-        ));
+        values.extend([column.to_string(), assignment.value.to_string()]);
     }
-    Touched::Found(format!(
-        "{} where ({}) and ({})",
-        update.table,
-        condition(update.selection.as_ref()),
-        changes.join(" or ")
-    ))
+    Touched::Found {
+        table: &update.table.relation,
+        condition: update.selection.as_ref(),
+        values,
+    }
 }
 
-fn of_insert(insert: &Insert) -> Touched {
+fn of_insert(insert: &Insert) -> Touched<'_> {
     let overwrites = match &insert.on {
         None => insert.replace_into || insert.or == Some(SqliteOnConflict::Replace),
         Some(OnInsert::OnConflict(conflict)) => conflict.action != OnConflictAction::DoNothing,
         Some(_) => true,
     };
-    // A `with` clause may hold any statement.
-    let has_with = insert.source.iter().any(|query| query.with.is_some());
     match &insert.table {
-        TableObject::TableName(_) if !overwrites && !has_with => Touched::Nothing,
-        TableObject::TableName(table) if !has_with => Touched::Found(table.to_string()),
+        TableObject::TableName(table) if overwrites => Touched::All {
+            tables: vec![table],
+            cascades: false,
+        },
+        TableObject::TableName(table) => Touched::Added(table),
         _ => Touched::Unknown,
     }
 }
 
-fn condition(selection: Option<&Expr>) -> String {
-    selection.map_or_else(|| "1 = 1".to_owned(), ToString::to_string)
+/// Returns `None` if that is not known.
+async fn loses_rows(conn: &mut Conn<'_>, touched: Touched<'_>) -> Option<bool> {
+    let written = match &touched {
+        Touched::Nothing | Touched::Unknown => Vec::new(),
+        Touched::Added(table) => vec![*table],
+        Touched::Found { table, .. } => vec![named(table)?.0],
+        Touched::All { tables, .. } => tables.clone(),
+    };
+    for table in &written {
+        if runs_code(conn, table).await? {
+            return None;
+        }
+    }
+    let (table, condition, values) = match touched {
+        Touched::Unknown => return None,
+        Touched::Nothing | Touched::Added(_) => return Some(false),
+        Touched::All { cascades, .. } => return any_filled(conn, &written, cascades).await,
+        Touched::Found { .. } if !any_filled(conn, &written, false).await? => return Some(false),
+        Touched::Found {
+            table,
+            condition,
+            values,
+        } => (table, condition, values),
+    };
+    let selected: String = values.iter().flat_map(|value| [", ", value]).collect();
+    let condition = condition.map_or_else(|| "1 = 1".to_owned(), ToString::to_string);
+    let sql = format!(
+        "select 1{selected} from {table} where {condition} limit {}",
+        MAX_UPDATED + 1
+    );
+    let rows = conn.text_rows(&sql).await.ok()?.rows;
+    // An update that writes what a row already has destroys nothing. The database's own comparison may ignore case, or convert types.
+    let is_kept = |row: &Vec<Option<String>>| {
+        !values.is_empty() && row[1..].chunks(2).all(|pair| pair.first() == pair.last())
+    };
+    Some(rows.len() > MAX_UPDATED || !rows.iter().all(is_kept))
+}
+
+/// Returns whether a table of this name, in any schema, has a trigger, a rule or a conflict clause.
+async fn runs_code(conn: &mut Conn<'_>, table: &ObjectName) -> Option<bool> {
+    let sql = match conn {
+        Conn::Sqlite { .. } => {
+            "select tbl_name from sqlite_schema where type = 'trigger' or sql like '%conflict%replace%'"
+        }
+        Conn::Postgres { .. } => {
+            "select relname from pg_class where relhasrules or oid in (select tgrelid from pg_trigger where not tgisinternal)"
+        }
+        Conn::MySql { .. } => {
+            "select event_object_table from information_schema.triggers where event_object_schema = database()"
+        }
+    };
+    let name = &parts(table).last()?.value;
+    let found = conn.text_rows(sql).await.ok()?.rows;
+    Some(
+        found
+            .iter()
+            .flatten()
+            .flatten()
+            .any(|other| other.eq_ignore_ascii_case(name)),
+    )
 }
 
 /// Returns `None` if the query fails. A table that does not exist has no rows.
-async fn exists(conn: &mut Conn<'_>, rows: &str) -> Option<bool> {
+async fn is_filled(conn: &mut Conn<'_>, table: &str) -> Option<bool> {
     match conn
-        .text_rows(&format!("select 1 from {rows} limit 1"))
+        .text_rows(&format!("select 1 from {table} limit 1"))
         .await
     {
         Ok(found) => Some(!found.rows.is_empty()),
@@ -159,11 +274,11 @@ async fn exists(conn: &mut Conn<'_>, rows: &str) -> Option<bool> {
     }
 }
 
-async fn any_filled(conn: &mut Conn<'_>, tables: &[ObjectName], cascades: bool) -> Option<bool> {
+async fn any_filled(conn: &mut Conn<'_>, tables: &[&ObjectName], cascades: bool) -> Option<bool> {
     let mut tables: Vec<String> = tables.iter().map(ToString::to_string).collect();
     let mut next = 0;
     while let Some(table) = tables.get(next).cloned() {
-        if exists(conn, &table).await? {
+        if is_filled(conn, &table).await? {
             return Some(true);
         }
         if cascades {

@@ -110,8 +110,15 @@ impl SampleArgs {
 
 impl Sample {
     fn complete(&mut self, ids: &IdLocation) -> anyhow::Result<()> {
-        let kind = self.headers.entry(header::CONTENT_TYPE);
-        kind.or_insert(HeaderValue::from_static("application/json"));
+        let kind = if is_form(self.body.trim_ascii_end()) {
+            // An editor's last newline would become part of a value.
+            self.body = self.body.slice_ref(self.body.trim_ascii_end());
+            "application/x-www-form-urlencoded"
+        } else {
+            "application/json"
+        };
+        let entry = self.headers.entry(header::CONTENT_TYPE);
+        entry.or_insert(HeaderValue::from_static(kind));
         if let Some(name) = &ids.header
             && !self.headers.contains_key(name)
         {
@@ -167,6 +174,13 @@ impl Sample {
     }
 }
 
+/// Returns whether a body looks like the fields of a form.
+pub(super) fn is_form(body: &[u8]) -> bool {
+    body.first().is_some_and(u8::is_ascii_alphabetic)
+        && body.contains(&b'=')
+        && body.iter().all(u8::is_ascii_graphic)
+}
+
 /// Names a request by its first event, such as `evt_1 (invoice.paid)`.
 pub(super) fn describe(sample: &Sample, events: &[NewEvent], source: &Source) -> String {
     let Some(first) = events.first() else {
@@ -199,7 +213,11 @@ fn read(path: &Path) -> anyhow::Result<Vec<Sample>> {
             (1..).zip(all).filter(|(_, line)| !line.is_empty())
         };
         // A pipe has no extension that says so.
-        if lines().count() > 1 && lines().take(2).all(|(_, line)| Json::parse(line).is_ok()) {
+        if lines().count() > 1
+            && lines()
+                .take(2)
+                .all(|(_, line)| is_form(line) || Json::parse(line).is_ok())
+        {
             for (number, line) in lines() {
                 samples.push(unwrap(format!("{place}:{number}"), body.slice_ref(line))?);
             }

@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use clap::{ArgGroup, Args};
 use sekali_engine::sources::source::{Source, SourceDefinition};
+use sekali_model::event::NewEvent;
 use sekali_verify::Span;
 use serde_json::json;
 
 use super::ConfigArgs;
-use super::samples::{SampleArgs, describe};
+use super::samples::{Sample, SampleArgs, describe};
 use super::send::{parse_setting, read_secret};
 use super::trial::{Case, CaseResult, Progress, Report, ReportArgs, counted, unless_interrupted};
 use crate::config::{resolve_secret, resolve_url};
@@ -32,7 +33,7 @@ mod timeline;
 mod verdict;
 
 use calm::Calm;
-use cases::{Kind, StormCase};
+use cases::StormCase;
 use endpoint::Endpoint;
 use probe::Probe;
 use round::{Played, Player};
@@ -157,6 +158,7 @@ impl Storm {
                 .iter()
                 .map(|(sample, parts)| describe(sample, parts, &source))
                 .collect(),
+            ties: ties(&events),
             renewer: renew::Renewer::new(&source, &events, self.as_written)?,
             probe: Probe::open(self).await?,
             endpoint,
@@ -201,7 +203,7 @@ impl Storm {
         };
         report.cases.push(verdict::calm(&baseline));
         report.notes.extend(baseline.note());
-        let mut has_doubled = false;
+        let mut faulty = Vec::new();
         for of_kind in cases.chunk_by(|one, other| one.kind == other.kind) {
             let kind = of_kind[0].kind;
             let mut result = Case::new(kind.name(), CaseResult::Ok, kind.passed(of_kind.len()));
@@ -210,11 +212,10 @@ impl Storm {
                 .flat_map(|case| std::iter::repeat_n(case, usize::from(self.times)))
             {
                 progress.step(&case.name);
-                let skipped = if has_doubled && matches!(kind, Kind::Twins | Kind::Cut) {
-                    Some("plain duplicates already fail".to_owned())
-                } else {
-                    player.cannot_play(case)
-                };
+                let cause = kind.builds_on().filter(|other| faulty.contains(other));
+                let skipped = cause
+                    .map(|other| format!("mend the fault under {} first", other.name()))
+                    .or_else(|| player.cannot_play(case));
                 if let Some(reason) = skipped {
                     result = Case::new(kind.name(), CaseResult::Skipped, reason);
                     break;
@@ -227,9 +228,9 @@ impl Storm {
                     let repeat = Some(repeat::command(self, &player.probe, Some(case)));
                     result = Case {
                         repeat,
-                        ..verdict::fault(case, &played, &baseline)
+                        ..verdict::fault(case, &played, &baseline, player)
                     };
-                    has_doubled |= kind == Kind::Duplicates;
+                    faulty.push(kind);
                     failed.push(played);
                     break;
                 }
@@ -259,4 +260,19 @@ impl Storm {
         Source::from_definition(definition, &resolve)
             .with_context(|| format!("could not use --preset {preset}"))
     }
+}
+
+/// Lists the pairs of requests whose events have the same entity, time and version.
+fn ties(events: &[(Sample, Vec<NewEvent>)]) -> Vec<[usize; 2]> {
+    let place = |index: usize| {
+        let event = events[index].1.first()?;
+        let position = &event.position;
+        position
+            .is_placed()
+            .then_some((&event.entity_id, position.occurred_at, position.version))
+    };
+    let pairs = (0..events.len()).flat_map(|later| (0..later).map(move |earlier| [earlier, later]));
+    pairs
+        .filter(|[one, other]| place(*one).is_some() && place(*one) == place(*other))
+        .collect()
 }

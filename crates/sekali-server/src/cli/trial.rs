@@ -8,10 +8,12 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
 use serde_json::{Map, Value};
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::{DONE, FAILED, output, traffic};
 
 mod junit;
+pub(super) mod noise;
 pub(super) mod orders;
 
 /// The exit code of a run that could not be completed.
@@ -166,13 +168,15 @@ impl ReportArgs {
     }
 }
 
-/// Runs `work` until it ends, or until SIGINT or SIGTERM.
+/// Runs `work` until it ends, or until SIGINT, SIGTERM or SIGHUP.
 pub(super) async fn unless_interrupted<T>(
     work: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
     let interrupted = crate::run::shutdown_signal()?;
+    let mut hangup = signal(SignalKind::hangup()).context("could not listen for signals")?;
     tokio::select! {
         biased;
+        _ = hangup.recv() => anyhow::bail!("interrupted"),
         () = interrupted => anyhow::bail!("interrupted"),
         ended = work => ended,
     }

@@ -118,7 +118,11 @@ impl Page {
             }
         };
         for (number, (language, text)) in blocks(&with_opening(page)).enumerate() {
-            let name = text.lines().next().and_then(|line| line.strip_prefix("# "));
+            let first = text.lines().next().unwrap_or_default();
+            let sql_file = first
+                .strip_prefix("-- ")
+                .filter(|name| name.ends_with(".sql"));
+            let name = first.strip_prefix("# ").or(sql_file);
             match (language, name) {
                 ("sh", _) => {
                     let done = format!("block {number} is done");
@@ -251,6 +255,17 @@ fn nats() {
 fn redis_streams() {
     let broker = Redis::start(&[]);
     Page::of_broker("127.0.0.1:6379", broker.port()).play(page!("redis-streams"));
+}
+
+#[test]
+fn testing_in_ci() {
+    let mut page = Page::new(APPLICATION, free_port());
+    let folder = page.folder.path().display().to_string();
+    page.env.push(("XDG_CACHE_HOME", folder));
+    let (_, verdict) = blocks(include_str!("../../../../README.md"))
+        .next()
+        .unwrap();
+    page.play(&format!("{}\n```text\n{verdict}```", page!("testing")));
 }
 
 #[test]

@@ -39,7 +39,7 @@ impl Effect {
         let named = self.key().map(|key| key.table());
         named
             .into_iter()
-            .chain(changes.map(|change| &*change.table))
+            .chain(changes.map(|change| &*change.qualified))
     }
 
     /// Returns whether it may write a column, or with `None`, create or delete a row.
@@ -68,6 +68,18 @@ impl Effect {
                     }
             });
         by_row || by_transition || by_statement
+    }
+
+    /// Returns whether one of its statements may give a value to the column that has this name and position.
+    #[doc(hidden)]
+    pub fn sets_by_statement(&self, table: &str, column: &str, position: usize) -> bool {
+        let mut statements = self.all_statements().flat_map(Statements::all);
+        statements.any(|sql| match sql.changes() {
+            Some(changes) => changes
+                .iter()
+                .any(|change| change.is_of(table) && change.sets(column, position)),
+            None => sql.names(table) && sql.names(column),
+        })
     }
 
     /// Lists the columns that it maps, and those that its inserts give a parameter.

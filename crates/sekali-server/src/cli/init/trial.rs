@@ -76,7 +76,7 @@ pub(super) async fn next_step(init: &Init, file: &Path, plan: &InitPlan) -> Opti
     );
     let needs: String = needs.iter().map(|need| format!("  # {need}\n")).collect();
     Some(format!(
-        "\n\nto test it in every order of events, without changing any database:\n{needs}  {}",
+        "\n\nto test it in every order of events, on empty tables, which it leaves empty:\n{needs}  {}",
         words.join(" ")
     ))
 }

@@ -12,6 +12,7 @@ use http::HeaderName;
 use sekali_verify::{Json, Pointer};
 
 use super::{Sample, edit};
+use crate::cli::output;
 
 /// A shorter id, such as 1, may equal a quantity by chance.
 const SHORTEST_ID: usize = 5;
@@ -108,7 +109,17 @@ impl Assignment {
                 let old = at(json, path).filter(|value| **value != Json::Null)?;
                 edit::replace(json, old, &self.spelled_like(old))
             }),
-            [] => edit_all(samples, |json| self.add(json, path)),
+            [] => {
+                let is_known = |sample: &Sample| {
+                    Json::parse(&sample.body).is_ok_and(|json| at(&json, path).is_some())
+                };
+                let is_new = !samples.iter().any(is_known);
+                let has_changed = edit_all(samples, |json| self.add(json, path));
+                if is_new && has_changed {
+                    output::note(&format!("note: no event had {path}, so --set adds it"));
+                }
+                has_changed
+            }
             [id] => self.replace_everywhere(samples, id),
             several => bail!(
                 "the events have several ids there: {}; name the one to replace, as in --set {}={}",

@@ -1,19 +1,18 @@
 //! The calm rounds, which show the right result.
 //!
-//! The first sends each event once, and gives the endpoint time after each. The second must end alike. That shows that the reset works,
-//! and which columns differ anyway, such as a time of creation.
+//! The first sends each event once, and is watched for all of `--within`, because an endpoint may apply one part at once and another
+//! later. The second must end alike. That shows that the reset works, and what differs anyway, such as a time of creation.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use tokio::time::Instant;
 
 use super::endpoint::Answer;
 use super::round::{Baseline, MIN_QUIET, Played, Player, Round};
-use super::state::State;
+use super::state::{State, Varying};
 
-/// How long the first result has to last. It also lets `now()` differ in the second round, at a resolution of seconds.
+/// The least time for which the first result has to last. It lets `now()` differ in the second round, at a resolution of seconds.
 const FIRST_QUIET: Duration = Duration::from_secs(1);
 
 pub(super) enum Calm {
@@ -31,16 +30,16 @@ struct Observed {
 }
 
 impl Observed {
-    fn has_changed(&self, varying: &BTreeSet<usize>) -> bool {
+    fn has_changed(&self, varying: &Varying) -> bool {
         let mut states = self.steps.iter().chain([&self.played.found]);
         states.any(|state| state.without(varying) != self.before.without(varying))
     }
 }
 
 pub(super) async fn play(player: &mut Player<'_>) -> anyhow::Result<Calm> {
-    let none = BTreeSet::new();
+    let none = Varying::new();
     let mut first = observe(player, None).await?;
-    if !first.has_changed(&none) && player.renewer.overtake_own_times() {
+    if !first.has_changed(&none) && player.renewer.move_to_present() {
         first = observe(player, None).await?;
     }
     if !first.has_changed(&none) {
@@ -48,19 +47,19 @@ pub(super) async fn play(player: &mut Player<'_>) -> anyhow::Result<Calm> {
     }
     let second = observe(player, Some(&first)).await?;
     let (one, other) = (&first.played.found, &second.played.found);
-    let varying = one
-        .varying(other)
-        .filter(|_| first.before.varying(&second.before).is_some());
-    let varying = varying.with_context(|| {
-        format!(
-            "two calm rounds differ, so nothing can be compared. The first went from [{}] to [{}], and the second from [{}] to [{}]. The reset \
-             must restore all that the check reads, and all that the endpoint remembers besides event ids",
+    let mut varying = Varying::new();
+    let learnt = one.learn(other, &mut varying);
+    if let Err(what) = learnt.and_then(|()| first.before.learn(&second.before, &mut varying)) {
+        bail!(
+            "two calm rounds differ in {what}, so nothing can be compared. The first went from [{}] to [{}], and the second from [{}] to [{}]. \
+             If the endpoint generates that value, leave it out of the check. Otherwise the reset must restore all that the check reads, and all \
+             that the endpoint remembers besides event ids",
             first.before.describe(),
             one.describe(),
             second.before.describe(),
             other.describe()
-        )
-    })?;
+        );
+    }
     let after = other.without(&varying);
     ensure!(
         second.has_changed(&varying) && !after.has_only_varying(),
@@ -84,7 +83,7 @@ pub(super) async fn play(player: &mut Player<'_>) -> anyhow::Result<Calm> {
 /// Plays a calm round. `first` is the round before it.
 async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::Result<Observed> {
     let (len, within) = (player.names.len(), player.within);
-    let mut round = player.begin(&BTreeSet::new()).await?;
+    let mut round = player.begin(&Varying::new()).await?;
     let before = round.check().await?;
     let gap = MIN_QUIET + first.map_or(Duration::ZERO, |first| first.lag.min(within));
     let (mut state, mut steps, mut lag) = (before.clone(), Vec::new(), Duration::ZERO);
@@ -97,10 +96,7 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
         let answered = *waiting_since.get_or_insert_with(Instant::now);
         let mut found = round.check().await?;
         if found == state {
-            let is_last_chance = event + 1 == len && steps.iter().all(|step| *step == before);
-            found = round
-                .await_change(&state, if is_last_chance { within } else { gap })
-                .await?;
+            found = round.await_change(&state, gap).await?;
             if found != state {
                 lag = lag.max(answered.elapsed());
             }
@@ -109,17 +105,21 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
         steps.push(found.clone());
         state = found;
     }
-    let found = match first {
-        None => round.settle(|_| true, FIRST_QUIET + lag * 2).await?,
+    let sent = Instant::now();
+    let (found, took) = match first {
+        None => round.settle(|_| true, within.max(FIRST_QUIET)).await?,
         Some(first) => {
-            round
-                .settle(
-                    |state| state.varying(&first.played.found).is_some(),
-                    MIN_QUIET,
-                )
-                .await?
+            let is_alike = |state: &State| {
+                state
+                    .learn(&first.played.found, &mut Varying::new())
+                    .is_ok()
+            };
+            round.settle(is_alike, MIN_QUIET + first.lag).await?
         }
     };
+    if found != state {
+        lag = lag.max(took + waiting_since.map_or(Duration::ZERO, |since| sent - since));
+    }
     Ok(Observed {
         played: round.end(found.clone(), found),
         before,
@@ -134,10 +134,7 @@ fn expect_accepted(round: &Round<'_, '_>) -> anyhow::Result<()> {
     };
     let name = &request.name;
     let (status, body) = match &request.exchange.answer {
-        Answer::Status(status, body) => (
-            status,
-            body.split_whitespace().collect::<Vec<_>>().join(" "),
-        ),
+        Answer::Status(status, body) => (status, body),
         Answer::Broken(cause) | Answer::Unreachable(cause) => {
             bail!("the endpoint did not answer {name}: {cause}")
         }
@@ -145,7 +142,10 @@ fn expect_accepted(round: &Round<'_, '_>) -> anyhow::Result<()> {
     };
     let hint = match status {
         300..400 => "redirects are not followed, so use the URL that it redirects to",
-        400 | 401 | 403 => "check that it has the same secret, and verifies the raw body",
+        400 | 401 => "check that it has the same secret, and verifies the raw body",
+        403 | 419 => {
+            "check that the route is exempt from CSRF protection, has the same secret, and verifies the raw body"
+        }
         404 | 405 => "check the URL's path",
         _ => "see its log",
     };

@@ -13,8 +13,12 @@ use crate::cli::trial::orders::{self, Order};
 const SHUFFLES: usize = 4;
 /// How many swaps of neighbours are sent. With more events, the shuffled orders have to find the rest.
 const MAX_SWAPS: usize = 20;
-/// The twins of each case: how many copies, and how many milliseconds apart. More than five would overflow the backlog of a
-/// development server. The races with five are repeated, because the gap between a check and an insert can be very short.
+/// More concurrent requests would overflow the backlog of a development server.
+pub(super) const MAX_AT_ONCE: usize = 5;
+/// How often different events are raced.
+const BURSTS: usize = 4;
+/// The twins of each case: how many copies, and how many milliseconds apart. The races with five are repeated, because the gap between a
+/// check and an insert can be very short.
 const TWINS: [(usize, u64); 7] = [(2, 0), (2, 3), (2, 15), (5, 0), (5, 0), (5, 0), (5, 1)];
 
 /// The groups in which cases are reported.
@@ -23,6 +27,7 @@ pub(super) enum Kind {
     Duplicates,
     Twins,
     Order,
+    Burst,
     Cut,
     Attack(Attack),
 }
@@ -34,6 +39,8 @@ pub(super) enum Way {
     Sequence(Order),
     /// Each as several concurrent copies.
     Twins { copies: usize, apart: Duration },
+    /// Different ones concurrently.
+    Burst,
     /// Each on a connection that is cut, and then again.
     Cut(Cut),
     /// All as attacks, which must change nothing, and then as the provider sends them.
@@ -53,8 +60,18 @@ impl Kind {
             Self::Duplicates => "duplicates",
             Self::Twins => "twins",
             Self::Order => "order",
+            Self::Burst => "burst",
             Self::Cut => "cut",
             Self::Attack(attack) => attack.name(),
+        }
+    }
+
+    /// Returns the kind whose fault would also fail this one, and hide its own.
+    pub(super) fn builds_on(self) -> Option<Self> {
+        match self {
+            Self::Twins | Self::Cut => Some(Self::Duplicates),
+            Self::Burst => Some(Self::Order),
+            _ => None,
         }
     }
 
@@ -70,6 +87,7 @@ impl Kind {
                 "the result is the same in {}",
                 counted(count, "other order")
             ),
+            Self::Burst => format!("concurrent events all count, in {}", counted(count, "race")),
             Self::Cut => {
                 "an event counts once if its connection is cut and it is retried".to_owned()
             }
@@ -108,13 +126,17 @@ fn all(len: usize, seed: u64) -> Vec<StormCase> {
     // The first is the calm order.
     let mut orders = orders::sample(len, seed, SHUFFLES).split_off(1);
     orders.drain(MAX_SWAPS.min(len - 1)..len - 1);
-    let numbered: [(Kind, Vec<Way>); 4] = [
+    let numbered: [(Kind, Vec<Way>); 5] = [
         (
             Kind::Duplicates,
             orders::with_duplicates(len).map(Way::Sequence).into(),
         ),
         (Kind::Twins, twins.into()),
         (Kind::Order, orders.into_iter().map(Way::Sequence).collect()),
+        (
+            Kind::Burst,
+            vec![Way::Burst; if len > 1 { BURSTS } else { 0 }],
+        ),
         (
             Kind::Cut,
             [Cut::BeforeAnswer, Cut::InBody].map(Way::Cut).into(),

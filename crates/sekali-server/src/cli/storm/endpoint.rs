@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use http::{HeaderValue, Uri, header};
-use http_body_util::{BodyExt as _, Limited, StreamBody};
+use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use hyper_util::rt::TokioIo;
 use sekali_engine::receive::tls_connector;
@@ -30,7 +30,7 @@ use crate::config::files;
 const MAX_REQUESTS: usize = 20_000;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_ANSWER_BYTES: usize = 64 << 10;
-/// How long twins wait for each other. A server that takes one connection at a time never lets them all in.
+/// How long concurrent requests wait for each other. A server that takes one connection at a time never lets them all in.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a connection stays open after its last byte before it is cut.
 const CUT_AFTER: Duration = Duration::from_millis(2);
@@ -57,15 +57,15 @@ pub(super) enum Cut {
 #[derive(Clone, Copy)]
 pub(super) enum Manner<'b> {
     Plain,
-    /// Its last byte is held back until all of its twins are as far, and then for this long.
-    Twin(&'b Barrier, Duration),
+    /// Its last byte is held back until the other requests are as far, and then for this long.
+    Together(&'b Barrier, Duration),
     Cut(Cut),
 }
 
 /// How a request ended.
 #[derive(Clone, Debug)]
 pub(super) enum Answer {
-    /// The status, and the start of the body.
+    /// The status, and the [`gist`] of the body.
     Status(u16, String),
     /// The storm cut the connection.
     Cut,
@@ -266,11 +266,11 @@ async fn exchange(
         match manner {
             Manner::Plain | Manner::Cut(Cut::BeforeAnswer) => {}
             Manner::Cut(Cut::InBody) => body.truncate(body.len() / 2),
-            Manner::Twin(twins, delay) => {
+            Manner::Together(others, delay) => {
                 write(body.split_to(body.len().saturating_sub(1)));
                 // The server gets time to read that much.
                 sleep(CUT_AFTER).await;
-                let _ = timeout(GATHER_TIMEOUT, twins.wait()).await;
+                let _ = timeout(GATHER_TIMEOUT, others.wait()).await;
                 if !delay.is_zero() {
                     sleep(delay).await;
                 }
@@ -282,17 +282,16 @@ async fn exchange(
             sleep(CUT_AFTER).await;
             return Ok(Answer::Cut);
         }
-        let (head, body) = response.await?.into_parts();
-        let body = Limited::new(body, MAX_ANSWER_BYTES).collect().await;
-        let text = body.map(|body| {
-            String::from_utf8_lossy(&body.to_bytes())
-                .chars()
-                .take(200)
-                .collect()
-        });
+        let (head, mut body) = response.await?.into_parts();
+        let mut start = Vec::new();
+        while start.len() < MAX_ANSWER_BYTES
+            && let Some(Ok(frame)) = body.frame().await
+        {
+            start.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data));
+        }
         Ok(Answer::Status(
             head.status.as_u16(),
-            text.unwrap_or_default(),
+            gist(&String::from_utf8_lossy(&start)),
         ))
     };
     let drive = async {
@@ -304,4 +303,13 @@ async fn exchange(
         answer = talk => answer,
         never = drive => never,
     }
+}
+
+/// Returns the start of an answer on one line, or the title of a framework's error page.
+fn gist(body: &str) -> String {
+    let title = body
+        .split_once("<title>")
+        .and_then(|(_, rest)| rest.split_once("</title>"));
+    let words = title.map_or(body, |(title, _)| title).split_whitespace();
+    Vec::from_iter(words).join(" ").chars().take(200).collect()
 }

@@ -60,7 +60,7 @@ impl Probe {
                             format!("--reset would delete or overwrite rows: {statement}")
                         }
                         Loss::Unknown(statement) => format!(
-                            "--reset may delete rows, because this is not understood: {statement}"
+                            "--reset may delete rows, because it is not known what this does: {statement}"
                         ),
                     }),
                     None => Some("--reset-command may delete rows".to_owned()),

@@ -10,11 +10,15 @@ use sekali_model::event::NewEvent;
 use sekali_verify::{Json, NumberUnit, ValueSource, ValueSources, elements, parse_any};
 
 use super::timeline::Timeline;
-use crate::cli::samples::{Sample, edit};
+use crate::cli::samples::{Sample, edit, is_form};
+use crate::cli::trial::noise::replace_words;
 
 /// New numbers are seconds of the timeline minus these. That keeps versions, ids and times apart, and all within 32 bits.
 const VERSIONS_BELOW: i64 = 1_000_000_000;
 const IDS_BELOW: i64 = 500_000_000;
+
+/// The ids that Shopify and Paddle give a delivery. Handlers remember these instead of the event's.
+const DELIVERY_IDS: [&str; 2] = ["header:x-shopify-webhook-id", "/notification_id"];
 
 /// Pairs of an old text and its new one.
 type Replacements = BTreeMap<String, String>;
@@ -28,8 +32,6 @@ pub(super) struct Renewer<'s> {
     times: Vec<ValueSource>,
     /// `None` with `--as-written`.
     timeline: Option<Timeline>,
-    /// Names the events' entities.
-    key: String,
     has_new_ids: bool,
 }
 
@@ -48,17 +50,17 @@ impl<'s> Renewer<'s> {
         events: &[(Sample, Vec<NewEvent>)],
         is_as_written: bool,
     ) -> anyhow::Result<Self> {
-        let entities = events
-            .iter()
-            .flat_map(|(_, parts)| parts)
-            .map(|part| &*part.entity_id);
-        let key = Vec::from_iter(BTreeSet::from_iter(entities)).join("\n");
         let (versions, times) = source.mapping.position_places();
         let leaves = |places: &ValueSources| places.all().cloned().collect::<Vec<_>>();
         let mut renewer = Self {
             source,
             samples: events.iter().map(|(sample, _)| sample.clone()).collect(),
-            ids: source.mapping.all_id_places().cloned().collect(),
+            ids: source
+                .mapping
+                .all_id_places()
+                .cloned()
+                .chain(DELIVERY_IDS.iter().flat_map(|place| place.parse()))
+                .collect(),
             // A receiver that waits for the next version would wait for ever after a leap.
             versions: if source.ordering.contiguous {
                 Vec::new()
@@ -66,8 +68,7 @@ impl<'s> Renewer<'s> {
                 leaves(&versions)
             },
             times: leaves(&times),
-            timeline: (!is_as_written).then(|| Timeline::open(&key, None)),
-            key,
+            timeline: (!is_as_written).then(|| Timeline::open(false)),
             has_new_ids: true,
         };
         if is_as_written || renewer.renews_ids(false)? {
@@ -127,18 +128,13 @@ impl<'s> Renewer<'s> {
         &self.samples
     }
 
-    /// Moves the times after the events' own, in case the receiver has seen those. Returns `false` if they already are.
-    pub(super) fn overtake_own_times(&mut self) -> bool {
-        let latest = self.seconds().pop_last();
-        let Some(timeline) = self
-            .timeline
-            .as_mut()
-            .filter(|timeline| latest >= Some(timeline.next()))
-        else {
-            return false;
-        };
-        *timeline = Timeline::open(&self.key, latest);
-        true
+    /// Moves the times ahead of the clock, in case the receiver has seen recent events. Returns `false` if the events have none.
+    pub(super) fn move_to_present(&mut self) -> bool {
+        let can_move = self.timeline.is_some() && !self.seconds().is_empty();
+        if can_move {
+            self.timeline = Some(Timeline::open(true));
+        }
+        can_move
     }
 
     pub(super) async fn next(&mut self) -> Renewed {
@@ -194,6 +190,10 @@ impl<'s> Renewer<'s> {
             if new.body == old.body && Json::parse(&old.body).is_ok() {
                 let spaces = (0..48).map(|bit| if salt >> bit & 1 == 0 { b' ' } else { b'\t' });
                 new.body = old.body.iter().copied().chain(spaces).collect();
+            } else if new.body == old.body && is_form(&old.body) {
+                new.body = [&old.body, format!("&sekali_round={salt:x}").as_bytes()]
+                    .concat()
+                    .into();
             }
             new
         };
@@ -381,7 +381,7 @@ impl Renewed {
             shift(text, self.old_seconds.get(&new)? - new)
         };
         let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-        let mut value = old_time(value).unwrap_or_else(|| value.to_owned());
+        let mut value = replace_words(value, old_time);
         for (new, old) in self.old_texts.iter().filter(|(new, _)| !is_number(new)) {
             value = value.replace(new, old);
         }

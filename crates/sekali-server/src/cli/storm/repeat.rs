@@ -20,7 +20,8 @@ pub(super) fn command(storm: &Storm, probe: &Probe, case: Option<&StormCase>) ->
             url.clone()
         }
     });
-    let is_race = case.is_some_and(|case| matches!(case.kind, Kind::Twins | Kind::Cut));
+    let is_race =
+        case.is_some_and(|case| matches!(case.kind, Kind::Twins | Kind::Burst | Kind::Cut));
     let single = [
         ("config", path(&storm.config.config)),
         ("source", storm.source.clone()),
@@ -82,6 +83,9 @@ pub(super) fn command(storm: &Storm, probe: &Probe, case: Option<&StormCase>) ->
             let separator = if value.starts_with('-') { '=' } else { ' ' };
             format!("--{option}{separator}{}", shell_word(&value))
         }));
+    }
+    if storm.files.iter().any(|file| file.as_os_str() == "-") {
+        words.push("# with the same events on standard input".to_owned());
     }
     words.join(" ")
 }

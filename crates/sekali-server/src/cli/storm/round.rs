@@ -1,6 +1,6 @@
 //! Plays one case: resets the data, sends the events, retries as the provider would, and waits for the result.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::bail;
@@ -11,11 +11,11 @@ use tokio::sync::Barrier;
 use tokio::time::{Instant, sleep};
 
 use super::attacks::{Attack, Signer};
-use super::cases::{StormCase, Way};
+use super::cases::{MAX_AT_ONCE, StormCase, Way};
 use super::endpoint::{Answer, Cut, Endpoint, Exchange, Manner};
 use super::probe::Probe;
 use super::renew::{Renewed, Renewer};
-use super::state::State;
+use super::state::{State, Varying};
 
 /// The pause before each retry. A provider's own are minutes, but it would not go on for longer than this in a test.
 const RETRY_PAUSES_MS: [u64; 6] = [25, 50, 100, 300, 1000, 2000];
@@ -34,6 +34,8 @@ pub(super) struct Player<'s> {
     pub(super) probe: Probe,
     /// The name of each event.
     pub(super) names: Vec<String>,
+    /// The pairs of events that have the same entity, time and version.
+    pub(super) ties: Vec<[usize; 2]>,
     pub(super) within: Duration,
 }
 
@@ -43,8 +45,7 @@ pub(super) struct Baseline {
     pub(super) after: State,
     /// The result after each event.
     pub(super) steps: Vec<State>,
-    /// The columns that differ between calm rounds.
-    pub(super) varying: BTreeSet<usize>,
+    pub(super) varying: Varying,
     /// How long the endpoint may have taken to apply an event after its answer.
     pub(super) lag: Duration,
 }
@@ -81,7 +82,7 @@ pub(super) enum Role {
 pub(super) struct Round<'p, 's> {
     player: &'p mut Player<'s>,
     events: Renewed,
-    varying: BTreeSet<usize>,
+    varying: Varying,
     began_ms: i64,
     pub(super) requests: Vec<Request>,
 }
@@ -108,12 +109,12 @@ impl Baseline {
     pub(super) fn note(&self) -> Option<String> {
         let names: Vec<String> = self
             .varying
-            .iter()
+            .keys()
             .map(|index| self.after.column_name(*index))
             .collect();
         (!names.is_empty()).then(|| {
             format!(
-                "ignored, because they differ between two calm rounds: {}",
+                "values that differ between two calm rounds are ignored in: {}",
                 names.join(", ")
             )
         })
@@ -133,10 +134,7 @@ impl<'s> Player<'s> {
     }
 
     /// Resets the data, and renews the events.
-    pub(super) async fn begin(
-        &mut self,
-        varying: &BTreeSet<usize>,
-    ) -> anyhow::Result<Round<'_, 's>> {
+    pub(super) async fn begin(&mut self, varying: &Varying) -> anyhow::Result<Round<'_, 's>> {
         let events = self.renewer.next().await;
         self.probe.reset().await?;
         Ok(Round {
@@ -159,7 +157,16 @@ impl<'s> Player<'s> {
             Way::Sequence(ref order) => round.send_all(order.iter().copied()).await?,
             Way::Twins { copies, apart } => {
                 for event in all {
-                    round.send_twins(event, copies, apart).await?;
+                    round
+                        .send_at_once(&vec![event; copies], Role::Twin, apart)
+                        .await?;
+                }
+            }
+            Way::Burst => {
+                for events in Vec::from_iter(all).chunks(MAX_AT_ONCE) {
+                    round
+                        .send_at_once(events, Role::First, Duration::ZERO)
+                        .await?;
                 }
             }
             Way::Cut(cut) => {
@@ -184,7 +191,7 @@ impl<'s> Player<'s> {
             }
         }
         round.retry().await?;
-        let found = round
+        let (found, _) = round
             .settle(|state| *state == baseline.after, MIN_QUIET + baseline.lag)
             .await?;
         Ok(round.end(baseline.after.clone(), found))
@@ -274,23 +281,26 @@ impl Round<'_, '_> {
         Ok(())
     }
 
-    async fn send_twins(
+    /// Sends events concurrently, each `apart` after the one before. Copies of one event share their signature.
+    async fn send_at_once(
         &mut self,
-        event: usize,
-        copies: usize,
+        events: &[usize],
+        role: Role,
         apart: Duration,
     ) -> anyhow::Result<()> {
-        let (request, barrier) = (self.sign(event)?, Barrier::new(copies));
-        let twin = |number: u32| {
+        let signed = events.iter().map(|event| Ok((*event, self.sign(*event)?)));
+        let signed: BTreeMap<usize, Outgoing> = signed.collect::<anyhow::Result<_>>()?;
+        let barrier = Barrier::new(events.len());
+        let send = |(number, event): (u32, &usize)| {
             self.exchange(
-                event,
-                Role::Twin,
-                &request,
-                Manner::Twin(&barrier, apart * number),
+                *event,
+                role,
+                &signed[event],
+                Manner::Together(&barrier, apart * number),
             )
         };
-        let twins = try_join_all((0..).take(copies).map(twin)).await?;
-        self.requests.extend(twins);
+        let requests = try_join_all((0..).zip(events).map(send)).await?;
+        self.requests.extend(requests);
         Ok(())
     }
 
@@ -407,7 +417,8 @@ impl Round<'_, '_> {
         }
     }
 
-    /// Waits until the result is right and stays so, or has been wrong and unchanged for `--within`. Returns the last result.
+    /// Waits until the result is right and stays so, or has been wrong and unchanged for `--within`. Returns the last result, and how long
+    /// that took to appear.
     ///
     /// A right result may be passing: a queue that has applied an event may still hold its duplicate. So it has to last for `quiet`, and for longer
     /// than it took to appear.
@@ -415,7 +426,7 @@ impl Round<'_, '_> {
         &mut self,
         is_right: impl Fn(&State) -> bool,
         quiet: Duration,
-    ) -> anyhow::Result<State> {
+    ) -> anyhow::Result<(State, Duration)> {
         let (began, within) = (Instant::now(), self.player.within);
         let (mut state, mut took) = (self.check().await?, Duration::ZERO);
         while took < within * MAX_EXTENSIONS {
@@ -426,7 +437,7 @@ impl Round<'_, '_> {
             };
             let found = self.await_change(&state, limit).await?;
             if found == state {
-                return Ok(found);
+                return Ok((found, took));
             }
             (state, took) = (found, began.elapsed());
         }

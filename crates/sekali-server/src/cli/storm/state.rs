@@ -1,15 +1,16 @@
 //! What a check returned, in a form that two rounds can share.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use sekali_db::TextRows;
 
 use super::renew::Renewed;
 use crate::cli::samples::edit::names_an_id;
+use crate::cli::trial::noise::{Noise, Present, VARIES};
 use crate::cli::trial::spelled;
 
-/// What takes the place of a value that differs between two calm rounds.
-const VARIES: &str = "<varies>";
+/// What differs between two calm rounds, by the index of its column.
+pub(super) type Varying = BTreeMap<usize, Noise>;
 
 /// The rows of a check, sorted.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +18,7 @@ pub(super) struct State {
     /// Empty for a command, and for a server that returned no row.
     columns: Vec<String>,
     pub(super) rows: Vec<Vec<Option<String>>>,
+    present: Present,
 }
 
 impl PartialEq for State {
@@ -31,49 +33,66 @@ impl State {
             *value = round.translate(value);
         }
         rows.sort_unstable();
-        Self { columns, rows }
+        Self {
+            columns,
+            rows,
+            present: Present::now(None),
+        }
     }
 
-    /// Returns the state in which these columns only show whether they are NULL.
-    pub(super) fn without(&self, varying: &BTreeSet<usize>) -> Self {
+    /// Returns the state in which what varies is masked.
+    pub(super) fn without(&self, varying: &Varying) -> Self {
         let mut state = self.clone();
         for row in &mut state.rows {
-            let values = row
-                .iter_mut()
-                .enumerate()
-                .filter(|(index, _)| varying.contains(index));
-            values
-                .flat_map(|(_, value)| value)
-                .for_each(|value| VARIES.clone_into(value));
+            for (index, noise) in varying {
+                if let Some(Some(value)) = row.get_mut(*index) {
+                    *value = noise.mask(value, &self.present);
+                }
+            }
         }
         state.rows.sort_unstable();
         state
     }
 
-    /// Finds the columns in which it differs from another calm round, if all of them look like times or generated keys. A count or an
-    /// amount that differs is no noise: it shows that the reset is incomplete.
-    pub(super) fn varying(&self, other: &Self) -> Option<BTreeSet<usize>> {
-        let width = self.rows.iter().map(Vec::len).max().unwrap_or(0);
-        let looks_generated = |index: &usize| {
+    /// Adds how it differs from another calm round to `varying`. Fails with the name of what differs if that does not look like a time or
+    /// a generated key. A count or an amount that differs is no noise: it shows that the reset is incomplete.
+    pub(super) fn learn(&self, other: &Self, varying: &mut Varying) -> Result<(), String> {
+        if self.rows.len() != other.rows.len() {
+            return Err("the number of rows".to_owned());
+        }
+        for index in 0..self.rows.iter().map(Vec::len).max().unwrap_or(0) {
+            let runs = [self, other].map(|state| (state.column(index), &state.present));
+            if runs[0].0 == runs[1].0 && !varying.contains_key(&index) {
+                continue;
+            }
+            let noise = varying.entry(index).or_default();
+            noise.learn(&runs);
             let is_key = self
                 .columns
-                .get(*index)
+                .get(index)
                 .is_some_and(|name| names_an_id(name));
-            let is_long = |value: &str| {
-                value.bytes().filter(u8::is_ascii_digit).count() >= 10 || value.len() >= 20
+            let is_token = |value: &&str| {
+                let is_long =
+                    value.bytes().filter(u8::is_ascii_digit).count() >= 10 || value.len() >= 20;
+                is_long && !value.contains([' ', '"', ','])
             };
-            is_key || self.column(*index).into_iter().flatten().all(is_long)
-        };
-        let differing = (0..width).filter(|index| self.column(*index) != other.column(*index));
-        let varying = differing.filter(looks_generated).collect();
-        (self.without(&varying) == other.without(&varying)).then_some(varying)
+            if noise.is_whole && !is_key && !runs[0].0.iter().all(is_token) {
+                return Err(self.column_name(index));
+            }
+        }
+        if self.without(varying) == other.without(varying) {
+            Ok(())
+        } else {
+            Err("their rows".to_owned())
+        }
     }
 
-    fn column(&self, index: usize) -> Vec<Option<&str>> {
+    /// Lists the values of a column that are not NULL.
+    fn column(&self, index: usize) -> Vec<&str> {
         let mut values: Vec<_> = self
             .rows
             .iter()
-            .map(|row| row.get(index)?.as_deref())
+            .filter_map(|row| row.get(index)?.as_deref())
             .collect();
         values.sort_unstable();
         values

@@ -9,7 +9,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use sekali_model::clock::Clock;
-use sha2::{Digest as _, Sha256};
 
 use crate::config::environment;
 
@@ -18,6 +17,8 @@ const DAY_MS: i64 = 86_400_000;
 const SPEED: i64 = 100;
 /// How far in the future a time may be, in seconds. Sekali holds an event that is more than five minutes ahead.
 const MAX_AHEAD: i64 = 240;
+/// A time that is nearer than this could be mistaken for the endpoint's own `now()`.
+const MIN_AHEAD: i64 = 60;
 
 pub(super) struct Timeline {
     /// The first unused second.
@@ -26,41 +27,40 @@ pub(super) struct Timeline {
 }
 
 impl Timeline {
-    /// Opens the timeline of the entities that `key` names. With `after`, it is a separate one that starts after that second.
-    pub(super) fn open(key: &str, after: Option<i64>) -> Self {
+    /// Opens the timeline in the past, or with `is_ahead` the one that is just ahead of the clock.
+    pub(super) fn open(is_ahead: bool) -> Self {
         let cache = environment("XDG_CACHE_HOME")
             .map(PathBuf::from)
             .or_else(|| Some(PathBuf::from(environment("HOME")?).join(".cache")));
         let folder = cache
             .map(|cache| cache.join("sekali"))
             .filter(|folder| std::fs::create_dir_all(folder).is_ok());
-        let hash = Sha256::digest(format!("{key} {}", after.is_some()));
-        let file = folder
-            .unwrap_or_else(std::env::temp_dir)
-            .join(format!("sekali-storm-{}", hex::encode(&hash[..8])));
+        let name = if is_ahead {
+            "sekali-storm-ahead"
+        } else {
+            "sekali-storm"
+        };
+        let file = folder.unwrap_or_else(std::env::temp_dir).join(name);
         let now_ms = Clock::System.now_ms();
-        let text = Some(&file)
-            .filter(|file| file.is_file())
-            .and_then(|file| std::fs::read_to_string(file).ok());
-        let saved = text
-            .and_then(|text| text.trim().parse().ok())
-            .filter(|saved| *saved <= now_ms / 1000 + 2 * MAX_AHEAD);
-        let start = after.map_or(earliest(now_ms), |second| second.min(now_ms / 1000) + 1);
-        Self {
-            next: start.max(saved.unwrap_or(start)),
-            file,
-        }
+        let next = if is_ahead {
+            now_ms / 1000 + MIN_AHEAD
+        } else {
+            earliest(now_ms)
+        };
+        Self { next, file }
     }
 
-    /// Returns the first second that [`Self::take`] would give.
-    pub(super) fn next(&self) -> i64 {
-        self.next
+    /// Reads how far other storms have got.
+    fn saved(&self) -> Option<i64> {
+        let file = Some(&self.file).filter(|file| file.is_file())?;
+        let saved = std::fs::read_to_string(file).ok()?.trim().parse().ok()?;
+        (saved <= Clock::System.now_ms() / 1000 + 2 * MAX_AHEAD).then_some(saved)
     }
 
     /// Takes `len` seconds, and returns the first. It waits if they are too far in the future.
     pub(super) async fn take(&mut self, len: i64) -> i64 {
-        let start = self.next;
-        self.next += len;
+        let start = self.next.max(self.saved().unwrap_or(self.next));
+        self.next = start + len;
         let ahead = start + len - MAX_AHEAD - Clock::System.now_ms() / 1000;
         tokio::time::sleep(Duration::from_secs(u64::try_from(ahead).unwrap_or(0))).await;
         // Without the file, the next storm relies on `earliest`.

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::attacks::Attack;
 use super::cases::{Kind, StormCase, Way};
 use super::endpoint::{Answer, Cut};
-use super::round::{Baseline, Played, Role};
+use super::round::{Baseline, Played, Player, Role};
 use super::state::State;
 use crate::cli::trial::{Case, CaseResult, counted, shortened, spelled_apart};
 
@@ -23,17 +23,24 @@ pub(super) fn calm(baseline: &Baseline) -> Case {
 pub(super) fn unchanged(played: &Played, within: &str) -> Case {
     let verdict =
         format!("acknowledged, but never applied: the check did not change within {within}");
+    let sent = played.requests.iter().map(|request| request.name.clone());
     Case {
-        details: vec![format!("it stayed at: {}", played.found.describe())],
+        details: vec![format!("sent: {}", shortened(sent.collect()).join(", ")), format!("it stayed at: {}", played.found.describe())],
         remedy: Some(
-            "if the endpoint is right, compare the events' ids with those in the reset and the check (see --set), or raise --within".to_owned(),
+            "if the endpoint is right, send types that it handles, compare the events' ids with those in the reset and the check (see --set), or raise \
+             --within".to_owned(),
         ),
         facts: facts("calm", played),
         ..Case::new("calm", CaseResult::Fault, verdict)
     }
 }
 
-pub(super) fn fault(case: &StormCase, played: &Played, baseline: &Baseline) -> Case {
+pub(super) fn fault(
+    case: &StormCase,
+    played: &Played,
+    baseline: &Baseline,
+    player: &Player<'_>,
+) -> Case {
     let verdict = match case.way {
         Way::Attack(attack) if played.has_taken_attack => {
             format!("a request {} was applied", attack.description())
@@ -56,10 +63,28 @@ pub(super) fn fault(case: &StormCase, played: &Played, baseline: &Baseline) -> C
     }));
     Case {
         details,
-        remedy: Some(remedy(case.kind, played).to_owned()),
+        remedy: Some(
+            remedy(case.kind, played).to_owned() + &swapped_tie(case, player).unwrap_or_default(),
+        ),
         facts: facts(&case.name, played),
         ..Case::new(case.kind.name(), CaseResult::Fault, verdict)
     }
+}
+
+/// Adds to the remedy if an order swaps two events that no time or version can put back.
+fn swapped_tie(case: &StormCase, player: &Player<'_>) -> Option<String> {
+    let (Kind::Order, Way::Sequence(order)) = (case.kind, &case.way) else {
+        return None;
+    };
+    let at = |event: usize| order.iter().position(|other| *other == event);
+    let tie = player
+        .ties
+        .iter()
+        .find(|[earlier, later]| at(*later) < at(*earlier))?;
+    let [one, other] = tie.map(|event| &player.names[event]);
+    Some(format!(
+        ". {one} and {other} have the same time or version, so also let the later state win, or fetch the object from the provider"
+    ))
 }
 
 /// Says what is odd about a round whose result is right.
@@ -83,6 +108,18 @@ pub(super) fn note(case: &StormCase, played: &Played) -> Option<String> {
     } else if has(|role, answer| matches!(role, Role::Attack(_)) && answer.is_success()) {
         Some(format!(
             "{kind} requests are answered with 2xx, although they change nothing"
+        ))
+    } else if has(|role, answer| {
+        matches!(
+            (role, answer),
+            (
+                Role::Attack(_),
+                Answer::Status(500.., _) | Answer::Broken(_)
+            )
+        )
+    }) {
+        Some(format!(
+            "{kind} requests make the endpoint fail; answer them with 400"
         ))
     } else {
         None
@@ -231,6 +268,7 @@ fn circumstance(case: &StormCase, played: &Played) -> String {
                 (_, ms) => format!("{copies} twins sent within {} ms", ms + 1),
             }
         }
+        Way::Burst => "different events sent at once".to_owned(),
         Way::Cut(Cut::BeforeAnswer) => {
             "each connection cut before its answer, and the event retried".to_owned()
         }
@@ -263,6 +301,10 @@ fn remedy(kind: Kind, played: &Played) -> &'static str {
         Kind::Order => {
             "store the event's time or version with the row, and skip older events. If a row that the event needs is missing, answer with an \
              error, so that it is retried"
+        }
+        Kind::Burst => {
+            "two requests read a row, and one overwrites what the other wrote; change it in one statement, as in `set n = n + 1`, or lock it \
+             with `select … for update`"
         }
         Kind::Cut => {
             "store the event's id and its changes in one transaction, and let that finish or roll back if the client disconnects"

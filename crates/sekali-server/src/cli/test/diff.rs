@@ -30,13 +30,18 @@ impl Difference {
     /// Describes it in one line. `sides` says when each value holds, such as `after A`.
     pub(super) fn describe(&self, sides: [&str; 2]) -> String {
         let Self { table, row, .. } = self;
+        let row = if row.is_empty() {
+            table.clone()
+        } else {
+            format!("{table} ({row})")
+        };
         let Some(column) = &self.column else {
             let side = sides[usize::from(self.values[0].is_none())];
-            return format!("{table} ({row}): this row exists only {side}");
+            return format!("{row}: this row exists only {side}");
         };
         let [one, other] = spelled_apart([0, 1].map(|side| self.values[side].as_deref()));
         format!(
-            "{table} ({row}): {column} is {one} {}, and {other} {}",
+            "{row}: {column} is {one} {}, and {other} {}",
             sides[0], sides[1]
         )
     }

@@ -54,7 +54,7 @@ pub(super) fn compare(path: &Path, expected: &Tables, found: &Found) -> Case {
             .or_default()
             .retain(|row| !row.is_empty());
     }
-    let differences = diff::compare(normalizer, [&found.rows(&found.given, true), &expected]);
+    let differences = diff::compare(normalizer, [&found.rows(true), &expected]);
     if differences.is_empty() {
         return Case::new(
             "expect",
@@ -89,7 +89,7 @@ pub(super) fn update(path: &Path, found: &Found, report: &Report) -> anyhow::Res
         ));
     }
     let mut text = HEAD.to_owned();
-    for (table, rows) in found.rows(&found.given, true) {
+    for (table, rows) in found.rows(true) {
         for row in rows {
             let _ = writeln!(text, "\n[[{}]]", key(&table));
             for (column, value) in row {

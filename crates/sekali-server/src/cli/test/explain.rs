@@ -2,23 +2,27 @@
 
 use std::collections::BTreeSet;
 
+use sekali_db::is_same_table;
 use sekali_engine::sources::effect::{Disorder, Effect};
 use sekali_model::event::NewEvent;
 use sekali_model::reason::{Outcome, Reason, Status};
 use serde_json::json;
 
 use super::diff::Difference;
+use super::rows::MESSAGES;
 use super::runner::{Fate, Message};
-use super::search::{Found, MESSAGES, Occurrence, Pair, Trouble};
+use super::search::{Found, Occurrence, Pair, Trouble};
 use super::subject::Subject;
+use crate::cli::samples::edit::names_an_id;
 use crate::cli::trial::{Case, CaseResult, Report, counted, shortened};
 
 /// How many troubled events are explained.
 const MAX_TROUBLES: usize = 10;
+const NEEDS_IDS: &str = "the source cannot tell a duplicate from a new event; set map.event_id to the provider's id, or to \"hash:body\"";
 
 pub(super) fn report(subject: &Subject, found: &Found, report: &mut Report) {
     let (ran, differing) = found.orders;
-    let rows = found.rows(&found.given, false);
+    let rows = found.rows(false);
     let mut add = |name: &str, faults: Vec<Case>, verdict: String| {
         let passed = faults
             .is_empty()
@@ -32,7 +36,7 @@ pub(super) fn report(subject: &Subject, found: &Found, report: &mut Report) {
             .filter(|pair| pair.has_duplicates == has_duplicates);
         meant
             .map(|pair| explain_pair(subject, found, pair))
-            .collect()
+            .collect::<Vec<_>>()
     };
     let left = rows
         .iter()
@@ -46,10 +50,23 @@ pub(super) fn report(subject: &Subject, found: &Found, report: &mut Report) {
     add(
         "events",
         faults,
-        format!("they leave {}", result.as_deref().unwrap_or("no rows")),
+        format!("the result is {}", result.as_deref().unwrap_or("no rows")),
     );
     if found.has_effect {
-        add("duplicates", pairs(true), "they change nothing".to_owned());
+        let mut faults = pairs(true);
+        faults.extend(found.failed_duplicate.iter().map(|fate| Case {
+            details: Vec::from_iter(cause(fate)),
+            remedy: Some(NEEDS_IDS.to_owned()),
+            ..Case::new(
+                "duplicates",
+                CaseResult::Fault,
+                format!(
+                    "a duplicate of {} becomes a dead letter",
+                    name(subject, fate)
+                ),
+            )
+        }));
+        add("duplicates", faults, "they change nothing".to_owned());
     }
     // An order may do what the given one does not.
     if found.has_effect || differing > 0 {
@@ -69,7 +86,7 @@ pub(super) fn report(subject: &Subject, found: &Found, report: &mut Report) {
     let varying = found
         .normalizer
         .varying
-        .iter()
+        .keys()
         .map(|(table, column)| format!("{table}.{column}"));
     report.facts.extend([
         ("events".to_owned(), json!(subject.events.len())),
@@ -113,8 +130,6 @@ fn event_faults(subject: &Subject, found: &Found) -> Vec<Case> {
 
 fn explain_trouble(subject: &Subject, trouble: Trouble, seen: &Occurrence, orders: usize) -> Case {
     let Occurrence { order, fate, runs } = seen;
-    let result = fate.result.as_ref();
-    let reason = result.and_then(|result| result.reason);
     let (what, remedy) = match (trouble, fate.outcome) {
         (Trouble::WaitsForEver, _) if fate.has_waited_for_row => (
             "waits for ever for a row",
@@ -138,23 +153,19 @@ fn explain_trouble(subject: &Subject, trouble: Trouble, seen: &Occurrence, order
             ),
         ),
     };
-    let name = part_name(subject, fate);
+    let name = name(subject, fate);
     let when = if *runs < orders {
         format!(", in {runs} of {orders} orders")
     } else {
         String::new()
     };
-    let cause = reason.map(|reason| {
-        let message = result.and_then(|result| result.message.as_deref());
-        format!("{reason}: {}", message.unwrap_or(reason.sentence()))
-    });
     let example = (*runs < orders).then(|| format!("as in: {}", spell_order(subject, order)));
     Case {
-        details: cause.into_iter().chain(example).collect(),
+        details: cause(fate).into_iter().chain(example).collect(),
         remedy: remedy.map(str::to_owned),
         facts: [
             ("event".to_owned(), json!(name)),
-            ("reason".to_owned(), json!(reason)),
+            ("reason".to_owned(), json!(reason(fate))),
         ]
         .into_iter()
         .collect(),
@@ -162,17 +173,20 @@ fn explain_trouble(subject: &Subject, trouble: Trouble, seen: &Occurrence, order
     }
 }
 
-fn part<'s>(subject: &'s Subject, fate: &Fate) -> &'s NewEvent {
-    &subject.events[fate.event.0].parts[fate.event.1]
+fn cause(fate: &Fate) -> Option<String> {
+    let (reason, message) = (reason(fate)?, fate.result.as_ref()?.message.as_deref());
+    Some(format!(
+        "{reason}: {}",
+        message.unwrap_or(reason.sentence())
+    ))
 }
 
-/// Names an event, also one within a batch.
-fn part_name(subject: &Subject, fate: &Fate) -> String {
-    let request = &subject.events[fate.event.0];
-    match request.parts.len() {
-        1 => request.name.clone(),
-        _ => format!("event {} of {}", fate.event.1 + 1, request.name),
-    }
+fn event<'s>(subject: &'s Subject, fate: &Fate) -> &'s NewEvent {
+    &subject.events[fate.event].event
+}
+
+fn name(subject: &Subject, fate: &Fate) -> String {
+    subject.events[fate.event].name.clone()
 }
 
 fn spell_order(subject: &Subject, order: &[usize]) -> String {
@@ -207,7 +221,7 @@ fn explain_pair(subject: &Subject, found: &Found, pair: &Pair) -> Case {
             ),
         )
     };
-    let writers = writers(subject, pair, &differences);
+    let writers = writers(subject, found, pair, &differences);
     let names: Vec<String> = writers
         .iter()
         .map(|(index, effect)| {
@@ -260,6 +274,7 @@ fn explain_pair(subject: &Subject, found: &Found, pair: &Pair) -> Case {
 /// Lists the effects that the pair's events match and that may write what differs, each with its index.
 fn writers<'s>(
     subject: &'s Subject,
+    found: &Found,
     pair: &Pair,
     differences: &[Difference],
 ) -> Vec<(usize, &'s Effect)> {
@@ -268,24 +283,32 @@ fn writers<'s>(
         pair.runs[0]
             .fates
             .iter()
-            .any(|fate| effect.matches(&part(subject, fate).event_type))
+            .any(|fate| effect.matches(&event(subject, fate).event_type))
     });
     let writes = |effect: &Effect, column: bool| {
         let mut all = differences.iter();
         all.any(|found| effect.may_write(&found.table, found.column.as_deref().filter(|_| column)))
     };
-    let exact: Vec<_> = matching
-        .clone()
-        .filter(|(_, effect)| writes(effect, true))
-        .collect();
-    if exact.is_empty() {
+    let is_view = |name: &str| {
+        !found
+            .normalizer
+            .unique
+            .keys()
+            .any(|table| is_same_table(table, name))
+    };
+    let suspicions: [&dyn Fn(&Effect) -> bool; 3] = [
+        &|effect| writes(effect, true),
         // A row that is deleted and created again loses the columns that no effect writes.
-        matching
-            .filter(|(_, effect)| writes(effect, false))
-            .collect()
-    } else {
-        exact
-    }
+        &|effect| writes(effect, false),
+        &|effect| effect.written_tables().any(is_view),
+    ];
+    let suspects = suspicions.map(|is_suspect| {
+        Vec::from_iter(matching.clone().filter(|(_, effect)| is_suspect(effect)))
+    });
+    suspects
+        .into_iter()
+        .find(|all| !all.is_empty())
+        .unwrap_or_default()
 }
 
 fn remedy(
@@ -296,7 +319,7 @@ fn remedy(
     writers: &[(usize, &Effect)],
 ) -> String {
     if pair.has_duplicates {
-        return "the source cannot tell a duplicate from a new event; set map.event_id to the provider's id, or to \"hash:body\"".to_owned();
+        return NEEDS_IDS.to_owned();
     }
     let fates = || pair.runs.iter().flat_map(|run| &run.fates);
     let is_lost = |fate: &Fate| {
@@ -311,7 +334,7 @@ fn remedy(
         )
     });
     if let Some(fate) = fates().find(|fate| is_lost(fate) && lost[0] != lost[1]) {
-        let name = part_name(subject, fate);
+        let name = name(subject, fate);
         let message = fate
             .result
             .as_ref()
@@ -327,10 +350,23 @@ fn remedy(
             format!("{name} is lost in one of the orders; mend that first")
         };
     }
+    let is_number = |value: &Option<String>| {
+        value
+            .as_ref()
+            .is_some_and(|text| text.parse::<u16>().is_ok())
+    };
+    let may_be_key = |one: &Difference| {
+        one.column.as_deref().is_some_and(names_an_id) && one.values.iter().all(is_number)
+    };
+    let doubt = if differences.iter().all(may_be_key) {
+        "if the column holds a generated key of another table, declare its foreign key, or leave it out with --ignore. Otherwise, "
+    } else {
+        ""
+    };
     let of_effect = |(_, effect): &(usize, &Effect)| {
-        let own = || fates().filter(|fate| effect.matches(&part(subject, fate).event_type));
+        let own = || fates().filter(|fate| effect.matches(&event(subject, fate).event_type));
         let entities = own()
-            .map(|fate| part(subject, fate))
+            .map(|fate| event(subject, fate))
             .map(|event| (&event.entity_type, &event.entity_id));
         let mut columns = differences.iter().filter_map(|found| {
             found
@@ -352,10 +388,9 @@ fn remedy(
     let mut remedies: Vec<String> = writers.iter().filter_map(of_effect).collect();
     remedies.dedup();
     if remedies.is_empty() {
-        of_events(subject, pair, writers.is_empty()).to_owned()
-    } else {
-        remedies.join(". Also, ")
+        remedies.push(of_events(subject, pair, writers.is_empty()).to_owned());
     }
+    format!("{doubt}{}", remedies.join(". Also, "))
 }
 
 /// Suggests a remedy if no effect is to blame.
@@ -363,7 +398,7 @@ fn of_events(subject: &Subject, pair: &Pair, is_indirect: bool) -> &'static str 
     let events: Vec<&NewEvent> = pair.runs[0]
         .fates
         .iter()
-        .map(|fate| part(subject, fate))
+        .map(|fate| event(subject, fate))
         .collect();
     let are_tied = |(index, one): (usize, &&NewEvent)| {
         let key = |event: &NewEvent| {
@@ -405,7 +440,7 @@ fn notes(subject: &Subject, found: &Found) -> Vec<String> {
     };
     let with = |is_meant: &dyn Fn(&Fate) -> bool| {
         let fates = found.given.fates.iter().filter(|fate| is_meant(fate));
-        fates.map(|fate| part_name(subject, fate)).collect()
+        fates.map(|fate| name(subject, fate)).collect()
     };
     let has_status = |fate: &Fate, status| {
         fate.result
@@ -416,7 +451,8 @@ fn notes(subject: &Subject, found: &Found) -> Vec<String> {
     let varying = found
         .normalizer
         .varying
-        .difference(&found.normalizer.ignored);
+        .keys()
+        .filter(|column| !found.normalizer.ignored.contains(*column));
     let lists = [
         list(
             "no effect matches",
@@ -436,10 +472,14 @@ fn notes(subject: &Subject, found: &Found) -> Vec<String> {
             with(&|fate| fate.outcome == Outcome::Duplicate),
         ),
         list(
-            "ignored, because they differ between two runs of the same order",
+            "values that differ between two runs of the same order are ignored in",
             varying
                 .map(|(table, column)| format!("{table}.{column}"))
                 .collect(),
+        ),
+        list(
+            "too large or unreadable, so a trigger could write them unnoticed",
+            found.unchecked.clone(),
         ),
         found.do_messages_differ.then(|| {
             "which messages are sent depends on the order; those of the given order follow"

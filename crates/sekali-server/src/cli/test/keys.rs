@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::rows::{Column, Normalizer, RawTables, Row, Tables, VARIES, values};
+use super::rows::{Column, Normalizer, RawTables, Row, Tables, values};
 
 /// How many references a name follows. They may form a cycle.
 const MAX_DEPTH: usize = 8;
@@ -99,7 +99,7 @@ fn link<'t>(
         {
             continue;
         }
-        let is_varying = |column: &Column| normalizer.varying.contains(column);
+        let is_varying = |column: &Column| normalizer.varying.contains_key(column);
         let is_own_key = |column: &Column| normalizer.key_of(column) == Some(column);
         let is_stable = |name: &String| {
             let column = (table.clone(), name.clone());
@@ -134,22 +134,24 @@ fn link<'t>(
                     owners.insert((column.clone(), value), rows.len());
                     Cell::OwnKey
                 } else {
-                    Cell::Text(if is_varying(column) { VARIES } else { value })
+                    Cell::Text(value)
                 };
                 if normalizer.ignored.contains(column) {
                     continue;
                 }
                 row.cells.insert(name, cell);
                 let key = normalizer.key_of(column).filter(|key| *key != column);
-                referring.extend(key.map(|key| (rows.len(), name, (key.clone(), value))));
+                let is_guessed = normalizer.guessed.contains(column);
+                referring
+                    .extend(key.map(|key| (rows.len(), name, is_guessed, (key.clone(), value))));
             }
             rows.push(row);
         }
     }
-    for (index, name, key) in referring {
+    for (index, name, is_guessed, key) in referring {
         // A reference to a row that is gone has a value that no other run shares.
         let unowned = || {
-            if values(before, &key.0).contains(key.1) {
+            if is_guessed || values(before, &key.0).contains(key.1) {
                 key.1
             } else {
                 "<no such row>"
@@ -255,7 +257,7 @@ mod tests {
             ("orders".to_owned(), table(["id", "note"], orders)),
             ("items".to_owned(), table(["order", "sku"], items)),
         ];
-        normalizer.normalize(&tables.into(), &RawTables::new())
+        normalizer.normalize(&tables.into(), &RawTables::new(), &Default::default())
     }
 
     #[test]

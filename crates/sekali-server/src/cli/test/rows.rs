@@ -1,20 +1,22 @@
 //! Turns the tables that a run left into rows that can be compared with those of another run.
 //!
-//! Two things differ between runs without being a fault. Generated keys are [renamed](super::keys). Columns such as `now()` are found
-//! by running one order twice, and from then on only show whether they are NULL.
+//! Two things differ between runs without being a fault. Generated keys are [renamed](super::keys). Values such as `now()` are found
+//! by repeating one order, and are [masked](crate::cli::trial::noise).
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
-use sekali_db::{Database, Table, TableName, TextRows, is_same_table};
+use sekali_db::{ColumnType, Database, Table, TableName, TextRows, is_same_table};
 use sekali_engine::sources::effect::{ColumnValue, Effect, GivenColumn};
 use sekali_engine::sources::source::Source;
 
 use super::{keys, tables};
 use crate::cli::samples::edit::names_an_id;
+use crate::cli::trial::noise::{Noise, Present};
 
-/// What takes the place of a value that differs from run to run.
-pub(super) const VARIES: &str = "<varies>";
+/// The name under which messages are compared and expected, as if they were a table.
+pub(super) const MESSAGES: &str = "sekali.messages";
 
 /// The tables that have rows, as the database returned them.
 pub(super) type RawTables = BTreeMap<String, TextRows>;
@@ -36,7 +38,9 @@ pub(super) struct Normalizer {
     pub(super) random: BTreeSet<Column>,
     /// The column that each referring column takes its values from.
     pub(super) references: BTreeMap<Column, Column>,
-    pub(super) varying: BTreeSet<Column>,
+    /// The referring columns for which only their name speaks.
+    pub(super) guessed: BTreeSet<Column>,
+    pub(super) varying: BTreeMap<Column, Noise>,
     /// The columns that `--ignore` names.
     pub(super) ignored: BTreeSet<Column>,
 }
@@ -45,6 +49,7 @@ impl Normalizer {
     pub(super) fn new(
         watched: &[TableName],
         described: &BTreeMap<String, Table>,
+        filled: &[&str],
         source: &Source,
         database: &Database,
     ) -> Self {
@@ -90,21 +95,31 @@ impl Normalizer {
                 .counted_columns(database)
                 .map(|column| (name.clone(), column.to_owned()));
             let is_left_to_counter = |column: &Column| {
-                !from_events.contains(column) && !normalizer.references.contains_key(column)
+                let position = table
+                    .columns
+                    .iter()
+                    .position(|known| known.name == column.1);
+                let sets = |effect: &Effect| {
+                    effect.sets_by_statement(name, &column.1, position.unwrap_or(0))
+                };
+                !from_events.contains(column)
+                    && !normalizer.references.contains_key(column)
+                    && !source.effects.iter().any(sets)
             };
             let counted: Vec<_> = counted.filter(is_left_to_counter).collect();
             normalizer.counted.extend(counted);
         }
         for (name, table) in described {
-            for column in table
+            let numbers = table
                 .columns
                 .iter()
-                .map(|column| (name.clone(), column.name.clone()))
-            {
+                .filter(|column| matches!(column.column_type, ColumnType::Integer(_)));
+            for column in numbers.map(|column| (name.clone(), column.name.clone())) {
                 if !from_events.contains(&column)
                     && !normalizer.references.contains_key(&column)
-                    && let Some(key) = normalizer.key_named_by(&column)
+                    && let Some(key) = normalizer.key_named_by(&column, filled)
                 {
+                    normalizer.guessed.insert(column.clone());
                     normalizer.references.insert(column, key);
                 }
             }
@@ -113,19 +128,18 @@ impl Normalizer {
     }
 
     /// Finds the counted key that a column such as `customer_id` refers to without a foreign key, as Rails and Laravel allow.
-    fn key_named_by(&self, column: &Column) -> Option<Column> {
+    fn key_named_by(&self, column: &Column, filled: &[&str]) -> Option<Column> {
         let name =
             Some(&column.1).filter(|name| names_an_id(name) && !self.counted.contains(column))?;
         let plain = |text: &str| text.to_ascii_lowercase().replace('_', "");
         let thing = plain(name.get(..name.len() - 2)?);
-        let is_its_table = |key: &&Column| {
-            !thing.is_empty() && sekali_verify::singular(&plain(&key.0)).ends_with(&thing)
+        let fits = |table: &str| {
+            !thing.is_empty() && sekali_verify::singular(&plain(table)).ends_with(&thing)
         };
-        self.counted
-            .iter()
-            .filter(is_its_table)
-            .min_by_key(|key| key.0.len())
-            .cloned()
+        let keys = self.counted.iter().filter(|key| fits(&key.0));
+        let key = keys.min_by_key(|key| key.0.len())?;
+        let fits_better = |table: &&str| fits(table) && table.len() <= key.0.len();
+        (!filled.iter().any(fits_better)).then(|| key.clone())
     }
 
     /// Leaves out a table or a column that `--ignore` names.
@@ -163,22 +177,20 @@ impl Normalizer {
         chain.find(|column| self.counted.contains(*column) || self.random.contains(*column))
     }
 
-    /// Finds the columns that differ between two runs of one order.
-    pub(super) fn learn(&mut self, one: &RawTables, other: &RawTables) {
-        let mut differing = Vec::new();
-        for (name, table) in one {
-            let Some(twin) = other
-                .get(name)
-                .filter(|twin| twin.rows.len() == table.rows.len())
-            else {
-                continue;
-            };
-            for (index, column) in table.columns.iter().enumerate() {
-                if sorted_values(table, index) != sorted_values(twin, index) {
-                    differing.push((name.clone(), column.clone()));
-                }
-            }
-        }
+    /// Learns from runs of one order which columns differ anyway, and how.
+    pub(super) fn learn(&mut self, runs: &[(&RawTables, &Present)]) {
+        let first = runs[0].0;
+        let columns = first.iter().flat_map(|(name, table)| {
+            table
+                .columns
+                .iter()
+                .map(|column| (name.clone(), column.clone()))
+        });
+        let (differing, alike): (Vec<Column>, Vec<Column>) = columns.partition(|column| {
+            let values = sorted_values(first, column);
+            runs.iter()
+                .any(|(other, _)| sorted_values(other, column) != values)
+        });
         for column in &differing {
             let is_unique = self
                 .unique
@@ -188,42 +200,87 @@ impl Normalizer {
             {
                 self.random.insert(column.clone());
             }
+            self.guessed.remove(column);
         }
-        for column in differing {
-            if self.key_of(&column).is_some() {
-                continue;
+        for column in differing
+            .iter()
+            .filter(|column| !self.varying.contains_key(*column))
+            .cloned()
+            .collect::<Vec<_>>()
+        {
+            let holds = |key: &&Column| {
+                runs.iter()
+                    .all(|(run, _)| values(run, &column).is_subset(&values(run, key)))
+            };
+            let mut keys: Vec<_> = self
+                .counted
+                .iter()
+                .chain(&self.random)
+                .filter(holds)
+                .collect();
+            // Its own table's counter may keep pace with the other's.
+            if keys.len() > 1 {
+                keys.retain(|key| key.0 != column.0);
             }
-            let own = values(one, &column);
-            let keys = self.counted.iter().chain(&self.random);
-            match keys
-                .filter(|key| !own.is_empty() && own.is_subset(&values(one, key)))
-                .collect::<Vec<_>>()[..]
-            {
+            match keys[..] {
+                _ if self.key_of(&column).is_some() => {}
                 [key] => drop(self.references.insert(column, key.clone())),
-                _ => drop(self.varying.insert(column)),
+                _ => drop(self.varying.insert(column, Noise::default())),
+            }
+        }
+        // A column that varies in one order may hold the events' values in another.
+        for column in differing.iter().chain(&alike) {
+            if let Some(noise) = self.varying.get_mut(column) {
+                let values = runs
+                    .iter()
+                    .map(|(run, present)| (sorted_values(run, column), *present));
+                noise.learn(&values.collect::<Vec<_>>());
             }
         }
     }
 
     /// Returns the rows in a form that is equal for two runs if they ended alike. `before` has the rows from before the first event.
-    pub(super) fn normalize(&self, tables: &RawTables, before: &RawTables) -> Tables {
-        let mut tables = keys::rename(self, tables, before);
+    pub(super) fn normalize(
+        &self,
+        tables: &RawTables,
+        before: &RawTables,
+        present: &Present,
+    ) -> Tables {
+        let mut masked = Cow::Borrowed(tables);
+        for (column, noise) in &self.varying {
+            let table = masked.to_mut().get_mut(&column.0);
+            if let Some((index, table)) =
+                table.and_then(|table| Some((position(table, &column.1)?, table)))
+            {
+                for value in table.rows.iter_mut().flat_map(|row| &mut row[index]) {
+                    *value = noise.mask(value, present);
+                }
+            }
+        }
+        let mut tables = keys::rename(self, &masked, before);
         tables.values_mut().for_each(|rows| rows.sort_unstable());
         tables
     }
 }
 
-fn sorted_values(table: &TextRows, index: usize) -> Vec<Option<&str>> {
-    let mut values: Vec<_> = table.rows.iter().map(|row| row[index].as_deref()).collect();
+fn position(table: &TextRows, column: &str) -> Option<usize> {
+    table.columns.iter().position(|name| name == column)
+}
+
+/// Lists the values of a column that are not NULL.
+fn sorted_values<'t>(tables: &'t RawTables, (table, column): &Column) -> Vec<&'t str> {
+    let found = tables
+        .get(table)
+        .and_then(|table| Some((table, position(table, column)?)));
+    let rows = found
+        .into_iter()
+        .flat_map(|(table, index)| table.rows.iter().map(move |row| &row[index]));
+    let mut values: Vec<&str> = rows.filter_map(Option::as_deref).collect();
     values.sort_unstable();
     values
 }
 
-/// Returns the values of a column that are not NULL.
-pub(super) fn values<'t>(tables: &'t RawTables, (table, column): &Column) -> BTreeSet<&'t str> {
-    let found = tables.get(table).and_then(|table| {
-        let index = table.columns.iter().position(|name| name == column)?;
-        Some(sorted_values(table, index))
-    });
-    found.into_iter().flatten().flatten().collect()
+/// Returns the distinct values of a column.
+pub(super) fn values<'t>(tables: &'t RawTables, column: &Column) -> BTreeSet<&'t str> {
+    sorted_values(tables, column).into_iter().collect()
 }

@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use sekali_db::{Database, ReadTable, Sandbox, TableName};
+use sekali_db::{Database, ReadTable, Sandbox, TableName, TextRows};
 use sekali_engine::engine::{EngineOptions, Stepper};
 use sekali_engine::store::results::{EventResult, ReadEventResults, ReadQueuedMessages};
 use sekali_model::clock::Clock;
@@ -15,11 +15,14 @@ use sekali_model::event::Delivery;
 use sekali_model::reason::{Outcome, Reason, Status};
 use serde::Serialize;
 
-use super::rows::{Normalizer, RawTables};
+use super::rows::{MESSAGES, Normalizer, RawTables};
 use super::subject::Subject;
 use super::tables::{self, Filled};
+use crate::cli::trial::noise::Present;
 
-/// How much later the events arrive after [`Runner::start_over`]. It changes every part of a date and time but the year and month.
+/// The resolution of `current_timestamp` on SQLite and MySQL.
+const CLOCK_TICK: Duration = Duration::from_secs(1);
+/// How much later the events arrive after each [`Runner::repeat`]. It changes every part of a date and time but the year and month.
 const LATER_MS: i64 = ((24 + 1) * 3600 + 61) * 1000 + 1;
 /// How far the clock leaps after each round in which no waiting event was finished, in seconds. The last one passes any timeout.
 const LEAPS: [i64; 7] = [1, 4, 16, 300, 7200, 2 * 86_400, 400 * 86_400];
@@ -41,7 +44,10 @@ pub(super) struct Runner<'s> {
 pub(super) struct Run {
     /// The rows before the first event.
     pub(super) before: Arc<RawTables>,
+    /// The rows at the end, and the messages as if they were a table.
     pub(super) after: RawTables,
+    pub(super) present: Present,
+    ended: Instant,
     pub(super) fates: Vec<Fate>,
     pub(super) messages: Vec<Message>,
 }
@@ -49,8 +55,8 @@ pub(super) struct Run {
 /// What became of one delivery of an event.
 #[derive(Clone, Debug)]
 pub(super) struct Fate {
-    /// The index of its request, and its own index in that.
-    pub(super) event: (usize, usize),
+    /// The event's index.
+    pub(super) event: usize,
     pub(super) outcome: Outcome,
     /// The event's state at the end, if this delivery stored it.
     pub(super) result: Option<EventResult>,
@@ -61,7 +67,7 @@ pub(super) struct Fate {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(super) struct Message {
     #[serde(skip)]
-    pub(super) index: usize,
+    index: usize,
     pub(super) event: String,
     pub(super) to: String,
     pub(super) topic: Option<String>,
@@ -98,6 +104,7 @@ impl<'s> Runner<'s> {
         runner.normalizer = Normalizer::new(
             &runner.watched,
             &described,
+            &Vec::from_iter(runner.filled.names()),
             &subject.source,
             sandbox.store().database(),
         );
@@ -107,10 +114,32 @@ impl<'s> Runner<'s> {
         Ok(runner)
     }
 
-    /// Begins a new transaction, in which `now()` has another value, and lets later events arrive on another day.
-    pub(super) async fn start_over(&mut self) -> anyhow::Result<()> {
+    /// Runs an order twice more, and learns what differs from its `first` run. Returns the new runs.
+    ///
+    /// They are in a new transaction, in which `now()` has another value, and their events arrive on another day. On a server, the
+    /// second also gets other keys from the counters.
+    pub(super) async fn repeat(
+        &mut self,
+        order: &[usize],
+        first: &Run,
+    ) -> anyhow::Result<[Run; 2]> {
+        tokio::time::sleep_until((first.ended + CLOCK_TICK).into()).await;
         self.arrival_ms += LATER_MS;
-        self.begin().await
+        self.begin().await?;
+        let again = [self.run(order).await?, self.run(order).await?];
+        let runs = [first, &again[0], &again[1]];
+        self.normalizer
+            .learn(&runs.map(|run| (&run.after, &run.present)));
+        Ok(again)
+    }
+
+    /// Lists the tables in which a change would not be noticed.
+    pub(super) fn unchecked(&self) -> Vec<String> {
+        let names = self.filled.names();
+        names
+            .filter(|name| !self.untouched.contains_key(*name))
+            .map(str::to_owned)
+            .collect()
     }
 
     async fn begin(&mut self) -> anyhow::Result<()> {
@@ -125,7 +154,7 @@ impl<'s> Runner<'s> {
         self.untouched = self.filled.read(sandbox).await?;
         if let Some((name, sql)) = &subject.before {
             let ran = sandbox.script(sql).await;
-            ran.with_context(|| format!("--before {name} failed; it must not commit, and on MySQL must not change or truncate tables"))?;
+            ran.map_err(|error| before_failed(name, error))?;
             self.filled.check(sandbox, &self.untouched, name).await?;
         }
         sandbox.mark().await?;
@@ -145,13 +174,12 @@ impl<'s> Runner<'s> {
         let (mut fates, mut stored) = (Vec::new(), BTreeMap::new());
         for index in order {
             clock.advance(1);
-            let receipts = engine.deliver(self.deliveries(*index, clock)?).await?;
-            for (part, receipt) in receipts.into_iter().enumerate() {
+            for receipt in engine.deliver(vec![self.delivery(*index, clock)]).await? {
                 if let (Outcome::Accepted, Some(seq)) = (receipt.outcome, receipt.seq) {
                     stored.insert(seq, fates.len());
                 }
                 fates.push(Fate {
-                    event: (*index, part),
+                    event: *index,
                     outcome: receipt.outcome,
                     result: None,
                     has_waited_for_row: false,
@@ -159,11 +187,16 @@ impl<'s> Runner<'s> {
             }
         }
         self.finish_waits(&engine, &stored, &mut fates).await?;
+        let mut after = tables::read(self.sandbox, &self.watched).await?;
+        let messages = self.messages(&stored, &fates).await?;
+        after.extend((!messages.is_empty()).then(|| (MESSAGES.to_owned(), as_table(&messages))));
         Ok(Run {
             before: self.before.clone(),
-            after: tables::read(self.sandbox, &self.watched).await?,
-            messages: self.messages(&stored, &fates).await?,
+            after,
+            present: Present::now(Some(self.arrival_ms / 1000 - 1..=clock.now_ms() / 1000 + 1)),
+            ended: Instant::now(),
             fates,
+            messages,
         })
     }
 
@@ -188,19 +221,20 @@ impl<'s> Runner<'s> {
         Ok(())
     }
 
-    /// Reads a request anew, because a source without ids gives each delivery another.
-    fn deliveries(&self, index: usize, clock: &Clock) -> anyhow::Result<Vec<Delivery>> {
-        let source = &self.subject.source;
-        let events = self.subject.events[index].sample.events(source)?;
-        let delivery = |event| Delivery {
-            source: source.sender.clone(),
+    fn delivery(&self, index: usize, clock: &Clock) -> Delivery {
+        let tested = &self.subject.events[index];
+        let mut event = tested.event.clone();
+        if tested.has_random_id {
+            event.event_id += &clock.now_ms().to_string();
+        }
+        Delivery {
+            source: self.subject.source.sender.clone(),
             event,
             received_at: clock.now_ms(),
             started: Instant::now(),
             remote_address: None,
             only_if_known: None,
-        };
-        Ok(events.into_iter().map(delivery).collect())
+        }
     }
 
     /// Lets time pass until no event is pending, or the pending ones have outlasted every timeout. `stored` maps each event's number in the
@@ -252,8 +286,8 @@ impl<'s> Runner<'s> {
     ) -> anyhow::Result<Vec<Message>> {
         let source = &self.subject.source;
         let message = |fate: &Fate, to: &str| Message {
-            index: fate.event.0,
-            event: self.subject.events[fate.event.0].name.clone(),
+            index: fate.event,
+            event: self.subject.events[fate.event].name.clone(),
             to: to.to_owned(),
             topic: None,
             body: None,
@@ -297,6 +331,37 @@ impl<'s> Runner<'s> {
         messages.sort();
         Ok(messages)
     }
+}
+
+fn as_table(messages: &[Message]) -> TextRows {
+    let row = |message: &Message| {
+        let Message {
+            event,
+            to,
+            topic,
+            body,
+            ..
+        } = message.clone();
+        vec![Some(event), Some(to), topic, body]
+    };
+    TextRows {
+        columns: ["event", "to", "topic", "body"].map(str::to_owned).into(),
+        rows: messages.iter().map(row).collect(),
+    }
+}
+
+/// Adds a rule to the error if the statements broke it. The servers' own words for that are hard to understand.
+fn before_failed(name: &str, error: sekali_db::error::Error) -> anyhow::Error {
+    let error = anyhow::Error::new(error);
+    let text = format!("{error:#}");
+    let rule = if text.contains("XAER_") {
+        "; it must not commit, lock or truncate tables, or change their definitions"
+    } else if text.contains("transaction commands") {
+        "; it must not commit"
+    } else {
+        ""
+    };
+    error.context(format!("--before {name} failed{rule}"))
 }
 
 /// Says why the test database may lack what an effect needs.

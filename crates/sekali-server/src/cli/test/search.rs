@@ -4,24 +4,19 @@
 //! differ for another reason.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use anyhow::ensure;
 use sekali_model::reason::{Outcome, Reason, Status};
-use tokio::time::Instant;
 
 use super::diff::{self, Difference, Place};
-use super::rows::{Normalizer, Tables};
+use super::rows::{MESSAGES, Normalizer, Tables};
 use super::runner::{Fate, Run, Runner};
 use crate::cli::trial::Progress;
+use crate::cli::trial::noise::without_offsets;
 use crate::cli::trial::orders::{self, MAX_EXHAUSTIVE, Order};
 
 /// The search ends after this many pairs. More would mostly repeat their causes.
 const MAX_PAIRS: usize = 5;
-/// The resolution of `current_timestamp` on SQLite and MySQL.
-const CLOCK_TICK: Duration = Duration::from_secs(1);
-/// The name under which messages are compared and expected, as if they were a table.
-pub(super) const MESSAGES: &str = "sekali.messages";
 
 /// The result of a search.
 pub(super) struct Found {
@@ -34,7 +29,11 @@ pub(super) struct Found {
     pub(super) orders: (usize, usize),
     pub(super) pairs: Vec<Pair>,
     /// What went wrong with each event.
-    pub(super) troubles: BTreeMap<((usize, usize), Trouble), Occurrence>,
+    pub(super) troubles: BTreeMap<(usize, Trouble), Occurrence>,
+    /// A duplicate that was taken for a new event, and then failed.
+    pub(super) failed_duplicate: Option<Fate>,
+    /// The tables in which a change would not have been noticed.
+    pub(super) unchecked: Vec<String>,
     /// Whether an order queued other messages than the given one.
     pub(super) do_messages_differ: bool,
 }
@@ -70,13 +69,21 @@ pub(super) struct Search<'s> {
     /// The places that a pair already explains.
     explained: BTreeSet<Place>,
     pairs: Vec<Pair>,
-    troubles: BTreeMap<((usize, usize), Trouble), Occurrence>,
+    troubles: BTreeMap<(usize, Trouble), Occurrence>,
 }
 
 impl Found {
-    /// Returns the rows that a run left, and with `has_messages` its messages too.
-    pub(super) fn rows(&self, run: &Run, has_messages: bool) -> Tables {
-        rows(&self.normalizer, run, has_messages)
+    /// Returns the rows that the given order left, and with `has_messages` its messages too.
+    pub(super) fn rows(&self, has_messages: bool) -> Tables {
+        let mut tables = rows(&self.normalizer, &self.given, has_messages);
+        for value in tables
+            .values_mut()
+            .flatten()
+            .flat_map(|row| row.values_mut())
+        {
+            *value = without_offsets(value);
+        }
+        tables
     }
 
     pub(super) fn differences(&self, pair: &Pair) -> Vec<Difference> {
@@ -90,21 +97,9 @@ impl Found {
 }
 
 fn rows(normalizer: &Normalizer, run: &Run, has_messages: bool) -> Tables {
-    let mut tables = normalizer.normalize(&run.after, &run.before);
-    for message in run.messages.iter().filter(|_| has_messages) {
-        let fields = [
-            ("event", Some(&message.event)),
-            ("to", Some(&message.to)),
-            ("topic", message.topic.as_ref()),
-            ("body", message.body.as_ref()),
-        ];
-        let row = fields
-            .into_iter()
-            .filter_map(|(name, value)| Some((name.to_owned(), value?.clone())));
-        tables
-            .entry(MESSAGES.to_owned())
-            .or_default()
-            .push(row.collect());
+    let mut tables = normalizer.normalize(&run.after, &run.before, &run.present);
+    if !has_messages {
+        tables.remove(MESSAGES);
     }
     tables
 }
@@ -123,10 +118,9 @@ impl<'s> Search<'s> {
     /// `orders` starts with the given order.
     pub(super) async fn run(runner: Runner<'s>, orders: &[Order]) -> anyhow::Result<Found> {
         let duplicated = orders::with_duplicates(orders[0].len());
-        let mut progress = Progress::new(orders.len() + duplicated.len());
+        let mut progress = Progress::new(orders.len());
         progress.step("orders");
         let given = runner.run(&orders[0]).await?;
-        let first_ended = Instant::now();
         runner.check_last_run().await?;
         let mut search = Self {
             expected: rows(&runner.normalizer, &given, false),
@@ -137,12 +131,13 @@ impl<'s> Search<'s> {
             given: (orders[0].clone(), given),
         };
         note_troubles(&mut search.troubles, &orders[0], &search.given.1);
+        let mut failed_duplicate = None;
         for order in &duplicated {
-            progress.step("duplicates");
             let run = search.runner.run(order).await?;
-            search.compare(order, run, true).await?;
+            failed_duplicate = failed_duplicate.or_else(|| search.failed_duplicate(&run));
+            search.compare(order, &run, true).await?;
         }
-        let (mut ran, mut differing, mut do_messages_differ) = (1, 0, false);
+        let (mut ran, mut differing, mut other_messages) = (1, 0, None::<Run>);
         for order in &orders[1..] {
             if search.pairs.len() >= MAX_PAIRS {
                 break;
@@ -154,49 +149,68 @@ impl<'s> Search<'s> {
                 search.runner.check_last_run().await?;
             }
             note_troubles(&mut search.troubles, order, &run);
-            do_messages_differ |= run.messages != search.given.1.messages;
-            differing += usize::from(search.compare(order, run, false).await?);
+            differing += usize::from(search.compare(order, &run, false).await?);
+            let differs = |run: &Run| {
+                run.messages != search.given.1.messages && search.has_other_messages(run)
+            };
+            if !other_messages.as_ref().is_some_and(differs) && differs(&run) {
+                other_messages = Some(run);
+            }
         }
-        tokio::time::sleep_until(first_ended + CLOCK_TICK).await;
-        search.repeat_given().await?;
+        search.repeat(None).await?;
         Ok(Found {
             has_effect: search.has_effect().await?,
+            do_messages_differ: other_messages.is_some_and(|run| search.has_other_messages(&run)),
+            failed_duplicate,
+            unchecked: search.runner.unchecked(),
             normalizer: search.runner.normalizer,
             given: search.given.1,
             orders: (ran, differing),
             pairs: search.pairs,
             troubles: search.troubles,
-            do_messages_differ,
         })
+    }
+
+    /// Finds a delivery that fails although its event does not in the given order.
+    fn failed_duplicate(&self, run: &Run) -> Option<Fate> {
+        let is_troubled = |event| self.troubles.keys().any(|(other, _)| *other == event);
+        let has_failed = |fate: &&Fate| {
+            fate.result.is_some() && Trouble::of(fate).is_some() && !is_troubled(fate.event)
+        };
+        run.fates.iter().find(has_failed).cloned()
+    }
+
+    fn has_other_messages(&self, run: &Run) -> bool {
+        let places = self.places(&self.given.1, run, true);
+        places.iter().any(|(table, _)| table == MESSAGES)
     }
 
     /// Returns whether a run ended differently from the given order. If it did so in a new place, this finds a pair that shows it.
     async fn compare(
         &mut self,
         order: &Order,
-        run: Run,
+        run: &Run,
         has_duplicates: bool,
     ) -> anyhow::Result<bool> {
-        if !has_duplicates && rows(&self.runner.normalizer, &run, false) == self.expected {
+        if !has_duplicates && rows(&self.runner.normalizer, run, false) == self.expected {
             return Ok(false);
         }
-        if !self
-            .places(&self.given.1, &run, has_duplicates)
-            .is_subset(&self.explained)
-        {
-            self.repeat_given().await?;
-            let again = self.runner.run(order).await?;
-            self.learn(&run, &again)?;
+        let new = |search: &Self| {
+            &search.places(&search.given.1, run, has_duplicates) - &search.explained
+        };
+        for repeated in [None, Some((order, run))] {
+            if !new(self).is_empty() {
+                self.repeat(repeated).await?;
+            }
         }
-        let places = self.places(&self.given.1, &run, has_duplicates);
-        let new: BTreeSet<Place> = places.difference(&self.explained).cloned().collect();
+        let new = new(self);
         if !new.is_empty() {
             let pair = self.shorten(order, &new, has_duplicates).await?;
             let shown = self.places(&pair.runs[0], &pair.runs[1], has_duplicates);
             self.explained.extend(shown);
             self.pairs.push(pair);
         }
-        Ok(!places.is_empty())
+        Ok(!self.places(&self.given.1, run, has_duplicates).is_empty())
     }
 
     fn places(&self, one: &Run, other: &Run, has_messages: bool) -> BTreeSet<Place> {
@@ -204,36 +218,19 @@ impl<'s> Search<'s> {
         all.iter().map(Difference::place).collect()
     }
 
-    /// Runs the given order again, at another time.
-    async fn repeat_given(&mut self) -> anyhow::Result<()> {
-        self.runner.start_over().await?;
-        let again = self.runner.run(&self.given.0).await?;
-        self.runner
-            .normalizer
-            .learn(&self.given.1.after, &again.after);
-        self.expect_alike(&self.given.1, &again)?;
+    /// Repeats a run, or with `None` that of the given order. Fails if the results cannot be made equal.
+    async fn repeat(&mut self, run: Option<(&Order, &Run)>) -> anyhow::Result<()> {
+        let (order, first) = run.unwrap_or((&self.given.0, &self.given.1));
+        for again in self.runner.repeat(order, first).await? {
+            let places = self.places(first, &again, false);
+            let tables = BTreeSet::from_iter(places.into_iter().map(|(table, _)| table));
+            ensure!(
+                tables.is_empty(),
+                "two runs of the same order leave different rows in {}, so orders cannot be compared; remove what is random, or use --ignore",
+                Vec::from_iter(tables).join(", ")
+            );
+        }
         self.expected = rows(&self.runner.normalizer, &self.given.1, false);
-        Ok(())
-    }
-
-    /// Learns from two runs of one order.
-    fn learn(&mut self, one: &Run, other: &Run) -> anyhow::Result<()> {
-        self.runner.normalizer.learn(&one.after, &other.after);
-        self.expected = rows(&self.runner.normalizer, &self.given.1, false);
-        self.expect_alike(one, other)
-    }
-
-    fn expect_alike(&self, one: &Run, other: &Run) -> anyhow::Result<()> {
-        let tables = BTreeSet::from_iter(
-            self.places(one, other, false)
-                .into_iter()
-                .map(|(table, _)| table),
-        );
-        ensure!(
-            tables.is_empty(),
-            "two runs of the same order leave different rows in {}, so orders cannot be compared; remove what is random, or use --ignore",
-            Vec::from_iter(tables).join(", ")
-        );
         Ok(())
     }
 
@@ -310,7 +307,8 @@ impl<'s> Search<'s> {
     async fn has_effect(&self) -> anyhow::Result<bool> {
         let normalizer = &self.runner.normalizer;
         let has_changed = |run: &Run| {
-            rows(normalizer, run, true) != normalizer.normalize(&run.before, &run.before)
+            rows(normalizer, run, true)
+                != normalizer.normalize(&run.before, &run.before, &run.present)
         };
         let (order, given) = &self.given;
         if has_changed(given) {
@@ -322,7 +320,7 @@ impl<'s> Search<'s> {
                 .is_some_and(|result| result.status == Some(Status::Processed))
         };
         for fate in given.fates.iter().filter(is_applied) {
-            if has_changed(&self.runner.run(&order[..=fate.event.0]).await?) {
+            if has_changed(&self.runner.run(&order[..=fate.event]).await?) {
                 return Ok(true);
             }
         }
@@ -345,11 +343,7 @@ fn subsets(events: &[usize], limit: usize) -> Vec<Order> {
     all
 }
 
-fn note_troubles(
-    troubles: &mut BTreeMap<((usize, usize), Trouble), Occurrence>,
-    order: &Order,
-    run: &Run,
-) {
+fn note_troubles(troubles: &mut BTreeMap<(usize, Trouble), Occurrence>, order: &Order, run: &Run) {
     for fate in &run.fates {
         if let Some(trouble) = Trouble::of(fate) {
             let occurrence = troubles

@@ -12,7 +12,7 @@ use sekali_model::event::{NewEvent, StoredAnswer};
 use sekali_model::limits::Limits;
 
 use super::{Test, read_text};
-use crate::cli::samples::{Sample, describe};
+use crate::cli::samples::describe;
 use crate::config::Config;
 
 /// A busy CI machine must not turn an effect into a dead letter.
@@ -30,12 +30,12 @@ pub(super) struct Subject {
     sources: Sources,
 }
 
-/// One request.
+/// One event. Those of a batch count one by one, because a provider may batch them differently when it retries.
 pub(super) struct TestEvent {
     pub(super) name: String,
-    pub(super) sample: Sample,
-    /// Its events, of which there are several if it is a batch.
-    pub(super) parts: Vec<NewEvent>,
+    pub(super) event: NewEvent,
+    /// Whether the source has no ids, and so gives each delivery another.
+    pub(super) has_random_id: bool,
 }
 
 /// Takes the place of an application, and accepts every event.
@@ -62,18 +62,29 @@ impl Subject {
         let destinations: Vec<_> = ids.map(|id| Destination::fetched(id)).collect();
         let checked = sources.check_destinations(&destinations);
         checked.map_err(|error| config.placed(error))?;
-        let event = |(sample, parts): (Sample, Vec<NewEvent>)| TestEvent {
-            name: describe(&sample, &parts, &source),
-            sample,
-            parts,
-        };
-        let events = test.samples.load_for(&test.files, &source)?;
+        let mut events = Vec::new();
+        for (sample, parts) in test.samples.load_for(&test.files, &source)? {
+            let is_batch = parts.len() > 1;
+            for (index, (event, again)) in
+                parts.into_iter().zip(sample.events(&source)?).enumerate()
+            {
+                let mut sample = sample.clone();
+                if is_batch {
+                    sample.place += &format!("[{index}]");
+                }
+                events.push(TestEvent {
+                    name: describe(&sample, std::slice::from_ref(&event), &source),
+                    has_random_id: event.event_id != again.event_id,
+                    event,
+                });
+            }
+        }
         let before = test
             .before
             .as_ref()
             .map(|path| read_text("--before", path).map(|sql| (path.display().to_string(), sql)));
         Ok(Self {
-            events: events.into_iter().map(event).collect(),
+            events,
             setup: config.setup()?,
             before: before.transpose()?,
             config,
@@ -98,8 +109,8 @@ impl Subject {
 
     /// Returns a time at which all events have happened, in milliseconds UTC.
     pub(super) fn arrival_ms(&self) -> i64 {
-        let parts = self.events.iter().flat_map(|event| &event.parts);
-        let times = parts.filter_map(|part| Some(part.position.occurred_at? / 1_000_000));
+        let events = self.events.iter();
+        let times = events.filter_map(|one| Some(one.event.position.occurred_at? / 1_000_000));
         times.fold(Clock::System.now_ms(), i64::max)
     }
 

@@ -4,7 +4,7 @@
 //! checked for changes.
 
 use anyhow::{bail, ensure};
-use sekali_db::{Sandbox, TableName, is_same_table};
+use sekali_db::{Database, Sandbox, TableName, is_same_table};
 use sekali_engine::sources::effect::Effect;
 
 use super::rows::RawTables;
@@ -28,7 +28,7 @@ const MAX_ROWS: usize = 1_000_000;
 /// A table that has more rows than this at the start is not checked for changes.
 const MAX_CHECKED_ROWS: usize = 10_000;
 
-/// The tables that had rows when the test began.
+/// The tables that had rows when the test began, and those that the role may not read.
 pub(super) struct Filled(Vec<TableName>);
 
 impl Filled {
@@ -37,27 +37,7 @@ impl Filled {
         let all = sandbox.tables().await?;
         let filled = sandbox.filled(&all).await?.into_iter();
         let filled: Vec<TableName> = filled.map(|index| all[index].clone()).collect();
-        let written = subject
-            .source
-            .effects
-            .iter()
-            .flat_map(Effect::written_tables);
-        let written: Vec<_> = written.filter_map(|name| find(&all, name)).collect();
-        let before = subject.before.as_ref().map_or("", |(_, sql)| sql);
-        let is_named = |table: &TableName| {
-            before
-                .split(|c: char| !c.is_alphanumeric() && c != '_')
-                .any(|word| word == table.name)
-        };
-        if let Some(table) = all
-            .iter()
-            .find(|table| !table.has_transactions && (written.contains(table) || is_named(table)))
-        {
-            bail!(
-                "the table {0} has no transactions, so nothing can be applied once or undone; run: alter table {0} engine = InnoDB",
-                table.name
-            );
-        }
+        let written = written(sandbox, subject, &all).await?;
         let names = |is_meant: &dyn Fn(&TableName) -> bool| {
             let names = filled
                 .iter()
@@ -76,9 +56,13 @@ impl Filled {
             own.is_empty(),
             "Sekali has received events in this database, so these tables are not empty: {own}. Use a test database"
         );
-        Ok(Self(
-            filled.into_iter().filter(|table| !table.is_own()).collect(),
-        ))
+        let unreadable = all.iter().filter(|table| !table.is_readable).cloned();
+        let filled = filled.into_iter().chain(unreadable);
+        Ok(Self(filled.filter(|table| !table.is_own()).collect()))
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|table| &*table.name)
     }
 
     /// Lists the user's other tables, those that the set-up statements created included.
@@ -91,7 +75,7 @@ impl Filled {
     /// Reads those that are small enough to be checked.
     pub(super) async fn read(&self, sandbox: &Sandbox) -> anyhow::Result<RawTables> {
         let mut tables = RawTables::new();
-        for table in &self.0 {
+        for table in self.0.iter().filter(|table| table.is_readable) {
             let mut found = sandbox.rows(table, MAX_CHECKED_ROWS + 1).await?;
             if found.rows.len() <= MAX_CHECKED_ROWS {
                 found.rows.sort_unstable();
@@ -120,6 +104,52 @@ impl Filled {
             ),
         }
     }
+}
+
+/// Finds the tables that the source writes. Fails if one of them, or one that `--before` or a trigger names, could not be watched or restored.
+async fn written<'t>(
+    sandbox: &Sandbox,
+    subject: &Subject,
+    all: &'t [TableName],
+) -> anyhow::Result<Vec<&'t TableName>> {
+    let is_mysql = matches!(sandbox.store().database(), Database::MySql(_));
+    let (database, mut written) = (sandbox.name().await?, Vec::new());
+    for name in subject
+        .source
+        .effects
+        .iter()
+        .flat_map(Effect::written_tables)
+    {
+        ensure!(
+            !is_mysql
+                || name
+                    .split_once('.')
+                    .is_none_or(|(other, _)| other == database),
+            "an effect writes {name}, which is not in the test database {database}; name the table without its database"
+        );
+        written.extend(find(all, name));
+    }
+    let before = subject.before.as_ref().map_or("", |(_, sql)| sql);
+    let other_sql = format!("{before};{}", sandbox.triggers().await?);
+    let words = || other_sql.split(|c: char| !c.is_alphanumeric() && c != '_');
+    for table in all {
+        let name = &table.name;
+        let is_meant = written.contains(&table) || words().any(|word| word == name);
+        ensure!(
+            table.is_readable || !written.contains(&table),
+            "the role may not read {name}, so its rows cannot be compared"
+        );
+        if is_meant && !table.can_be_restored && is_mysql {
+            bail!(
+                "the table {name} has no transactions, so nothing can be applied once or undone; run: alter table {name} engine = InnoDB"
+            );
+        } else if is_meant && !table.can_be_restored {
+            bail!(
+                "the role does not own the sequence of {name}, so it could not put that back; connect as the table's owner"
+            );
+        }
+    }
+    Ok(written)
 }
 
 /// Reads those of the tables that have rows.

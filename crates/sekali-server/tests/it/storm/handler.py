@@ -27,7 +27,12 @@ def is_genuine(header, body):
 
 def apply(db, event):
     thing = event["data"]["object"]
-    if event["type"] == "payment_intent.succeeded":
+    if event["type"] == "payment_intent.succeeded" and FAULT == "lost-update":
+        db.commit()
+        [[credits]] = db.execute("select credits from accounts").fetchall()
+        time.sleep(0.05)
+        db.execute("update accounts set credits = ?", (credits + thing["amount"],))
+    elif event["type"] == "payment_intent.succeeded":
         db.execute("update accounts set credits = credits + ? where id = ?", (thing["amount"], thing["customer"]))
     elif event["type"].startswith("customer.subscription."):
         newer = "" if FAULT == "last-arrival-wins" else " and changed < :at"
@@ -60,6 +65,11 @@ class Handler(BaseHTTPRequestHandler):
             self.answer(307, Location="/webhook")
         elif not is_genuine(self.headers.get("Stripe-Signature", ""), body):
             self.answer(400)
+        elif FAULT.startswith("partly-later"):
+            with closing(sqlite3.connect(DATABASE, timeout=10)) as db, db:
+                db.execute("update accounts set status = 'received' where status is null")
+            threading.Timer(1.5, handle, [json.loads(body)]).start()
+            self.answer(200)
         elif FAULT.startswith("queued"):
             LATER.put(json.loads(body))
             self.answer(200)
