@@ -18,8 +18,8 @@ use crate::error::DbError;
 use crate::{Conn, DirectConnection, read_referrers};
 
 /// The built-in functions that a reset is likely to use.
-const HARMLESS: &str = "coalesce concat count current_date current_timestamp date datetime gen_random_uuid length lower max min now \
-    strftime unixepoch upper utc_timestamp uuid";
+const HARMLESS: &str = "coalesce concat count current_date current_timestamp date date_add datetime gen_random_uuid hex json_object \
+    jsonb_build_object length lower max md5 min now random randomblob strftime unixepoch upper utc_timestamp uuid";
 /// An update of more rows counts as a loss.
 const MAX_UPDATED: usize = 1000;
 
@@ -35,8 +35,11 @@ pub enum Loss {
 /// The rows that a statement would delete or overwrite.
 enum Touched<'s> {
     Nothing,
-    /// None, unless the table runs code.
-    Added(&'s ObjectName),
+    /// An insert adds rows to a table, and may overwrite any.
+    Added {
+        table: &'s ObjectName,
+        overwrites: bool,
+    },
     /// Those of a table that a condition finds.
     Found {
         table: &'s TableFactor,
@@ -62,7 +65,8 @@ impl DirectConnection {
             Conn::Postgres { .. } => parse(&PostgreSqlDialect {}),
             Conn::MySql { .. } => parse(&MySqlDialect {}),
         };
-        let Ok(statements) = statements else {
+        // MariaDB runs what the parser takes for a comment.
+        let (Ok(statements), false) = (statements, sql.contains("/*M!")) else {
             return Some(Loss::Unknown(sql.trim().to_owned()));
         };
         let mut has_added = false;
@@ -112,11 +116,8 @@ fn touched(statement: &Statement, has_added: bool) -> Touched<'_> {
             tables: names.iter().collect(),
             cascades: *cascade,
         },
-        Statement::Set(set)
-            if set
-                .to_string()
-                .to_lowercase()
-                .contains("foreign_key_checks") =>
+        Statement::Set(_) | Statement::Pragma { .. }
+            if statement.to_string().to_lowercase().contains("foreign_key") =>
         {
             Touched::Nothing
         }
@@ -192,11 +193,7 @@ fn of_insert(insert: &Insert) -> Touched<'_> {
         Some(_) => true,
     };
     match &insert.table {
-        TableObject::TableName(table) if overwrites => Touched::All {
-            tables: vec![table],
-            cascades: false,
-        },
-        TableObject::TableName(table) => Touched::Added(table),
+        TableObject::TableName(table) => Touched::Added { table, overwrites },
         _ => Touched::Unknown,
     }
 }
@@ -205,18 +202,27 @@ fn of_insert(insert: &Insert) -> Touched<'_> {
 async fn loses_rows(conn: &mut Conn<'_>, touched: Touched<'_>) -> Option<bool> {
     let written = match &touched {
         Touched::Nothing | Touched::Unknown => Vec::new(),
-        Touched::Added(table) => vec![*table],
+        Touched::Added { table, .. } => vec![*table],
         Touched::Found { table, .. } => vec![named(table)?.0],
         Touched::All { tables, .. } => tables.clone(),
     };
+    let firing = if let Touched::Added { .. } = touched {
+        Firing::Insert
+    } else {
+        Firing::NoRow
+    };
     for table in &written {
-        if runs_code(conn, table).await? {
+        if runs_code(conn, table, firing).await? {
             return None;
         }
     }
     let (table, condition, values) = match touched {
         Touched::Unknown => return None,
-        Touched::Nothing | Touched::Added(_) => return Some(false),
+        Touched::Nothing
+        | Touched::Added {
+            overwrites: false, ..
+        } => return Some(false),
+        Touched::Added { .. } => return any_filled(conn, &written, false).await,
         Touched::All { cascades, .. } => return any_filled(conn, &written, cascades).await,
         Touched::Found { .. } if !any_filled(conn, &written, false).await? => return Some(false),
         Touched::Found {
@@ -236,24 +242,44 @@ async fn loses_rows(conn: &mut Conn<'_>, touched: Touched<'_>) -> Option<bool> {
     let is_kept = |row: &Vec<Option<String>>| {
         !values.is_empty() && row[1..].chunks(2).all(|pair| pair.first() == pair.last())
     };
-    Some(rows.len() > MAX_UPDATED || !rows.iter().all(is_kept))
+    if rows.len() > MAX_UPDATED || !rows.iter().all(is_kept) {
+        return Some(true);
+    }
+    (rows.is_empty() || !runs_code(conn, written[0], Firing::Any).await?).then_some(false)
 }
 
-/// Returns whether a table of this name, in any schema, has a trigger, a rule or a conflict clause.
-async fn runs_code(conn: &mut Conn<'_>, table: &ObjectName) -> Option<bool> {
-    let sql = match conn {
-        Conn::Sqlite { .. } => {
-            "select tbl_name from sqlite_schema where type = 'trigger' or sql like '%conflict%replace%'"
-        }
-        Conn::Postgres { .. } => {
-            "select relname from pg_class where relhasrules or oid in (select tgrelid from pg_trigger where not tgisinternal)"
-        }
-        Conn::MySql { .. } => {
-            "select event_object_table from information_schema.triggers where event_object_schema = database()"
-        }
+/// What a trigger, a rule or a conflict clause has to react to.
+#[derive(Clone, Copy)]
+enum Firing {
+    Any,
+    Insert,
+    /// A statement that finds no row.
+    NoRow,
+}
+
+/// Returns whether a table of this name, in any schema, has such code.
+async fn runs_code(conn: &mut Conn<'_>, table: &ObjectName, firing: Firing) -> Option<bool> {
+    let (query, conditions) = match conn {
+        Conn::Sqlite { .. } => (
+            "select tbl_name from sqlite_schema where",
+            [
+                "type = 'trigger'",
+                "sql like '%trigger%insert%begin%' or sql like '%conflict%replace%'",
+                "false",
+            ],
+        ),
+        Conn::Postgres { .. } => (
+            "select relname from pg_class c left join pg_trigger on tgrelid = c.oid where relhasrules or not tgisinternal and",
+            ["true", "tgtype & 4 <> 0", "tgtype & 1 = 0"],
+        ),
+        Conn::MySql { .. } => (
+            "select event_object_table from information_schema.triggers where event_object_schema = database() and",
+            ["true", "event_manipulation = 'INSERT'", "false"],
+        ),
     };
+    let sql = format!("{query} {}", conditions[firing as usize]);
     let name = &parts(table).last()?.value;
-    let found = conn.text_rows(sql).await.ok()?.rows;
+    let found = conn.text_rows(&sql).await.ok()?.rows;
     Some(
         found
             .iter()

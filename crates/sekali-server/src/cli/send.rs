@@ -30,7 +30,7 @@ pub(crate) struct Send {
     #[arg(default_value = "-", conflicts_with = "scenario")]
     file: PathBuf,
     /// Use the address, scheme, secret and event id location of this configured source
-    #[arg(long, value_name = "ID", conflicts_with_all = ["url", "secret", "preset", "settings"], required_unless_present = "url")]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["url", "secret", "preset", "settings"], required_unless_present_any = ["url", "preset"])]
     source: Option<String>,
     /// URL to send to: http://HOST:PORT/PATH, https://… or env:NAME (redirects are not followed)
     #[arg(long, requires = "secret")]
@@ -45,7 +45,7 @@ pub(crate) struct Send {
     #[arg(long)]
     secret: Option<String>,
     /// Sign as this provider would (see `sekali providers`)
-    #[arg(long, value_name = "NAME", conflicts_with = "scheme")]
+    #[arg(long, value_name = "NAME", conflicts_with = "scheme", requires = "url")]
     preset: Option<String>,
     /// Setting for the provider's preset (repeatable)
     #[arg(long = "setting", value_name = "NAME=VALUE", requires = "preset", value_parser = parse_setting)]

@@ -158,6 +158,11 @@ impl Storm {
                 .iter()
                 .map(|(sample, parts)| describe(sample, parts, &source))
                 .collect(),
+            entities: events
+                .iter()
+                .flat_map(|(_, parts)| parts)
+                .map(|event| event.entity_id.clone())
+                .collect(),
             ties: ties(&events),
             renewer: renew::Renewer::new(&source, &events, self.as_written)?,
             probe: Probe::open(self).await?,

@@ -254,6 +254,34 @@ fn a_document_that_holds_times_is_still_compared_in_python() {
 }
 
 #[test]
+fn keys_that_restart_and_times_in_a_local_zone_are_no_fault_in_python() {
+    let handler = Handler::start("none");
+    handler.store.run(
+        "create table log (id integer primary key, event text);
+        create trigger logged after insert on seen begin insert into log (event) values (new.id); end",
+    );
+    let reset = format!("{RESET}; delete from log");
+    let check =
+        "select log.*, datetime(changed, 'unixepoch', '+7 hours') as local from log, accounts";
+    let options = [
+        "--database",
+        &handler.store.url,
+        "--reset",
+        &reset,
+        "--check",
+        check,
+        "--within",
+        "1s",
+        "--only",
+        "order",
+    ];
+    handler.storm_with(&options).expect(
+        0,
+        &[r#"id = "<varies>", event = "evt_1", local = "2026-01-01 07:01:40""#],
+    );
+}
+
+#[test]
 fn a_fault_has_a_command_that_repeats_it_and_a_timeline_in_python() {
     let handler = Handler::start("last-arrival-wins");
     let options = [

@@ -60,6 +60,7 @@ pub(super) async fn play(player: &mut Player<'_>) -> anyhow::Result<Calm> {
             other.describe()
         );
     }
+    varying.extend(other.counter(&second.before, &player.entities));
     let after = other.without(&varying);
     ensure!(
         second.has_changed(&varying) && !after.has_only_varying(),

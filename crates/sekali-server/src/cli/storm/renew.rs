@@ -377,8 +377,12 @@ impl Renewed {
     /// Translates a value that a check returned into what it would be for the events as they were read.
     pub(super) fn translate(&self, value: &str) -> String {
         let old_time = |text: &str| {
-            let new = second(text, "Z")?;
-            shift(text, self.old_seconds.get(&new)? - new)
+            // A time without an offset may be in any zone.
+            let (read, quarters) = (second(text, "Z")?, -14 * 4..=14 * 4);
+            let (new, old) = quarters
+                .into_iter()
+                .find_map(|quarter| self.old_seconds.get_key_value(&(read + quarter * 900)))?;
+            shift(text, old - new)
         };
         let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
         let mut value = replace_words(value, old_time);

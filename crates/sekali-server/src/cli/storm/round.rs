@@ -34,6 +34,8 @@ pub(super) struct Player<'s> {
     pub(super) probe: Probe,
     /// The name of each event.
     pub(super) names: Vec<String>,
+    /// The ids of the events' entities.
+    pub(super) entities: BTreeSet<String>,
     /// The pairs of events that have the same entity, time and version.
     pub(super) ties: Vec<[usize; 2]>,
     pub(super) within: Duration,
@@ -112,12 +114,8 @@ impl Baseline {
             .keys()
             .map(|index| self.after.column_name(*index))
             .collect();
-        (!names.is_empty()).then(|| {
-            format!(
-                "values that differ between two calm rounds are ignored in: {}",
-                names.join(", ")
-            )
-        })
+        (!names.is_empty())
+            .then(|| format!("generated values are ignored in: {}", names.join(", ")))
     }
 }
 
@@ -136,12 +134,13 @@ impl<'s> Player<'s> {
     /// Resets the data, and renews the events.
     pub(super) async fn begin(&mut self, varying: &Varying) -> anyhow::Result<Round<'_, 's>> {
         let events = self.renewer.next().await;
+        let began_ms = Clock::System.now_ms();
         self.probe.reset().await?;
         Ok(Round {
             player: self,
             events,
             varying: varying.clone(),
-            began_ms: Clock::System.now_ms(),
+            began_ms,
             requests: Vec::new(),
         })
     }
@@ -214,7 +213,12 @@ impl Round<'_, '_> {
     }
 
     pub(super) async fn check(&mut self) -> anyhow::Result<State> {
-        Ok(State::new(self.player.probe.check().await?, &self.events).without(&self.varying))
+        Ok(State::new(
+            self.player.probe.check().await?,
+            &self.events,
+            self.began_ms,
+        )
+        .without(&self.varying))
     }
 
     async fn exchange(

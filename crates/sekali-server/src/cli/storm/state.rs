@@ -1,12 +1,12 @@
 //! What a check returned, in a form that two rounds can share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_db::TextRows;
 
 use super::renew::Renewed;
 use crate::cli::samples::edit::names_an_id;
-use crate::cli::trial::noise::{Noise, Present, VARIES};
+use crate::cli::trial::noise::{Grain, Noise, Present, VARIES};
 use crate::cli::trial::spelled;
 
 /// What differs between two calm rounds, by the index of its column.
@@ -28,7 +28,11 @@ impl PartialEq for State {
 }
 
 impl State {
-    pub(super) fn new(TextRows { columns, mut rows }: TextRows, round: &Renewed) -> Self {
+    pub(super) fn new(
+        TextRows { columns, mut rows }: TextRows,
+        round: &Renewed,
+        began_ms: i64,
+    ) -> Self {
         for value in rows.iter_mut().flatten().flatten() {
             *value = round.translate(value);
         }
@@ -36,7 +40,7 @@ impl State {
         Self {
             columns,
             rows,
-            present: Present::now(None),
+            present: Present::since(began_ms, None),
         }
     }
 
@@ -76,7 +80,7 @@ impl State {
                     value.bytes().filter(u8::is_ascii_digit).count() >= 10 || value.len() >= 20;
                 is_long && !value.contains([' ', '"', ','])
             };
-            if noise.is_whole && !is_key && !runs[0].0.iter().all(is_token) {
+            if noise.grain >= Grain::Words && !is_key && !runs[0].0.iter().all(is_token) {
                 return Err(self.column_name(index));
             }
         }
@@ -85,6 +89,41 @@ impl State {
         } else {
             Err("their rows".to_owned())
         }
+    }
+
+    /// Finds a column `id` that a counter fills in new rows. If the reset restarts that counter, calm rounds get the same numbers, and other
+    /// orders do not. `entities` has the events' own ids.
+    pub(super) fn counter(
+        &self,
+        before: &Self,
+        entities: &BTreeSet<String>,
+    ) -> Option<(usize, Noise)> {
+        let index = self
+            .columns
+            .iter()
+            .position(|name| name.eq_ignore_ascii_case("id"))?;
+        let old = BTreeSet::from_iter(before.column(index).into_iter().map(str::to_owned));
+        let mut new = self.column(index);
+        new.retain(|id| !old.contains(*id));
+        let is_counted = new.iter().all(|id| id.parse::<u16>().is_ok())
+            && new.iter().any(|id| !entities.contains(*id));
+        (is_counted && self.columns.len() > 1).then(|| (index, Noise::all_but(old)))
+    }
+
+    /// Returns whether two states would be equal without the columns that are named like ids and hold small numbers.
+    pub(super) fn differs_only_in_keys(&self, other: &Self) -> bool {
+        let is_key = |index: &usize| {
+            names_an_id(&self.columns[*index])
+                && self
+                    .column(*index)
+                    .iter()
+                    .all(|id| id.parse::<u16>().is_ok())
+        };
+        let keys = (0..self.columns.len()).filter(is_key);
+        let keys = keys
+            .map(|index| (index, Noise::all_but(BTreeSet::new())))
+            .collect();
+        self.without(&keys) == other.without(&keys)
     }
 
     /// Lists the values of a column that are not NULL.

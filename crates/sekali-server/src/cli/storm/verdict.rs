@@ -61,11 +61,15 @@ pub(super) fn fault(
             answer.word()
         )
     }));
+    let doubt = if played.expected.differs_only_in_keys(&played.found) {
+        "if only generated keys differ, leave them out of the check. Otherwise, "
+    } else {
+        ""
+    };
+    let tie = swapped_tie(case, player).unwrap_or_default();
     Case {
         details,
-        remedy: Some(
-            remedy(case.kind, played).to_owned() + &swapped_tie(case, player).unwrap_or_default(),
-        ),
+        remedy: Some(format!("{doubt}{}{tie}", remedy(case.kind, played))),
         facts: facts(&case.name, played),
         ..Case::new(case.kind.name(), CaseResult::Fault, verdict)
     }

@@ -14,6 +14,7 @@ use super::runner::{Fate, Message};
 use super::search::{Found, Occurrence, Pair, Trouble};
 use super::subject::Subject;
 use crate::cli::samples::edit::names_an_id;
+use crate::cli::trial::noise::Grain;
 use crate::cli::trial::{Case, CaseResult, Report, counted, shortened};
 
 /// How many troubled events are explained.
@@ -120,9 +121,15 @@ fn event_faults(subject: &Subject, found: &Found) -> Vec<Case> {
         Some(Case::new("events", CaseResult::Fault, verdict))
     }));
     if faults.is_empty() && !found.has_effect {
+        let is_all_compared = !found.normalizer.has_masks() && found.normalizer.ignored.is_empty();
+        let which = if is_all_compared {
+            ""
+        } else {
+            " that is compared"
+        };
         faults.push(Case {
             remedy: Some("compare the events' types with the effects' when, and create the rows that they update with --before".to_owned()),
-            ..Case::new("events", CaseResult::Fault, "they change nothing, so nothing was tested")
+            ..Case::new("events", CaseResult::Fault, format!("they change nothing{which}, so nothing was tested"))
         });
     }
     faults
@@ -217,7 +224,7 @@ fn explain_pair(subject: &Subject, found: &Found, pair: &Pair) -> Case {
             "orders",
             format!(
                 "the order of {} changes {places}",
-                counted(pair.orders[0].len(), "event")
+                counted(pair.runs[0].order.len(), "event")
             ),
         )
     };
@@ -235,8 +242,8 @@ fn explain_pair(subject: &Subject, found: &Found, pair: &Pair) -> Case {
         })
         .collect();
     let mut details = Vec::from(["A", "B"].map(str::to_owned));
-    for (line, order) in details.iter_mut().zip(&pair.orders) {
-        *line += &format!(": {}", spell_order(subject, order));
+    for (line, run) in details.iter_mut().zip(&pair.runs) {
+        *line += &format!(": {}", spell_order(subject, &run.order));
     }
     details.extend(shortened(
         differences
@@ -255,7 +262,7 @@ fn explain_pair(subject: &Subject, found: &Found, pair: &Pair) -> Case {
     let facts = [
         (
             "orders",
-            json!(pair.orders.each_ref().map(|order| subject.spell(order))),
+            json!(pair.runs.each_ref().map(|run| subject.spell(&run.order))),
         ),
         ("differences", json!(differences)),
         ("effects", json!(names)),
@@ -448,11 +455,16 @@ fn notes(subject: &Subject, found: &Found) -> Vec<String> {
             .is_some_and(|result| result.status == Some(status))
     };
     let has_reason = |wanted| with(&|fate| reason(fate) == Some(wanted));
-    let varying = found
-        .normalizer
-        .varying
-        .keys()
-        .filter(|column| !found.normalizer.ignored.contains(*column));
+    let varying = |is_whole: bool| {
+        let all = found.normalizer.varying.iter();
+        let meant = all.filter(|(column, noise)| {
+            (noise.grain == Grain::Values) == is_whole
+                && !found.normalizer.ignored.contains(*column)
+        });
+        meant
+            .map(|((table, column), _)| format!("{table}.{column}"))
+            .collect()
+    };
     let lists = [
         list(
             "no effect matches",
@@ -473,9 +485,11 @@ fn notes(subject: &Subject, found: &Found) -> Vec<String> {
         ),
         list(
             "values that differ between two runs of the same order are ignored in",
-            varying
-                .map(|(table, column)| format!("{table}.{column}"))
-                .collect(),
+            varying(false),
+        ),
+        list(
+            "not compared, because two runs of the same order differ too much",
+            varying(true),
         ),
         list(
             "too large or unreadable, so a trigger could write them unnoticed",

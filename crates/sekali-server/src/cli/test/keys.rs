@@ -130,7 +130,9 @@ fn link<'t>(
             };
             for (name, column, value) in cells {
                 let is_old = old_keys.get(column).is_some_and(|old| old.contains(value));
-                let cell = if is_own_key(column) && (natural_key.is_some() || !is_old) {
+                let is_given = normalizer.is_given(column, value);
+                let cell = if is_own_key(column) && !is_given && (natural_key.is_some() || !is_old)
+                {
                     owners.insert((column.clone(), value), rows.len());
                     Cell::OwnKey
                 } else {
@@ -151,7 +153,10 @@ fn link<'t>(
     for (index, name, is_guessed, key) in referring {
         // A reference to a row that is gone has a value that no other run shares.
         let unowned = || {
-            if is_guessed || values(before, &key.0).contains(key.1) {
+            if is_guessed
+                || normalizer.is_given(&key.0, key.1)
+                || values(before, &key.0).contains(key.1)
+            {
                 key.1
             } else {
                 "<no such row>"

@@ -34,8 +34,8 @@ pub(super) struct Normalizer {
     pub(super) unique: BTreeMap<String, Vec<Vec<String>>>,
     /// The keys whose values a counter gives.
     pub(super) counted: BTreeSet<Column>,
-    /// The keys whose values are random.
-    pub(super) random: BTreeSet<Column>,
+    /// The keys whose values are random, unless an event gives one.
+    pub(super) random: BTreeMap<Column, Noise>,
     /// The column that each referring column takes its values from.
     pub(super) references: BTreeMap<Column, Column>,
     /// The referring columns for which only their name speaks.
@@ -174,7 +174,19 @@ impl Normalizer {
     pub(super) fn key_of<'n>(&'n self, column: &'n Column) -> Option<&'n Column> {
         let chain = std::iter::successors(Some(column), |column| self.references.get(*column));
         let mut chain = chain.take(self.references.len() + 1);
-        chain.find(|column| self.counted.contains(*column) || self.random.contains(*column))
+        chain.find(|column| self.counted.contains(*column) || self.random.contains_key(*column))
+    }
+
+    /// Returns whether a value in a column of random keys is not random.
+    pub(super) fn is_given(&self, key: &Column, value: &str) -> bool {
+        self.random
+            .get(key)
+            .is_some_and(|noise| noise.is_stable(value))
+    }
+
+    /// Returns whether any value has been found to vary.
+    pub(super) fn has_masks(&self) -> bool {
+        !self.varying.is_empty() || !self.random.is_empty()
     }
 
     /// Learns from runs of one order which columns differ anyway, and how.
@@ -198,7 +210,7 @@ impl Normalizer {
                 .is_some_and(|keys| keys.contains(&vec![column.1.clone()]));
             if is_unique && !self.references.contains_key(column) && !self.counted.contains(column)
             {
-                self.random.insert(column.clone());
+                self.random.entry(column.clone()).or_default();
             }
             self.guessed.remove(column);
         }
@@ -215,7 +227,7 @@ impl Normalizer {
             let mut keys: Vec<_> = self
                 .counted
                 .iter()
-                .chain(&self.random)
+                .chain(self.random.keys())
                 .filter(holds)
                 .collect();
             // Its own table's counter may keep pace with the other's.
@@ -230,7 +242,7 @@ impl Normalizer {
         }
         // A column that varies in one order may hold the events' values in another.
         for column in differing.iter().chain(&alike) {
-            if let Some(noise) = self.varying.get_mut(column) {
+            if let Some(noise) = self.varying.get_mut(column).or(self.random.get_mut(column)) {
                 let values = runs
                     .iter()
                     .map(|(run, present)| (sorted_values(run, column), *present));

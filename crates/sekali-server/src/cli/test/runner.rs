@@ -19,6 +19,7 @@ use super::rows::{MESSAGES, Normalizer, RawTables};
 use super::subject::Subject;
 use super::tables::{self, Filled};
 use crate::cli::trial::noise::Present;
+use crate::cli::trial::orders::Order;
 
 /// The resolution of `current_timestamp` on SQLite and MySQL.
 const CLOCK_TICK: Duration = Duration::from_secs(1);
@@ -37,11 +38,15 @@ pub(super) struct Runner<'s> {
     untouched: RawTables,
     watched: Vec<TableName>,
     before: Arc<RawTables>,
+    /// When the transaction began, by the real clock.
+    began_ms: i64,
+    /// When the events arrive, by the engine's clock.
     arrival_ms: i64,
 }
 
 /// How one order ended.
 pub(super) struct Run {
+    pub(super) order: Order,
     /// The rows before the first event.
     pub(super) before: Arc<RawTables>,
     /// The rows at the end, and the messages as if they were a table.
@@ -93,6 +98,7 @@ impl<'s> Runner<'s> {
             untouched: RawTables::new(),
             watched: Vec::new(),
             before: Arc::default(),
+            began_ms: 0,
             arrival_ms: subject.arrival_ms(),
         };
         runner.begin().await?;
@@ -114,23 +120,25 @@ impl<'s> Runner<'s> {
         Ok(runner)
     }
 
-    /// Runs an order twice more, and learns what differs from its `first` run. Returns the new runs.
+    /// Runs each order twice more, and learns what differs from its first run. Returns the new runs.
     ///
     /// They are in a new transaction, in which `now()` has another value, and their events arrive on another day. On a server, the
     /// second also gets other keys from the counters.
-    pub(super) async fn repeat(
-        &mut self,
-        order: &[usize],
-        first: &Run,
-    ) -> anyhow::Result<[Run; 2]> {
-        tokio::time::sleep_until((first.ended + CLOCK_TICK).into()).await;
+    pub(super) async fn repeat(&mut self, firsts: &[&Run]) -> anyhow::Result<Vec<[Run; 2]>> {
+        for first in firsts {
+            tokio::time::sleep_until((first.ended + CLOCK_TICK).into()).await;
+        }
         self.arrival_ms += LATER_MS;
         self.begin().await?;
-        let again = [self.run(order).await?, self.run(order).await?];
-        let runs = [first, &again[0], &again[1]];
-        self.normalizer
-            .learn(&runs.map(|run| (&run.after, &run.present)));
-        Ok(again)
+        let mut all = Vec::new();
+        for first in firsts {
+            let again = [self.run(&first.order).await?, self.run(&first.order).await?];
+            let runs = [*first, &again[0], &again[1]];
+            self.normalizer
+                .learn(&runs.map(|run| (&run.after, &run.present)));
+            all.push(again);
+        }
+        Ok(all)
     }
 
     /// Lists the tables in which a change would not be noticed.
@@ -144,6 +152,7 @@ impl<'s> Runner<'s> {
 
     async fn begin(&mut self) -> anyhow::Result<()> {
         let (sandbox, subject) = (self.sandbox, self.subject);
+        self.began_ms = Clock::System.now_ms();
         let has_set_up = sandbox.begin(subject.setup.as_deref()).await?;
         for check in subject.source.checks() {
             let checked = sandbox.store().write(check).await;
@@ -191,9 +200,10 @@ impl<'s> Runner<'s> {
         let messages = self.messages(&stored, &fates).await?;
         after.extend((!messages.is_empty()).then(|| (MESSAGES.to_owned(), as_table(&messages))));
         Ok(Run {
+            order: order.to_vec(),
             before: self.before.clone(),
             after,
-            present: Present::now(Some(self.arrival_ms / 1000 - 1..=clock.now_ms() / 1000 + 1)),
+            present: Present::since(self.began_ms, Some(self.arrival_ms)),
             ended: Instant::now(),
             fates,
             messages,

@@ -4,6 +4,7 @@
 //! differ for another reason.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use anyhow::ensure;
 use sekali_model::reason::{Outcome, Reason, Status};
@@ -17,6 +18,8 @@ use crate::cli::trial::orders::{self, MAX_EXHAUSTIVE, Order};
 
 /// The search ends after this many pairs. More would mostly repeat their causes.
 const MAX_PAIRS: usize = 5;
+/// How many other orders are repeated although they seem to end alike.
+const MAX_REPEATED: usize = 10;
 
 /// The result of a search.
 pub(super) struct Found {
@@ -40,7 +43,6 @@ pub(super) struct Found {
 
 /// Two orders of the same events that end differently.
 pub(super) struct Pair {
-    pub(super) orders: [Order; 2],
     pub(super) runs: [Run; 2],
     pub(super) has_duplicates: bool,
 }
@@ -63,7 +65,7 @@ pub(super) struct Occurrence {
 
 pub(super) struct Search<'s> {
     runner: Runner<'s>,
-    given: (Order, Run),
+    given: Run,
     /// The given order's rows, normalized with what is known so far.
     expected: Tables,
     /// The places that a pair already explains.
@@ -128,43 +130,57 @@ impl<'s> Search<'s> {
             explained: BTreeSet::new(),
             pairs: Vec::new(),
             troubles: BTreeMap::new(),
-            given: (orders[0].clone(), given),
+            given,
         };
-        note_troubles(&mut search.troubles, &orders[0], &search.given.1);
+        note_troubles(&mut search.troubles, &search.given);
         let mut failed_duplicate = None;
         for order in &duplicated {
             let run = search.runner.run(order).await?;
             failed_duplicate = failed_duplicate.or_else(|| search.failed_duplicate(&run));
-            search.compare(order, &run, true).await?;
+            search.compare(&run, true).await?;
         }
-        let (mut ran, mut differing, mut other_messages) = (1, 0, None::<Run>);
+        let (mut ran, mut differing, mut other_messages) = (1, 0, None::<Arc<Run>>);
+        // For each event, a run in which it comes last and that seems to end alike.
+        let mut lasts = BTreeMap::new();
         for order in &orders[1..] {
             if search.pairs.len() >= MAX_PAIRS {
                 break;
             }
             progress.step("orders");
-            let run = search.runner.run(order).await?;
+            let run = Arc::new(search.runner.run(order).await?);
             ran += 1;
             if ran == orders.len() {
                 search.runner.check_last_run().await?;
             }
-            note_troubles(&mut search.troubles, order, &run);
-            differing += usize::from(search.compare(order, &run, false).await?);
-            let differs = |run: &Run| {
-                run.messages != search.given.1.messages && search.has_other_messages(run)
-            };
-            if !other_messages.as_ref().is_some_and(differs) && differs(&run) {
+            note_troubles(&mut search.troubles, &run);
+            if search.compare(&run, false).await? {
+                differing += 1;
+            } else if lasts.len() < MAX_REPEATED {
+                lasts.entry(order.last()).or_insert_with(|| run.clone());
+            }
+            let differs =
+                |run: &Run| run.messages != search.given.messages && search.has_other_messages(run);
+            if !other_messages.as_deref().is_some_and(differs) && differs(&run) {
                 other_messages = Some(run);
             }
         }
-        search.repeat(None).await?;
+        search.repeat(&[]).await?;
+        // A mask may have hidden a value that an event gives, in a place where the given order has a varying one.
+        if search.runner.normalizer.has_masks() {
+            search
+                .repeat(&Vec::from_iter(lasts.values().map(Arc::as_ref)))
+                .await?;
+            for run in lasts.values() {
+                differing += usize::from(search.compare(run, false).await?);
+            }
+        }
         Ok(Found {
             has_effect: search.has_effect().await?,
             do_messages_differ: other_messages.is_some_and(|run| search.has_other_messages(&run)),
             failed_duplicate,
             unchecked: search.runner.unchecked(),
             normalizer: search.runner.normalizer,
-            given: search.given.1,
+            given: search.given,
             orders: (ran, differing),
             pairs: search.pairs,
             troubles: search.troubles,
@@ -181,36 +197,30 @@ impl<'s> Search<'s> {
     }
 
     fn has_other_messages(&self, run: &Run) -> bool {
-        let places = self.places(&self.given.1, run, true);
+        let places = self.places(&self.given, run, true);
         places.iter().any(|(table, _)| table == MESSAGES)
     }
 
     /// Returns whether a run ended differently from the given order. If it did so in a new place, this finds a pair that shows it.
-    async fn compare(
-        &mut self,
-        order: &Order,
-        run: &Run,
-        has_duplicates: bool,
-    ) -> anyhow::Result<bool> {
+    async fn compare(&mut self, run: &Run, has_duplicates: bool) -> anyhow::Result<bool> {
         if !has_duplicates && rows(&self.runner.normalizer, run, false) == self.expected {
             return Ok(false);
         }
-        let new = |search: &Self| {
-            &search.places(&search.given.1, run, has_duplicates) - &search.explained
-        };
-        for repeated in [None, Some((order, run))] {
+        let new =
+            |search: &Self| &search.places(&search.given, run, has_duplicates) - &search.explained;
+        for repeated in [&[][..], &[run]] {
             if !new(self).is_empty() {
                 self.repeat(repeated).await?;
             }
         }
         let new = new(self);
         if !new.is_empty() {
-            let pair = self.shorten(order, &new, has_duplicates).await?;
+            let pair = self.shorten(&run.order, &new, has_duplicates).await?;
             let shown = self.places(&pair.runs[0], &pair.runs[1], has_duplicates);
             self.explained.extend(shown);
             self.pairs.push(pair);
         }
-        Ok(!self.places(&self.given.1, run, has_duplicates).is_empty())
+        Ok(!self.places(&self.given, run, has_duplicates).is_empty())
     }
 
     fn places(&self, one: &Run, other: &Run, has_messages: bool) -> BTreeSet<Place> {
@@ -218,19 +228,21 @@ impl<'s> Search<'s> {
         all.iter().map(Difference::place).collect()
     }
 
-    /// Repeats a run, or with `None` that of the given order. Fails if the results cannot be made equal.
-    async fn repeat(&mut self, run: Option<(&Order, &Run)>) -> anyhow::Result<()> {
-        let (order, first) = run.unwrap_or((&self.given.0, &self.given.1));
-        for again in self.runner.repeat(order, first).await? {
-            let places = self.places(first, &again, false);
-            let tables = BTreeSet::from_iter(places.into_iter().map(|(table, _)| table));
+    /// Repeats the given order and those of `others`. Fails if the results of one order cannot be made equal.
+    async fn repeat(&mut self, others: &[&Run]) -> anyhow::Result<()> {
+        let firsts = [&[&self.given], others].concat();
+        for (first, again) in firsts.iter().zip(self.runner.repeat(&firsts).await?) {
+            let places = again
+                .iter()
+                .flat_map(|again| self.places(first, again, false));
+            let tables = BTreeSet::from_iter(places.map(|(table, _)| table));
             ensure!(
                 tables.is_empty(),
                 "two runs of the same order leave different rows in {}, so orders cannot be compared; remove what is random, or use --ignore",
                 Vec::from_iter(tables).join(", ")
             );
         }
-        self.expected = rows(&self.runner.normalizer, &self.given.1, false);
+        self.expected = rows(&self.runner.normalizer, &self.given, false);
         Ok(())
     }
 
@@ -245,11 +257,12 @@ impl<'s> Search<'s> {
         has_duplicates: bool,
     ) -> anyhow::Result<Pair> {
         let mut best = self.pair(order.clone(), has_duplicates).await?;
-        let mut len = best.orders[0].len().div_ceil(2);
+        let mut len = best.runs[0].order.len().div_ceil(2);
         loop {
-            let count = best.orders[0].len();
-            for dropped in best.orders[0].clone().chunks(len) {
-                let rest = best.orders[1]
+            let count = best.runs[0].order.len();
+            for dropped in best.runs[0].order.clone().chunks(len) {
+                let rest = best.runs[1]
+                    .order
                     .iter()
                     .filter(|event| !dropped.contains(event));
                 let pair = self.pair(rest.copied().collect(), has_duplicates).await?;
@@ -257,24 +270,23 @@ impl<'s> Search<'s> {
                     best = pair;
                 }
             }
-            if len == 1 && best.orders[0].len() == count {
+            if len == 1 && best.runs[0].order.len() == count {
                 break;
             }
             len = len.div_ceil(2);
         }
-        let all = [&self.given.0, &best.orders[0]]
+        let all = [&self.given.order, &best.runs[0].order]
             .into_iter()
             .find(|all| all.len() <= MAX_EXHAUSTIVE);
         for events in subsets(
             all.filter(|_| !has_duplicates).map_or(&[], |all| all),
-            best.orders[0].len(),
+            best.runs[0].order.len(),
         ) {
             let natural = self.runner.run(&events).await?;
             for order in orders::all(&events).into_iter().skip(1) {
                 let run = self.runner.run(&order).await?;
                 if !self.places(&natural, &run, false).is_disjoint(places) {
                     return Ok(Pair {
-                        orders: [events, order],
                         runs: [natural, run],
                         has_duplicates,
                     });
@@ -292,7 +304,6 @@ impl<'s> Search<'s> {
                 self.runner.run(&natural).await?,
                 self.runner.run(&order).await?,
             ],
-            orders: [natural, order],
             has_duplicates,
         })
     }
@@ -310,7 +321,7 @@ impl<'s> Search<'s> {
             rows(normalizer, run, true)
                 != normalizer.normalize(&run.before, &run.before, &run.present)
         };
-        let (order, given) = &self.given;
+        let (order, given) = (&self.given.order, &self.given);
         if has_changed(given) {
             return Ok(true);
         }
@@ -343,13 +354,13 @@ fn subsets(events: &[usize], limit: usize) -> Vec<Order> {
     all
 }
 
-fn note_troubles(troubles: &mut BTreeMap<(usize, Trouble), Occurrence>, order: &Order, run: &Run) {
+fn note_troubles(troubles: &mut BTreeMap<(usize, Trouble), Occurrence>, run: &Run) {
     for fate in &run.fates {
         if let Some(trouble) = Trouble::of(fate) {
             let occurrence = troubles
                 .entry((fate.event, trouble))
                 .or_insert_with(|| Occurrence {
-                    order: order.clone(),
+                    order: run.order.clone(),
                     fate: fate.clone(),
                     runs: 0,
                 });

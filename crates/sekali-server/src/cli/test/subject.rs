@@ -107,11 +107,11 @@ impl Subject {
         }
     }
 
-    /// Returns a time at which all events have happened, in milliseconds UTC.
+    /// Returns a time at which all events have happened, in milliseconds UTC. It is not the second of one, so a column can tell them apart.
     pub(super) fn arrival_ms(&self) -> i64 {
         let events = self.events.iter();
         let times = events.filter_map(|one| Some(one.event.position.occurred_at? / 1_000_000));
-        times.fold(Clock::System.now_ms(), i64::max)
+        times.fold(Clock::System.now_ms(), i64::max) + 2000
     }
 
     /// Lists the events of an order by name.

@@ -2,10 +2,9 @@
 //!
 //! As little as possible is masked, because a mask could hide a fault. A column with the default `now()` may also hold dates from
 //! events, and a JSON document may hold a time beside the status that matters. So a value that was the same in all runs is never
-//! masked, and in other values only the words that look like what was seen to vary.
+//! masked, and other values are masked at the finest [`Grain`] that makes those runs alike.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 
 use sekali_model::clock::Clock;
 use sekali_verify::{NumberUnit, parse_any};
@@ -14,97 +13,147 @@ use sekali_verify::{NumberUnit, parse_any};
 pub(in crate::cli) const VARIES: &str = "<varies>";
 /// A shorter word is not taken for a random token.
 const SHORTEST_TOKEN: usize = 16;
+/// How many seconds the clock of a database or an endpoint may be off.
+const SKEW: i64 = 5;
 
 /// When a run took place, in seconds UTC.
 #[derive(Clone, Debug, Default)]
 pub(in crate::cli) struct Present {
-    real: i64,
-    /// What the engine's clock showed, if that is not the real one.
-    simulated: Option<RangeInclusive<i64>>,
+    /// Its first and last second by the real clock, and then by the engine's if that is simulated.
+    clocks: Vec<[i64; 2]>,
+}
+
+/// What is masked. Each grain also masks what those before it do.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::cli) enum Grain {
+    /// Times that are at a known distance from the present. `now() + 30 days` still differs from `now() + 365 days`.
+    #[default]
+    Present,
+    /// Long words, such as a UUID.
+    Tokens,
+    Times,
+    Words,
+    Values,
 }
 
 /// What varies in one column.
 #[derive(Clone, Debug, Default)]
 pub(in crate::cli) struct Noise {
+    pub(in crate::cli) grain: Grain,
     /// The values and words that repeated runs had in common.
     stable: BTreeSet<String>,
-    /// How many hours from the present its times are. `now() + 30 days` is not `now() + 365 days`.
-    offsets: BTreeSet<i64>,
-    has_tokens: bool,
-    /// Whether masking words was not enough.
-    pub(in crate::cli) is_whole: bool,
+    /// The index of a clock, and the minutes by which times were ahead of it in every run.
+    offsets: BTreeSet<(usize, i64)>,
 }
 
 impl Present {
-    pub(in crate::cli) fn now(simulated: Option<RangeInclusive<i64>>) -> Self {
-        let real = Clock::System.now_ms() / 1000;
-        Self { real, simulated }
+    /// Describes a run that ends now. `arrival_ms` is when its events arrived by a simulated clock.
+    pub(in crate::cli) fn since(began_ms: i64, arrival_ms: Option<i64>) -> Self {
+        let real = [began_ms / 1000 - SKEW, Clock::System.now_ms() / 1000 + SKEW];
+        let simulated = arrival_ms.map(|ms| [ms / 1000, ms / 1000 + SKEW]);
+        let clocks = [real].into_iter().chain(simulated).collect();
+        Self { clocks }
     }
 
-    /// Returns how many hours a word is after the present, if it is a time.
-    fn offset(&self, word: &str) -> Option<i64> {
-        // No time zone and no usual interval comes near the 38th minute, at which this rounds up.
-        const ROUNDING: i64 = 22 * 60;
-        let digits = word.bytes().take_while(u8::is_ascii_digit).count();
-        let time = Some(word).filter(|word| [10, 13].contains(&digits) || time_len(word).is_some());
-        let second = parse_any(time?, NumberUnit::Auto, Some("Z"))? / 1_000_000_000;
-        let is_simulated = self
-            .simulated
-            .as_ref()
-            .is_some_and(|range| range.contains(&second));
-        Some(if is_simulated {
-            0
-        } else {
-            (second - self.real + ROUNDING).div_euclid(3600)
+    /// Lists the whole minutes by which a time may be ahead of each clock.
+    fn offsets(&self, second: i64) -> impl Iterator<Item = (usize, i64)> {
+        let clocks = self.clocks.iter().enumerate();
+        clocks.flat_map(move |(clock, [first, last])| {
+            let minutes = (second - last + 59).div_euclid(60)..=(second - first).div_euclid(60);
+            minutes.map(move |minutes| (clock, minutes))
         })
     }
 }
 
 impl Noise {
+    /// Masks every value but these.
+    pub(in crate::cli) fn all_but(stable: BTreeSet<String>) -> Self {
+        Self {
+            grain: Grain::Values,
+            stable,
+            offsets: BTreeSet::new(),
+        }
+    }
+
     /// Learns from the column's values in runs that should be alike. They must be at least a second apart.
     pub(in crate::cli) fn learn(&mut self, runs: &[(Vec<&str>, &Present)]) {
-        let all = runs.iter().map(|(values, _)| {
-            BTreeSet::from_iter(values.iter().flat_map(|value| words(value).chain([*value])))
+        let stable = common(runs, |values, _| {
+            let all = values.iter().flat_map(|value| words(value).chain([*value]));
+            all.map(str::to_owned).collect()
         });
-        let common = all.reduce(|one, other| &one & &other).unwrap_or_default();
-        self.stable.extend(common.into_iter().map(str::to_owned));
-        for (values, present) in runs {
-            for word in values.iter().flat_map(|value| words(value)) {
-                match present.offset(word) {
-                    _ if self.stable.contains(word) => {}
-                    Some(hours) => drop(self.offsets.insert(hours)),
-                    None => self.has_tokens |= word.len() >= SHORTEST_TOKEN,
-                }
+        self.stable.extend(stable);
+        let offsets = common(runs, |values, present| {
+            let all = values.iter().flat_map(|value| words(value));
+            let times = all.filter(|word| !self.is_stable(word)).filter_map(second);
+            times.flat_map(|second| present.offsets(second)).collect()
+        });
+        self.offsets.extend(offsets);
+        for coarser in [Grain::Tokens, Grain::Times, Grain::Words, Grain::Values] {
+            let masked = runs.iter().map(|(values, present)| {
+                let mut masked =
+                    Vec::from_iter(values.iter().map(|value| self.mask(value, present)));
+                masked.sort_unstable();
+                masked
+            });
+            if BTreeSet::from_iter(masked).len() > 1 {
+                self.grain = self.grain.max(coarser);
             }
         }
-        let masked = runs.iter().map(|(values, present)| {
-            let mut masked = Vec::from_iter(values.iter().map(|value| self.mask(value, present)));
-            masked.sort_unstable();
-            masked
-        });
-        self.is_whole |= BTreeSet::from_iter(masked).len() > 1;
+    }
+
+    /// Returns whether repeated runs had this value or word in common.
+    pub(in crate::cli) fn is_stable(&self, text: &str) -> bool {
+        self.stable.contains(text)
     }
 
     pub(in crate::cli) fn mask(&self, value: &str, present: &Present) -> String {
-        if self.is_whole && !self.stable.contains(value) {
+        if self.grain == Grain::Values && !self.is_stable(value) {
             return VARIES.to_owned();
         }
-        replace_words(value, |word| match present.offset(word) {
-            _ if self.stable.contains(word) => None,
-            Some(hours) if !self.offsets.contains(&hours) => None,
-            Some(0) => Some(VARIES.to_owned()),
-            Some(hours) => Some(format!("<varies {hours:+}h>")),
-            None => (self.has_tokens && word.len() >= SHORTEST_TOKEN).then(|| VARIES.to_owned()),
+        replace_words(value, |word| {
+            let time = second(word);
+            let known = time.and_then(|second| {
+                present
+                    .offsets(second)
+                    .find(|offset| self.offsets.contains(offset))
+            });
+            let needed = match known {
+                _ if self.is_stable(word) => return None,
+                Some((_, 0)) => Grain::Present,
+                Some((_, minutes)) if self.grain < Grain::Times => {
+                    return Some(format!("<varies {minutes:+} min>"));
+                }
+                _ if time.is_some() => Grain::Times,
+                _ if word.len() >= SHORTEST_TOKEN => Grain::Tokens,
+                _ => Grain::Words,
+            };
+            (self.grain >= needed).then(|| VARIES.to_owned())
         })
     }
 }
 
-/// Takes the hours out of the masks in a text. They depend on the time zone, and on the length of this month.
+/// Returns what `find` finds in every run.
+fn common<T: Ord + Clone>(
+    runs: &[(Vec<&str>, &Present)],
+    find: impl Fn(&[&str], &Present) -> BTreeSet<T>,
+) -> BTreeSet<T> {
+    let all = runs.iter().map(|(values, present)| find(values, present));
+    all.reduce(|one, other| &one & &other).unwrap_or_default()
+}
+
+/// Reads a word that is a date with its time, or a Unix time in seconds or milliseconds.
+fn second(word: &str) -> Option<i64> {
+    let digits = word.bytes().take_while(u8::is_ascii_digit).count();
+    let time = Some(word).filter(|word| [10, 13].contains(&digits) || time_len(word).is_some());
+    Some(parse_any(time?, NumberUnit::Auto, Some("Z"))? / 1_000_000_000)
+}
+
+/// Takes the minutes out of the masks in a text. They depend on the time zone, and on the length of this month.
 pub(in crate::cli) fn without_offsets(text: &str) -> String {
     let mut pieces = text.split("<varies ");
     let first = pieces.next().unwrap_or_default().to_owned();
-    pieces.fold(first, |text, piece| match piece.split_once("h>") {
-        Some((hours, rest)) if hours.parse::<i64>().is_ok() => text + VARIES + rest,
+    pieces.fold(first, |text, piece| match piece.split_once(" min>") {
+        Some((minutes, rest)) if minutes.parse::<i64>().is_ok() => text + VARIES + rest,
         _ => text + "<varies " + piece,
     })
 }
@@ -164,16 +213,14 @@ fn time_len(text: &str) -> Option<usize> {
 mod tests {
     use super::*;
 
-    /// The first second of 2026.
-    const PRESENT: Present = Present {
-        real: 1_767_225_600,
-        simulated: None,
-    };
-
+    /// Learns from two runs in the first ten seconds of 2026.
     fn learnt(one: &[&str], other: &[&str]) -> impl Fn(&str) -> String + use<> {
+        let present = Present {
+            clocks: vec![[1_767_225_600, 1_767_225_610]],
+        };
         let mut noise = Noise::default();
-        noise.learn(&[(one.to_vec(), &PRESENT), (other.to_vec(), &PRESENT)]);
-        move |value| noise.mask(value, &PRESENT)
+        noise.learn(&[(one.to_vec(), &present), (other.to_vec(), &present)]);
+        move |value| noise.mask(value, &present)
     }
 
     #[test]
@@ -182,8 +229,8 @@ mod tests {
             &["2026-01-01 00:00:01.5+00", "2026-01-01 00:00:09+00"],
             &["2026-01-01 00:00:02+00", "2026-01-01 00:00:09+00"],
         );
-        assert_eq!(mask("2026-01-01 00:03:00+00"), VARIES);
-        for kept in ["2026-01-01 00:00:09+00", "2027-01-01 00:00:00+00"] {
+        assert_eq!(mask("2026-01-01 00:00:03+00"), VARIES);
+        for kept in ["2026-01-01 00:00:09+00", "2026-01-01 00:03:00+00"] {
             assert_eq!(mask(kept), kept);
         }
     }
@@ -198,7 +245,7 @@ mod tests {
             mask(r#"{"é":"open","until":1767312003,"key":"0b6c3f10-e6a5-11f0-8000-000000000003"}"#);
         assert_eq!(
             masked,
-            r#"{"é":"open","until":<varies +24h>,"key":"<varies>"}"#
+            r#"{"é":"open","until":<varies +1440 min>,"key":"<varies>"}"#
         );
         assert_eq!(
             without_offsets(&masked),
@@ -207,8 +254,12 @@ mod tests {
     }
 
     #[test]
-    fn other_values_are_masked_as_a_whole_unless_they_repeat() {
-        let mask = learnt(&["17", "none"], &["42", "none"]);
-        assert_eq!([mask("99"), mask("none")], [VARIES, "none"]);
+    fn other_words_and_then_whole_values_are_masked_unless_they_repeat() {
+        assert_eq!(
+            learnt(&["paid x1"], &["paid y2"])("paid z3"),
+            "paid <varies>"
+        );
+        let mask = learnt(&["a+b", "none"], &["c", "none"]);
+        assert_eq!([mask("d/e"), mask("none")], [VARIES, "none"]);
     }
 }

@@ -99,6 +99,7 @@ fn a_reset_that_would_destroy_rows_needs_the_name(store: &TestStore) {
         "replace into accounts values ('real', 0, null, 0)",
         "with gone as (delete from accounts returning id) select * from gone",
         "call wipe()",
+        "delete from seen; /*M! delete from accounts */",
         "insert into seen values (wipe())",
         "update accounts set id = 'REAL'",
         "insert into seen values ('real'); delete from accounts where id in (select id from seen)",
@@ -129,19 +130,23 @@ fn an_insert_that_runs_other_code_needs_the_name() {
         create trigger wipes after insert on b begin delete from a; end",
     );
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    for reset in ["insert into a values ('x')", "insert into B values ('x')"] {
+    for (reset, said) in [
+        ("insert into a values ('x')", "confirm with --destroy"),
+        ("insert into B values ('x')", "confirm with --destroy"),
+        ("pragma foreign_keys = 0; delete from b", "--check failed"),
+    ] {
         let options = [
             "--database",
             &store.url,
             "--reset",
             reset,
             "--check",
-            "select 1",
+            "select missing",
         ];
         storm(
             &format!("http://{}/", listener.local_addr().unwrap()),
             &options,
         )
-        .expect(2, &["confirm with --destroy"]);
+        .expect(2, &[said]);
     }
 }

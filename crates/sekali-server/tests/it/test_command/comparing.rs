@@ -110,6 +110,54 @@ fn the_present_time_hides_neither_a_duration_nor_a_document_on_postgres() {
 }
 
 #[test]
+fn what_varies_hides_nothing_beside_it_on_postgres() {
+    for (column, value) in [
+        ("v text unique default gen_random_uuid()", ":p::text"),
+        (
+            "v text",
+            "jsonb_build_object('status', :p::text, 'code', left(md5(random()::text), 8))",
+        ),
+        // The given order ends with a random value.
+        (
+            "v uuid",
+            "case :p::text when 'open' then md5('fixed')::uuid else gen_random_uuid() end",
+        ),
+    ] {
+        let (store, config) = (
+            TestStore::on(Kind::Postgres),
+            unordered(
+                &format!("update users set v = {value} where name = :id"),
+                "text",
+            ),
+        );
+        expect_found(
+            &store,
+            &format!(", {column}"),
+            &config,
+            [r#""open""#, r#""paid""#],
+            &["changes users.v"],
+        );
+    }
+}
+
+#[test]
+fn a_duration_after_the_arrival_is_compared() {
+    let config = unordered(
+        "update users set until = datetime(:at, :p || ' days') where name = :id",
+        "text",
+    );
+    let config = config.replace("{ id =", "{ at = 'event:received_at', id =");
+    let parts = [r#"until is "<varies +2880 min>" after A, and "<varies +1440 min>" after B"#];
+    expect_found(
+        &TestStore::sqlite(),
+        ", until text",
+        &config,
+        [r#""1""#, r#""2""#],
+        &parts,
+    );
+}
+
+#[test]
 fn a_reference_without_a_foreign_key_or_a_fitting_name_is_learnt_on_postgres() {
     let schema = "create sequence numbers; create table users (id SERIAL, name text unique, code text unique default 'U-' || nextval('numbers'));
         create table posts (title text unique, author integer, id SERIAL)";
