@@ -148,7 +148,7 @@ fn each_planted_fault_is_found_in_python() {
         for _ in runs() {
             // A busy test machine lets requests run one by one, so the race gets more tries.
             let more: &[&str] = if kinds == "twins" && runs().len() == 1 {
-                &["--only", "twins", "--times", "10"]
+                &["--only", "twins", "--times", "5"]
             } else {
                 &[]
             };

@@ -17,9 +17,11 @@ const MAX_SWAPS: usize = 20;
 pub(super) const MAX_AT_ONCE: usize = 5;
 /// How often different events are raced.
 const BURSTS: usize = 4;
-/// The twins of each case: how many copies, and how many milliseconds apart. The races with five are repeated, because the gap between a
-/// check and an insert can be very short.
-const TWINS: [(usize, u64); 7] = [(2, 0), (2, 3), (2, 15), (5, 0), (5, 0), (5, 0), (5, 1)];
+/// The twins of each case: how many copies, and how many milliseconds apart.
+const TWINS: [(usize, u64); 4] = [(2, 0), (2, 3), (2, 15), (MAX_AT_ONCE, 1)];
+/// How many more cases send as many twins as possible at the same moment. The gap between a check and an insert can be very short, and a
+/// busy machine often runs the twins one after the other.
+const CLOSEST_RACES: usize = 16;
 
 /// The groups in which cases are reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,10 +121,14 @@ pub(super) fn plan(len: usize, seed: u64, only: &[String]) -> anyhow::Result<Vec
 }
 
 fn all(len: usize, seed: u64) -> Vec<StormCase> {
-    let twins = TWINS.map(|(copies, ms)| Way::Twins {
-        copies,
-        apart: Duration::from_millis(ms),
-    });
+    let closest = [(MAX_AT_ONCE, 0); CLOSEST_RACES];
+    let twins = TWINS
+        .into_iter()
+        .chain(closest)
+        .map(|(copies, ms)| Way::Twins {
+            copies,
+            apart: Duration::from_millis(ms),
+        });
     // The first is the calm order.
     let mut orders = orders::sample(len, seed, SHUFFLES).split_off(1);
     orders.drain(MAX_SWAPS.min(len - 1)..len - 1);
@@ -131,7 +137,7 @@ fn all(len: usize, seed: u64) -> Vec<StormCase> {
             Kind::Duplicates,
             orders::with_duplicates(len).map(Way::Sequence).into(),
         ),
-        (Kind::Twins, twins.into()),
+        (Kind::Twins, twins.collect()),
         (Kind::Order, orders.into_iter().map(Way::Sequence).collect()),
         (
             Kind::Burst,
