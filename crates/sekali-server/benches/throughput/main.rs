@@ -43,6 +43,7 @@ mod servers;
 mod session;
 mod slow;
 mod sustained;
+mod testing;
 
 use compare::Comparison;
 use contender::{Contender, ContenderKind, Traffic};
@@ -156,7 +157,8 @@ async fn peer(name: &str, settings: &Settings) -> Result<()> {
 async fn compare(names: &str, page: Option<&Path>, settings: &Settings) -> Result<()> {
     let parts = parts::all();
     let names: Vec<&str> = match names {
-        "all" => std::iter::once("calm")
+        "all" => ["calm", "testing"]
+            .into_iter()
             .chain(parts.iter().map(|part| part.name))
             .collect(),
         _ => names.split(',').collect(),
@@ -172,6 +174,9 @@ async fn compare(names: &str, page: Option<&Path>, settings: &Settings) -> Resul
             Some(part) => comparison.run(part).await?,
             None if name == "calm" => {
                 calm::measure(settings.rounds, 2 * settings.within, settings.patience).await?
+            }
+            None if name == "testing" => {
+                testing::measure(settings.rounds, settings.patience).await?
             }
             None => return Err(format!("there is no part {name}").into()),
         };
