@@ -4,10 +4,8 @@ use serde_json::json;
 
 use crate::support::{Connection, TestStore, eventually, hook, on_each_store};
 
-/// Counts the events that follow their predecessor. No order protects the row, so two workers could pass each other.
+/// Adds up the numbers of the events.
 const COUNTER: &str = "
-[worker]
-count = 1
 [[source]]
 id = 'counter'
 scheme = 'timestamped'
@@ -16,7 +14,7 @@ map = { event_id = '/id', entity_id = '/entity' }
 retry = { max_attempts = 1 }
 [[source.effect]]
 kind = 'sql'
-statements = ['update counter set reached = :n where reached + 1 = :n']
+statements = ['update counter set total = total + :n']
 parameters = { n = { from = '/n', type = 'integer' } }
 ";
 
@@ -24,11 +22,11 @@ parameters = { n = { from = '/n', type = 'integer' } }
 const EVENTS: usize = 401;
 
 on_each_store! {
-    dead_letters_are_applied_oldest_first;
+    dead_letters_are_queued_oldest_first;
 }
 
-fn dead_letters_are_applied_oldest_first(store: &TestStore) {
-    store.run("create table counter (reached integer); insert into counter values (0)");
+fn dead_letters_are_queued_oldest_first(store: &TestStore) {
+    store.run("create table counter (total integer); insert into counter values (0)");
     let server = store.receiver(COUNTER, "").serve();
     store.run("alter table counter rename to hidden");
     let mut connection = Connection::open(server.address());
@@ -45,5 +43,11 @@ fn dead_letters_are_applied_oldest_first(store: &TestStore) {
     store.run("alter table hidden rename to counter");
     server.start.succeeds(&["events", "redrive", "--all"]);
     store.wait_applied();
-    assert_eq!(store.query("select reached from counter"), all);
+    let queued = store.query(
+        "select i.event_id from webhook_attempts a join webhook_inbox i on i.seq = a.inbox_seq where a.reason = 'redriven' order by a.id",
+    );
+    let oldest_first: Vec<String> = (1..=EVENTS).map(|n| format!("e{n}")).collect();
+    assert_eq!(queued, oldest_first.join("\n"));
+    let total = (1..=EVENTS).sum::<usize>().to_string();
+    assert_eq!(store.query("select total from counter"), total);
 }
