@@ -4,7 +4,7 @@
 //! anything is applied, so an event that crashes the process still uses up an attempt. The claimed events are read
 //! afterwards, in a separate transaction that can be retried ([`super::leases`]).
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 
 use super::chunks::{FreeChunk, Lease};
-use super::leases::{LeaseDeadline, Leases};
+use super::leases::{LeaseDeadline, Leases, QueuePlace};
 use super::queue::{EVENTS, MESSAGES, Queue};
 use super::scheduled::ScheduledRow;
 
@@ -151,11 +151,14 @@ impl Claim {
             .iter()
             .map(|offer| offer.scheduled.len() + offer.chunks.len());
         let chosen = selection.scheduled.len() + selection.whole.len();
-        let scheduled = offers.iter().flat_map(|offer| &offer.scheduled);
+        let places = offers.iter().zip(&self.shares).flat_map(|(offer, share)| {
+            offer.scheduled.iter().map(|row| {
+                let (source, due_at) = (share.source.clone(), row.due_at);
+                (row.seq, QueuePlace { source, due_at })
+            })
+        });
         Ok(Leases {
-            due_at: scheduled
-                .map(|scheduled| (scheduled.seq, scheduled.due_at))
-                .collect(),
+            places: places.collect(),
             claimed_at: now,
             token: self.token.clone(),
             chunks: taken,
@@ -260,7 +263,7 @@ impl<'o> OfferCursor<'o> {
     }
 }
 
-/// Releases the leases on events or messages that were not processed.
+/// Releases the leases on events or messages that were not processed. They keep their place in the queue.
 pub(crate) struct ReleaseLeases {
     pub(crate) queue: &'static Queue,
     pub(crate) taken: Leases,
@@ -278,12 +281,50 @@ impl Transaction for ReleaseLeases {
         let now = conn.now_ms().await.step(Self::STEP)?;
         let (left, taken) = (self.taken.left(), &self.taken);
         let [kept, done] = self.queue.chunks.keep(&left, None);
-        let scheduled = self.queue.scheduled;
-        let scheduled = scheduled.release(&taken.scheduled, &taken.token, now);
+        let due = self.due_times(conn, now).await?;
+        let scheduled = self.queue.scheduled.release(&due, &taken.token);
         conn.change_all(&[kept, done, scheduled])
             .await
             .step(Self::STEP)
             .map(drop)
+    }
+}
+
+impl ReleaseLeases {
+    /// Returns each scheduled row with a due time that puts it ahead of the rows that it was ahead of.
+    ///
+    /// Its former time may be below some node's low-water mark by now. No mark passes a row that is still due, so this
+    /// takes the time of the next such row, and locks that row until the commit. Of rows with one time, the oldest is first.
+    async fn due_times(&self, conn: &mut Conn<'_>, now: i64) -> Result<Vec<(i64, i64)>> {
+        let Leases {
+            scheduled, places, ..
+        } = &self.taken;
+        let mut earliest = BTreeMap::<&Arc<str>, i64>::new();
+        for place in scheduled.iter().filter_map(|seq| places.get(seq)) {
+            let due_at = earliest.entry(&place.source).or_insert(place.due_at);
+            *due_at = place.due_at.min(*due_at);
+        }
+        let shares: Vec<FairShare> = earliest
+            .into_iter()
+            .map(|(source, due_at)| FairShare {
+                source: source.clone(),
+                max_len: 1,
+                from: QueueHead { chunk: 0, due_at },
+            })
+            .collect();
+        let found = self.queue.scheduled.lock_due(conn, &shares, now).await?;
+        let next: HashMap<&Arc<str>, i64> = found
+            .iter()
+            .map(|(index, row)| (&shares[*index].source, row.due_at))
+            .collect();
+        let due_at = |seq: &i64| {
+            let place = places.get(seq)?;
+            Some(place.due_at.max(*next.get(&place.source)?))
+        };
+        Ok(scheduled
+            .iter()
+            .map(|seq| (*seq, due_at(seq).unwrap_or(now)))
+            .collect())
     }
 }
 

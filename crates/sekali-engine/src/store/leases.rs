@@ -28,8 +28,8 @@ pub(crate) struct Leases {
     pub(crate) chunks: Vec<(i64, Vec<i64>)>,
     /// Scheduled events, which are leased individually.
     pub(crate) scheduled: Vec<i64>,
-    /// The due time of each scheduled event.
-    pub(crate) due_at: HashMap<i64, i64>,
+    /// Where each scheduled event stood before it was claimed.
+    pub(crate) places: HashMap<i64, QueuePlace>,
     pub(crate) claimed_at: i64,
     pub(crate) deadline: LeaseDeadline,
     /// Whether this is an event whose previous lease expired. Such an event is always claimed alone.
@@ -42,6 +42,13 @@ pub(crate) struct Leases {
     pub(crate) answers: HashMap<i64, WaitingDelivery>,
     /// The results for those deliveries, by event `seq`.
     pub(crate) answered: Arc<Mutex<HashMap<i64, Answered>>>,
+}
+
+/// The position of a scheduled event in its source's queue.
+#[derive(Clone, Debug)]
+pub(crate) struct QueuePlace {
+    pub(super) source: Arc<str>,
+    pub(super) due_at: i64,
 }
 
 /// The local time until which a lease is certain to be valid. Clones share the value.
@@ -323,7 +330,10 @@ fn claimed(
     let headers = row.get::<Option<String>>("headers").ok().flatten();
     let marked = headers.as_deref().unwrap_or_default();
     let (seq, received_at): (i64, i64) = (row.get("seq")?, row.get("received_at")?);
-    let due_at = taken.due_at.get(&seq).copied().unwrap_or(received_at);
+    let due_at = taken
+        .places
+        .get(&seq)
+        .map_or(received_at, |place| place.due_at);
     let response: Option<Vec<u8>> = row.get("response")?;
     Ok(ClaimedEvent {
         seq,

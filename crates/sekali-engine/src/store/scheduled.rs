@@ -106,15 +106,13 @@ impl ScheduledTable {
         BulkWrite::update(&self.schedule, leased(seqs, lease))
     }
 
-    /// Releases events that were not processed. Their attempt does not count.
-    pub(super) fn release<'l>(
-        &'static self,
-        seqs: &[i64],
-        token: &'l str,
-        now_ms: i64,
-    ) -> BulkWrite<'l> {
-        let until = now_ms;
-        BulkWrite::update(&self.release, leased(seqs, &Lease { until, token }))
+    /// Releases events that were not processed, each with its due time. Their attempt does not count.
+    pub(super) fn release<'l>(&'static self, due: &[(i64, i64)], token: &'l str) -> BulkWrite<'l> {
+        let mut rows = Rows::with_capacity(3, due.len());
+        for &(seq, due_at) in due {
+            rows.push([seq.into(), due_at.into(), Value::Text(token)]);
+        }
+        BulkWrite::update(&self.release, rows)
     }
 
     /// Extends the leases on these events.

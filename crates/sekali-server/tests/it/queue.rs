@@ -15,6 +15,7 @@ on_each_server! {
     a_source_with_a_backlog_holds_up_no_other;
     a_chunk_that_commits_late_is_never_skipped;
     an_event_that_is_woken_late_is_not_skipped;
+    released_events_keep_their_place;
     a_dead_node_does_not_delay_unclaimed_events;
     a_row_that_is_not_visible_yet_is_read_again;
 }
@@ -35,9 +36,9 @@ fn send(pair: &Pair, prefix: &str, events: usize) {
     }
 }
 
-/// Restarts the first node with `workers` workers.
-fn set_to_work(pair: &mut Pair, workers: usize) {
-    let config = counted::config(&pair.database.url(Pair::USERS[0]));
+/// Restarts the first node with `workers` workers, and with more effects after the usual ones.
+fn set_to_work(pair: &mut Pair, workers: usize, effects: &str) {
+    let config = counted::config(&pair.database.url(Pair::USERS[0])) + effects;
     let config = config.replace("[worker]", &format!("[worker]\ncount = {workers}"));
     std::fs::write(pair.nodes[0].folder().join("sekali.toml"), config).unwrap();
     pair.nodes[0].restart();
@@ -187,6 +188,33 @@ fn an_event_that_is_woken_late_is_not_skipped(kind: Kind) {
     assert_eq!(pair.runs("held-3"), 1);
 }
 
+/// Effects turn slow in the middle of a claim of retries, so the worker releases the rest of it.
+fn released_events_keep_their_place(kind: Kind) {
+    // Statements run event by event, so the worker can stop between two.
+    const STATEMENT: &str = "
+[[source.effect]]
+kind = 'sql'
+statements = ['update runs set runs = runs where event_id = :id']
+parameters = { id = 'event:id' }
+";
+    let idle = |config: &str| config.replace("[worker]", "[worker]\ncount = 0");
+    let mut pair = Pair::configured(kind, |_| {}, idle);
+    for (prefix, events) in [("early", 100), ("slow300", 8), ("late", 300)] {
+        send(&pair, prefix, events);
+    }
+    pair.database.sql(
+        "delete from webhook_parcels; \
+         update webhook_inbox set processing_status = 'failed', attempts = 1, next_attempt_at = seq",
+    );
+    set_to_work(&mut pair, 1, STATEMENT);
+    pair.wait_applied();
+    let ids = |sql: &str| pair.database.lines(sql);
+    assert_eq!(
+        ids("select entity_id from order_writes order by id"),
+        ids("select entity_id from webhook_inbox order by seq"),
+    );
+}
+
 fn a_dead_node_does_not_delay_unclaimed_events(kind: Kind) {
     let events = 400 * times();
     let middle = events / 2;
@@ -203,7 +231,7 @@ fn a_dead_node_does_not_delay_unclaimed_events(kind: Kind) {
             "202 accepted"
         );
     }
-    set_to_work(&mut pair, 1);
+    set_to_work(&mut pair, 1, "");
     // The node stalls for two seconds, holding the slow event and those claimed with it.
     let nearly = i64::try_from(middle).unwrap() - 100;
     let (mut last, mut changed) = (0, Instant::now());
@@ -241,7 +269,7 @@ fn a_row_that_is_not_visible_yet_is_read_again(kind: Kind) {
         database.sql(&format!(
             "create table hidden as select * from {table}; delete from {table}"
         ));
-        set_to_work(&mut pair, 2);
+        set_to_work(&mut pair, 2, "");
         pair.until("the events are claimed", || {
             let claimed = "select count(*) from webhook_parcels where lease_token is not null";
             pair.database.count(claimed) > 0
