@@ -24,6 +24,7 @@ mod calm;
 mod cases;
 mod endpoint;
 mod html;
+mod load;
 mod probe;
 mod renew;
 mod repeat;
@@ -208,7 +209,7 @@ impl Storm {
         };
         report.cases.push(verdict::calm(&baseline));
         report.notes.extend(baseline.note());
-        let mut faulty = Vec::new();
+        let (mut faulty, mut load) = (Vec::new(), load::Load::default());
         for of_kind in cases.chunk_by(|one, other| one.kind == other.kind) {
             let kind = of_kind[0].kind;
             let mut result = Case::new(kind.name(), CaseResult::Ok, kind.passed(of_kind.len()));
@@ -239,11 +240,18 @@ impl Storm {
                     failed.push(played);
                     break;
                 }
+                if kind.is_race() {
+                    load.sample();
+                }
                 let note = verdict::note(case, &played).filter(|note| !report.notes.contains(note));
                 report.notes.extend(note);
             }
             report.cases.push(result);
         }
+        report.notes.extend(
+            load.note()
+                .filter(|_| !faulty.iter().any(|kind| kind.is_race())),
+        );
         Ok(())
     }
 

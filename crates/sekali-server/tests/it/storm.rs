@@ -119,7 +119,6 @@ fn faults(ended: &Ended) -> String {
 #[test]
 fn each_planted_fault_is_found_in_python() {
     let planted = [
-        ("check-then-insert", "twins", "times for 1 payment: "),
         (
             "no-deduplication",
             "duplicates",
@@ -146,16 +145,24 @@ fn each_planted_fault_is_found_in_python() {
         let (fault, kinds, verdict) = planted[index];
         let handler = Handler::start(fault);
         for _ in runs() {
-            // A busy test machine lets requests run one by one, so the race gets more tries.
-            let more: &[&str] = if kinds == "twins" && runs().len() == 1 {
-                &["--only", "twins", "--times", "5"]
-            } else {
-                &[]
-            };
-            let ended = handler.storm(&[more, &["--within", "2s"]].concat());
+            let ended = handler.storm(&["--within", "2s"]);
             assert_eq!(faults(ended.expect(1, &[verdict])), kinds, "{}", ended.text);
         }
     });
+}
+
+/// A busy machine can hide this race. The storm then has to say so, and its advice has to work.
+#[test]
+fn a_check_before_an_insert_is_found_in_python() {
+    let handler = Handler::start("check-then-insert");
+    for _ in runs() {
+        let mut ended = handler.storm(&["--within", "2s"]);
+        if faults(&ended).is_empty() {
+            ended.expect(0, &["the machine was busy"]);
+            ended = handler.storm(&["--within", "2s", "--only", "twins", "--times", "10"]);
+        }
+        assert_eq!(faults(ended.expect(1, &["times for 1 payment: "])), "twins");
+    }
 }
 
 #[test]

@@ -68,6 +68,11 @@ impl Kind {
         }
     }
 
+    /// Returns whether it finds a fault only if the endpoint handles two requests at the same moment.
+    pub(super) fn is_race(self) -> bool {
+        matches!(self, Self::Twins | Self::Burst)
+    }
+
     /// Returns the kind whose fault would also fail this one, and hide its own.
     pub(super) fn builds_on(self) -> Option<Self> {
         match self {
