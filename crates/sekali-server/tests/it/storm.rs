@@ -151,14 +151,14 @@ fn each_planted_fault_is_found_in_python() {
     });
 }
 
-/// A busy machine can hide this race. The storm then has to say so, and its advice has to work.
+/// A busy machine can hide this race. The storm then has to say so, and gets more tries.
 #[test]
 fn a_check_before_an_insert_is_found_in_python() {
     let handler = Handler::start("check-then-insert");
     for _ in runs() {
         let mut ended = handler.storm(&["--within", "2s"]);
         if faults(&ended).is_empty() {
-            ended.expect(0, &["the machine was busy"]);
+            ended.expect(0, &["the machine had no free core"]);
             ended = handler.storm(&["--within", "2s", "--only", "twins", "--times", "10"]);
         }
         assert_eq!(faults(ended.expect(1, &["times for 1 payment: "])), "twins");

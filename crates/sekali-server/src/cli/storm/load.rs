@@ -1,6 +1,6 @@
-//! Notices a machine that is too busy for races. With no core free, an endpoint's threads run one after the other.
+//! Notices if the machine has no free core. An endpoint's threads then run one after the other, which hides races.
 
-/// Counts the races that passed, and those during which the machine was busy.
+/// Counts the races that passed, and those that had no free core.
 #[derive(Default)]
 pub(super) struct Load {
     races: usize,
@@ -8,24 +8,27 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Records a race that has just passed. Only Linux reports its load in this way.
+    /// Records a race that has just passed. The load is known only on Linux.
     pub(super) fn sample(&mut self) {
-        self.record(&std::fs::read_to_string("/proc/stat").unwrap_or_default());
+        let has_one_core = std::thread::available_parallelism().is_ok_and(|cores| cores.get() == 1);
+        let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+        self.record(&stat, has_one_core);
     }
 
-    fn record(&mut self, stat: &str) {
+    fn record(&mut self, stat: &str, has_one_core: bool) {
         let is_core = |line: &&str| line.starts_with("cpu") && !line.starts_with("cpu ");
         let cores = stat.lines().filter(is_core).count();
         let running = stat
             .lines()
             .find_map(|line| line.strip_prefix("procs_running ")?.parse::<usize>().ok());
         self.races += 1;
-        // The storm itself is one of them.
-        self.busy += usize::from(running.is_some_and(|running| running > cores + 1));
+        // The storm itself counts as running.
+        self.busy +=
+            usize::from(has_one_core || running.is_some_and(|running| running > cores + 1));
     }
 
     pub(super) fn note(&self) -> Option<String> {
-        const NOTE: &str = "the machine was busy, which can hide a race; run the storm on a quiet one, or with --only twins --times 10";
+        const NOTE: &str = "the machine had no free core, so a race may have been missed; repeat the storm on a quiet machine with two cores or more";
         (self.busy * 2 > self.races).then(|| NOTE.to_owned())
     }
 }
@@ -37,9 +40,8 @@ mod tests {
     fn is_noted(running: &[usize]) -> bool {
         let mut load = Load::default();
         for running in running {
-            load.record(&format!(
-                "cpu  2 0\ncpu0 1 0\ncpu1 1 0\nprocs_running {running}\n"
-            ));
+            let stat = format!("cpu  2 0\ncpu0 1 0\ncpu1 1 0\nprocs_running {running}\n");
+            load.record(&stat, false);
         }
         load.note().is_some()
     }
@@ -50,5 +52,12 @@ mod tests {
         assert!(!is_noted(&[3, 3, 3]), "each has a core");
         assert!(!is_noted(&[9, 1, 1]), "a moment does not count");
         assert!(!is_noted(&[]));
+    }
+
+    #[test]
+    fn a_single_core_is_never_free() {
+        let mut load = Load::default();
+        load.record("", true);
+        assert!(load.note().is_some());
     }
 }
