@@ -291,10 +291,10 @@ impl Transaction for ReleaseLeases {
 }
 
 impl ReleaseLeases {
-    /// Returns each scheduled row with a due time that puts it ahead of the rows that it was ahead of.
+    /// Returns each scheduled row with its new due time.
     ///
-    /// Its former time may be below some node's low-water mark by now. No mark passes a row that is still due, so this
-    /// takes the time of the next such row, and locks that row until the commit. Of rows with one time, the oldest is first.
+    /// A row cannot simply get its old time back, because a node's low-water mark may have passed it. No mark passes a row
+    /// that is still due. So the row gets the time of the next due row, which stays locked until the commit.
     async fn due_times(&self, conn: &mut Conn<'_>, now: i64) -> Result<Vec<(i64, i64)>> {
         let Leases {
             scheduled, places, ..
