@@ -36,6 +36,7 @@ mod messages;
 mod order;
 mod outcome;
 mod past_rows;
+mod placement;
 mod prepare;
 mod ready;
 mod replay;

@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 
 use crate::queue::claims::{ERROR_BACKOFF, Job, QueueConsumer, SourceQueue, held};
 use crate::queue::wake::Wake;
+use crate::sources::app::AppAnswer;
 use crate::sources::outbox::{Answer, Destination};
 use crate::sources::source::Sources;
 use crate::store::{
@@ -91,6 +92,8 @@ struct SendResult {
     message: LeasedMessage,
     /// `None` if the message was not sent.
     answer: Option<Answer>,
+    /// What an application's handlers did, if they accepted it.
+    handled: Option<AppAnswer>,
     took: Duration,
 }
 

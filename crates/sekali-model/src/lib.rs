@@ -18,6 +18,7 @@ pub mod machine;
 pub mod observer;
 pub mod order;
 pub mod pattern;
+pub mod placed;
 pub mod private;
 pub mod reason;
 pub mod retry;

@@ -22,6 +22,7 @@ pub mod origins;
 pub mod owner;
 pub mod row;
 pub mod shared;
+pub mod sort_key;
 pub mod tick;
 
 /// An event's position in its entity's order.

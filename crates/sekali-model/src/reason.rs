@@ -108,6 +108,12 @@ impl Status {
     pub fn is_pending(self) -> bool {
         matches!(self, Self::Received | Self::Processing | Self::Failed)
     }
+
+    /// Returns whether a worker has finished the event, even if it changed nothing.
+    #[doc(hidden)]
+    pub fn is_applied(self) -> bool {
+        !self.is_pending() && self != Self::DeadLetter
+    }
 }
 
 codes! {

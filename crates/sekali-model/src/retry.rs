@@ -51,6 +51,21 @@ impl Retry {
     }
 }
 
+/// How long an event waits for a row that it needs, unless its source says otherwise.
+pub const WAIT_FOR_ROW: Duration = Duration::from_hours(24);
+
+/// Returns the pause before a missing row is looked for again, or `None` once `limit` is reached. The pauses roughly
+/// double: 1 s, 2 s, 4 s.
+pub fn pause_of_wait(waited: Duration, limit: Duration) -> Option<Duration> {
+    const FIRST_PAUSE: Duration = Duration::from_secs(1);
+    const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+    (waited < limit).then(|| {
+        (waited + FIRST_PAUSE)
+            .min(LONGEST_PAUSE)
+            .min(limit - waited)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -140,6 +140,8 @@ pub enum WarningCode {
     MissingGrant,
     /// The provider cut a list short, so rows that left it were not deleted.
     ListCutShort,
+    /// A source sends events to handlers under a revision whose entities will change.
+    HandlersOnOldRevision,
 }
 
 impl WarningCode {
@@ -188,7 +190,8 @@ impl WarningCode {
             | Self::UnknownParent
             | Self::UnreadablePath
             | Self::MissingGrant
-            | Self::ListCutShort => edition >= Edition::Second,
+            | Self::ListCutShort
+            | Self::HandlersOnOldRevision => edition >= Edition::Second,
         }
     }
 }

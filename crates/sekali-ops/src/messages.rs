@@ -34,7 +34,7 @@ pub struct MessageRow {
     pub reason: Option<String>,
     /// The HTTP status of the destination's last answer.
     pub http_status: Option<i64>,
-    /// The last error.
+    /// The last error, or which of an application's handlers ran.
     pub message: Option<String>,
     /// The number of attempts made.
     pub attempts: i64,
@@ -217,7 +217,8 @@ pub struct ChangeMessages {
 
 const CHANGE: &str = "update webhook_outbox set processing_status = ?, status_reason = ?, next_attempt_at = ?, \
     processed_at = ?, stale = case when ? = 1 then 1 else stale end, attempts = 0, lease_until = null, lease_token = null \
-    where seq = ? and processing_status in ('dead_letter', 'failed') and coalesce(status_reason, '') <> ?";
+    where seq = ? and (processing_status in ('dead_letter', 'failed') or processing_status = 'received' and status_reason = 'waiting_for_row') \
+    and coalesce(status_reason, '') <> ?";
 
 impl Transaction for ChangeMessages {
     /// How many were changed.

@@ -340,6 +340,7 @@ impl Config {
         });
         sources
             .chain(self.alerts_source().transpose())
+            .map(|source| source?.with_apps(|id| self.is_app(id)))
             .collect::<Result<_, _>>()
             .and_then(Sources::new)
             .map_err(|error| self.placed(error).into())
@@ -349,7 +350,10 @@ impl Config {
     pub(crate) fn sources_without_secrets(&self) -> anyhow::Result<Sources> {
         self.source
             .iter()
-            .map(|source| Source::without_secrets(variables::with_placeholders(source)))
+            .map(|source| {
+                Source::without_secrets(variables::with_placeholders(source))?
+                    .with_apps(|id| self.is_app(id))
+            })
             .collect::<Result<_, _>>()
             .and_then(Sources::new)
             .map_err(|error| self.placed(error).into())

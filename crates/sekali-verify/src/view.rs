@@ -119,6 +119,12 @@ impl Opening<'_> {
         Json::parse(&self.document)
     }
 
+    /// Lists the fields of the body, if it is a form.
+    #[doc(hidden)]
+    pub fn form_fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.form.iter().map(|(name, value)| (&**name, &**value))
+    }
+
     /// Returns whether the body is a form or XML, and therefore need not be JSON.
     pub fn is_no_json_by_right(&self) -> bool {
         !self.form.is_empty() || self.xml.is_some()

@@ -1,6 +1,6 @@
 //! Forwards an event to an application over HTTP. The application's response becomes the answer to the delivery.
 
 pub use sekali_engine::sources::forward::{
-    Call, Calling, Forward, ForwardConfig, ForwardSettings, Forwarder, HeaderEncoding,
-    IdempotencyKey,
+    Call, Calling, Forward, ForwardConfig, ForwardFormat, ForwardSettings, Forwarder,
+    HeaderEncoding, IdempotencyKey,
 };

@@ -15,9 +15,10 @@ use super::decide::{
 };
 use super::gate::{Comparison, Gate, gate};
 use super::inherit::inherit;
-use super::messages::PendingMessage;
+use super::messages::{Messages, PendingMessage};
 use super::order::{EventOrder, Ledger, Target};
 use super::outcome::{EventOutcome, RolledBack};
+use super::placement::{Compared, Known};
 use super::prepare::Prepared;
 use super::ready::{NotReady, Readying};
 use super::steps::Step;
@@ -100,7 +101,7 @@ pub(super) struct Batch<'e> {
     pub(super) woken: u64,
     pub(super) attempts: Vec<Attempt>,
     /// The messages for the outbox.
-    pub(super) messages: Vec<PendingMessage<'e>>,
+    pub(super) messages: Messages<'e>,
 }
 
 /// An attempt whose writes may still be buffered, so its outcome is not final.
@@ -161,7 +162,7 @@ impl<'e> Batch<'e> {
             settled: 0,
             woken: 0,
             attempts: Vec::with_capacity(events.len()),
-            messages: Vec::new(),
+            messages: Messages::default(),
         })
     }
 
@@ -316,6 +317,7 @@ impl<'e> Batch<'e> {
                 return Ok(waiting(prepared, Reason::WaitingForVersion, until).into());
             }
         };
+        let compared = Compared::if_for_app(prepared, entity.map(|(_, state)| state), comparison);
         let refused = |not_ready| match not_ready {
             NotReady::Refused(failure) => Ok(EventDecision {
                 comparison: Some(comparison),
@@ -372,6 +374,9 @@ impl<'e> Batch<'e> {
             let note = self.write_successors(conn, index, key).await?;
             settlement.message = settlement.message.or(note);
         }
+        if let Some(compared) = compared {
+            self.place_messages(conn, prepared, &compared).await?;
+        }
         Ok(EventDecision {
             settlement,
             comparison: Some(comparison),
@@ -380,6 +385,23 @@ impl<'e> Batch<'e> {
                 .any(|decision| decision.new_state().is_some()),
             decisions,
         })
+    }
+
+    /// Completes an event's messages to applications.
+    async fn place_messages(
+        &mut self,
+        conn: &mut Conn<'_>,
+        prepared: &Prepared,
+        compared: &Compared,
+    ) -> Result<()> {
+        let settlements = self.done.iter().map(|done| &done.settlement);
+        let finished: Vec<i64> = settlements
+            .filter(|done| done.status.is_applied())
+            .map(|done| done.seq)
+            .collect();
+        self.messages
+            .place(conn, prepared, compared, &Known::Finished(&finished), None)
+            .await
     }
 
     /// Runs or buffers the effects of one event, in their configured order.
@@ -433,7 +455,7 @@ impl<'e> Batch<'e> {
             }
             Step::Message(planned) => self.messages.push(PendingMessage {
                 prepared,
-                effect: owner.effect.name(),
+                effect: owner.effect,
                 planned,
                 is_stale,
             }),

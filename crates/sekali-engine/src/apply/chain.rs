@@ -12,6 +12,11 @@ use sekali_verify::{Json, Sequence};
 use crate::sources::source::Source;
 use crate::store::{EventSummary, find_event, recent_until};
 
+/// Returns the parts of a position that tied events share.
+pub(super) fn moment(position: &Position) -> (Option<i64>, Option<i64>, i64) {
+    (position.version, position.occurred_at, position.rank)
+}
+
 /// Returns an entity's events with the version, time and rank of `at`, oldest first. The list is empty if their
 /// payloads do not show an order.
 pub(super) async fn chain(
@@ -20,22 +25,34 @@ pub(super) async fn chain(
     key: &EntityKey,
     at: &Position,
 ) -> Result<Vec<EventSummary>> {
-    let Some(Sequence::Follows(change)) = &source.mapping.sequence else {
+    if !source.mapping.links_events() {
         return Ok(Vec::new());
-    };
-    let moment = |position: &Position| (position.version, position.occurred_at, position.rank);
-    let (mut tied, others): (Vec<_>, Vec<_>) = recent_until(conn, key, at)
-        .await?
+    }
+    let recent = recent_until(conn, key, at).await?;
+    let (tied, is_linked) = order_tied(conn, source, key, at, recent).await?;
+    Ok(if is_linked { tied } else { Vec::new() })
+}
+
+/// Orders those of `recent` that are tied with `at`, oldest first. Also returns whether their payloads showed that
+/// order. If they did not, the source's tie-breaker decides.
+pub(super) async fn order_tied(
+    conn: &mut Conn<'_>,
+    source: &Source,
+    key: &EntityKey,
+    at: &Position,
+    recent: Vec<EventSummary>,
+) -> Result<(Vec<EventSummary>, bool)> {
+    let (mut tied, others): (Vec<_>, Vec<_>) = recent
         .into_iter()
         .partition(|event| moment(&event.position) == moment(at));
     tied.truncate(MAX_CHAIN);
-    if tied.len() < 2 {
-        return Ok(Vec::new());
-    }
     match source.tie {
         Tie::Arrival => tied.sort_by_key(|event| event.seq),
         Tie::Id => tied.sort_by(|one, other| one.position.event_id.cmp(&other.position.event_id)),
     }
+    let (Some(Sequence::Follows(change)), 2..) = (&source.mapping.sequence, tied.len()) else {
+        return Ok((tied, false));
+    };
     let base = others
         .iter()
         .filter(|event| moment(&event.position) < moment(at))
@@ -68,10 +85,13 @@ pub(super) async fn chain(
             }
         })
         .collect();
-    let order = link(&changes[..tied.len()], changes.get(tied.len()).copied());
-    Ok(order
-        .into_iter()
-        .flatten()
-        .map(|index| tied[index].clone())
-        .collect())
+    Ok(
+        match link(&changes[..tied.len()], changes.get(tied.len()).copied()) {
+            Some(order) => (
+                order.into_iter().map(|index| tied[index].clone()).collect(),
+                true,
+            ),
+            None => (tied, false),
+        },
+    )
 }

@@ -197,8 +197,6 @@ pub(super) fn decide<'p>(prepared: &'p Prepared, comparison: &Comparison) -> Vec
         };
         let is_skipped = stale && effect.order() == EffectOrder::LatestWins;
         let is_discarded = is_skipped && comparison.precedes_reset;
-        // An event that is applied again is still the newest.
-        let stale = stale && reason != Some(Reason::AlreadyApplied);
         Decision {
             effect: effect.name(),
             decision: if is_skipped {
@@ -207,7 +205,7 @@ pub(super) fn decide<'p>(prepared: &'p Prepared, comparison: &Comparison) -> Vec
                 EffectDecision::Applied
             },
             reason,
-            stale,
+            stale: comparison.is_late(),
             tie: comparison.tie,
             step: None,
             columns: None,
@@ -231,6 +229,7 @@ pub(super) fn settlement(
     let notes = decisions
         .iter()
         .filter_map(|decision| Some(format!("{}: {}", decision.effect, decision.note.as_ref()?)));
+    let notes = prepared.handlers_summary.clone().into_iter().chain(notes);
     let message = Some(notes.collect::<Vec<_>>().join("; ")).filter(|notes| !notes.is_empty());
     let settle = |status, reason| Settlement {
         status,

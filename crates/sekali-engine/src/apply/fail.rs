@@ -8,7 +8,7 @@ use sekali_model::error::{Failure, storable};
 use sekali_model::event::{Answered, ClaimedEvent};
 use sekali_model::observer::Settled;
 use sekali_model::reason::{Reason, Status};
-use sekali_model::retry::Retry;
+use sekali_model::retry::{Retry, pause_of_wait};
 
 use super::decide::delivery_answer;
 use super::worker::{Worker, settled};
@@ -141,19 +141,13 @@ impl Worker {
     }
 }
 
-/// Reschedules an event that needs a missing row, until `limit`. The pauses roughly double: 1 s, 2 s, 4 s.
+/// Reschedules an event that needs a missing row, until `limit`.
 fn wait_for_row(waited: Duration, limit: Duration) -> NextState {
-    const FIRST_PAUSE: Duration = Duration::from_secs(1);
-    const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-    if waited < limit {
+    if let Some(pause) = pause_of_wait(waited, limit) {
         NextState {
             status: Status::Received,
             reason: Reason::WaitingForRow,
-            next_attempt_in: Some(
-                (waited + FIRST_PAUSE)
-                    .min(LONGEST_PAUSE)
-                    .min(limit - waited),
-            ),
+            next_attempt_in: Some(pause),
             refunds_attempt: true,
         }
     } else {

@@ -5,15 +5,23 @@ use std::future::ready;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use sekali_db::Transaction as _;
+use http::HeaderMap;
+use sekali_db::{Conn, Transaction};
 use sekali_model::error::Failure;
-use sekali_model::event::ClaimedEvent;
+use sekali_model::event::{ClaimedEvent, StoredAnswer};
 
+use super::placement::Compared;
 use super::prepare::Prepared;
 use super::worker::Worker;
-use crate::sources::forward::judge;
+use crate::sources::forward::{Forward, Forwarder, forward_failed, judge};
 use crate::store::{Leases, StoreAnswers};
+
+mod handlers;
+
+/// The answer for the sender, and a summary of the handlers that ran.
+type Forwarded = (StoredAnswer, Option<String>);
 
 /// The maximum number of concurrent forwards per claim.
 pub(super) const MAX_CONCURRENT_FORWARDS: u32 = 8;
@@ -97,21 +105,20 @@ impl Worker {
             }
             None => {}
         }
-        let (Some(forward), Some((headers, body))) = (&source.forward, &prepared.payload) else {
+        let (Some(forward), Some(payload)) = (&source.forward, prepared.payload.clone()) else {
             return Ok(prepared);
         };
-        let (now_ms, began) = (self.clock.now_ms(), Instant::now());
-        let answer = match (
-            forward.call(&prepared.event, (headers, body.clone()), now_ms),
-            &self.forwarder,
-        ) {
-            (Ok(call), Some(forwarder)) => forwarder.call(call).await,
-            (Ok(_), None) => Err("forwarding is not enabled in this process".to_owned()),
-            (Err(problem), _) => Err(problem),
+        let (event, began) = (Arc::new(prepared.clone()), Instant::now());
+        let result = match (&self.forwarder, forward.app()) {
+            (Some(forwarder), Some(app)) => self.call_handlers(event, app, &**forwarder).await,
+            (Some(forwarder), None) => self.call_plain(event, forward, payload, &**forwarder).await,
+            (None, _) => Err(forward_failed(
+                "forwarding is not enabled in this process".to_owned(),
+            )),
         };
-        match judge(answer, &forward.final_answers, self.clock.now_ms()) {
-            Ok(answer) => {
-                prepared.answer = Some(answer);
+        match result {
+            Ok((answer, summary)) => {
+                (prepared.answer, prepared.handlers_summary) = (Some(answer), summary);
                 prepared.took = began.elapsed();
                 Ok(prepared)
             }
@@ -125,5 +132,44 @@ impl Worker {
                 Err((prepared.event, failure))
             }
         }
+    }
+
+    async fn call_plain(
+        &self,
+        prepared: Arc<Prepared>,
+        forward: &Forward,
+        (headers, body): (HeaderMap, Bytes),
+        forwarder: &dyn Forwarder,
+    ) -> Result<Forwarded, Failure> {
+        let event = &prepared.event;
+        // The mark is a hint, so a failed read does not hold up the event.
+        let is_stale = event.position.is_placed()
+            && !event.entity_id.is_empty()
+            && self
+                .claims
+                .store
+                .read(IsLate(prepared.clone()))
+                .await
+                .unwrap_or(false);
+        let answer = match forward.call(event, (&headers, body), is_stale, self.clock.now_ms()) {
+            Ok(call) => forwarder.call(call).await,
+            Err(problem) => Err(problem),
+        };
+        Ok((
+            judge(answer, &forward.final_answers, self.clock.now_ms())?,
+            None,
+        ))
+    }
+}
+
+/// Reads whether a newer event of the entity was already applied.
+struct IsLate(Arc<Prepared>);
+
+impl Transaction for IsLate {
+    type Output = bool;
+    const STEP: &'static str = "compare an event before it is forwarded";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> sekali_db::error::Result<bool> {
+        Ok(Compared::read(conn, &self.0).await?.comparison.is_late())
     }
 }

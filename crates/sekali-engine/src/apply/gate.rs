@@ -35,7 +35,7 @@ pub(super) struct Comparison {
     pub(super) tie: Option<TieRule>,
 }
 
-/// Compares an event with its entity. The caller looks up `last_reset` and `has_version_conflict`.
+/// Decides whether an event may be applied. The caller looks up `last_reset` and `has_version_conflict`.
 pub(super) async fn gate(
     conn: &mut Conn<'_>,
     prepared: &Prepared,
@@ -44,11 +44,29 @@ pub(super) async fn gate(
     has_version_conflict: bool,
     now_ms: i64,
 ) -> Result<Gate> {
-    let mut comparison = Comparison::NEWER;
     let Some((key, state)) = entity else {
-        return Ok(Gate::Open(comparison));
+        return Ok(Gate::Open(Comparison::NEWER));
     };
-    let event = &prepared.event;
+    let mut comparison = compare_with_entity(conn, prepared, (key, state), last_reset).await?;
+    if comparison.standing == Standing::Newer {
+        match gap(conn, prepared, key, state, now_ms).await? {
+            Gap::Closed => {}
+            Gap::WaitsUntil(until) => return Ok(Gate::WaitsUntil(until)),
+            Gap::TimedOut => comparison.gap_timed_out = true,
+        }
+    }
+    comparison.has_version_conflict = has_version_conflict;
+    Ok(Gate::Open(comparison))
+}
+
+/// Compares an event with its entity's last one.
+pub(super) async fn compare_with_entity(
+    conn: &mut Conn<'_>,
+    prepared: &Prepared,
+    (key, state): (&EntityKey, &EntityState),
+    last_reset: Option<i64>,
+) -> Result<Comparison> {
+    let (event, mut comparison) = (&prepared.event, Comparison::NEWER);
     (comparison.standing, comparison.tie) = PositionedEvent::of(prepared, key)
         .compare(conn, state.position.as_ref())
         .await?;
@@ -75,15 +93,7 @@ pub(super) async fn gate(
         .position
         .as_ref()
         .is_some_and(|position| is_regressed(&event.position, position));
-    if comparison.standing == Standing::Newer {
-        match gap(conn, prepared, key, state, now_ms).await? {
-            Gap::Closed => {}
-            Gap::WaitsUntil(until) => return Ok(Gate::WaitsUntil(until)),
-            Gap::TimedOut => comparison.gap_timed_out = true,
-        }
-    }
-    comparison.has_version_conflict = has_version_conflict;
-    Ok(Gate::Open(comparison))
+    Ok(comparison)
 }
 
 /// Returns whether an event belongs to what a reset has discarded.
@@ -158,13 +168,16 @@ async fn compare_with_untimed(
         source,
         ..
     } = prepared;
-    if (state.is_deleted || remapped.restores)
-        && source.mapping.rules.have_untimed()
+    let is_about_deletion = state.is_deleted || remapped.restores;
+    if source.mapping.rules.have_untimed()
+        && (is_about_deletion || source.feeds_app())
         && !remapped.is_untimed
         && let (Some(position), Some(at)) = (&state.position, event.position.occurred_at)
         && let Some(seq) = find_event_seq(conn, key, &position.event_id).await?
         && let Some(last) = find_event(conn, seq).await?
         && !last.position.is_placed()
+        // A handler leaves no tombstone, so only the type shows that it deleted something.
+        && (is_about_deletion || last.event_type.to_ascii_lowercase().contains("delet"))
         && at / 1_000_000 <= last.received_at
     {
         let is_restored = remapped.restores && event.seq > seq;
@@ -239,6 +252,14 @@ impl Comparison {
         precedes_reset: false,
         tie: None,
     };
+
+    /// Returns whether a newer event of the entity was applied. An event that is applied again is still the newest.
+    pub(super) fn is_late(&self) -> bool {
+        !matches!(
+            self.standing,
+            Standing::Newer | Standing::Stale(Reason::AlreadyApplied)
+        )
+    }
 
     /// Returns the reason to store with the event's status: an anomaly, or else why the event is stale.
     pub(super) fn reason(&self) -> Option<Reason> {

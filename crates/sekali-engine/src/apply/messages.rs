@@ -1,47 +1,168 @@
 //! Turns the message effects of events into outbox rows.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use sekali_db::Conn;
+use sekali_db::error::Result;
 use sekali_model::event::EntityKey;
+use sekali_model::placed::Placed;
 use sha2::{Digest as _, Sha256};
 
-use super::prepare::Prepared;
-use crate::sources::effect::PlannedMessage;
+use super::placement::{Compared, Known, forced_replay, place};
+use super::prepare::{Prepared, prepare_stored};
+use crate::sources::effect::{Effect, PlannedMessage};
 use crate::store::NewMessage;
 
 /// A message that is not yet in the outbox.
 pub(super) struct PendingMessage<'e> {
     pub(super) prepared: &'e Prepared,
-    pub(super) effect: &'e str,
+    pub(super) effect: &'e Effect,
     pub(super) planned: &'e PlannedMessage,
     /// Whether a newer event of the entity was already applied.
     pub(super) is_stale: bool,
 }
 
-impl<'e> PendingMessage<'e> {
-    /// Returns a description for the log if the message could not be built.
-    pub(super) fn problem(&self) -> Option<String> {
-        let problem = self.planned.problem.as_ref()?;
-        let event_id = &self.prepared.event.position.event_id;
-        Some(format!("{} of event {event_id}: {problem}", self.effect))
+/// The messages of one transaction.
+#[derive(Default)]
+pub(super) struct Messages<'e> {
+    pending: Vec<(PendingMessage<'e>, Option<Placed>)>,
+    /// Stored events that are sent to applications again, with a higher sort key.
+    raised: Vec<(Arc<Prepared>, Arc<str>, Placed)>,
+}
+
+impl<'e> Messages<'e> {
+    pub(super) fn len(&self) -> usize {
+        self.pending.len()
     }
 
-    /// Builds the outbox row. Messages for the destinations in `in_order` get a key that orders them per entity.
-    pub(super) fn message(&self, in_order: &HashSet<Arc<str>>) -> NewMessage<'e> {
+    /// Drops the messages of an event that was rolled back.
+    pub(super) fn truncate(&mut self, len: usize) {
+        self.pending.truncate(len);
+    }
+
+    /// Adds a message. An event reaches an application's handlers once, however many effects name them.
+    pub(super) fn push(&mut self, message: PendingMessage<'e>) {
+        let seq = message.prepared.event.seq;
+        let mut of_event = self
+            .pending
+            .iter()
+            .rev()
+            .take_while(|(other, _)| other.prepared.event.seq == seq);
+        if !message.effect.is_for_app()
+            || of_event.all(|(other, _)| other.planned.to != message.planned.to)
+        {
+            self.pending.push((message, None));
+        }
+    }
+
+    /// Gives the messages that were just added for an event their sort key, and adds those of the events that it raises.
+    ///
+    /// `replayed_to` is the one destination of a replay that only delivers. Such a replay repeats no handler.
+    pub(super) async fn place(
+        &mut self,
+        conn: &mut Conn<'_>,
+        prepared: &Prepared,
+        compared: &Compared,
+        known: &Known<'_>,
+        replayed_to: Option<&str>,
+    ) -> Result<()> {
+        let event = &prepared.event;
+        let placement = place(conn, prepared, compared, known).await?;
+        let of_event = self
+            .pending
+            .iter_mut()
+            .rev()
+            .take_while(|(message, _)| message.prepared.event.seq == event.seq);
+        let for_apps: Vec<_> = of_event
+            .filter(|(message, _)| message.effect.is_for_app())
+            .collect();
+        for (message, placed) in for_apps {
+            let replayed_at = match replayed_to {
+                Some(_) => None,
+                None => forced_replay(conn, event, Some(&message.planned.to)).await?,
+            };
+            *placed = Some(Placed {
+                sort_key: placement.sort_key.clone(),
+                replayed_at,
+                is_latest_only: false,
+            });
+        }
+        for (seq, placed) in placement.raised {
+            let Some(other) =
+                prepare_stored(conn, &prepared.source, seq, Effect::is_for_app).await?
+            else {
+                continue;
+            };
+            let destinations: BTreeSet<Arc<str>> = planned(&other)
+                .map(|message| message.planned.to.clone())
+                .filter(|to| replayed_to.is_none_or(|only| only == &**to))
+                .collect();
+            let other = Arc::new(other);
+            self.raised.extend(
+                destinations
+                    .into_iter()
+                    .map(|to| (other.clone(), to, placed.clone())),
+            );
+        }
+        Ok(())
+    }
+
+    /// Builds the outbox rows. Messages for the destinations in `in_order` get a key that orders them per entity.
+    pub(super) fn rows(&self, in_order: &HashSet<Arc<str>>) -> Vec<NewMessage<'_>> {
+        let pending = self
+            .pending
+            .iter()
+            .map(|(message, placed)| message.row(placed.as_ref(), in_order));
+        let raised = self.raised.iter().filter_map(|(prepared, to, placed)| {
+            let message = planned(prepared).find(|message| message.planned.to == *to)?;
+            Some(message.row(Some(placed), in_order))
+        });
+        pending.chain(raised).collect()
+    }
+
+    /// Describes each message that could not be built, for the log.
+    pub(super) fn problems(&self) -> Vec<String> {
+        let describe = |(message, _): &(PendingMessage<'_>, _)| {
+            let problem = message.planned.problem.as_ref()?;
+            let event_id = &message.prepared.event.position.event_id;
+            Some(format!(
+                "{} of event {event_id}: {problem}",
+                message.effect.name()
+            ))
+        };
+        self.pending.iter().filter_map(describe).collect()
+    }
+}
+
+/// Lists the messages that an event's effects have planned.
+pub(super) fn planned(prepared: &Prepared) -> impl Iterator<Item = PendingMessage<'_>> {
+    prepared.plans.iter().filter_map(move |(index, plan)| {
+        Some(PendingMessage {
+            prepared,
+            effect: &prepared.source.effects[*index],
+            planned: plan.as_ref().ok()?.message()?,
+            is_stale: false,
+        })
+    })
+}
+
+impl<'e> PendingMessage<'e> {
+    fn row(&self, placed: Option<&'e Placed>, in_order: &HashSet<Arc<str>>) -> NewMessage<'e> {
         let (event, planned) = (&self.prepared.event, self.planned);
         let entity = event.entity().filter(|_| in_order.contains(&planned.to));
         let len = planned.body.as_ref().map_or(self.prepared.len, Vec::len);
         NewMessage {
             destination: &planned.to,
             inbox_seq: event.seq,
-            effect: self.effect,
+            effect: self.effect.name(),
             order_key: entity.map(|entity| order_key(&planned.to, &entity)),
             topic: planned.topic.as_deref(),
             body: planned.body.as_deref(),
             bytes: i64::try_from(len).unwrap_or(i64::MAX),
             is_stale: self.is_stale,
             problem: planned.problem.as_deref(),
+            placed,
         }
     }
 }

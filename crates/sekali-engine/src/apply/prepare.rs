@@ -11,6 +11,7 @@ use sekali_model::event::{ClaimedEvent, StoredAnswer};
 use sekali_model::facts::AllowedEffects;
 use sekali_model::headers;
 use sekali_model::order::EffectOrder;
+use sekali_model::order::tick::SequenceValue;
 use sekali_model::private::Private;
 use sekali_model::reason::Reason;
 use sekali_verify::Revision;
@@ -31,6 +32,7 @@ type WantedEffects = fn(&Effect) -> bool;
 const FILTER_ATTEMPTS: i64 = 3;
 
 /// An event with its source and the plans of the effects that match it.
+#[derive(Clone)]
 pub(super) struct Prepared {
     /// The event as it is stored.
     pub(super) event: ClaimedEvent,
@@ -42,10 +44,14 @@ pub(super) struct Prepared {
     pub(super) remapped: RemappedEvent,
     /// The headers and body, if a forward or a handler needs them.
     pub(super) payload: Option<(HeaderMap, Bytes)>,
+    /// Its place in the sender's own sequence, if an application's handlers need that.
+    pub(super) sequence: Option<SequenceValue>,
     /// The body's length in bytes.
     pub(super) len: usize,
     /// The answer of the application or route.
     pub(super) answer: Option<StoredAnswer>,
+    /// Says which of the application's handlers the forward ran.
+    pub(super) handlers_summary: Option<String>,
     /// How long the forward took.
     pub(super) took: Duration,
 }
@@ -140,11 +146,16 @@ fn prepare_for(
     for (_, plan) in &mut plans {
         redact(plan, &event.private);
     }
+    let has_sequence = !source.mapping.rising().is_empty() && source.feeds_app();
     Ok(Prepared {
+        sequence: has_sequence
+            .then(|| source.mapping.sequence_value(&headers, &body))
+            .flatten(),
         payload: (source.needs_raw_payload() && event.allowed_effects == AllowedEffects::All)
             .then_some((headers, body)),
         len,
         answer: None,
+        handlers_summary: None,
         took: Duration::ZERO,
         source: source.clone(),
         plans,
@@ -178,9 +189,10 @@ pub(super) fn plans(
 ) -> (Plans, RemappedEvent) {
     source.mapping.look(headers, body, |lookup| {
         let mut remapped = source.mapping.read_stored(event, &lookup);
-        remapped.is_untimed &= source
-            .effects_for(&event.event_type)
-            .any(|effect| effect.order() == EffectOrder::LatestWins);
+        remapped.is_untimed &= source.feeds_app()
+            || source
+                .effects_for(&event.event_type)
+                .any(|effect| effect.order() == EffectOrder::LatestWins);
         if remapped.is_untimed {
             // For `event:occurred_at`, and for an entity that has no event yet.
             event.position.occurred_at = Some(event.received_at.saturating_mul(1_000_000));

@@ -13,7 +13,8 @@ use sekali_db::{Conn, Transaction};
 use sekali_model::error::chain;
 use sekali_model::reason::{ReplayStatus, Status};
 
-use super::messages::PendingMessage;
+use super::messages::{Messages, PendingMessage, planned};
+use super::placement::{Compared, Known};
 use super::prepare::{Prepared, prepare};
 use super::worker::Worker;
 use crate::queue::wake::Wake;
@@ -21,7 +22,7 @@ use crate::sources::effect::Filter;
 use crate::sources::source::Sources;
 use crate::store::{
     ChangeReplay, ListReplays, NextEvents, PastEvent, ReadPast, Redrive, ReplayProgress, ReplayRow,
-    WithoutOvertaken, advance_replay, count_replayed, deliver_again,
+    WithoutOvertaken, advance_replay, count_replayed, deliver_again, lock_entities,
 };
 
 /// The pause after another process committed the batch first.
@@ -255,21 +256,47 @@ impl ReplayAction {
     }
 }
 
-/// Lists an event's messages for a destination.
-fn messages_for<'e>(
-    event: &'e ReplayedMessages,
-    to: &'e Arc<str>,
-) -> impl Iterator<Item = PendingMessage<'e>> {
-    let prepared = &event.prepared;
-    prepared.plans.iter().filter_map(move |(index, plan)| {
-        let planned = plan.as_ref().ok()?.message()?;
-        (planned.to == *to).then(|| PendingMessage {
-            prepared,
-            effect: prepared.source.effects[*index].name(),
-            planned,
-            is_stale: event.is_superseded,
-        })
-    })
+/// Builds the messages of events for one destination.
+async fn messages_for<'e>(
+    conn: &mut Conn<'_>,
+    events: &'e [ReplayedMessages],
+    to: &str,
+    now_ms: i64,
+) -> Result<Messages<'e>> {
+    let is_for_app = |prepared| {
+        planned(prepared).any(|message| *message.planned.to == *to && message.effect.is_for_app())
+    };
+    let linked = events
+        .iter()
+        .map(|event| &event.prepared)
+        .filter(|prepared| prepared.source.mapping.links_events() && is_for_app(prepared));
+    let linked: Vec<_> = linked
+        .filter_map(|prepared| prepared.event.entity())
+        .collect();
+    if !linked.is_empty() {
+        lock_entities(conn, linked.into_iter(), now_ms).await?;
+    }
+    let mut messages = Messages::default();
+    for ReplayedMessages {
+        prepared,
+        is_superseded,
+        ..
+    } in events
+    {
+        for message in planned(prepared).filter(|message| *message.planned.to == *to) {
+            messages.push(PendingMessage {
+                is_stale: *is_superseded,
+                ..message
+            });
+        }
+        if is_for_app(prepared) {
+            let compared = Compared::read(conn, prepared).await?;
+            messages
+                .place(conn, prepared, &compared, &Known::Finished(&[]), Some(to))
+                .await?;
+        }
+    }
+    Ok(messages)
 }
 
 /// Plans an event's messages for a destination. Returns `None` if a replay skips the event.
@@ -279,7 +306,7 @@ pub(super) fn plan_delivery(
     to: &str,
 ) -> Option<ReplayedMessages> {
     // A pending event is delivered when it is applied. A dead letter is never delivered.
-    if past.status.is_pending() || past.status == Status::DeadLetter {
+    if !past.status.is_applied() {
         return None;
     }
     let prepared = prepare(sources, past.event, true).ok()?;
@@ -321,11 +348,8 @@ impl Transaction for ReplayBatch {
         let (replayed, refused) = match &self.action {
             ReplayAction::Apply(seqs) => self.apply(conn, seqs).await?,
             ReplayAction::Deliver { to, events } => {
-                let messages: Vec<_> = events
-                    .iter()
-                    .flat_map(|event| messages_for(event, to))
-                    .map(|one| one.message(&self.in_order))
-                    .collect();
+                let messages = messages_for(conn, events, to, now).await?;
+                let messages = messages.rows(&self.in_order);
                 let statuses: Vec<_> = events
                     .iter()
                     .map(|event| (event.prepared.event.seq, event.status))

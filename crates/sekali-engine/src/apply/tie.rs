@@ -185,11 +185,7 @@ impl<'p> PositionedEvent<'p> {
         let Some(seq) = seq else { return Ok(None) };
         let mapping = &self.source.mapping;
         Ok(find_event(conn, seq).await?.and_then(|event| {
-            mapping.look(
-                &headers::read(&event.headers),
-                &Bytes::from(event.body?),
-                |lookup| SequenceValue::read(lookup.scalar(mapping.rising()).ok()??.as_text()),
-            )
+            mapping.sequence_value(&headers::read(&event.headers), &Bytes::from(event.body?))
         }))
     }
 }

@@ -18,8 +18,6 @@ use sekali_model::reason::Reason;
 
 use super::batch::{Batch, BatchOptions};
 use super::decide::encode_answers;
-
-use super::messages::PendingMessage;
 use super::order::{Ledger, Owners, targets};
 use super::outcome::{EventOutcome, RolledBack};
 use super::prepare::Prepared;
@@ -138,11 +136,7 @@ impl Transaction for Apply {
         let answers = batch.answers();
         let encoded = encode_answers(&answers);
         let delivery_answers = batch.delivery_answers(&self.leases, &answers);
-        let messages: Vec<_> = batch
-            .messages
-            .iter()
-            .map(|pending| pending.message(&self.in_order))
-            .collect();
+        let messages = batch.messages.rows(&self.in_order);
         let messages = write_messages(conn, &messages, now)
             .await
             .map_err(blame_refused_message)?;
@@ -163,11 +157,7 @@ impl Transaction for Apply {
             answers,
             has_messages: !messages.is_empty(),
             has_woken: batch.woken > 0,
-            message_errors: batch
-                .messages
-                .iter()
-                .filter_map(PendingMessage::problem)
-                .collect(),
+            message_errors: batch.messages.problems(),
             took: batch.writes.took(),
             rolled_back: batch.rolled_back,
             done: batch.done,

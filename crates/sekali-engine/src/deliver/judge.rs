@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use sekali_model::error::Failure;
 use sekali_model::observer::DeliveryAttempt;
 use sekali_model::reason::{Reason, Status};
+use sekali_model::retry::{WAIT_FOR_ROW, pause_of_wait};
 
 use super::outgoing::redacted_error;
 use super::{DestinationState, Relay, SendResult};
+use crate::sources::outbox::Destination;
 use crate::store::{LeasedMessage, NextAttempt, SettledMessage};
 
 impl Relay {
@@ -40,29 +43,26 @@ impl Relay {
                 scheduler.recover(id);
             }
         });
-        let attempt = u32::try_from(message.attempt).unwrap_or(u32::MAX);
         let failure = answer.failure.as_ref();
-        let retry_in = failure
-            .filter(|failure| !failure.is_permanent)
-            .and_then(|failure| {
-                let after = state.destination.retry.after(attempt, fastrand::f64());
-                after.map(|after| failure.retry_after.unwrap_or(after))
-            });
-        let status = match (failure, retry_in) {
-            (None, _) => Status::Processed,
-            // Its event was erased.
-            (Some(failure), _) if failure.reason == Reason::PayloadMissing => Status::Discarded,
-            (Some(_), Some(_)) => Status::Failed,
-            (Some(_), None) => Status::DeadLetter,
+        let (status, again) = match failure {
+            None => (Status::Processed, None),
+            Some(failure) => self.after_failure(&state.destination, message, failure),
         };
+        let waits = status == Status::Received;
+        let handled = result.handled.as_ref();
         let sent = SettledMessage {
             status,
-            reason: failure.map(|failure| failure.reason),
-            message: failure.map(|failure| redacted_error(failure, message, &self.sources)),
+            reason: failure
+                .map(|failure| failure.reason)
+                .or(handled.and_then(|handled| handled.reason)),
+            message: failure
+                .map(|failure| redacted_error(failure, message, &self.sources))
+                .or(handled.map(|handled| handled.summary.clone())),
             http_status: answer.http_status,
-            again: retry_in.map(ms).map(NextAttempt::In),
-            attempt: Some(message.attempt),
-            attempts: message.attempt,
+            again: again.map(ms).map(NextAttempt::In),
+            // Only the start of a wait has an attempt row.
+            attempt: (!waits || message.waits_since.is_none()).then_some(message.attempt),
+            attempts: message.attempt - i64::from(waits),
             duration_us: i64::try_from(result.took.as_micros()).unwrap_or(i64::MAX),
             ..unattempted(message)
         };
@@ -83,6 +83,40 @@ impl Relay {
             traceparent: message.traceparent.as_deref(),
         });
         Some(sent)
+    }
+
+    /// Returns the status of a message that was not accepted, and the pause before its next attempt.
+    fn after_failure(
+        &self,
+        to: &Destination,
+        message: &LeasedMessage,
+        failure: &Failure,
+    ) -> (Status, Option<Duration>) {
+        let (status, again) = match failure.reason {
+            // Its event was erased.
+            Reason::PayloadMissing => return (Status::Discarded, None),
+            _ if failure.is_permanent => (Status::DeadLetter, None),
+            Reason::WaitingForRow if message.placed.is_some() => {
+                let waited_ms = message
+                    .waits_since
+                    .map_or(0, |since| self.clock.now_ms().saturating_sub(since));
+                let waited = Duration::from_secs(u64::try_from(waited_ms / 1000).unwrap_or(0));
+                let limit = self
+                    .sources
+                    .get(&message.source)
+                    .map_or(WAIT_FOR_ROW, |source| source.wait_for_row);
+                (Status::Received, pause_of_wait(waited, limit))
+            }
+            _ => {
+                let attempt = u32::try_from(message.attempt).unwrap_or(u32::MAX);
+                let again = to.retry.after(attempt, fastrand::f64());
+                (
+                    Status::Failed,
+                    again.map(|after| failure.retry_after.unwrap_or(after)),
+                )
+            }
+        };
+        (again.map_or(Status::DeadLetter, |_| status), again)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Builds the message that a destination receives.
+//! Builds the message that a destination receives, and hands it to the publisher.
 
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
@@ -7,8 +7,9 @@ use sekali_model::headers;
 use sekali_model::private::Private;
 use sekali_model::reason::Reason;
 
-use crate::sources::outbox::{Answer, Destination, Message};
-use crate::sources::source::Sources;
+use crate::sources::app::{AppAnswer, AppRequest};
+use crate::sources::outbox::{Answer, Destination, Message, Publisher};
+use crate::sources::source::{Source, Sources};
 use crate::store::LeasedMessage;
 
 /// Returns a failure's text without the private values that it may quote.
@@ -25,6 +26,42 @@ pub(super) fn redacted_error(
         _ => Private::default(),
     };
     storable(&private.left_out_of(&failure.message))
+}
+
+/// Sends a message. Also returns what an application's handlers did, if they accepted it.
+pub(super) async fn send(
+    leased: &LeasedMessage,
+    to: &Destination,
+    publisher: &dyn Publisher,
+    source: Option<&Source>,
+) -> (Answer, Option<AppAnswer>) {
+    let message = match outgoing(leased, to) {
+        Ok(message) => message,
+        Err(answer) => return (answer, None),
+    };
+    let (Some(handlers), Some(placed)) = (publisher.as_handlers(), &leased.placed) else {
+        return (publisher.send(&message).await, None);
+    };
+    let request = AppRequest {
+        destination: &to.id,
+        message: &message,
+        placed,
+        version: leased.version,
+        occurred_at: leased.occurred_at,
+        document: source
+            .and_then(|source| source.mapping.form_as_json(&message.headers, &message.body)),
+        forward_key: None,
+    };
+    match handlers.call(&request).await {
+        Ok(handled) => (Answer::taken(Some(200)), Some(handled)),
+        Err(failure) => (
+            Answer {
+                http_status: None,
+                failure: Some(failure),
+            },
+            None,
+        ),
+    }
 }
 
 /// Builds the message to send, or returns the permanent failure that prevents it.
@@ -51,6 +88,18 @@ pub(super) fn outgoing(message: &LeasedMessage, to: &Destination) -> Result<Mess
         return Err(Answer::refused(
             "cannot remove private values from a message that a transform created; replay its event",
         ));
+    }
+    let is_app = to
+        .outlet
+        .as_ref()
+        .is_some_and(|publisher| publisher.as_handlers().is_some());
+    if is_app != message.placed.is_some() {
+        // Sent as it is, it would lack its order, or be taken for a new event.
+        return Err(Answer::refused(format!(
+            "the message is from before the destination's kind was changed to or from \"app\"; \
+             if its event was not handled, send it with `sekali events replay --id {} --to {}`, then discard this message",
+            message.event_id, to.id
+        )));
     }
     let mut headers = headers::read(&message.headers);
     if message.is_transformed {

@@ -184,6 +184,7 @@ impl Pull {
         };
         let since = self.relay.clock.now_ms().saturating_sub(lease.since);
         let result = SendResult {
+            handled: None,
             message,
             answer: Some(answer),
             took: Duration::from_millis(since.try_into().unwrap_or_default()),
@@ -260,6 +261,7 @@ impl Pull {
                     let took = Duration::ZERO;
                     let answer = Some(answer);
                     let result = SendResult {
+                        handled: None,
                         message,
                         answer,
                         took,

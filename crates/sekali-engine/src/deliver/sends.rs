@@ -8,7 +8,7 @@ use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 
 use super::chains::{Chain, ChainState, Successors};
-use super::outgoing::outgoing;
+use super::outgoing::send;
 use super::{DestinationState, Relay, SendResult};
 use crate::queue::claims::held;
 use crate::sources::outbox::Answer;
@@ -120,6 +120,7 @@ impl<'a> InFlightSends<'a> {
         let state = self.state.clone();
         let deadline = self.deadline.clone();
         let scheduler = self.relay.claims.scheduler.clone();
+        let source = self.relay.sources.get(&message.source).cloned();
         let mut stop = self.relay.claims.stop.clone();
         self.tasks.spawn(async move {
             let _permit = state.permits.acquire().await;
@@ -133,24 +134,28 @@ impl<'a> InFlightSends<'a> {
             }
             let is_skipped = *stop.borrow() || is_paused() || deadline.is_over();
             let began = Instant::now();
-            let answer = match (
-                outgoing(&message, &state.destination),
-                &state.destination.outlet,
-            ) {
-                _ if is_skipped => None,
-                (Ok(message), Some(publisher)) => Some(
-                    AssertUnwindSafe(publisher.send(&message))
+            let (answer, handled) = match &state.destination.outlet {
+                Some(publisher) if !is_skipped => {
+                    let sending = send(
+                        &message,
+                        &state.destination,
+                        &**publisher,
+                        source.as_deref(),
+                    );
+                    let panicked = |_| (Answer::not_now("the attempt panicked"), None);
+                    let (answer, handled) = AssertUnwindSafe(sending)
                         .catch_unwind()
                         .await
-                        .unwrap_or_else(|_| Answer::not_now("the attempt panicked")),
-                ),
+                        .unwrap_or_else(panicked);
+                    (Some(answer), handled)
+                }
                 // A pull destination has no publisher.
-                (Ok(_), None) => None,
-                (Err(answer), _) => Some(answer),
+                _ => (None, None),
             };
             SendResult {
                 message,
                 answer,
+                handled,
                 took: began.elapsed(),
             }
         });

@@ -250,6 +250,20 @@ impl Effect {
         self.message().map(|message| &*message.to)
     }
 
+    /// Returns whether it is a message to an application's handlers.
+    pub(crate) fn is_for_app(&self) -> bool {
+        self.message().is_some_and(|message| message.is_for_app)
+    }
+
+    /// Records that its destination is an application's handlers. Fails with a key that they cannot use.
+    pub(crate) fn send_to_app(&mut self) -> Result<(), &'static str> {
+        let EffectAction::Message(message) = &mut self.act else {
+            return Ok(());
+        };
+        message.is_for_app = true;
+        message.key_unfit_for_app().map_or(Ok(()), Err)
+    }
+
     /// Returns whether the effect copies payload values into a message's topic or transformed body.
     pub(crate) fn copies_payload(&self) -> bool {
         self.message().is_some_and(MessageEffect::copies_payload)

@@ -18,9 +18,12 @@ use sekali_model::retry_after::{self, Syntax};
 use sekali_verify::{Outgoing, Preset, Secret, Settings, Span, Verifier, Window};
 use serde::Deserialize;
 
+use super::app::App;
+
 mod key;
 
 pub use key::{HeaderEncoding, IdempotencyKey};
+pub(crate) use key::{of as idempotency_key, scoped_key};
 
 /// The largest response body that is stored.
 const MAX_STORED_BYTES: usize = 64 * 1024;
@@ -64,8 +67,22 @@ pub struct ForwardSettings {
     pub idempotency_key: IdempotencyKey,
     /// How header values are encoded (UTF-8 by default).
     pub header_encoding: Option<HeaderEncoding>,
+    /// The form of the request and its answer.
+    pub format: ForwardFormat,
     /// Whether `idempotency_key` is written, so that an edition does not replace it.
     has_written_key: bool,
+}
+
+/// The form of a forward's request and its answer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ForwardFormat {
+    /// The body as it was received, with a Standard Webhooks signature.
+    #[default]
+    Plain,
+    /// The request that the `sekali-app` libraries read.
+    App,
 }
 
 /// The keys of [`ForwardSettings`] as they are written.
@@ -81,11 +98,13 @@ struct WrittenForward {
     final_statuses: Option<Vec<u16>>,
     idempotency_key: Option<IdempotencyKey>,
     header_encoding: Option<HeaderEncoding>,
+    #[serde(default)]
+    format: ForwardFormat,
 }
 
 impl From<WrittenForward> for ForwardSettings {
     fn from(written: WrittenForward) -> Self {
-        Self {
+        let mut settings = Self {
             url: written.url,
             secret: written.secret,
             timeout: written.timeout,
@@ -93,8 +112,14 @@ impl From<WrittenForward> for ForwardSettings {
             final_statuses: written.final_statuses,
             idempotency_key: written.idempotency_key.unwrap_or_default(),
             header_encoding: written.header_encoding,
+            format: written.format,
             has_written_key: written.idempotency_key.is_some(),
+        };
+        // No release had this format, so no file relies on the older defaults.
+        if settings.format == ForwardFormat::App {
+            settings.apply_second_edition();
         }
+        settings
     }
 }
 
@@ -120,6 +145,7 @@ impl From<ForwardConfig> for ForwardSettings {
             final_statuses: None,
             idempotency_key: IdempotencyKey::default(),
             header_encoding: None,
+            format: ForwardFormat::Plain,
             has_written_key: false,
         }
     }
@@ -161,7 +187,14 @@ pub struct Forward {
     pub allow_private: bool,
     pub(crate) final_answers: FinalAnswers,
     pub(crate) header_encoding: HeaderEncoding,
-    signer: Verifier,
+    protocol: Protocol,
+}
+
+/// How requests are written and signed.
+#[derive(Debug)]
+enum Protocol {
+    StandardWebhooks(Box<Verifier>),
+    App(Box<App>),
 }
 
 /// A signed request to an application.
@@ -197,21 +230,7 @@ impl fmt::Debug for dyn Forwarder {
 impl Forward {
     /// Validates the settings. The caller prefixes the error with their configuration path.
     pub(crate) fn build(config: &ForwardSettings, secret: Vec<u8>) -> Result<Self, String> {
-        let is_http = config.url.starts_with("http://") || config.url.starts_with("https://");
-        let uri = config.url.parse::<http::Uri>().ok().filter(|_| is_http);
-        let authority = uri.as_ref().and_then(http::Uri::authority);
-        // Credentials in the URL would be logged with every failure. The signature authenticates the request instead.
-        if authority.is_none_or(|authority| authority.as_str().contains('@')) {
-            return Err(
-                "url: write it like http://127.0.0.1:8080/webhook, without credentials".into(),
-            );
-        }
-        let timeout = config
-            .timeout
-            .map_or(Duration::from_secs(10), Duration::from);
-        if timeout.is_zero() {
-            return Err("timeout: must be greater than 0".into());
-        }
+        let timeout = check_target(&config.url, config.timeout)?;
         if let Some(status) = config
             .final_statuses
             .iter()
@@ -222,17 +241,18 @@ impl Forward {
                 "final: {status} is not a refusal; list statuses from 400 to 499"
             ));
         }
-        let preset =
-            Preset::find("standard-webhooks").ok_or("the standard-webhooks preset is missing")?;
-        let secret = Secret::new(secret).map_err(|problem| format!("secret: {problem}"))?;
-        let window = Window {
-            past_ms: 0,
-            future_ms: 0,
+        let protocol = match config.format {
+            ForwardFormat::Plain => Protocol::StandardWebhooks(signer(secret)?.into()),
+            ForwardFormat::App if config.final_statuses.iter().flatten().next().is_some() => {
+                return Err(
+                    "final: does not apply to format = \"app\"; a handler raises Reject instead"
+                        .into(),
+                );
+            }
+            ForwardFormat::App => {
+                Protocol::App(App::new(&config.url, &secret, timeout, config.allow_private)?.into())
+            }
         };
-        let signer = Verifier::new(&preset.schemes, &[secret], Settings::default(), window)
-            .map_err(|problem| {
-                format!("secret: {problem}; write whsec_ and the base64 of 24 to 64 random bytes")
-            })?;
         Ok(Self {
             url: config.url.clone(),
             timeout,
@@ -242,8 +262,16 @@ impl Forward {
                 .clone()
                 .map_or(FinalAnswers::ClientErrors, FinalAnswers::Listed),
             header_encoding: config.header_encoding.unwrap_or_default(),
-            signer,
+            protocol,
         })
+    }
+
+    /// Returns the application, if the forward calls its handlers.
+    pub(crate) fn app(&self) -> Option<&App> {
+        match &self.protocol {
+            Protocol::App(app) => Some(app),
+            Protocol::StandardWebhooks(_) => None,
+        }
     }
 
     /// Builds the request for an event from its raw body, stored headers and metadata.
@@ -251,6 +279,7 @@ impl Forward {
         &self,
         event: &ClaimedEvent,
         payload: (&HeaderMap, Bytes),
+        is_stale: bool,
         now_ms: i64,
     ) -> Result<Call, String> {
         let attempt = event.attempt.to_string();
@@ -262,7 +291,10 @@ impl Forward {
             ("x-sekali-attempt", &attempt),
         ];
         let (headers, body) = payload;
-        self.request(&key::of(event), metadata.into_iter(), headers, body, now_ms)
+        let metadata = metadata
+            .into_iter()
+            .chain(is_stale.then_some(("x-sekali-stale", "true")));
+        self.request(&key::of(event), metadata, headers, body, now_ms)
     }
 
     /// Builds a signed request. `id` is its `webhook-id` and `Idempotency-Key`.
@@ -274,7 +306,12 @@ impl Forward {
         body: Bytes,
         now_ms: i64,
     ) -> Result<Call, String> {
+        let Protocol::StandardWebhooks(signer) = &self.protocol else {
+            return Err("the handlers of an application need another request".into());
+        };
         let mut headers = stored_headers.clone();
+        // Only Sekali may say this, even if the source stores a sender's header of that name.
+        headers.remove("x-sekali-stale");
         for (name, value) in [("webhook-id", id.into()), ("idempotency-key", id.into())]
             .into_iter()
             .chain(metadata.map(|(name, value)| (name, self.header_encoding.encode(value))))
@@ -285,8 +322,7 @@ impl Forward {
             headers.insert(HeaderName::from_static(name), value);
         }
         let request = Outgoing::post(&self.url, headers, body);
-        let signed = self
-            .signer
+        let signed = signer
             .sign_request(request, now_ms)
             .map_err(|problem| problem.to_string())?;
         Ok(Call {
@@ -297,6 +333,35 @@ impl Forward {
             allow_private: self.allow_private,
         })
     }
+}
+
+/// Validates an application's URL, and returns how long it may take.
+pub(crate) fn check_target(url: &str, timeout: Option<Span>) -> Result<Duration, String> {
+    let is_http = url.starts_with("http://") || url.starts_with("https://");
+    let uri = url.parse::<http::Uri>().ok().filter(|_| is_http);
+    let authority = uri.as_ref().and_then(http::Uri::authority);
+    // Credentials in the URL would be logged with every failure. The signature authenticates the request instead.
+    if authority.is_none_or(|authority| authority.as_str().contains('@')) {
+        return Err("url: write it like http://127.0.0.1:8080/webhook, without credentials".into());
+    }
+    match timeout.map_or(Duration::from_secs(10), Duration::from) {
+        Duration::ZERO => Err("timeout: must be greater than 0".into()),
+        timeout => Ok(timeout),
+    }
+}
+
+/// Creates the signer of Standard Webhooks signatures.
+fn signer(secret: Vec<u8>) -> Result<Verifier, String> {
+    let preset =
+        Preset::find("standard-webhooks").ok_or("the standard-webhooks preset is missing")?;
+    let secret = Secret::new(secret).map_err(|problem| format!("secret: {problem}"))?;
+    let window = Window {
+        past_ms: 0,
+        future_ms: 0,
+    };
+    Verifier::new(&preset.schemes, &[secret], Settings::default(), window).map_err(|problem| {
+        format!("secret: {problem}; write whsec_ and the base64 of 24 to 64 random bytes")
+    })
 }
 
 /// The upper limit on an application's `Retry-After`.
@@ -319,26 +384,35 @@ pub(crate) fn retry_after(answer: &StoredAnswer, now_ms: i64) -> Option<Duration
     (!wait.is_zero()).then_some(wait.min(MAX_RETRY_AFTER))
 }
 
+/// Creates the failure of a forward that may be retried.
+pub(crate) fn forward_failed(message: String) -> Failure {
+    Failure {
+        reason: Reason::ForwardFailed,
+        message,
+        is_permanent: false,
+        retry_after: None,
+    }
+}
+
 /// Returns the part of a final response that is stored, or a retryable failure for any other result.
 pub(crate) fn judge(
     answer: Result<StoredAnswer, String>,
     final_answers: &FinalAnswers,
     now_ms: i64,
 ) -> Result<StoredAnswer, Failure> {
-    let retryable = |message: String| Failure {
-        reason: Reason::ForwardFailed,
-        message,
-        is_permanent: false,
-        retry_after: None,
-    };
-    let mut answer = answer.map_err(retryable)?;
+    let answer = answer.map_err(forward_failed)?;
     if !answer.is_success() && !final_answers.contains(answer.status) {
         let status = answer.status;
         return Err(Failure {
             retry_after: retry_after(&answer, now_ms),
-            ..retryable(format!("the application answered {status}"))
+            ..forward_failed(format!("the application answered {status}"))
         });
     }
+    Ok(stored_part(answer))
+}
+
+/// Returns the part of an answer that is stored.
+pub(crate) fn stored_part(mut answer: StoredAnswer) -> StoredAnswer {
     answer
         .headers
         .retain(|(name, _)| STORED_HEADERS.contains(&name.as_str()));
@@ -346,7 +420,7 @@ pub(crate) fn judge(
         answer.body.clear();
         answer.headers.clear();
     }
-    Ok(answer)
+    answer
 }
 
 #[cfg(test)]

@@ -6,12 +6,14 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
 use sekali_model::event::Provenance;
 use sekali_model::limits::{MAX_KEY_BYTES, MAX_TEXT_BYTES, MAX_URL_BYTES};
+use sekali_model::order::tick::SequenceValue;
 use sekali_model::pattern::matches_pattern;
 use sekali_model::reason::Reason;
 use sekali_verify::{
     Condition, Decode, EventIds, Json, MapRule, Pattern, Request, Sequence, ValueSource,
     ValueSources, VersionIs, View,
 };
+use serde_json::value::RawValue;
 
 mod rules;
 mod stored;
@@ -160,6 +162,37 @@ impl Mapping {
         let lineage: Vec<&Json<'_>> = json.iter().collect();
         let view = View::whole(headers, None, &opening, body);
         self.with_inner(view, &lineage, read)
+    }
+
+    /// Returns whether events report the values that they replace, which shows the order of tied ones.
+    pub(crate) fn links_events(&self) -> bool {
+        matches!(self.sequence, Some(Sequence::Follows(_)))
+    }
+
+    /// Reads the value that increases with each event, if the sender has one.
+    pub(crate) fn sequence_value(
+        &self,
+        headers: &HeaderMap,
+        body: &Bytes,
+    ) -> Option<SequenceValue> {
+        self.look(headers, body, |lookup| {
+            SequenceValue::read(lookup.scalar(self.rising()).ok()??.as_text())
+        })
+    }
+
+    /// Returns the JSON of an event whose body is a form: the field that holds its document, or else all fields.
+    pub(crate) fn form_as_json(&self, headers: &HeaderMap, body: &Bytes) -> Option<Box<RawValue>> {
+        let opening = self.decode.open(&Request::post(headers, body));
+        let fields: BTreeMap<&str, &str> = opening.form_fields().collect();
+        if fields.is_empty() {
+            return None;
+        }
+        match serde_json::from_slice(opening.document()) {
+            // JSON that only claims to be a form.
+            Ok(_) if opening.document() == body => None,
+            Ok(document) => Some(document),
+            Err(_) => serde_json::value::to_raw_value(&fields).ok(),
+        }
     }
 
     pub(crate) fn with_inner<'v, T>(

@@ -17,8 +17,10 @@ use sekali_model::reason::Reason;
 use sekali_model::retry::Retry;
 
 mod endpoint;
+mod handlers;
 
 pub use endpoint::Endpoint;
+pub use handlers::Handlers;
 
 /// A system that receives messages.
 #[derive(Clone)]
@@ -174,4 +176,10 @@ pub type Sending<'a> = Pin<Box<dyn Future<Output = Answer> + Send + 'a>>;
 pub trait Publisher: Send + Sync {
     /// Sends a message. The implementation must enforce its own timeout.
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a>;
+
+    /// Returns itself if it calls an application's handlers, which need more than a [`Message`].
+    #[doc(hidden)]
+    fn as_handlers(&self) -> Option<&Handlers> {
+        None
+    }
 }

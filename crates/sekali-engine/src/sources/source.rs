@@ -15,10 +15,10 @@ use sekali_model::facts::KeyForm;
 use sekali_model::headers::KeptHeaders;
 use sekali_model::order::{EqualVersion, RULES, Rule, Tie};
 use sekali_model::reason::Outcome;
-use sekali_model::retry::Retry;
+use sekali_model::retry::{Retry, WAIT_FOR_ROW};
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_verify::{
-    Handshake, KeyDocuments, Pointer, Preset, Rejection, Request, Scheme, Sequence, Settings,
+    Handshake, KeyDocuments, MapRule, Pointer, Preset, Rejection, Request, Scheme, Settings,
     Verified, Verifier, Verify, Window, signs_places,
 };
 
@@ -225,9 +225,7 @@ impl Source {
             key_form: config.key_form(),
             entrance: Entrance::Hook,
             sync_lease,
-            wait_for_row: config
-                .wait_for_row
-                .map_or(Duration::from_hours(24), Into::into),
+            wait_for_row: config.wait_for_row.map_or(WAIT_FOR_ROW, Into::into),
             ordered_tables: OnceLock::new(),
             max_body: None,
             methods: config.methods(preset)?,
@@ -263,6 +261,40 @@ impl Source {
     #[must_use]
     pub fn hiding(self, private: Vec<Pointer>) -> Self {
         Self { private, ..self }
+    }
+
+    /// Names the destinations that have `kind = "app"`. Messages to them carry the order of their events.
+    #[doc(hidden)]
+    pub fn with_apps(mut self, is_app: impl Fn(&str) -> bool) -> Result<Self> {
+        for (index, effect) in self.effects.iter_mut().enumerate() {
+            if effect.destination().is_some_and(&is_app) {
+                effect.send_to_app().map_err(|key| {
+                    let problem = "does not apply to a destination with kind = \"app\", whose handlers get the event as it was received";
+                    Error::config(format!("source.{}.effect[{index}].{key}", self.id), problem)
+                })?;
+            }
+        }
+        Ok(self)
+    }
+
+    /// Returns whether its events go to an application's handlers, as messages or through its forward.
+    #[doc(hidden)]
+    pub fn feeds_app(&self) -> bool {
+        self.forward
+            .as_ref()
+            .is_some_and(|forward| forward.app().is_some())
+            || self.effects.iter().any(Effect::is_for_app)
+    }
+
+    /// Returns whether a later revision of its preset would give some events another entity.
+    #[doc(hidden)]
+    pub fn has_newer_entities(&self) -> bool {
+        let renames = |rule: &MapRule| rule.entity_type.is_some() || rule.entity_id.is_some();
+        let rules = &self.mapping.rules;
+        rules
+            .all
+            .iter()
+            .any(|rule| rule.revision > rules.revision && renames(rule))
     }
 
     /// Uses the provider's documented size limit instead of the receiver's `max_body`, if the preset has one.
@@ -481,7 +513,7 @@ impl Source {
 
     /// Returns whether an event may wait for other events of its entity, or be compared with more than the latest one.
     pub(crate) fn needs_entity_history(&self) -> bool {
-        let follows = matches!(self.mapping.sequence, Some(Sequence::Follows(_)));
+        let follows = self.mapping.links_events();
         let mut effects = self.effects.iter();
         self.ordering.contiguous || follows || effects.any(|effect| effect.machine().is_some())
     }

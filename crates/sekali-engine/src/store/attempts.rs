@@ -76,6 +76,8 @@ pub struct PastAttempt {
     pub was_newest: bool,
     /// Whether it is an operator's replay instead of an attempt.
     pub(crate) is_replay: bool,
+    /// The status in which it left the event.
+    pub(crate) status: Option<Status>,
     pub(crate) reason: Option<Reason>,
 }
 
@@ -93,11 +95,13 @@ pub async fn read_attempts(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<PastAtte
         let decisions: Vec<Decision> =
             serde_json::from_str(&row.get::<String>("decisions")?).unwrap_or_default();
         let is_replay = row.get::<i64>("attempt")? == 0;
-        let has_run = !is_replay && row.get::<Option<Status>>("status")? == Some(Status::Processed);
+        let status = row.get("status")?;
+        let has_run = !is_replay && status == Some(Status::Processed);
         Ok(PastAttempt {
             started_at: row.get("started_at")?,
             was_newest: has_run && decisions.iter().all(|decision| !decision.stale),
             is_replay,
+            status,
             reason: row.get("reason")?,
         })
     });

@@ -12,6 +12,7 @@ use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
 use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
 use sekali_model::limits::NEVER_MS;
+use sekali_model::placed::Placed;
 use sekali_model::reason::{Reason, Status};
 
 use super::chunks::{EncodedChunk, NewChunk};
@@ -43,6 +44,8 @@ pub(crate) struct NewMessage<'m> {
     pub(crate) is_stale: bool,
     /// The transform error, if any. Such a message becomes a dead letter and can never be sent.
     pub(crate) problem: Option<&'m str>,
+    /// Set if it goes to an application's handlers.
+    pub(crate) placed: Option<&'m Placed>,
 }
 
 static NEW: Insert = Insert::new(
@@ -62,6 +65,9 @@ static NEW: Insert = Insert::new(
         ("status_reason", Kind::Key),
         ("error_message", Kind::Text),
         ("next_attempt_at", Kind::Int),
+        ("sort_key", Kind::Text),
+        ("replayed_at", Kind::Int),
+        ("latest_only", Kind::Int),
         ("lease_token", Kind::Key),
     ],
     OnConflict::Fail,
@@ -121,7 +127,7 @@ async fn insert(
         .iter()
         .map(|_| format!("{:016x}", fastrand::u64(..)))
         .collect();
-    let mut rows = Rows::with_capacity(15, messages.len());
+    let mut rows = Rows::with_capacity(18, messages.len());
     for (message, nonce) in messages.iter().zip(&nonces) {
         let status = match message.problem {
             None => Status::Received,
@@ -143,10 +149,30 @@ async fn insert(
             reason.into(),
             message.problem.into(),
             message.problem.map(|_| NEVER_MS).into(),
+            message.placed.map(|placed| placed.sort_key.as_str()).into(),
+            message.placed.and_then(|placed| placed.replayed_at).into(),
+            message
+                .placed
+                .and_then(|placed| placed.is_latest_only.then_some(1_i64))
+                .into(),
             mark.as_deref().into(),
         ]);
     }
     conn.insert_new(&NEW, 1, &rows).await.step("write messages")
+}
+
+/// Returns whether an event already has a message for a destination.
+pub(crate) async fn has_message(
+    conn: &mut Conn<'_>,
+    inbox_seq: i64,
+    destination: &str,
+) -> Result<bool> {
+    const ANY: &str =
+        "select seq from webhook_outbox where inbox_seq = ? and destination = ? limit 1";
+    let found = conn
+        .query_value::<i64>(ANY, &[inbox_seq.into(), Value::Text(destination)])
+        .await;
+    Ok(found.step("look for an event's messages")?.is_some())
 }
 
 /// Builds the insert that queues message chunks.
@@ -174,6 +200,9 @@ pub(crate) struct LeasedMessage {
     pub(crate) event_type: String,
     pub(crate) entity_type: String,
     pub(crate) entity_id: String,
+    pub(crate) version: Option<i64>,
+    /// The event's time, in nanoseconds UTC.
+    pub(crate) occurred_at: Option<i64>,
     pub(crate) received_at: i64,
     pub(crate) traceparent: Option<String>,
     /// The stored headers of the event's delivery.
@@ -182,6 +211,10 @@ pub(crate) struct LeasedMessage {
     pub(crate) body: Option<Bytes>,
     /// Whether `body` is the result of a transform.
     pub(crate) is_transformed: bool,
+    /// Set if it was made for an application's handlers.
+    pub(crate) placed: Option<Placed>,
+    /// Since when a handler has asked it to wait, in milliseconds UTC.
+    pub(crate) waits_since: Option<i64>,
     /// The message that must finish first.
     pub(crate) before: Option<Predecessor>,
 }
@@ -204,8 +237,11 @@ pub(crate) struct ReadMessages {
 
 static HELD: Select = Select::new(
     "o.processing_status, o.lease_token, o.next_attempt_at, o.seq, o.nonce, o.destination, o.order_key, o.topic, o.stale, \
-     o.attempts, i.source, i.scope, i.event_id, i.event_type, i.entity_type, i.entity_id, i.received_at, i.traceparent, \
-     p.headers, coalesce(o.body, p.body) as body, case when o.body is null then 0 else 1 end as is_transformed",
+     o.attempts, i.source, i.scope, i.event_id, i.event_type, i.entity_type, i.entity_id, i.source_version, \
+     i.occurred_at, i.received_at, i.traceparent, p.headers, coalesce(o.body, p.body) as body, \
+     case when o.body is null then 0 else 1 end as is_transformed, o.sort_key, o.replayed_at, o.latest_only, \
+     case when o.status_reason = 'waiting_for_row' then \
+     (select max(a.started_at) from webhook_outbox_attempts a where a.message_seq = o.seq) end as waits_since",
     "webhook_outbox o join webhook_inbox i on i.seq = o.inbox_seq left join webhook_payloads p on p.seq = o.inbox_seq",
     "o.seq = {0}",
     &[Kind::Int],
@@ -288,11 +324,26 @@ fn message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessage, DbE
         event_type: row.get("event_type")?,
         entity_type: row.get("entity_type")?,
         entity_id: row.get("entity_id")?,
+        version: row.get("source_version")?,
+        occurred_at: row.get("occurred_at")?,
         received_at: row.get("received_at")?,
         traceparent: row.get("traceparent")?,
         headers: row.get::<Option<String>>("headers")?.unwrap_or_default(),
         body: row.get::<Option<Vec<u8>>>("body")?.map(Bytes::from),
         is_transformed: row.get("is_transformed")?,
+        placed: placed(row)?,
+        waits_since: row.get("waits_since")?,
         before: None,
     })
+}
+
+fn placed(row: &NamedRow<'_>) -> Result<Option<Placed>, DbError> {
+    let Some(sort_key) = row.get("sort_key")? else {
+        return Ok(None);
+    };
+    Ok(Some(Placed {
+        sort_key,
+        replayed_at: row.get("replayed_at")?,
+        is_latest_only: row.get::<Option<i64>>("latest_only")?.is_some(),
+    }))
 }

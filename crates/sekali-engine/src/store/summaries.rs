@@ -18,6 +18,8 @@ pub struct EventSummary {
     pub event_type: String,
     /// Its position among the entity's events.
     pub position: Position,
+    /// When it arrived, in milliseconds UTC.
+    pub received_at: i64,
     /// Its status, or `None` if a later release wrote one that is unknown here.
     pub status: Option<Status>,
     /// Whether it is a variant that an operator accepted.
@@ -26,8 +28,8 @@ pub struct EventSummary {
     pub precedes_reset: bool,
 }
 
-const HISTORY: &str = "select i.seq, i.event_type, i.source_version, i.occurred_at, i.type_rank, i.event_id, i.processing_status, \
-    i.bypass_equal, \
+const HISTORY: &str = "select i.seq, i.event_type, i.source_version, i.occurred_at, i.type_rank, i.event_id, i.received_at, \
+    i.processing_status, i.bypass_equal, \
     (select count(*) from webhook_attempts a where a.inbox_seq = i.seq and a.reason = 'entity_reset') as resets \
     from webhook_positions p join webhook_inbox i on i.seq = p.seq \
     where p.source = ? and p.scope = ? and p.entity_type = ? and p.entity_id = ?";
@@ -65,6 +67,7 @@ async fn select(
                 rank: row.get("type_rank")?,
                 event_id: row.get("event_id")?,
             },
+            received_at: row.get("received_at")?,
             status: row.get("processing_status")?,
             is_accepted_variant: row.get("bypass_equal")?,
             precedes_reset: row.get("resets")?,

@@ -195,6 +195,13 @@ impl DestinationConfig {
 }
 
 impl Config {
+    /// Returns whether a destination is an application's handlers.
+    pub(crate) fn is_app(&self, id: &str) -> bool {
+        self.destination
+            .iter()
+            .any(|to| to.id == id && matches!(to.kind, DestinationKind::App))
+    }
+
     /// Returns the bearer tokens of the pull destinations, by id.
     pub(crate) fn pull_tokens(&self) -> Result<HashMap<String, Vec<u8>>> {
         let mut tokens = HashMap::new();

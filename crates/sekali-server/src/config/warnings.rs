@@ -37,6 +37,7 @@ impl Config {
         }
         for source in sources.iter() {
             warnings.extend(repeating_types(source));
+            warnings.extend(handlers_on_old_revision(source));
             let longest = source
                 .effects
                 .iter()
@@ -314,4 +315,12 @@ fn races(source: &str, effect: &Effect) -> impl Iterator<Item = String> {
             race.from
         )
     })
+}
+
+/// Warns that an application would lose the order of entities that a later revision renames.
+fn handlers_on_old_revision(source: &Source) -> Option<Warning> {
+    let message = "handlers keep their order under the entities of an old revision, so after a later switch one late event \
+        could overwrite a newer one; write edition = 2 or revision = 3 before the handlers get their first event";
+    (source.feeds_app() && source.has_newer_entities())
+        .then(|| Warning::new(WarningCode::HandlersOnOldRevision, message).of_source(&source.id))
 }

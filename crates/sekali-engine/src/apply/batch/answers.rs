@@ -1,7 +1,6 @@
 //! Builds the answers for synchronous sources, whose senders wait until the event is applied.
 
 use sekali_model::event::StoredAnswer;
-use sekali_model::reason::Status;
 
 use super::Batch;
 use crate::apply::decide::delivery_answer;
@@ -14,9 +13,7 @@ impl Batch<'_> {
             .iter()
             .filter_map(|done| {
                 let (prepared, settlement) = (&self.events[done.index], &done.settlement);
-                let is_done =
-                    !settlement.status.is_pending() && settlement.status != Status::DeadLetter;
-                (is_done && prepared.source.is_synchronous()).then(|| {
+                (settlement.status.is_applied() && prepared.source.is_synchronous()).then(|| {
                     let answers = &prepared.source.sender.answers;
                     let result = (settlement.status, settlement.reason);
                     let event_id = &prepared.event.position.event_id;

@@ -26,6 +26,8 @@ pub struct MessageEffect {
     pub(crate) to: Arc<str>,
     pub(super) transform: Option<Filter>,
     topic: Option<Topic>,
+    /// Whether the destination has `kind = "app"`.
+    pub(super) is_for_app: bool,
 }
 
 /// The parts of a message that are computed from its event.
@@ -71,6 +73,7 @@ impl MessageEffect {
             to: to.into(),
             transform,
             topic,
+            is_for_app: false,
         })
     }
 
@@ -78,6 +81,12 @@ impl MessageEffect {
     pub(super) fn copies_payload(&self) -> bool {
         let mut paths = self.values().flat_map(ValueDefinition::paths);
         self.transform.is_some() || paths.any(|path| path.place().is_some())
+    }
+
+    /// Names a key that has no meaning for an application's handlers, if it has one.
+    pub(super) fn key_unfit_for_app(&self) -> Option<&'static str> {
+        let transform = self.transform.as_ref().map(|_| "transform");
+        transform.or(self.topic.as_ref().map(|_| "topic"))
     }
 
     /// Lists the values in its topic.

@@ -61,15 +61,17 @@ impl ForwardSettings {
 }
 
 /// Returns an event's key in the form that it was admitted with.
-pub(super) fn of(event: &ClaimedEvent) -> Cow<'_, str> {
+pub(crate) fn of(event: &ClaimedEvent) -> Cow<'_, str> {
     let id = &event.position.event_id;
     match event.key_form {
-        KeyForm::Scoped => {
-            // Tenants and ids have no control characters, so a newline separates them unambiguously.
-            let parts = format!("{}\n{}\n{id}", event.source, event.scope);
-            hex::encode(Sha256::digest(parts)).into()
-        }
+        KeyForm::Scoped => scoped_key(&event.source, &event.scope, id).into(),
         KeyForm::Percent => HeaderEncoding::Percent.encode(id),
         KeyForm::Plain => id.into(),
     }
+}
+
+/// Returns the key of [`IdempotencyKey::Scoped`].
+pub(crate) fn scoped_key(source: &str, tenant: &str, event_id: &str) -> String {
+    // Tenants and ids have no control characters, so a newline separates them unambiguously.
+    hex::encode(Sha256::digest(format!("{source}\n{tenant}\n{event_id}")))
 }

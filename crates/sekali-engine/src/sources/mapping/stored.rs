@@ -9,7 +9,7 @@ use super::rules::Matched;
 use super::{Lookup, Mapping};
 
 /// The result of applying the preset's rules to a stored event.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct RemappedEvent {
     /// Other keys under which earlier events of the same entity may be stored.
     pub(crate) former_entities: Vec<EntityKey>,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use sekali_db::error::Error;
 use sekali_engine::receive::Applications;
 use sekali_engine::sources::forward::{ForwardConfig, Forwarder, HeaderEncoding};
-use sekali_engine::sources::outbox::{Destination, Endpoint, Publisher};
+use sekali_engine::sources::outbox::{Destination, Endpoint, Handlers, Publisher};
 use sekali_engine::sources::source::Span;
 use sekali_model::clock::Clock;
 use serde::Deserialize;
@@ -29,6 +29,7 @@ const BROKER_CONCURRENCY: usize = 256;
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum DestinationKind {
+    App,
     Http,
     Rabbitmq,
     Nats,
@@ -41,6 +42,8 @@ pub(super) enum DestinationKind {
 
 /// The system that receives the messages.
 pub(super) enum Target {
+    /// An application's handlers.
+    App(HttpConfig),
     /// An HTTP endpoint.
     Http(HttpConfig),
     /// A RabbitMQ exchange.
@@ -143,11 +146,10 @@ impl Target {
     /// Moves the keys of a kind out of `keys`.
     pub(super) fn take(kind: DestinationKind, keys: &mut DestinationConfig) -> Self {
         match kind {
+            DestinationKind::App => Self::App(HttpConfig::take(keys)),
             DestinationKind::Http => Self::Http(HttpConfig {
-                connection: Connection::take(keys, "https", (80, 443)),
-                secret: keys.secret.take(),
                 header_encoding: keys.header_encoding.take(),
-                allow_private: std::mem::take(&mut keys.allow_private),
+                ..HttpConfig::take(keys)
             }),
             DestinationKind::Rabbitmq => Self::Rabbitmq(RabbitmqConfig {
                 connection: Connection::take(keys, "amqps", (5672, 5671)),
@@ -174,7 +176,8 @@ impl Target {
     /// Returns the host and port, if it is reached over the network.
     pub(super) fn address(&self) -> Option<String> {
         match self {
-            Self::Http(HttpConfig { connection, .. })
+            Self::App(HttpConfig { connection, .. })
+            | Self::Http(HttpConfig { connection, .. })
             | Self::Rabbitmq(RabbitmqConfig { connection, .. })
             | Self::Redis(RedisConfig { connection, .. })
             | Self::Nats(connection)
@@ -191,10 +194,17 @@ impl Target {
         forwarder: &Arc<dyn Forwarder>,
     ) -> Result<Destination, Invalid> {
         match self {
-            Self::Http(http) => http
-                .connection
-                .pace
-                .destination(id, http.endpoint(folder, forwarder)?),
+            Self::App(http) => {
+                http.destination(id, folder, forwarder, |config, secret, forwarder| {
+                    Handlers::new(id, config, &secret, forwarder, Clock::System)
+                })
+            }
+            Self::Http(http) => {
+                http.destination(id, folder, forwarder, |config, secret, forwarder| {
+                    let endpoint = Endpoint::new(config, secret, forwarder, Clock::System)?;
+                    Ok(endpoint.with_header_encoding(http.header_encoding.unwrap_or_default()))
+                })
+            }
             Self::Rabbitmq(rabbitmq) => {
                 rabbitmq.connection.broker(id, folder, |url, ca, timeout| {
                     RabbitMq::new(url, &rabbitmq.exchange, ca, timeout)
@@ -221,7 +231,23 @@ impl Target {
 }
 
 impl HttpConfig {
-    fn endpoint(&self, folder: &Path, forwarder: &Arc<dyn Forwarder>) -> Result<Endpoint, Invalid> {
+    fn take(keys: &mut DestinationConfig) -> Self {
+        Self {
+            connection: Connection::take(keys, "https", (80, 443)),
+            secret: keys.secret.take(),
+            header_encoding: None,
+            allow_private: std::mem::take(&mut keys.allow_private),
+        }
+    }
+
+    /// Builds the destination. `publisher` gets the settings, the secret and the HTTP client.
+    fn destination<P: Publisher + 'static>(
+        &self,
+        id: &str,
+        folder: &Path,
+        forwarder: &Arc<dyn Forwarder>,
+        publisher: impl FnOnce(&ForwardConfig, Vec<u8>, Arc<dyn Forwarder>) -> Result<P, Error>,
+    ) -> Result<Destination, Invalid> {
         let timeout = self.connection.timeout()?;
         let forwarder = match self.connection.ca_file(folder)? {
             Some(ca) => Arc::new(
@@ -242,15 +268,14 @@ impl HttpConfig {
             timeout,
             allow_private: self.allow_private,
         };
-        let endpoint =
-            Endpoint::new(&forward, secret, forwarder, Clock::System).map_err(|error| {
-                let whole = invalid("url", error);
-                match whole.problem.split_once(": ") {
-                    Some((key, problem)) => Invalid::new(key, problem),
-                    None => whole,
-                }
-            })?;
-        Ok(endpoint.with_header_encoding(self.header_encoding.unwrap_or_default()))
+        let publisher = publisher(&forward, secret, forwarder).map_err(|error| {
+            let whole = invalid("url", error);
+            match whole.problem.split_once(": ") {
+                Some((key, problem)) => Invalid::new(key, problem),
+                None => whole,
+            }
+        })?;
+        self.connection.pace.destination(id, publisher)
     }
 }
 

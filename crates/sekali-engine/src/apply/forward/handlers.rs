@@ -1,0 +1,149 @@
+//! Forwards an event to an application's handlers, with `format = "app"`.
+
+use std::sync::Arc;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Transaction};
+use sekali_model::error::{Failure, chain};
+use sekali_model::event::StoredAnswer;
+use sekali_model::placed::Placed;
+use sekali_model::reason::{Reason, Status};
+
+use super::Forwarded;
+use crate::apply::placement::{Compared, Known, forced_replay, place};
+use crate::apply::prepare::{Prepared, prepare_stored};
+use crate::apply::worker::Worker;
+use crate::sources::app::{App, AppAnswer, AppRequest, FORWARD};
+use crate::sources::forward::{Forwarder, forward_failed, idempotency_key, stored_part};
+use crate::sources::outbox::Message;
+use crate::store::{lock_entities, record_positions};
+
+impl Worker {
+    /// Calls the handlers for an event, and then for each event that it shows to be newer than they were told.
+    pub(super) async fn call_handlers(
+        &self,
+        prepared: Arc<Prepared>,
+        app: &App,
+        forwarder: &dyn Forwarder,
+    ) -> Result<Forwarded, Failure> {
+        let (source, store) = (&prepared.source, &self.claims.store);
+        let place = PlaceForward(prepared.clone());
+        let placed = if source.mapping.links_events() {
+            store.write(place).await
+        } else {
+            store.read(place).await
+        };
+        let (own, raised) = placed.map_err(|error| forward_failed(chain(&error)))?;
+        let answer = self.call_once(&prepared, &own, app, forwarder).await?;
+        for (other, placed) in &raised {
+            match self.call_once(other, placed, app, forwarder).await {
+                // An event that a handler rejects is not this one's fault.
+                Err(failure) if !failure.is_permanent => return Err(failure),
+                _ => {}
+            }
+        }
+        let usual = || {
+            StoredAnswer::of(
+                &source.sender.answers,
+                (Status::Processed, None),
+                &prepared.event.position.event_id,
+            )
+        };
+        Ok((
+            answer.response.map_or_else(usual, stored_part),
+            Some(answer.summary),
+        ))
+    }
+
+    async fn call_once(
+        &self,
+        prepared: &Prepared,
+        placed: &Placed,
+        app: &App,
+        forwarder: &dyn Forwarder,
+    ) -> Result<AppAnswer, Failure> {
+        let event = &prepared.event;
+        let (headers, body) = prepared.payload.clone().unwrap_or_default();
+        let document = prepared.source.mapping.form_as_json(&headers, &body);
+        let message = Message {
+            id: String::new(),
+            source: event.source.clone(),
+            scope: event.scope.clone(),
+            event_id: event.position.event_id.clone(),
+            event_type: event.event_type.clone(),
+            entity_type: event.entity_type.clone(),
+            entity_id: event.entity_id.clone(),
+            topic: None,
+            headers,
+            body,
+            is_stale: false,
+            attempt: event.attempt,
+            received_at: event.received_at,
+            traceparent: event.traceparent.clone(),
+        };
+        let forward_key = idempotency_key(event);
+        let request = AppRequest {
+            destination: FORWARD,
+            message: &message,
+            placed,
+            version: event.position.version,
+            occurred_at: event
+                .position
+                .occurred_at
+                .filter(|_| !prepared.remapped.is_untimed),
+            document,
+            forward_key: Some(&forward_key),
+        };
+        app.send(&request, forwarder, &self.clock)
+            .await
+            .map_err(|failure| Failure {
+                // Events have other codes for these than messages.
+                reason: match failure.reason {
+                    Reason::DestinationUnavailable => Reason::ForwardFailed,
+                    Reason::MessageRefused => Reason::HandlerFailed,
+                    other => other,
+                },
+                ..failure
+            })
+    }
+}
+
+/// Places an event before it is forwarded. Writes only if the source links its events, so that tied ones find each other.
+struct PlaceForward(Arc<Prepared>);
+
+impl Transaction for PlaceForward {
+    /// The event's own place, and the events that it raises.
+    type Output = (Placed, Vec<(Prepared, Placed)>);
+    const STEP: &'static str = "order an event before it is forwarded";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let Self(prepared) = self;
+        let (event, source) = (&prepared.event, &prepared.source);
+        if let Some(key) = event.entity().filter(|_| source.mapping.links_events()) {
+            let now = conn.now_ms().await.step(Self::STEP)?;
+            lock_entities(conn, std::iter::once(key.clone()), now).await?;
+            record_positions(
+                conn,
+                std::iter::once((&key, event.position.version, event.seq)),
+            )
+            .await?;
+        }
+        let compared = Compared::read(conn, prepared).await?;
+        let placement = place(conn, prepared, &compared, &Known::Started).await?;
+        let mut raised = Vec::new();
+        for (seq, placed) in placement.raised {
+            let other = prepare_stored(conn, source, seq, |_| false).await?;
+            raised.extend(
+                other
+                    .filter(|other| other.payload.is_some())
+                    .map(|other| (other, placed)),
+            );
+        }
+        let own = Placed {
+            sort_key: placement.sort_key,
+            replayed_at: forced_replay(conn, event, None).await?,
+            is_latest_only: false,
+        };
+        Ok((own, raised))
+    }
+}

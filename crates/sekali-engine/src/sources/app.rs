@@ -1,0 +1,340 @@
+//! The request to an application's handlers, and their answer. `docs/guide/app-protocol.md` specifies both.
+//!
+//! A destination with `kind = "app"` and a forward with `format = "app"` use the same request. This module opens no
+//! connections, and does not decide the order: `apply::placement` does.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue};
+use sekali_model::clock::Clock;
+use sekali_model::error::Failure;
+use sekali_model::order::sort_key::time_key;
+use sekali_model::placed::Placed;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use sha2::{Digest as _, Sha256};
+
+use super::forward::{Call, Forwarder, scoped_key};
+use super::outbox::Message;
+
+mod answer;
+
+pub(crate) use answer::AppAnswer;
+
+/// The version of the protocol.
+const PROTOCOL: u8 = 1;
+/// The start of every signed text. No other signature of Sekali has it.
+const SIGNATURE_PREFIX: &str = "sekali-app-v1";
+/// The destination that a forward's requests name.
+pub(crate) const FORWARD: &str = "forward";
+
+/// An application whose handlers run in one of Sekali's libraries.
+#[derive(Debug)]
+pub(crate) struct App {
+    url: String,
+    timeout: Duration,
+    allow_private: bool,
+    signer: Hmac<Sha256>,
+}
+
+/// One call of an application's handlers.
+pub(crate) struct AppRequest<'r> {
+    pub(crate) destination: &'r str,
+    pub(crate) message: &'r Message,
+    pub(crate) placed: &'r Placed,
+    pub(crate) version: Option<i64>,
+    /// The event's time, in nanoseconds UTC.
+    pub(crate) occurred_at: Option<i64>,
+    /// The event as JSON, if the body is a form.
+    pub(crate) document: Option<Box<RawValue>>,
+    /// The `Idempotency-Key`, if the request is a forward. The sender then waits for the handlers' response.
+    pub(crate) forward_key: Option<&'r str>,
+}
+
+/// The first line of the request's body.
+#[derive(Serialize)]
+struct Head<'r> {
+    sekali: u8,
+    destination: &'r str,
+    key: &'r str,
+    once_key: Option<&'r str>,
+    latest_only: bool,
+    wants_response: bool,
+    source: &'r str,
+    tenant: &'r str,
+    id: &'r str,
+    #[serde(rename = "type")]
+    event_type: &'r str,
+    entity_type: Option<&'r str>,
+    entity: Option<&'r str>,
+    version: Option<i64>,
+    time: Option<String>,
+    received_at: Option<String>,
+    attempt: i64,
+    headers: BTreeMap<&'r str, Cow<'r, str>>,
+    order: Order<'r>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    document: Option<&'r RawValue>,
+}
+
+#[derive(Serialize)]
+struct Order<'r> {
+    entity: String,
+    position: &'r str,
+    time: String,
+}
+
+impl AppRequest<'_> {
+    /// Returns the key of the application's receipt. It is derived from nothing that a restore or a redrive changes.
+    fn key(&self) -> String {
+        let Message {
+            source,
+            scope,
+            event_id,
+            ..
+        } = self.message;
+        let repeat = match (self.placed.is_latest_only, self.placed.replayed_at) {
+            (true, _) => self.placed.sort_key.clone(),
+            (false, replayed_at) => replayed_at.map_or_else(String::new, |at| at.to_string()),
+        };
+        // Only the destination may contain a newline, and it is last.
+        let parts = format!(
+            "{source}\n{scope}\n{event_id}\n{repeat}\n{}",
+            self.destination
+        );
+        hex::encode(Sha256::digest(parts))
+    }
+
+    /// Returns the key that a plain forward would have sent, unless the event is meant to run again.
+    fn once_key(&self) -> Option<String> {
+        let Message {
+            source,
+            scope,
+            event_id,
+            ..
+        } = self.message;
+        let is_repeat = self.placed.is_latest_only || self.placed.replayed_at.is_some();
+        let scoped = || scoped_key(source, scope, event_id);
+        (!is_repeat).then(|| self.forward_key.map_or_else(scoped, str::to_owned))
+    }
+
+    /// Writes the head as one line of JSON, followed by the event's raw body.
+    fn body(&self, key: &str, once_key: Option<&str>) -> serde_json::Result<Vec<u8>> {
+        let message = self.message;
+        let Message {
+            source,
+            scope,
+            entity_type,
+            entity_id,
+            ..
+        } = message;
+        let has_entity = !entity_id.is_empty();
+        let entity = format!("{source}\n{scope}\n{entity_type}\n{entity_id}");
+        let head = Head {
+            sekali: PROTOCOL,
+            destination: self.destination,
+            key,
+            once_key,
+            latest_only: self.placed.is_latest_only,
+            wants_response: self.forward_key.is_some() && !self.placed.is_latest_only,
+            source,
+            tenant: scope,
+            id: &message.event_id,
+            event_type: &message.event_type,
+            entity_type: has_entity.then_some(entity_type),
+            entity: has_entity.then_some(entity_id),
+            version: self.version,
+            time: self.occurred_at.and_then(|at| rfc3339(at / 1000)),
+            received_at: rfc3339(message.received_at.saturating_mul(1000)),
+            attempt: message.attempt,
+            headers: message
+                .headers
+                .iter()
+                .map(|(name, value)| (name.as_str(), String::from_utf8_lossy(value.as_bytes())))
+                .collect(),
+            order: Order {
+                entity: hex::encode(Sha256::digest(&entity)),
+                position: &self.placed.sort_key,
+                // As for rows, the greater entity wins at equal times.
+                time: time_key(self.occurred_at, message.received_at) + &hex::encode(entity),
+            },
+            document: self.document.as_deref(),
+        };
+        let mut body = serde_json::to_vec(&head)?;
+        // A document may have line breaks between its values, and nowhere else.
+        body.retain(|byte| *byte != b'\n');
+        body.push(b'\n');
+        body.extend_from_slice(&message.body);
+        Ok(body)
+    }
+}
+
+/// Writes a time with six decimals, which every language can parse.
+fn rfc3339(microseconds: i64) -> Option<String> {
+    let at = jiff::Timestamp::from_microsecond(microseconds).ok()?;
+    Some(format!("{at:.6}"))
+}
+
+impl App {
+    pub(crate) fn new(
+        url: &str,
+        secret: &[u8],
+        timeout: Duration,
+        allow_private: bool,
+    ) -> Result<Self, String> {
+        if secret.trim_ascii().is_empty() {
+            return Err("secret: it is empty; generate one with: openssl rand -hex 32".into());
+        }
+        Ok(Self {
+            url: url.to_owned(),
+            timeout,
+            allow_private,
+            signer: Hmac::new_from_slice(secret).map_err(|problem| format!("secret: {problem}"))?,
+        })
+    }
+
+    /// Sends a request and reads its answer.
+    pub(crate) async fn send(
+        &self,
+        request: &AppRequest<'_>,
+        forwarder: &dyn Forwarder,
+        clock: &Clock,
+    ) -> Result<AppAnswer, Failure> {
+        let key = request.key();
+        let answer = match self.call(request, &key, clock.now_ms()) {
+            Ok(call) => forwarder.call(call).await,
+            Err(problem) => Err(problem),
+        };
+        AppAnswer::read(answer, &key, clock.now_ms())
+    }
+
+    /// Builds the signed HTTP request.
+    fn call(&self, request: &AppRequest<'_>, key: &str, now_ms: i64) -> Result<Call, String> {
+        let once_key = request.once_key();
+        let body = request
+            .body(key, once_key.as_deref())
+            .map_err(|error| error.to_string())?;
+        let signature = self.sign(now_ms / 1000, &body);
+        // Frameworks leave a body of this type alone.
+        let mut headers = HeaderMap::from_iter([(
+            CONTENT_TYPE,
+            HeaderValue::from_static("application/octet-stream"),
+        )]);
+        for (name, value) in [
+            ("sekali-signature", Some(signature.as_str())),
+            ("idempotency-key", once_key.as_deref()),
+            ("traceparent", request.message.traceparent.as_deref()),
+        ] {
+            if let Some(value) = value.and_then(|value| HeaderValue::from_str(value).ok()) {
+                headers.insert(name, value);
+            }
+        }
+        Ok(Call {
+            url: self.url.clone(),
+            headers,
+            body: Bytes::from(body),
+            timeout: self.timeout,
+            allow_private: self.allow_private,
+        })
+    }
+
+    fn sign(&self, seconds: i64, body: &[u8]) -> String {
+        let signer = self
+            .signer
+            .clone()
+            .chain_update(format!("{SIGNATURE_PREFIX}\n{seconds}\n"));
+        let digest = signer.chain_update(body).finalize().into_bytes();
+        format!("t={seconds},v1={}", hex::encode(digest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::prelude::{BASE64_STANDARD, Engine as _};
+    use sekali_model::event::StoredAnswer;
+    use sekali_model::reason::Reason;
+    use serde_json::Value;
+
+    use super::*;
+
+    fn vectors() -> Value {
+        serde_json::from_str(include_str!("../../../../libraries/vectors.json")).unwrap()
+    }
+
+    #[test]
+    fn the_request_is_that_of_the_vectors() {
+        let vectors = vectors();
+        let vector = &vectors["requests"][0];
+        let decode = |text: &Value| BASE64_STANDARD.decode(text.as_str().unwrap()).unwrap();
+        let message = Message {
+            id: "msg_1".into(),
+            source: "stripe".into(),
+            scope: "acct_1".into(),
+            event_id: "evt_1".into(),
+            event_type: "customer.subscription.updated".into(),
+            entity_type: "subscription".into(),
+            entity_id: "sub_ü".into(),
+            topic: None,
+            headers: HeaderMap::from_iter([(
+                CONTENT_TYPE,
+                HeaderValue::from_static("application/json"),
+            )]),
+            body: decode(&vector["event"]["body"]).into(),
+            is_stale: false,
+            attempt: 2,
+            received_at: 1_767_225_600_500,
+            traceparent: None,
+        };
+        let sort_key =
+            "10.e20000000000002.g98867251edfa0001.g8000000000000001.10.12.6576745f31.".into();
+        let request = AppRequest {
+            destination: "shop",
+            message: &message,
+            placed: &Placed {
+                sort_key,
+                ..Placed::default()
+            },
+            version: Some(9_007_199_254_740_993),
+            occurred_at: Some(1_767_225_600_000_000_000),
+            document: None,
+            forward_key: None,
+        };
+        let secret = vectors["secret"].as_str().unwrap();
+        let app = App::new("http://127.0.0.1/", secret.as_bytes(), Duration::MAX, false).unwrap();
+        let call = app
+            .call(
+                &request,
+                &request.key(),
+                vector["now"].as_i64().unwrap() * 1000,
+            )
+            .unwrap();
+        assert_eq!(
+            String::from_utf8_lossy(&call.body),
+            String::from_utf8_lossy(&decode(&vector["body"]))
+        );
+        assert_eq!(
+            call.headers["sekali-signature"],
+            vector["signature"].as_str().unwrap()
+        );
+    }
+
+    #[test]
+    fn the_answers_of_the_vectors_are_understood() {
+        let vectors = vectors();
+        let key = vectors["requests"][0]["event"]["key"].as_str().unwrap();
+        for vector in vectors["answers"].as_array().unwrap() {
+            let (reason, shown) =
+                match AppAnswer::read(Ok(StoredAnswer::json(&vector["answer"])), key, 0) {
+                    Ok(answer) => (answer.reason, answer.summary),
+                    Err(failure) => (Some(failure.reason), failure.message),
+                };
+            assert_eq!(reason.map(Reason::code), vector["reason"].as_str());
+            assert_eq!(shown, vector["shown"]);
+        }
+    }
+}
