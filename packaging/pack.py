@@ -1,4 +1,4 @@
-"""Builds Sekali's packages for this machine. Needs Python 3.11 or newer.
+"""Builds Sekali's packages for this machine, and the libraries for handlers. Needs Python 3.11 or newer.
 
 It does not cross-compile or publish. Platform tags are read from the binary.
 """
@@ -343,8 +343,57 @@ PACKERS: dict[str, Callable[[Job], list[Path]]] = {
 }
 
 
-def obstacle(kind: str, binary: Binary) -> str | None:
+def stage_library(name: str, manifest: str, stage: Path) -> Path:
+    """Copies a library without its tests, and checks its version."""
+    tree = stage / "package"
+    unwanted = shutil.ignore_patterns("tests", "node_modules", "dist", "__pycache__")
+    shutil.copytree(ROOT / "libraries" / name, tree, ignore=unwanted)
+    if f'"{VERSION}"' not in (tree / manifest).read_text():
+        raise PackError(f"libraries/{name}/{manifest} must have the version {VERSION}")
+    return tree
+
+
+def pack_app_python(stage: Path, out: Path) -> Path:
+    tree = stage_library("python", "pyproject.toml", stage)
+    run(sys.executable, "-m", "venv", stage / "venv")
+    options = ["--disable-pip-version-check", "--no-deps", f"--wheel-dir={stage}"]
+    run(stage / "venv/bin/pip", "wheel", *options, tree)
+    [wheel] = stage.glob("*.whl")
+    install(wheel, out / wheel.name)
+    return out / wheel.name
+
+
+def pack_app_node(stage: Path, out: Path) -> Path:
+    tree = stage_library("typescript", "package.json", stage)
+    run("npm", "install", "--no-audit", "--no-fund", "--loglevel=error", cwd=tree)
+    run("npm", "pack", "--loglevel=error", cwd=tree)
+    [tarball] = tree.glob("*.tgz")
+    # With a hyphen, `sekali-*.tgz` would match it too.
+    package = out / f"sekali_app-{VERSION}.tgz"
+    install(tarball, package)
+    return package
+
+
+def pack_app_php(stage: Path, out: Path) -> Path:
+    tree = stage_library("php", "composer.json", stage)
+    return Path(shutil.make_archive(str(out / f"sekali_app-{VERSION}"), "zip", tree))
+
+
+# These need no binary, and fit every platform.
+LIBRARIES: dict[str, Callable[[Path, Path], Path]] = {
+    "app-python": pack_app_python,
+    "app-node": pack_app_node,
+    "app-php": pack_app_php,
+}
+KINDS = [*PACKERS, *LIBRARIES]
+
+
+def obstacle(kind: str, binary: Binary | None) -> str | None:
     """Returns why this kind of package cannot be built here, or None if it can."""
+    if kind == "app-node" and not shutil.which("npm"):
+        return "it needs npm"
+    if binary is None:
+        return None
     if kind in ("deb", "image") and not binary.is_linux:
         return "it needs Linux"
     if kind == "deb" and not shutil.which("dpkg-deb"):
@@ -360,7 +409,7 @@ def parse_arguments() -> argparse.Namespace:
         "kinds",
         nargs="*",
         metavar="KIND",
-        help=f"{', '.join(PACKERS)} (default: all that this machine can build)",
+        help=f"{', '.join(KINDS)} (default: all that this machine can build)",
     )
     parser.add_argument(
         "--binary",
@@ -378,8 +427,8 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--fast", action="store_true", help="compress only the wheel")
     arguments = parser.parse_args()
     for kind in arguments.kinds:
-        if kind not in PACKERS:
-            parser.error(f"unknown kind {kind}; choose from {', '.join(PACKERS)}")
+        if kind not in KINDS:
+            parser.error(f"unknown kind {kind}; choose from {', '.join(KINDS)}")
     return arguments
 
 
@@ -387,9 +436,12 @@ def main() -> None:
     arguments = parse_arguments()
     # Installed files must be readable by every user.
     os.umask(0o022)
-    binary = inspect((arguments.binary or compile_binary()).resolve(strict=True))
+    wanted = dict.fromkeys(arguments.kinds or KINDS)
+    binary = None
+    if wanted.keys() & PACKERS.keys():
+        binary = inspect((arguments.binary or compile_binary()).resolve(strict=True))
     kinds = []
-    for kind in dict.fromkeys(arguments.kinds or PACKERS):
+    for kind in wanted:
         reason = obstacle(kind, binary)
         if reason is None:
             kinds.append(kind)
@@ -403,6 +455,8 @@ def main() -> None:
 
     def pack(kind: str) -> list[Path]:
         with tempfile.TemporaryDirectory(prefix="sekali-pack-") as stage:
+            if binary is None or kind in LIBRARIES:
+                return [LIBRARIES[kind](Path(stage), out)]
             return PACKERS[kind](Job(binary, Path(stage), out, gzip_level))
 
     with ThreadPoolExecutor() as pool:

@@ -25,6 +25,9 @@ has() {
     nodejs) command -v node ;;
     php-cli) command -v php ;;
     php-codesniffer) command -v phpcs ;;
+    php-laravel-framework) [ -f /usr/share/php/Illuminate/Foundation/Application.php ] ;;
+    php-nyholm-psr7) [ -f /usr/share/php/Nyholm/Psr7/autoload.php ] ;;
+    php-zip) php --ri zip ;;
     php-sqlite3) php --ri pdo_sqlite ;;
     php-*) php --ri "pdo_${1#php-}" ;;
     python3-venv) python3 -c 'import ensurepip' ;;

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
 # scripts/lint.sh            lints and type-checks JavaScript, Python and PHP.
-# scripts/lint.sh install    only installs the packages of scripts/lint/, which the tests of examples/switch also use.
+# scripts/lint.sh install    only installs the packages of scripts/lint/ and builds libraries/typescript, which tests also use.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/install.sh
 
 # Files or folders that are linted and type-checked.
-typed=(bench/peers/{express-orders.mjs,common.d.mts} examples/switch packaging scripts/record-release crates/sekali-console/src/pages/script.js)
+typed=(bench/peers/{express-{orders,queue,handlers}.mjs,common.d.mts} examples/{switch,handlers} packaging scripts/record-release crates/sekali-console/src/pages/script.js)
+typed+=(libraries/{python/sekali_app,typescript/src,php/{src,laravel,bin,autoload.php}})
 # Files or folders that are only linted.
-tests=(crates/sekali-server/tests/it/{storm,switch})
+tests=(crates/sekali-server/tests/it/storm libraries/{conformance,python/tests,typescript/tests,php/tests})
 
 tools=$PWD/target/lint
 
@@ -31,13 +32,32 @@ install_tools() {
     echo "$pins" >"$tools/pins"
 }
 
+# Compiles the library into node_modules, as if it were installed. Its own errors fail the build.
+build_typescript() {
+    local sources package=$tools/node_modules/sekali-app
+    sources=$(cat libraries/typescript/{*.json,src/*} | cksum)
+    [ "$sources" != "$(cat "$package/sources" 2>/dev/null)" ] || return 0
+    rm -rf "$package" && mkdir "$package"
+    cp -r libraries/typescript/{*.json,src} "$package"
+    "$tools/node_modules/.bin/tsc" --project "$package"
+    chmod +x "$package/dist/cli.js"
+    ln -sf ../sekali-app/dist/cli.js "$tools/node_modules/.bin/sekali-app"
+    echo "$sources" >"$package/sources"
+}
+
+# Debian has no type checker for PHP. Without optimization, this one builds in about three minutes.
+install_mago() {
+    [ ! -x target/mago/bin/mago ] || return 0
+    CARGO_PROFILE_DEV_DEBUG=0 env -C / cargo install --quiet --debug --locked --root "$PWD/target/mago" mago@1.29.0
+}
+
 # check LANGUAGE PATHS COMMAND…: runs the command on the files of a language, found by extension or by their #! line.
 check() {
     local language=$1 paths=$2 file files=()
     shift 2
     while read -r file; do
         case $language:$file in
-        node:*.js | node:*.[cm]js | python:*.py | php:*.php) files+=("$file") ;;
+        node:*.js | node:*.[cm]js | node:*.ts | python:*.py | php:*.php) files+=("$file") ;;
         *) if head -n 1 "$file" | grep -q "^#!.*$language"; then files+=("$file"); fi ;;
         esac
     done <<<"$paths"
@@ -47,9 +67,13 @@ check() {
 list() { find "$@" \( -name node_modules -o -name __pycache__ \) -prune -o -type f -print; }
 
 install_tools
+build_typescript
 [ "${1:-}" != install ] || exit 0
 need phpcs php-codesniffer
 need phpmd phpmd
+need_packages php-laravel-framework php-nyholm-psr7
+install_mago
+mago=$PWD/target/mago/bin/mago
 
 typed_files=$(list "${typed[@]}")
 all_files=$(list "${typed[@]}" "${tests[@]}")
@@ -58,7 +82,8 @@ all_files=$(list "${typed[@]}" "${tests[@]}")
 copy=$(mktemp -d "$tools/copy.XXXXXX")
 trap 'rm -rf "$copy"' EXIT
 tar -cf - -T - <<<"$all_files" | tar -xf - -C "$copy"
-cp scripts/lint/ruff.toml "$copy"
+cp scripts/lint/{ruff.toml,phpmd.xml,mago.toml} "$copy"
+cp libraries/typescript/package.json "$copy/libraries/typescript"
 cd "$copy"
 echo '{ "type": "commonjs" }' >package.json # what Node assumes for .js, but Biome does not
 PATH=$tools/node_modules/.bin:$tools/python/bin:$PATH
@@ -67,9 +92,9 @@ status=0
 check node "$all_files" biome lint --error-on-warnings
 check node "$typed_files" tsc --noEmit --allowJs --checkJs --strict --skipLibCheck --module nodenext --target es2022
 check python "$all_files" ruff check --quiet
-check python "$typed_files" mypy --strict --scripts-are-modules --cache-dir "$tools/mypy"
-# Debian has no type checker for PHP. Requiring strict_types makes PHP check the declared types when the tests run.
+MYPYPATH=libraries/python check python "$typed_files" mypy --strict --scripts-are-modules --cache-dir "$tools/mypy"
 check php "$all_files" phpcs --standard=PSR12
 check php "$all_files" phpcs --standard=Generic --sniffs=Generic.PHP.Syntax,Generic.PHP.RequireStrictTypes
-phpmd . text cleancode,codesize,design,unusedcode || status=1
+MAGO_LOG=warn check php "$typed_files" "$mago" analyze --minimum-fail-level warning --reporting-format emacs
+phpmd . text phpmd.xml || status=1
 exit "$status"

@@ -20,6 +20,7 @@ jobs:
           - postgres guides
           - mariadb
           - mysql
+          - libraries
           - poolers brokers browser
           - packages docs scripts
           - released

@@ -1,0 +1,216 @@
+"""The conformance application in Python. README.md describes it."""
+
+import asyncio
+import os
+import sqlite3
+import time
+from contextlib import suppress
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from sekali_app import Reject, Wait
+
+STACK, PORT, URL = os.environ["STACK"], int(os.environ["PORT"]), urlsplit(os.environ["DATABASE_URL"])
+SETTINGS = {"secret": os.environ["SEKALI_APP_SECRET"], "once_table": "webhook_once"}
+LOGIN = {"host": URL.hostname, "port": URL.port, "user": URL.username, "password": URL.password or ""}
+IS_ASYNC = STACK == "sqlalchemy-async"
+
+
+def django_stack():
+    import django
+    import pymysql
+    from django.conf import settings
+    from django.core.management import call_command
+    from django.db import connection
+    from django.urls import path
+
+    from sekali_app.django import Handlers
+
+    pymysql.install_as_MySQLdb()
+    database = {name.upper(): value for name, value in LOGIN.items()}
+    engine = {"sqlite": "sqlite3", "postgres": "postgresql", "mysql": "mysql"}[URL.scheme]
+    database |= {"ENGINE": f"django.db.backends.{engine}", "ATOMIC_REQUESTS": True}
+    database["NAME"] = URL.path if engine == "sqlite3" else URL.path[1:]
+    settings.configure(
+        ALLOWED_HOSTS=["*"],
+        DATABASES={"default": database},
+        INSTALLED_APPS=["sekali_app.django"],
+        MIDDLEWARE=["django.middleware.csrf.CsrfViewMiddleware"],
+        ROOT_URLCONF=__name__,
+        SECRET_KEY="fake-key",
+    )
+    django.setup()
+    webhooks = Handlers(**SETTINGS)
+    globals()["urlpatterns"] = [path("sekali", webhooks.view)]
+
+    def sql(text):
+        with connection.cursor() as cursor:
+            cursor.execute(text)
+            return cursor.rowcount
+
+    def serve():
+        call_command("migrate", verbosity=0)
+        call_command("runserver", f"127.0.0.1:{PORT}", use_reloader=False, skip_checks=True)
+
+    return webhooks, sql, serve
+
+
+def sqlalchemy_url(drivers):
+    return f"{drivers[URL.scheme]}://{URL.netloc or '/'}{URL.path}"
+
+
+def sqlalchemy_stack():
+    import sqlalchemy as sa
+    from flask import Flask
+    from sqlalchemy.orm import sessionmaker
+
+    from sekali_app.sqlalchemy import Handlers, add_tables
+
+    url = sqlalchemy_url({"sqlite": "sqlite", "postgres": "postgresql+pg8000", "mysql": "mysql+pymysql"})
+    engine, metadata = sa.create_engine(url), sa.MetaData()
+    add_tables(metadata)
+    metadata.create_all(engine)
+    webhooks, app = Handlers(sessions=sessionmaker(engine), **SETTINGS), Flask(__name__)
+    app.post("/sekali")(lambda: webhooks.wsgi)
+    return webhooks, lambda text, session: session.execute(sa.text(text)).rowcount, lambda: app.run(port=PORT)
+
+
+def fastapi_server(webhooks):
+    import uvicorn
+    from fastapi import FastAPI
+
+    app = FastAPI()
+    app.add_route("/sekali", webhooks.asgi, methods=["POST"])
+    return uvicorn.Server(uvicorn.Config(app, port=PORT, log_level="warning"))
+
+
+def async_stack():
+    import sqlalchemy as sa
+    from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+
+    from sekali_app.sqlalchemy import AsyncHandlers
+
+    url = sqlalchemy_url({"sqlite": "sqlite+aiosqlite", "postgres": "postgresql+asyncpg", "mysql": "mysql+aiomysql"})
+    webhooks = AsyncHandlers(sessions=async_sessionmaker(create_async_engine(url)), **SETTINGS)
+
+    async def sql(text, session):
+        return (await session.execute(sa.text(text))).rowcount
+
+    async def serve():
+        await webhooks.migrate()
+        await fastapi_server(webhooks).serve()
+
+    return webhooks, sql, lambda: asyncio.run(serve())
+
+
+def dbapi_stack():
+    from sekali_app.dbapi import Handlers
+
+    def connect():
+        if URL.scheme == "sqlite":
+            return sqlite3.connect(URL.path)
+        if URL.scheme == "mysql":
+            return __import__("pymysql").connect(database=URL.path[1:], autocommit=True, **LOGIN)
+        # At this level, two events that update one row fail with 40001.
+        options = r"-c default_transaction_isolation=repeatable\ read"
+        return __import__("psycopg").connect(dbname=URL.path[1:], autocommit=True, options=options, **LOGIN)
+
+    def sql(text, cursor):
+        cursor.execute(text)
+        return cursor.rowcount
+
+    webhooks = Handlers(connect=connect, **SETTINGS)
+    webhooks.migrate()
+    return webhooks, sql, fastapi_server(webhooks).run
+
+
+stacks = {"django": django_stack, "sqlalchemy": sqlalchemy_stack, "sqlalchemy-async": async_stack, "dbapi": dbapi_stack}
+webhooks, run_sql, serve = stacks[STACK]()
+
+
+def in_stack(function):
+    """Makes a coroutine that never suspends a plain function, unless the stack is asynchronous."""
+
+    def run(*arguments):
+        try:
+            function(*arguments).send(None)
+        except StopIteration as end:
+            return end.value
+
+    run.__name__ = function.__name__
+    return function if IS_ASYNC else run
+
+
+async def sql(text, rest):
+    """`rest` is what a handler gets after the event: the transaction, if the stack has one, and what was prepared."""
+    count = run_sql(text, *rest[:-1])
+    return await count if IS_ASYNC else count
+
+
+async def pause(point, event):
+    hold = Path(f"hold-{point}-{event.id}")
+    if hold.exists():
+        Path(f"at-{point}-{event.id}").touch()
+    while hold.exists():
+        await asyncio.sleep(0.01) if IS_ASYNC else time.sleep(0.01)
+
+
+@in_stack
+async def prepare(event):
+    await pause("prepare", event)
+    return event.attempt
+
+
+@in_stack
+async def credit(event, *rest):
+    payload, then = event.payload, event.payload.get("then")
+    write_ledger = f"insert into ledger values ('{event.id}')"
+    await sql(write_ledger, rest)
+    if not await sql(f"update balances set amount = amount + {payload['amount']} where id = '{event.entity}'", rest):
+        raise Wait("the balance is not there yet")
+    await pause("inside", event)
+    if then == "catch" and event.attempt == 1:
+        with suppress(Exception):
+            await sql("select * from no_such_table", rest)
+    elif then in ("cross", "cross and catch"):
+        try:
+            await sql(f"update balances set amount = amount + 1 where id = '{payload['other']}'", rest)
+        except Exception:
+            if then == "cross":
+                raise
+            with suppress(Exception):
+                await sql(write_ledger, rest)
+    elif then == "commit":
+        await sql("commit", rest)
+        raise ValueError("after the commit")
+    elif then in ("fail", "reject") and Path("broken").exists():
+        raise {"fail": ValueError, "reject": Reject}[then]("it is broken")
+    return {"attempt": rest[-1]}
+
+
+@in_stack
+async def keep(event, *rest):
+    await sql(f"update states set state = '{event.payload['state']}' where id = '{event.entity}'", rest)
+    await pause("inside", event)
+
+
+@in_stack
+async def keep_plan(event, *rest):
+    await sql(f"update states set state = '{event.payload['state']}' where id = '{event.payload['owner']}'", rest)
+
+
+@in_stack
+async def notify(event):
+    await pause("after", event)
+    if Path("broken-after").exists():
+        raise OSError("no mail today")
+    with open("notified", "a") as file:
+        file.write(f"{event.id}\n")
+
+
+for source in ("shop", "sync"):
+    webhooks.each(source, "pay", prepare=prepare)(credit)
+    webhooks.latest(source, "state.*", group="state", prepare=prepare)(keep)
+    webhooks.latest(source, "plan", group="plan", by=lambda event: event.payload["owner"], prepare=prepare)(keep_plan)
+    webhooks.after(source, "pay")(notify)
+serve()

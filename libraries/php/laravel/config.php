@@ -1,0 +1,15 @@
+<?php
+
+declare(strict_types=1);
+
+return [
+    // The secret of Sekali's destination, or a list while it is being rotated.
+    'secret' => env('SEKALI_APP_SECRET'),
+    'path' => 'sekali',
+    // Only writes to this connection are in the event's transaction. Null is the default one.
+    'connection' => null,
+    // If set, requests for any other destination are refused.
+    'destination' => null,
+    // A table in whose column `idempotency_key` an earlier handler stored the keys of a forward.
+    'once_table' => null,
+];

@@ -1,0 +1,33 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Sekali\App\Internal;
+
+/**
+ * The first line of Sekali's request.
+ *
+ * @phpstan-type Order array{entity: string, position: string, time: string}
+ * @phpstan-type Fields array{
+ *     sekali: int, destination: string, key: string, once_key: ?string, latest_only: bool, wants_response: bool,
+ *     source: string, tenant: string, id: string, type: string, entity_type: ?string, entity: ?string, version: ?int,
+ *     time: ?string, received_at: string, attempt: int, headers: array<string, string>, order: Order, document?: mixed
+ * }
+ */
+final class Head
+{
+    public const DEFAULT_GROUP = 'default';
+
+    /** @param Fields $fields */
+    public function __construct(public readonly array $fields)
+    {
+    }
+
+    /** A named group is shared by all sources and destinations. The default group is not. */
+    public function positionKey(string $group, ?string $by): string
+    {
+        $owner = $group === self::DEFAULT_GROUP ? [$this->fields['destination'], $this->fields['source']] : ['', ''];
+        $subject = $by === null ? ['entity', $this->fields['order']['entity']] : ['by', $by];
+        return hash('sha256', implode("\n", [$group, ...$owner, ...$subject]));
+    }
+}

@@ -1,0 +1,117 @@
+<?php
+
+// The library's tests, in plain PHP. A failure ends the script.
+
+declare(strict_types=1);
+
+use Sekali\App\Event;
+use Sekali\App\Handlers;
+use Sekali\App\Internal\Protocol;
+use Sekali\App\Response;
+use Sekali\App\Testing;
+use Sekali\App\Wait;
+
+require __DIR__ . '/vendor/autoload.php';
+
+$same = static function (mixed $expected, mixed $found): void {
+    $expected === $found or throw new LogicException(var_export(compact('expected', 'found'), true));
+};
+$throws = static function (string $text, callable $work): void {
+    try {
+        $work();
+    } catch (Throwable $error) {
+        str_contains($error->getMessage(), $text) or throw $error;
+        return;
+    }
+    throw new LogicException("nothing threw: $text");
+};
+$setUp = static function (string $file = ':memory:'): array {
+    $webhooks = new Handlers('fake-app-secret-for-tests', $database = new PDO("sqlite:$file"));
+    $webhooks->migrate();
+    return [$webhooks, $database];
+};
+
+// The vectors.
+$vectors = json_decode(file_get_contents(__DIR__ . '/vectors.json'), true);
+$protocol = new Protocol(['fake-older-secret', $vectors['secret']], $vectors['destination']);
+$read = fn (array $vector) => $protocol->verify($vector['signature'], base64_decode($vector['body']), $vector['now']);
+foreach ($vectors['requests'] as $vector) {
+    if (isset($vector['refused'])) {
+        $throws($vector['refused'], fn () => $read($vector));
+        continue;
+    }
+    $event = new Event(...$read($vector));
+    $same($vector['event'], [
+        'id' => $event->id,
+        'type' => $event->type,
+        'entity' => $event->entity,
+        'version' => $event->version === null ? null : (string) $event->version,
+        'time_seconds' => $event->time?->getTimestamp(),
+        'key' => $event->key,
+        'body' => base64_encode($event->body),
+        'payload' => $event->payload ? array_map(strval(...), $event->payload) : null,
+    ]);
+}
+foreach ($vectors['positions'] as $vector) {
+    $same($vector['id'], $read($vectors['requests'][0])[0]->positionKey($vector['group'], $vector['by']));
+}
+
+// An empty secret is refused.
+foreach (['', ' ', false, null, [], ['fake', '']] as $secret) {
+    $throws('the secret is empty', fn () => new Handlers($secret, new PDO('sqlite::memory:')));
+}
+
+// A late event runs only `each`, and an unclear order is refused.
+[$webhooks] = $setUp();
+$webhooks->each('shop', 'order.*', fn () => null, name: 'count');
+$webhooks->latest('shop', 'order.*', $keep = fn () => null, name: 'keep');
+$same(['count', 'keep'], Testing::deliver($webhooks, 'shop', 'order.paid', [], ['version' => 2])->ran);
+$late = Testing::deliver($webhooks, 'shop', 'order.created', [], ['version' => 1]);
+$same([['count'], ['keep']], [$late->ran, $late->late]);
+$same([], Testing::deliver($webhooks, 'shop', 'orderly', [])->ran);
+$throws('need a group', fn () => $webhooks->latest('shop', 'b', fn () => 1));
+$throws('both need a `by`', fn () => $webhooks->latest('shop', 'b', $keep, by: fn () => 1));
+
+// A duplicate is not prepared, and gets the stored response.
+[$webhooks] = $setUp();
+$calls = new ArrayObject();
+$answer = fn (Event $event, PDO $database, int $number) => Response::json($number, 201);
+$webhooks->each('shop', '*', $answer, prepare: fn () => $calls[] = count($calls) + 1);
+foreach ([false, true] as $isDuplicate) {
+    $outcome = Testing::deliver($webhooks, 'shop', 'paid', [], ['forward' => true]);
+    $same([$isDuplicate, 201, 'MQ=='], [$outcome->duplicate, $outcome->response['status'], $outcome->response['body']]);
+}
+$same(1, count($calls));
+
+// Only an unmarked `after` runs again.
+[$webhooks] = $setUp();
+$calls = new ArrayObject();
+$webhooks->after('shop', '*', fn () => ($calls[] = 'flaky') && count($calls) > 1 or throw new Exception('not yet'));
+$webhooks->after('shop', '*', fn () => $calls[] = 'steady');
+$throws('not yet', fn () => Testing::deliver($webhooks, 'shop', 'paid', []));
+Testing::deliver($webhooks, 'shop', 'paid', []);
+Testing::deliver($webhooks, 'shop', 'paid', []);
+$same(['flaky', 'steady', 'flaky'], $calls->getArrayCopy());
+
+// Handlers run in the transaction of a test, but a request refuses one.
+[$webhooks, $database] = $setUp();
+$webhooks->each('stripe', '*', fn (Event $event) => $event->type !== 'early' or throw new Wait('not yet'));
+$receipts = fn () => $database->query('select count(*) from sekali_receipts')->fetchColumn();
+$database->beginTransaction();
+Testing::deliver($webhooks, 'stripe', 'paid', []);
+$throws('not yet', fn () => Testing::deliver($webhooks, 'stripe', 'early', []));
+$same(1, $receipts());
+[$now, $body] = [time(), base64_decode($vectors['requests'][0]['body'])];
+$signature = "t=$now,v1=" . hash_hmac('sha256', "sekali-app-v1\n$now\n$body", 'fake-app-secret-for-tests');
+$same(true, str_contains($webhooks->answer($signature, $body, fn () => null)[1], 'a transaction is already open'));
+$database->rollBack();
+$same(0, $receipts());
+
+// The command prunes.
+[, $database] = $setUp('command.db');
+file_put_contents('hooks.php', '<?php return new Sekali\App\Handlers("fake", new PDO("sqlite:command.db"));');
+foreach ([399, 401] as $days) {
+    $database->exec("insert into sekali_receipts values ($days, '', unixepoch() - $days * 86400, '')");
+}
+$same('receipts deleted: 1', exec('vendor/bin/sekali-app prune hooks.php'));
+$same('receipts deleted: 1', exec('vendor/bin/sekali-app prune hooks.php --days 1'));

@@ -1,0 +1,8 @@
+"""Webhook handlers that run once for each event, in order, in the transaction of your ORM.
+
+`Handlers` is in the module of your database layer: `sekali_app.django`, `sekali_app.sqlalchemy` or `sekali_app.dbapi`.
+"""
+
+from ._event import Event, Reject, Response, Wait
+
+__all__ = ["Event", "Reject", "Response", "Wait"]

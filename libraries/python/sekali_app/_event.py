@@ -1,0 +1,70 @@
+"""What handlers get, raise and return."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from decimal import Decimal
+from typing import Any
+
+
+class Wait(Exception):
+    """Rolls back. Sekali sends the event again soon, without using up an attempt."""
+
+
+class Reject(Exception):
+    """Rolls back, and makes the event a dead letter."""
+
+
+@dataclass(frozen=True)
+class Response:
+    """A forward's answer to the provider, if it is to be other than a 200."""
+
+    status: int
+    body: str | bytes = b""
+    content_type: str = "text/plain; charset=utf-8"
+
+
+@dataclass(frozen=True)
+class Event:
+    """An event whose signature Sekali has verified."""
+
+    source: str
+    tenant: str
+    id: str
+    type: str
+    entity_type: str | None
+    entity: str | None
+    version: int | None
+    time: datetime | None
+    received_at: datetime
+    attempt: int
+    key: str
+    """An idempotency key for other systems. It is the same on every retry."""
+    headers: Mapping[str, str] = field(repr=False)
+    payload: Any = field(repr=False)
+    """The parsed JSON or form, or None. Numbers with a fraction are `Decimal`."""
+    body: bytes = field(repr=False)
+
+
+def parse_json(text: bytes) -> Any:
+    return json.loads(text, parse_float=Decimal)
+
+
+def read_event(head: Mapping[str, Any], body: bytes) -> Event:
+    try:
+        payload = head["document"] if "document" in head else parse_json(body)
+    except ValueError:
+        payload = None
+    names = ("source", "tenant", "id", "type", "entity_type", "entity", "version", "attempt", "key", "headers")
+    return Event(
+        **{name: head[name] for name in names},
+        time=head["time"] and _parse_time(head["time"]),
+        received_at=_parse_time(head["received_at"]),
+        payload=payload,
+        body=body,
+    )
+
+
+def _parse_time(text: str) -> datetime:
+    return datetime.fromisoformat(text.replace("Z", "+00:00"))

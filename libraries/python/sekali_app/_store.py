@@ -1,0 +1,101 @@
+"""The library's two tables, and all of its SQL.
+
+Every decision is made by a write, because a read on MySQL may see an old snapshot.
+"""
+
+import time
+from collections.abc import Mapping, Sequence
+from typing import Literal, Protocol
+
+Dialect = Literal["postgresql", "mysql", "sqlite"]
+
+
+class Transaction(Protocol):
+    """An open transaction of the application's database layer. Statements have `?` for their parameters."""
+
+    @property
+    def dialect(self) -> Dialect: ...
+
+    @property
+    def arguments(self) -> tuple[object, ...]:
+        """What handlers get after the event."""
+
+    async def execute(self, sql: str, values: Sequence[object] = ()) -> int:
+        """Returns the number of changed rows."""
+
+    async def fetch(self, sql: str, values: Sequence[object]) -> str | None:
+        """Returns the first column of the first row."""
+
+
+def schema(dialect: Dialect) -> list[str]:
+    is_mysql = dialect == "mysql"
+    receipts = "id varchar(64) primary key, token varchar(32) not null, created_at bigint not null, outcome "
+    receipts += "longtext not null, index sekali_receipts_age (created_at)" if is_mysql else "text not null"
+    positions = "id varchar(64) primary key, token varchar(32) not null, entity varchar(64) not null, "
+    positions += "entity_order text not null, time_order text not null"
+    engine = " engine = InnoDB" if is_mysql else ""
+    return [
+        f"create table if not exists sekali_receipts ({receipts}){engine}",
+        *([] if is_mysql else ["create index if not exists sekali_receipts_age on sekali_receipts (created_at)"]),
+        f"create table if not exists sekali_positions ({positions}){engine}",
+    ]
+
+
+async def insert_new(tx: Transaction, table: str, row: Mapping[str, object]) -> bool:
+    """Inserts a row, and returns whether its key is new. A twin waits for the first transaction to end."""
+    into = f"into {table} ({', '.join(row)}) values ({', '.join('?' * len(row))})"
+    sql = f"insert ignore {into}" if tx.dialect == "mysql" else f"insert {into} on conflict do nothing"
+    return await tx.execute(sql, list(row.values())) == 1
+
+
+async def open_receipt(tx: Transaction, key: str, token: str, outcome: str = "") -> bool:
+    row = {"id": key, "token": token, "created_at": int(time.time()), "outcome": outcome}
+    return await insert_new(tx, "sekali_receipts", row)
+
+
+async def close_receipt(tx: Transaction, key: str, token: str, outcome: str) -> bool:
+    """Stores the outcome. Returns False if the receipt is gone, because its transaction was rolled back."""
+    sql = "update sekali_receipts set outcome = ? where id = ? and token = ?"
+    return await tx.execute(sql, [outcome, key, token]) == 1
+
+
+async def read_receipt(tx: Transaction, key: str) -> str | None:
+    return await tx.fetch("select outcome from sekali_receipts where id = ?", [key])
+
+
+async def advance(tx: Transaction, key: str, token: str, order: Mapping[str, str]) -> bool:
+    """Moves a position to this event and locks it. Returns False if a newer event has it."""
+    entity, position, at = order["entity"], order["position"], order["time"]
+    insert = "insert into sekali_positions (id, token, entity, entity_order, time_order) values (?, ?, ?, ?, ?)"
+    update = "token = ?, entity = ?, entity_order = ?, time_order = ?"
+    as_bytes = {"postgresql": '{} collate "C"', "mysql": "cast({} as binary)", "sqlite": "{}"}[tx.dialect].format
+    is_newer = (
+        f"case when sekali_positions.entity = ? then {as_bytes('sekali_positions.entity_order')} <= ? "
+        f"else {as_bytes('sekali_positions.time_order')} < ? end"
+    )
+    values = [token, entity, position, at]
+    if tx.dialect != "mysql":
+        sql = f"{insert} on conflict (id) do update set {update} where {is_newer}"
+        return await tx.execute(sql, [key, *values, *values, entity, position, at]) == 1
+    # MySQL's row count cannot tell an insert from a refused update. `insert ignore` would only share the lock.
+    await tx.execute(f"{insert} on duplicate key update id = id", [key, "", "", "", ""])
+    sql = f"update sekali_positions set {update} where id = ? and {is_newer}"
+    return await tx.execute(sql, [*values, key, entity, position, at]) == 1
+
+
+async def prune_some(tx: Transaction, before: int) -> int:
+    old = "select id from sekali_receipts where created_at < ? limit 1000"
+    return await tx.execute(f"delete from sekali_receipts where id in (select id from ({old}) as old_ones)", [before])
+
+
+def is_conflict(error: BaseException | None) -> bool:
+    """Returns whether the database asks for the transaction to be run again."""
+    while error:
+        first = error.args[0] if error.args else None
+        state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
+        # pg8000 and the MySQL drivers pass the code as the first argument.
+        code = first.get("C") if isinstance(first, dict) else first
+        if state in ("40001", "40P01") or code in ("40001", "40P01", 1020, 1213, "database is locked"):
+            return True
+        error = error.__cause__
+    return False

@@ -1,0 +1,3 @@
+SECRET_KEY = "fake-key-for-tests"
+INSTALLED_APPS = ["django.contrib.contenttypes", "django.contrib.auth", "sekali_app.django"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}

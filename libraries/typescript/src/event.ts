@@ -1,0 +1,82 @@
+/** What handlers get and throw. */
+
+import { randomUUID } from "node:crypto";
+
+/** Rolls back. Sekali sends the event again soon, without using up an attempt. */
+export class Wait extends Error {
+  override name = "Wait";
+}
+
+/** Rolls back, and makes the event a dead letter. */
+export class Reject extends Error {
+  override name = "Reject";
+}
+
+/** An event whose signature Sekali has verified. */
+// biome-ignore lint/suspicious/noExplicitAny: as for JSON.parse, only the caller knows the payload's type
+export interface Event<Payload = any> {
+  source: string;
+  tenant: string;
+  id: string;
+  type: string;
+  entityType: string | null;
+  entity: string | null;
+  version: number | bigint | null;
+  time: Date | null;
+  receivedAt: Date;
+  attempt: number;
+  /** An idempotency key for other systems. It is the same on every retry. */
+  key: string;
+  headers: Record<string, string>;
+  /** The parsed JSON or form, or null. If a `number` would change a value, an integer is a bigint and a decimal a string. */
+  payload: Payload;
+  body: Uint8Array;
+}
+
+/** The first line of Sekali's request. */
+export interface Head extends Pick<Event, "source" | "tenant" | "id" | "type" | "entity" | "version" | "attempt" | "key" | "headers"> {
+  sekali: number;
+  destination: string;
+  once_key: string | null;
+  latest_only: boolean;
+  wants_response: boolean;
+  entity_type: string | null;
+  time: string | null;
+  received_at: string;
+  order: { entity: string; position: string; time: string };
+  document?: unknown;
+}
+
+export function readEvent(head: Head, body: Uint8Array): Event {
+  const { source, tenant, id, type, entity, version, attempt, key, headers } = head;
+  let payload: unknown = head.document ?? null;
+  try {
+    payload ??= parseJson(body);
+  } catch (error) {
+    if (!(error instanceof SyntaxError)) throw error;
+  }
+  const times = { time: head.time === null ? null : new Date(head.time), receivedAt: new Date(head.received_at) };
+  return { source, tenant, id, type, entityType: head.entity_type, entity, version, ...times, attempt, key, headers, payload, body };
+}
+
+/** Parses JSON without rounding a number. */
+export function parseJson(bytes: Uint8Array): unknown {
+  const text = new TextDecoder().decode(bytes);
+  const parsed = JSON.parse(text);
+  // A double holds any 15 digits.
+  if (!/[:,[]\s*-?(?:[\d.]{16}|[\d.]+[eE][+-]?\d{3})/.test(text)) return parsed;
+  const mark = randomUUID();
+  let isInString = false;
+  const quoted = text.replace(/\\.|"|-?\d[\d.eE+-]*/g, (token) => {
+    if (token === '"') isInString = !isInString;
+    if (isInString || token === '"') return token;
+    if (/^-?\d+$/.test(token)) return Number.isSafeInteger(Number(token)) ? token : `"${mark}${token}"`;
+    return digits(token) === digits(String(Number(token))) ? token : `"${token}"`;
+  });
+  return JSON.parse(quoted, (_, value) => (typeof value === "string" && value.startsWith(mark) ? BigInt(value.slice(mark.length)) : value));
+}
+
+/** Returns the significant digits of a number. */
+function digits(number: string): string {
+  return number.replace(/[eE].*|[-.]/g, "").replace(/^0+|0+$/g, "");
+}

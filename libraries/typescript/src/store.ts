@@ -1,0 +1,58 @@
+/** The library's two tables and their statements. Every decision is made by a write, because a read on MySQL may see an old snapshot. */
+
+import type { Dialect, Transaction } from "./database.js";
+import type { Head } from "./event.js";
+
+type Tx = Pick<Transaction<object>, "dialect" | "execute" | "query">;
+
+export function schema(dialect: Dialect): string[] {
+  const key = "id varchar(64) primary key, token varchar(32) not null";
+  const receipts = `create table if not exists sekali_receipts (${key}, created_at bigint not null, outcome`;
+  const positions = `create table if not exists sekali_positions (${key}, entity varchar(64) not null, entity_order text not null, time_order text not null)`;
+  return dialect === "mysql"
+    ? [`${receipts} longtext not null, index sekali_receipts_age (created_at)) engine = InnoDB`, `${positions} engine = InnoDB`]
+    : [`${receipts} text not null)`, "create index if not exists sekali_receipts_age on sekali_receipts (created_at)", positions];
+}
+
+/** Inserts a row, and returns whether its key is new. A twin waits for the first transaction to end. */
+export async function insertNew(tx: Tx, table: string, row: Record<string, unknown>): Promise<boolean> {
+  const columns = Object.keys(row);
+  const into = `into ${table} (${columns.join(", ")}) values (${columns.map(() => "?").join(", ")})`;
+  const sql = tx.dialect === "mysql" ? `insert ignore ${into}` : `insert ${into} on conflict do nothing`;
+  return (await tx.execute(sql, Object.values(row))) === 1;
+}
+
+export function openReceipt(tx: Tx, id: string, token: string, outcome = ""): Promise<boolean> {
+  return insertNew(tx, "sekali_receipts", { id, token, created_at: Math.floor(Date.now() / 1000), outcome });
+}
+
+/** Stores the outcome. Returns false if the receipt is gone, because its transaction was rolled back. */
+export async function closeReceipt(tx: Tx, id: string, token: string, outcome: string): Promise<boolean> {
+  return (await tx.execute("update sekali_receipts set outcome = ? where id = ? and token = ?", [outcome, id, token])) === 1;
+}
+
+export async function readReceipt(tx: Tx, id: string): Promise<string | undefined> {
+  const [row] = await tx.query("select outcome from sekali_receipts where id = ?", [id]);
+  return row ? String(Object.values(row)[0]) : undefined;
+}
+
+/** Moves a position to this event and locks it. Returns false if a newer event has it. */
+export async function advance(tx: Tx, id: string, token: string, { entity, position, time }: Head["order"]): Promise<boolean> {
+  const insert = "insert into sekali_positions (id, token, entity, entity_order, time_order) values (?, ?, ?, ?, ?)";
+  const update = "token = ?, entity = ?, entity_order = ?, time_order = ?";
+  const asBytes = (column: string) => ({ postgresql: `${column} collate "C"`, mysql: `cast(${column} as binary)`, sqlite: column })[tx.dialect];
+  const isNewer = `case when sekali_positions.entity = ? then ${asBytes("sekali_positions.entity_order")} <= ? else ${asBytes("sekali_positions.time_order")} < ? end`;
+  const values = [token, entity, position, time];
+  if (tx.dialect !== "mysql") {
+    const sql = `${insert} on conflict (id) do update set ${update} where ${isNewer}`;
+    return (await tx.execute(sql, [id, ...values, ...values, entity, position, time])) === 1;
+  }
+  // MySQL's row count cannot tell an insert from a refused update. `insert ignore` would only share the lock.
+  await tx.execute(`${insert} on duplicate key update id = id`, [id, "", "", "", ""]);
+  return (await tx.execute(`update sekali_positions set ${update} where id = ? and ${isNewer}`, [...values, id, entity, position, time])) === 1;
+}
+
+export function pruneSome(tx: Tx, beforeSeconds: number): Promise<number> {
+  const old = "select id from sekali_receipts where created_at < ? limit 1000";
+  return tx.execute(`delete from sekali_receipts where id in (select id from (${old}) as old_ones)`, [beforeSeconds]);
+}

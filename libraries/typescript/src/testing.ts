@@ -1,0 +1,48 @@
+/** Delivers an event to the handlers without a server. */
+
+import type { Head } from "./event.js";
+import type { Handlers } from "./handlers.js";
+import { digest, type Outcome } from "./run.js";
+
+export interface DeliverOptions<Tx> {
+  /** By default, events with the same type and payload have the same id. */
+  id?: string;
+  /** By default, all events are about one entity. */
+  entity?: string;
+  /** By default, each event is newer than the one before. */
+  time?: Date;
+  version?: number;
+  tenant?: string;
+  /** Whether a handler's return value becomes the outcome's `response`. */
+  forward?: boolean;
+  /** A transaction of the test. The handlers run in a savepoint of it. */
+  transaction?: Tx;
+}
+
+/** Runs the handlers as for a request from Sekali, and throws what they throw. */
+export function deliver<Tx extends object>(handlers: Handlers<Tx>, source: string, type: string, payload: unknown, options: DeliverOptions<Tx> = {}): Promise<Outcome> {
+  const body = Buffer.from(payload instanceof Uint8Array ? payload : JSON.stringify(payload));
+  const { id = digest(type, body.toString("hex")).slice(0, 24), entity = "entity", tenant = "", version = null } = options;
+  const [now, time] = [new Date().toISOString(), (options.time ?? new Date()).toISOString()];
+  const head: Head = {
+    sekali: 1,
+    destination: "test",
+    key: digest(source, tenant, id, "", "test"),
+    once_key: digest(source, tenant, id),
+    latest_only: false,
+    wants_response: options.forward ?? false,
+    source,
+    tenant,
+    id,
+    type,
+    entity_type: "",
+    entity,
+    version,
+    time,
+    received_at: now,
+    attempt: 1,
+    headers: {},
+    order: { entity: digest(source, tenant, entity), position: String(version ?? 0).padStart(19, "0") + time, time: time + entity },
+  };
+  return handlers.start(head, body, options.transaction).finish();
+}

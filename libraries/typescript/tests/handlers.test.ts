@@ -1,0 +1,108 @@
+import { execFileSync } from "node:child_process";
+import { randomUUID } from "node:crypto";
+import { writeFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { sql } from "drizzle-orm";
+import { drizzle } from "drizzle-orm/libsql";
+import pg from "pg";
+import { Handlers, Wait } from "sekali-app";
+import { withDrizzle } from "sekali-app/drizzle";
+import { withPg } from "sekali-app/pg";
+import { deliver } from "sekali-app/testing";
+import { expect, test } from "vitest";
+
+const secret = "fake-app-secret-for-tests";
+const count = () => {};
+const keep = () => {};
+
+async function setUp(settings = {}) {
+  const db = drizzle(`file:${randomUUID()}.db`);
+  const webhooks = new Handlers({ secret, database: { ...withDrizzle(db), ...settings } });
+  await webhooks.migrate();
+  await db.run(sql`create table ledger (id text)`);
+  return { db, webhooks, rows: async (on = db) => (await on.all(sql`select * from ledger`)).length };
+}
+
+test.each([[""], [" "], [undefined], [[]], [[secret, ""]]])("the secret %j is refused", (secret) => {
+  expect(() => new Handlers({ secret, database: withPg(new pg.Pool()) })).toThrow("the secret is empty");
+});
+
+test("a single connection is refused", () => {
+  expect(() => withPg(new pg.Client())).toThrow("pass a Pool");
+});
+
+test("a late event runs only each", async () => {
+  const { webhooks } = await setUp();
+  webhooks.each("shop", "order.*", count);
+  webhooks.latest("shop", "order.*", keep);
+  expect(await deliver(webhooks, "shop", "order.paid", {}, { version: 2 })).toMatchObject({ ran: ["count", "keep"] });
+  expect(await deliver(webhooks, "shop", "order.created", {}, { version: 1 })).toMatchObject({ ran: ["count"], late: ["keep"] });
+  expect(await deliver(webhooks, "shop", "orderly", {})).toMatchObject({ ran: [] });
+});
+
+test("an unclear order is refused", async () => {
+  const { webhooks } = await setUp();
+  webhooks.latest("shop", "a", count);
+  expect(() => webhooks.latest("shop", "b", keep)).toThrow('"count" and "keep" need a group');
+  expect(() => webhooks.latest("shop", "b", { by: (event) => event.id }, count)).toThrow("both need a `by`");
+});
+
+test("a duplicate is not prepared, and gets the stored response", async () => {
+  const { webhooks } = await setUp();
+  let calls = 0;
+  webhooks.each("shop", "*", { prepare: () => ++calls }, (_event, _tx, number) => Response.json(number, { status: 201 }));
+  for (const duplicate of [false, true]) {
+    expect(await deliver(webhooks, "shop", "paid", {}, { forward: true })).toMatchObject({ duplicate, response: { status: 201, body: btoa("1") } });
+  }
+  expect(calls).toBe(1);
+});
+
+test("only an unmarked after runs again", async () => {
+  const { webhooks } = await setUp();
+  const calls = [];
+  webhooks.after("shop", "*", () => {
+    if (calls.push("flaky") === 1) throw new Error("not yet");
+  });
+  webhooks.after("shop", "*", () => calls.push("steady"));
+  await expect(deliver(webhooks, "shop", "paid", {})).rejects.toThrow("not yet");
+  await deliver(webhooks, "shop", "paid", {});
+  await deliver(webhooks, "shop", "paid", {});
+  expect(calls).toEqual(["flaky", "steady", "flaky"]);
+});
+
+test("handlers run in the transaction of a test", async () => {
+  const { db, webhooks, rows } = await setUp();
+  webhooks.each("shop", "*", async (event, tx) => {
+    await tx.run(sql`insert into ledger values (${event.id})`);
+    if (event.type === "early") throw new Wait("not yet");
+  });
+  const work = async (transaction) => {
+    await deliver(webhooks, "shop", "paid", {}, { transaction });
+    await expect(deliver(webhooks, "shop", "early", {}, { transaction })).rejects.toThrow(Wait);
+    throw new Error(`rows: ${await rows(transaction)}`);
+  };
+  await expect(db.transaction(work)).rejects.toThrow("rows: 1");
+  expect(await rows()).toBe(0);
+});
+
+test("a handler cannot write after its time limit", async () => {
+  const { webhooks, rows } = await setUp({ timeoutMs: 1000 });
+  let late: Promise<unknown> | undefined;
+  webhooks.each("shop", "*", (_event, tx) => {
+    late = sleep(1500).then(() => tx.run(sql`insert into ledger values ('late')`));
+    return late;
+  });
+  await expect(deliver(webhooks, "shop", "paid", {})).rejects.toThrow("took over 1000 ms");
+  await expect(late).rejects.toThrow("the transaction has ended");
+  expect(await rows()).toBe(0);
+});
+
+test("the command migrates and prunes", async () => {
+  const command = (...words) => execFileSync("node_modules/.bin/sekali-app", words, { encoding: "utf8" });
+  const imports = 'import { drizzle } from "drizzle-orm/libsql"; import { Handlers } from "sekali-app"; import { withDrizzle } from "sekali-app/drizzle";';
+  writeFileSync("hooks.mjs", `${imports} export const webhooks = new Handlers({ secret: "fake", database: withDrizzle(drizzle("file:command.db")) });`);
+  command("migrate", "hooks.mjs");
+  for (const days of [399, 401]) await drizzle("file:command.db").run(sql`insert into sekali_receipts values (${days}, '', unixepoch() - ${days * 86400}, '')`);
+  expect(command("prune", "hooks.mjs")).toBe("receipts deleted: 1\n");
+  expect(command("prune", "hooks.mjs", "--days", "1")).toBe("receipts deleted: 1\n");
+});

@@ -1,0 +1,25 @@
+import { readFileSync } from "node:fs";
+import { expect, test } from "vitest";
+import { parseJson, readEvent } from "./node_modules/sekali-app/dist/event.js";
+import { verify } from "./node_modules/sekali-app/dist/protocol.js";
+import { positionKey } from "./node_modules/sekali-app/dist/run.js";
+
+const { secret, destination, requests, positions } = JSON.parse(readFileSync("vectors.json", "utf8"));
+const read = ({ signature, body, now }) => verify(["fake-older-secret", secret], destination, signature, Buffer.from(body, "base64"), now);
+
+test.each(requests)("the request: $name", (vector) => {
+  if (vector.refused) return expect(() => read(vector)).toThrow(vector.refused);
+  const { id, type, entity, version, time, key, body, payload } = readEvent(...read(vector));
+  const asText = payload && Object.fromEntries(Object.entries(payload).map(([name, value]) => [name, String(value)]));
+  const rest = { version: version && String(version), time_seconds: time && time / 1000, body: Buffer.from(body).toString("base64"), payload: asText };
+  expect({ id, type, entity, key, ...rest }).toEqual(vector.event);
+});
+
+test.each(positions)("the position of $group by $by", ({ group, by, id }) => {
+  expect(positionKey(read(requests[0])[0], group, by)).toBe(id);
+});
+
+test("a number is rounded nowhere", () => {
+  const text = '[9007199254740991, -9007199254740993, 0.1, 1.50000000000000000, 0.12345678901234567891, 1e400, "\\\\", 7]';
+  expect(parseJson(Buffer.from(text))).toEqual([9007199254740991, -9007199254740993n, 0.1, 1.5, "0.12345678901234567891", "1e400", "\\", 7]);
+});
