@@ -19,6 +19,7 @@ mod components;
 mod destinations;
 mod entities;
 mod event;
+mod event_rows;
 mod events;
 mod failures;
 mod handler;

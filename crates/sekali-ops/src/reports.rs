@@ -6,6 +6,7 @@ mod current;
 mod database_warnings;
 mod depth;
 mod destination;
+mod handovers;
 mod handshakes;
 mod history;
 mod latency;
@@ -22,6 +23,7 @@ pub use current::{CurrentEntity, CurrentRow, CurrentValue, RowLookup, current_en
 pub use database_warnings::{DatabaseWarning, ReadDatabaseWarnings};
 pub use depth::{Depth, QueueDepth, ReadClock, ReadDepth};
 pub use destination::{DestinationAttempts, PageMessages, ReadDestinationAttempts};
+pub use handovers::{Handover, ReadHandovers};
 pub use handshakes::{HandshakeRow, ListHandshakes};
 pub(crate) use history::ReadOrigins;
 pub use history::{

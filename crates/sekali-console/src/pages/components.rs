@@ -4,8 +4,7 @@ use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sekali_model::clock::Clock;
 use sekali_model::reason::{Reason, Status};
-use sekali_ops::display::format::{duration, or_dash, origin_mark, time};
-use sekali_ops::reports::EventRow;
+use sekali_ops::display::format::{duration, time};
 
 use crate::auth::Visitor;
 
@@ -128,9 +127,11 @@ pub(super) fn at_or_dash(at_ms: Option<i64>) -> Markup {
 /// Renders a status or outcome in plain words, coloured by severity. Its code is shown on hover.
 pub(super) fn status(code: &str) -> Markup {
     let class = match code {
-        "processed" | "accepted" | "running" | "done" | "reachable" | "delivered" | "ok" => "good",
-        "dead_letter" | "unavailable" | "unreachable" | "silent" | "stalled" => "bad",
-        "failed" | "paused" | "needs_attention" => "odd",
+        "processed" | "accepted" | "running" | "done" | "reachable" | "delivered" | "ok"
+        | "handlers_ran" => "good",
+        "dead_letter" | "unavailable" | "unreachable" | "silent" | "stalled" | "handler_failed"
+        | "not_delivered" => "bad",
+        "failed" | "paused" | "needs_attention" | "handler_will_retry" => "odd",
         _ if code.starts_with("rejected_") => "odd",
         _ => "quiet",
     };
@@ -166,10 +167,6 @@ pub(super) fn reason(code: &str) -> Markup {
     html! { span.about title=[Reason::from_code(code).map(Reason::sentence)] { (code.replace('_', " ")) } }
 }
 
-pub(super) const EVENT_HEAD: [&str; 7] = [
-    "Status", "Event", "Source", "Type", "Entity", "Version", "Received",
-];
-
 /// Returns the path of an entity's page.
 pub(super) fn entity_page(source: &str, scope: &str, entity_type: &str, id: &str) -> String {
     format!(
@@ -179,25 +176,4 @@ pub(super) fn entity_page(source: &str, scope: &str, entity_type: &str, id: &str
         url_encode(entity_type),
         url_encode(id)
     )
-}
-
-/// Renders an event as a table row.
-pub(super) fn event_row(event: &EventRow) -> Vec<Markup> {
-    let entity = entity_page(
-        &event.source,
-        &event.scope,
-        &event.entity_type,
-        &event.entity_id,
-    );
-    let shown = shown_status(&event.status, event.reason.as_deref());
-    let other_reason = event.reason.as_deref().filter(|code| *code != shown);
-    vec![
-        html! { (status(shown)) (origin_mark(event)) @if let Some(code) = other_reason { " " (reason(code)) } },
-        html! { a.id href={ "/events/" (event.seq) } data-seq=(event.seq) { (event.event_id) } },
-        text(&event.source),
-        text(&event.event_type),
-        html! { @if !event.entity_id.is_empty() { a.id href=(entity) { (event.entity_id) } } },
-        text(or_dash(event.source_version)),
-        at(event.received_at),
-    ]
 }

@@ -13,9 +13,9 @@ use sekali_ops::display::format::{or_dash, signature};
 use sekali_ops::reports::EventHistory;
 
 use super::components::{
-    at, at_or_dash, copyable, entity_page, facts, form_key, reason, shown_status, status, table,
-    text, why,
+    at, at_or_dash, copyable, entity_page, facts, form_key, reason, status, table, text, why,
 };
+use super::event_rows::Story;
 use super::handler::{query, render_page, submit_and_redirect};
 use crate::auth::Visitor;
 use crate::problem::Problem;
@@ -68,6 +68,7 @@ pub(super) async fn show(
         let event = &history.event;
         let is_changing = is_pending(&event.status) || history.messages.iter().any(|message| is_pending(&message.status));
         let explanation = event.reason.as_deref().and_then(Reason::from_code).map_or("", Reason::sentence);
+        let story = Story::read(&admin, &[event]).await?.remove(0);
         Ok(html! {
             // Each refresh of an open body would add to the audit log.
             div data-refresh=[(is_changing && !is_open).then_some(2)] {
@@ -75,8 +76,10 @@ pub(super) async fn show(
                     h1 { "Event " (event.event_id) }
                     @if visitor.is_operator() { (retry_form(visitor, &history)) }
                 }
-                p { (status(shown_status(&event.status, event.reason.as_deref()))) " " (explanation) }
-                @if let Some(error) = &event.error_message { pre tabindex="0" { (error) } }
+                p { (status(story.code)) " " (explanation) }
+                @for text in story.text.iter().chain(event.error_message.iter().filter(|error| story.text.as_ref() != Some(error))) {
+                    pre tabindex="0" { (text) }
+                }
                 div.columns {
                     section.card { h2 { "Timeline" } (timeline(&history)) }
                     section.card { h2 { "Details" } (details(&history)) }

@@ -9,7 +9,8 @@ use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::reason::Status;
 
-use super::components::{EVENT_HEAD, event_row, status_label, table, url};
+use super::components::{status_label, table, url};
+use super::event_rows::{EVENT_HEAD, event_rows};
 use super::handler::{PageError, query, render_page};
 use super::retry;
 use crate::input::{EventQuery, read};
@@ -26,7 +27,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Res
             }
             page => page?,
         };
-        let rows: Vec<_> = page.events.iter().map(event_row).collect();
+        let rows = event_rows(&admin, &page.events).await?;
         let kept = || fields.iter().map(|(name, value)| (&**name, &**value)).filter(|(name, _)| *name != "before");
         let retry = retry::form_for_list(&admin, visitor, &which).await?;
         Ok(html! {

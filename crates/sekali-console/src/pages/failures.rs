@@ -15,7 +15,8 @@ use sekali_ops::traffic::{Bucket, HOUR_MS, MINUTE_MS};
 use serde::Deserialize;
 
 use super::chart::{Chart, Period};
-use super::components::{EVENT_HEAD, at, event_row, table, url, url_encode};
+use super::components::{at, table, url, url_encode};
+use super::event_rows::{EVENT_HEAD, event_rows};
 use super::handler::{PageResult, query, render_with_health};
 use super::retry::form_for_events;
 use crate::auth::Visitor;
@@ -173,7 +174,7 @@ async fn events(admin: &Admin, group: &FailureGroup, which: &FailuresQuery) -> P
         .collect();
     let seqs = older.iter().copied().take(PAGE_LEN).collect();
     let (events, read_len) = admin.store.read(ReadEvents { seqs }).await?;
-    let rows: Vec<_> = events.iter().map(|event| event_row(&event.row)).collect();
+    let rows = event_rows(admin, Vec::from_iter(events.iter().map(|event| &event.row))).await?;
     Ok(html! {
         (table("Newest first", &EVENT_HEAD, &rows))
         @if let Some(next) = older.get(read_len) {

@@ -8,7 +8,8 @@ use http::request::Parts;
 use maud::{Markup, html};
 use sekali_ops::reports::{IdMatches, SearchIds};
 
-use super::components::{EVENT_HEAD, entity_page, event_row, table, text, url, url_encode};
+use super::components::{entity_page, table, text, url, url_encode};
+use super::event_rows::{EVENT_HEAD, event_rows};
 use super::handler::{PageError, query, render_page};
 use crate::state::Admin;
 
@@ -36,7 +37,8 @@ pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Res
             }));
         }
         let found = admin.store.read(SearchIds::new(wanted)).await?;
-        Ok(html! { (top) (results(&admin, wanted, &found)) (hint()) })
+        let events = event_rows(&admin, &found.events).await?;
+        Ok(html! { (top) (results(&admin, wanted, &found, &events)) (hint()) })
     })
     .await
 }
@@ -51,7 +53,7 @@ fn hint() -> Markup {
     }
 }
 
-fn results(admin: &Admin, wanted: &str, found: &IdMatches) -> Markup {
+fn results(admin: &Admin, wanted: &str, found: &IdMatches, events: &[Vec<Markup>]) -> Markup {
     let entities: Vec<_> = found
         .entities
         .iter()
@@ -69,12 +71,11 @@ fn results(admin: &Admin, wanted: &str, found: &IdMatches) -> Markup {
             ]
         })
         .collect();
-    let events: Vec<_> = found.events.iter().map(event_row).collect();
     let others = other_rows(admin, wanted, found);
     html! {
         @if !entities.is_empty() { (table("Entities", &["Entity", "Type", "Source"], &entities)) }
         @if !others.is_empty() { (table("Sources, destinations, messages and replays", &["Name", "Kind"], &others)) }
-        @if !events.is_empty() { (table("Events", &EVENT_HEAD, &events)) }
+        @if !events.is_empty() { (table("Events", &EVENT_HEAD, events)) }
         @if entities.is_empty() && events.is_empty() && others.is_empty() {
             p.card { "Nothing matches " code { (wanted) } "." }
         }

@@ -16,9 +16,8 @@ use serde::Deserialize;
 
 use super::states::states;
 use crate::input::read;
-use crate::pages::components::{
-    EVENT_HEAD, at_or_dash, copyable, entity_page, event_row, facts, status, table, text,
-};
+use crate::pages::components::{at_or_dash, copyable, entity_page, facts, status, table, text};
+use crate::pages::event_rows::{EVENT_HEAD, event_rows};
 use crate::pages::handler::{query, render_page};
 use crate::problem::Problem;
 use crate::queries::EntityQuery;
@@ -58,6 +57,7 @@ pub(in crate::pages) async fn show(State(admin): State<Arc<Admin>>, request: Par
             page.states.clear();
             page.history.state = None;
         }
+        let rows = event_rows(&admin, &page.history.events).await?;
         Ok(html! {
             div.heading {
                 h1 { (key.entity_type) " " (key.entity_id) }
@@ -77,7 +77,7 @@ pub(in crate::pages) async fn show(State(admin): State<Arc<Admin>>, request: Par
                 summary { "What each event changed" }
                 (changes_table(&page.history, &changes))
             }
-            (events(&page, before.is_some()))
+            (events(&page, &rows, before.is_some()))
             @if source.is_some() { p.about { "Views of this page are recorded in the audit log." } }
         })
     })
@@ -166,7 +166,7 @@ fn changes_table(entity: &EntityHistory, changes: &[ColumnChange]) -> Markup {
     )
 }
 
-fn events(page: &EntityPage, has_newer: bool) -> Markup {
+fn events(page: &EntityPage, rows: &[Vec<Markup>], has_newer: bool) -> Markup {
     let entity = &page.history;
     let path = entity_page(
         &entity.source,
@@ -174,9 +174,8 @@ fn events(page: &EntityPage, has_newer: bool) -> Markup {
         &entity.entity_type,
         &entity.entity_id,
     );
-    let rows: Vec<_> = entity.events.iter().map(event_row).collect();
     html! {
-        (table("Events, latest first", &EVENT_HEAD, &rows))
+        (table("Events, latest first", &EVENT_HEAD, rows))
         p {
             @if has_newer { a.button href=(path) { "Latest events" } " " }
             @if let Some((version, seq)) = page.next {

@@ -16,6 +16,15 @@ pub(super) fn is_pending(status: &str) -> bool {
 
 pub(super) fn timeline(history: &EventHistory) -> Markup {
     let event = &history.event;
+    // The messages below tell the rest.
+    let is_stuck = history
+        .messages
+        .iter()
+        .any(|message| message.status == Status::DeadLetter.code());
+    let reached = match shown_status(&event.status, event.reason.as_deref()) {
+        "processed" if is_stuck => "queued_for_delivery",
+        code => code,
+    };
     html! {
         ol.timeline {
             li.good {
@@ -25,8 +34,8 @@ pub(super) fn timeline(history: &EventHistory) -> Markup {
                 }
             }
             @for row in &history.attempts { (attempt(row, event.received_at)) }
-            li class=(tone(&event.status)) {
-                (outcome(shown_status(&event.status, event.reason.as_deref()), event.next_attempt_at, event.processed_at, event.received_at))
+            li class=(tone(reached)) {
+                (outcome(reached, event.next_attempt_at, event.processed_at, event.received_at))
             }
             @for row in &history.messages { (message(history, row)) }
         }
