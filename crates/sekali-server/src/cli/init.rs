@@ -8,11 +8,13 @@ use anyhow::{Context as _, bail};
 use clap::{ArgGroup, Args};
 use sekali_verify::Preset;
 
+use self::app::Framework;
 use self::sample::SamplePayload;
 use super::output;
 use crate::config::{Config, DEFAULT_FILE, TEMPLATE};
 
 mod add;
+mod app;
 mod catalogue;
 mod children;
 mod columns;
@@ -55,6 +57,9 @@ pub(crate) struct Init {
     /// Source to add the table to [default: the only one, or the one with --preset]
     #[arg(long, value_name = "ID", requires = "add")]
     source: Option<String>,
+    /// Send the events to handlers in your own application. Prints the handlers' file, and a new secret
+    #[arg(long, value_name = "FRAMEWORK", requires = "preset", conflicts_with_all = ["table", "sample", "object", "key", "add"])]
+    app: Option<Framework>,
     /// Also create a Dockerfile and a compose file
     #[arg(long)]
     docker: bool,
@@ -97,6 +102,9 @@ impl Init {
             if !generated.summary.is_empty() {
                 output::note(generated.summary.trim_end());
             }
+            if let Some(handlers) = &generated.handlers {
+                output::note(&format!("{handlers}\n{}", generated.next_steps));
+            }
             if let Some(sql) = generated.schema {
                 output::note(&format!("save this as {}:\n{sql}", schema.display()));
             }
@@ -112,6 +120,9 @@ impl Init {
         files.extend(self.deployment(&path, setup.map(Path::new))?);
         files.extend(generated.schema.map(|sql| (schema, sql)));
         write_all(&files)?;
+        if let Some(handlers) = &generated.handlers {
+            output::line(handlers.trim_end());
+        }
         let test = match &generated.plan {
             Some(plan) => trial::next_step(&self, &path, plan).await,
             None => None,

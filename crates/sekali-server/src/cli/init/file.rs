@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use sekali_verify::{Preset, Scheme};
 
+use super::app::Framework;
 use super::plan::InitPlan;
-
 use super::{Init, quoted};
 use crate::config::Config;
 
@@ -14,6 +14,8 @@ pub(super) struct GeneratedConfig {
     pub(super) config: String,
     /// The `create table` statement, if the table does not exist yet.
     pub(super) schema: Option<String>,
+    /// The file with the application's handlers, if events go to one.
+    pub(super) handlers: Option<String>,
     /// What events will do to the table.
     pub(super) summary: String,
     pub(super) next_steps: String,
@@ -27,6 +29,7 @@ impl GeneratedConfig {
         Self {
             config: text.to_owned(),
             schema: None,
+            handlers: None,
             summary: String::new(),
             plan: None,
             next_steps:
@@ -75,7 +78,12 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     if let (None, Some(sample), Some(plan)) = (preset, &sample, &plan) {
         config += &sample.map(&plan.object);
     }
-    config += &plan.as_ref().map_or(EXAMPLE.to_owned(), InitPlan::effects);
+    config += &match (init.app, &plan) {
+        (Some(framework), _) => framework.config(),
+        (None, Some(plan)) => plan.effects(),
+        (None, None) => EXAMPLE.to_owned(),
+    };
+    let app_steps = init.app.map(Framework::steps).transpose()?;
     Ok(GeneratedConfig {
         config,
         summary: plan
@@ -83,8 +91,9 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
             .map(|plan| plan.summary(sample.as_ref()))
             .unwrap_or_default(),
         schema: plan.as_ref().and_then(|plan| plan.schema.clone()),
+        handlers: init.app.map(|framework| framework.handlers(id)),
         plan,
-        next_steps: next_steps(id, preset, &secret),
+        next_steps: next_steps(id, preset, &secret, &app_steps.unwrap_or_default()),
     })
 }
 
@@ -140,7 +149,7 @@ pub(super) fn source(preset: &Preset, secret: &str) -> String {
     }
 }
 
-fn next_steps(id: &str, preset: Option<&Preset>, secret: &str) -> String {
+fn next_steps(id: &str, preset: Option<&Preset>, secret: &str, app_steps: &str) -> String {
     let first = match preset {
         Some(preset) if preset.schemes.iter().all(Scheme::has_outside_keys) => String::new(),
         Some(preset) => format!("  export {secret}=…            # {}\n", preset.secret),
@@ -149,7 +158,7 @@ fn next_steps(id: &str, preset: Option<&Preset>, secret: &str) -> String {
         ),
     };
     format!(
-        "next:\n{first}  sekali check --strict        # validate the configuration\n  sekali serve                 # then configure {} to \
+        "next:\n{app_steps}{first}  sekali check --strict        # validate the configuration\n  sekali serve                 # then configure {} to \
          send to https://YOUR-HOST/hooks/{id}",
         preset.map_or("the provider", |preset| &preset.title)
     )

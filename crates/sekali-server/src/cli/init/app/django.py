@@ -1,0 +1,25 @@
+import os
+
+from sekali_app import Event
+from sekali_app.django import Handlers
+
+webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"])
+
+
+# Runs once for every event, in a transaction. Add with F("credits") + 100, since events run at the same time.
+# If a row that you need is not there yet, raise sekali_app.Wait("why").
+@webhooks.each("SOURCE", "EACH")
+def count(event: Event) -> None:
+    print("each", event.id, event.payload)
+
+
+# Skipped if a newer event of the same entity was handled. If several entities write one row, name it with by=.
+@webhooks.latest("SOURCE", "LATEST")
+def keep_state(event: Event) -> None:
+    print("latest", event.id, event.entity)
+
+
+# Runs after the commit, at least once. Send emails and queue jobs here.
+@webhooks.after("SOURCE", "EACH")
+def notify(event: Event) -> None:
+    print("after", event.id, event.key)
