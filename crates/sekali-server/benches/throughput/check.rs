@@ -89,6 +89,12 @@ fn state(who: ContenderKind, events: usize) -> Option<(&'static str, usize)> {
         ContenderKind::Product(Mode::Answer) | ContenderKind::Peer(Kind::ExpressApply) => {
             Some(("select sum(applied) from counters", events - 1))
         }
+        // Two events of an entity may run in either order.
+        ContenderKind::Handlers
+        | ContenderKind::Peer(Kind::ExpressQueue | Kind::ExpressHandlers) => Some((
+            "select current_source_version from documents where entity_id = 'doc_000001'",
+            newest,
+        )),
         // Each order has five items. Those of the order with two versions have the newer quantity, 2.
         ContenderKind::Product(Mode::Orders) | ContenderKind::Peer(Kind::ExpressOrders) => Some((
             "select sum(quantity) from items i join orders o on o.id = i.order_id join customers c on c.id = o.customer_id",

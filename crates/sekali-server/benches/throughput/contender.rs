@@ -21,6 +21,8 @@ const BURST: Duration = Duration::from_secs(10);
 pub(crate) enum ContenderKind {
     Product(Mode),
     Peer(Kind),
+    /// Sekali, with handlers in Express behind it.
+    Handlers,
 }
 
 impl ContenderKind {
@@ -36,6 +38,7 @@ impl ContenderKind {
 pub(crate) enum Contender {
     Product(Product),
     Peer(Peer),
+    Handlers(Product, Peer),
 }
 
 /// The load of one measurement.
@@ -55,6 +58,8 @@ pub(crate) struct Traffic {
 pub(crate) struct Figures {
     /// Deliveries per second. The time includes applying, if the contender applies events.
     pub(crate) rate: f64,
+    /// Deliveries per second while they are being sent.
+    pub(crate) answer_rate: f64,
     /// Whether answers were timed. A case that only sends messages has no answers.
     pub(crate) has_latencies: bool,
     pub(crate) p50: f64,
@@ -76,6 +81,7 @@ impl Figures {
         let within = |share: f64| latencies.quantile(share).as_secs_f64() * 1e3;
         Self {
             rate: deliveries as f64 / used.took,
+            answer_rate: deliveries as f64 / used.took,
             has_latencies: latencies.len() > 0,
             p50: within(0.5),
             p99: within(0.99),
@@ -102,12 +108,17 @@ impl Contender {
         Ok(match who {
             ContenderKind::Product(mode) => Self::Product(Product::start(mode, db.clone(), 0)?),
             ContenderKind::Peer(kind) => Self::Peer(Peer::start(kind, db.clone(), servers).await?),
+            ContenderKind::Handlers => {
+                let application = Peer::start(Kind::ExpressHandlers, db.clone(), servers).await?;
+                let mode = Mode::Handlers(application.address.port());
+                Self::Handlers(Product::start(mode, db.clone(), 0)?, application)
+            }
         })
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
         match self {
-            Self::Product(product) => product.address,
+            Self::Product(product) | Self::Handlers(product, _) => product.address,
             Self::Peer(peer) => peer.address,
         }
     }
@@ -115,26 +126,27 @@ impl Contender {
     /// Opens a session with its database.
     pub(crate) fn session(&self) -> Result<Session> {
         match self {
-            Self::Product(product) => product.session(),
+            Self::Product(product) | Self::Handlers(product, _) => product.session(),
             Self::Peer(peer) => peer.db.session(),
         }
     }
 
     /// Checks the number of stored events, and of deliveries if given.
     pub(crate) async fn count(&self, events: usize, deliveries: Option<usize>) -> Result<()> {
+        self.wait_until_done().await?;
         match self {
-            Self::Product(product) => {
-                product.wait_until_done().await?;
-                product.count(events, deliveries)
-            }
+            Self::Product(product) => product.count(events, deliveries),
             Self::Peer(peer) => peer.count(events),
+            Self::Handlers(product, application) => product
+                .count(events, deliveries)
+                .and(application.count(events)),
         }
     }
 
     async fn wait_until_done(&self) -> Result<()> {
         match self {
-            Self::Product(product) => product.wait_until_done().await,
-            Self::Peer(_) => Ok(()),
+            Self::Product(product) | Self::Handlers(product, _) => product.wait_until_done().await,
+            Self::Peer(peer) => peer.wait_until_done().await,
         }
     }
 
@@ -142,19 +154,22 @@ impl Contender {
         match self {
             Self::Product(product) => product.usage(),
             Self::Peer(peer) => peer.usage(),
+            Self::Handlers(product, application) => product.usage_with(application.pid()),
         }
     }
 
     fn kind(&self) -> ContenderKind {
         match self {
-            Self::Product(product) => ContenderKind::Product(product.mode),
+            Self::Product(product) | Self::Handlers(product, _) => {
+                ContenderKind::Product(product.mode)
+            }
             Self::Peer(peer) => ContenderKind::Peer(peer.kind),
         }
     }
 
     fn sources(&self) -> usize {
         match self {
-            Self::Product(product) => product.mode.sources(),
+            Self::Product(product) | Self::Handlers(product, _) => product.mode.sources(),
             Self::Peer(_) => 1,
         }
     }
@@ -176,7 +191,7 @@ impl Contender {
     /// Sends in bursts and waits after each until everything is applied, which bounds the backlog.
     pub(crate) async fn run(&self, traffic: Traffic) -> Result<(Figures, LoadResult)> {
         let (started, before) = (Instant::now(), self.usage());
-        let mut done = LoadResult::default();
+        let (mut done, mut sending) = (LoadResult::default(), Duration::ZERO);
         while let Some(rest) = traffic.within.checked_sub(started.elapsed()) {
             let load = Load {
                 within: Some(rest.min(BURST)),
@@ -188,11 +203,16 @@ impl Contender {
                 first: traffic.first + done.deliveries(),
                 ..Load::new(self.address(), usize::MAX)
             };
+            let burst = Instant::now();
             done.join(&load.run().await?);
+            sending += burst.elapsed();
             self.wait_until_done().await?;
         }
         let used = before.until(&self.usage());
-        let figures = Figures::new(&used, done.deliveries(), &done.latencies);
+        let figures = Figures {
+            answer_rate: done.deliveries() as f64 / sending.as_secs_f64(),
+            ..Figures::new(&used, done.deliveries(), &done.latencies)
+        };
         Ok((figures, done))
     }
 }

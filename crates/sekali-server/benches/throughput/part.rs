@@ -42,11 +42,24 @@ pub(crate) struct Case {
 pub(crate) struct Ratio {
     pub(crate) of: usize,
     pub(crate) over: usize,
+    /// Whether it compares only how fast the sender is answered.
+    pub(crate) is_of_answers: bool,
 }
 
 impl Ratio {
     pub(crate) const fn new(of: usize, over: usize) -> Self {
-        Self { of, over }
+        Self {
+            of,
+            over,
+            is_of_answers: false,
+        }
+    }
+
+    pub(crate) const fn of_answers(self) -> Self {
+        Self {
+            is_of_answers: true,
+            ..self
+        }
     }
 }
 

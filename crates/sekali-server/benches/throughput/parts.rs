@@ -14,6 +14,7 @@ pub(crate) fn all() -> Vec<Part> {
         peers::admit_postgres(),
         peers::apply_postgres(),
         peers::orders(),
+        peers::app(),
         peers::php("mariadb", Store::MariaDb),
         peers::php("mysql", Store::MySql),
         partial(),

@@ -22,12 +22,16 @@ pub(crate) enum Kind {
     ExpressInsert,
     ExpressApply,
     ExpressOrders,
+    ExpressQueue,
+    /// The application behind Sekali. It takes no deliveries itself.
+    ExpressHandlers,
     FastApiInsert,
     Php,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 5] = [
+    pub(crate) const ALL: [Self; 6] = [
+        Self::ExpressQueue,
         Self::ExpressInsert,
         Self::ExpressOrders,
         Self::ExpressApply,
@@ -41,6 +45,8 @@ impl Kind {
             Self::ExpressInsert => "express-insert",
             Self::ExpressApply => "express-apply",
             Self::ExpressOrders => "express-orders",
+            Self::ExpressQueue => "express-queue",
+            Self::ExpressHandlers => "express-handlers",
             Self::FastApiInsert => "fastapi-insert",
             Self::Php => "php",
         }
@@ -62,7 +68,7 @@ impl Kind {
     fn schema(self) -> &'static str {
         match self {
             Self::ExpressInsert | Self::FastApiInsert => "insert.sql",
-            Self::ExpressApply => "apply.sql",
+            Self::ExpressApply | Self::ExpressQueue | Self::ExpressHandlers => "apply.sql",
             Self::ExpressOrders => "orders.sql",
             Self::Php => "php.sql",
         }
@@ -135,11 +141,29 @@ impl Peer {
         }
     }
 
+    /// Waits until its queue is empty, if it has one.
+    pub(crate) async fn wait_until_done(&self) -> Result<()> {
+        if self.kind != Kind::ExpressQueue {
+            return Ok(());
+        }
+        self.db
+            .session()?
+            .wait_for_zero("select count(*) from pgboss.job where state < 'completed'")
+            .await
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Checks that every event is stored once.
     pub(crate) fn count(&self, events: usize) -> Result<()> {
         let sql = match self.kind {
             Kind::ExpressInsert | Kind::FastApiInsert => "select count(*) from events",
-            Kind::ExpressApply | Kind::ExpressOrders => "select count(*) from processed_webhooks",
+            Kind::ExpressApply | Kind::ExpressOrders | Kind::ExpressQueue => {
+                "select count(*) from processed_webhooks"
+            }
+            Kind::ExpressHandlers => "select count(*) from sekali_receipts",
             Kind::Php => "select count(*) from webhook_idempotency_keys where status = 'completed'",
         };
         let rows: usize = self.db.sql(sql).trim().parse()?;

@@ -33,11 +33,14 @@ pub(crate) enum Mode {
     Answer,
     /// Applies them and delivers them to a destination.
     Deliver(Destination),
+    /// Sends them to the handlers of an application at this port.
+    Handlers(u16),
 }
 
 /// A destination, with its port on localhost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
+    App(u16),
     Http(u16),
     RabbitMq(u16),
 }
@@ -45,6 +48,9 @@ pub(crate) enum Destination {
 impl Destination {
     fn config(self) -> String {
         let there = match self {
+            Self::App(port) => format!(
+                "kind = \"app\"\nurl = \"http://127.0.0.1:{port}/hooks/research\"\nsecret = \"env:RESEARCH_WEBHOOK_SECRET\""
+            ),
             Self::Http(port) => format!(
                 "kind = \"http\"\nurl = \"http://127.0.0.1:{port}/events\"\nsecret = \"env:APPLICATION_SECRET\""
             ),
@@ -75,8 +81,6 @@ impl Mode {
 /// The secret that signs requests to the application.
 const APPLICATION_SECRET: &str = "whsec_bm90LWEtcmVhbC1zZWNyZXQtZm9yLXRlc3Rz";
 pub(crate) const WORKERS: usize = 2;
-/// How long the workers may go without progress.
-const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running server.
 pub(crate) struct Product {
@@ -157,22 +161,12 @@ impl Product {
             "select (select count(*) from webhook_parcels where received_at <= {newest}) + (select count(*) \
             from webhook_inbox where next_attempt_at < 253402300799000 and received_at <= {newest})"
         );
-        let (mut moved, mut last) = (Instant::now(), 0);
-        loop {
-            let asked = Instant::now();
-            let left = session.number(&pending)?;
-            if left == 0 {
-                return Ok(());
-            }
-            if left != last {
-                (moved, last) = (asked, left);
-            }
-            if moved.elapsed() > STALL_TIMEOUT {
-                return Err("events were still waiting".into());
-            }
-            // Polling competes with the measurement, so limit it to a twentieth of one processor.
-            tokio::time::sleep(Duration::from_millis(2) + asked.elapsed() * 20).await;
+        session.wait_for_zero(&pending).await?;
+        if let Mode::Handlers(_) = self.mode {
+            let unsent = "select (select count(*) from webhook_outbox_parcels) + (select count(*) from webhook_outbox where next_attempt_at < 253402300799000)";
+            session.wait_for_zero(unsent).await?;
         }
+        Ok(())
     }
 
     /// Returns each counted table with its id column and its highest id.
@@ -212,6 +206,11 @@ impl Product {
     /// Returns the processor usage so far.
     pub(crate) fn usage(&self) -> Usage {
         Usage::now(self.child.id(), &[self.db.server()])
+    }
+
+    /// The same, with an application as one more server.
+    pub(crate) fn usage_with(&self, application: u32) -> Usage {
+        Usage::now(self.child.id(), &[self.db.server(), application])
     }
 
     /// Runs a `sekali` command while the server is up, and returns how long it took.
@@ -281,6 +280,10 @@ fn configure(folder: &TempDir, mode: Mode, db: &BenchDatabase) -> Result<()> {
             "orders.toml"
         };
         config.push_str(&std::fs::read_to_string(bench(effects))?);
+    }
+    if let Mode::Handlers(port) = mode {
+        config.truncate(config.find("[[source.effect]]").ok_or("no effect")?);
+        config.push_str(&Destination::App(port).config());
     }
     if mode == Mode::ApplyPartial {
         config = config.replace("missing = \"null\"", "missing = \"keep\"");

@@ -68,10 +68,17 @@ impl Section {
 
     fn ratio(&self, ratio: &Ratio) -> String {
         let [of, over] = [ratio.of, ratio.over].map(|row| &self.rows[row]);
+        let mark = mark(of.is_disturbed() || over.is_disturbed());
+        if ratio.is_of_answers {
+            let rate = Spread::ratio(of, over, |figures| figures.answer_rate).text(2);
+            return format!(
+                "| answers to the sender: {} ÷ {}{mark} | {rate} | – | – |\n",
+                of.name, over.name
+            );
+        }
         let rate = Spread::ratio(of, over, |figures| figures.rate);
         let cost = Spread::ratio(over, of, Figures::cost);
         let memory = Spread::ratio(over, of, |figures| figures.memory).median;
-        let mark = mark(of.is_disturbed() || over.is_disturbed());
         let (of, over) = (&of.name, &over.name);
         format!(
             "| {of} ÷ {over}{mark} | {} | {} | {memory:.1} |\n",

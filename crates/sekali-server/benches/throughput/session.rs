@@ -3,10 +3,14 @@
 
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::time::{Duration, Instant};
 
 use rusqlite::Connection;
 
 use crate::error::Result;
+
+/// How long a count may stay the same.
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A session; it ends when it is dropped.
 pub(crate) enum Session {
@@ -44,6 +48,26 @@ impl Session {
                     .ok_or_else(|| format!("{sql}: failed"))?;
                 Ok(answer?.trim().parse()?)
             }
+        }
+    }
+
+    /// Polls a count of unfinished work until it is zero.
+    pub(crate) async fn wait_for_zero(&mut self, pending: &str) -> Result<()> {
+        let (mut moved, mut last) = (Instant::now(), 0);
+        loop {
+            let asked = Instant::now();
+            let left = self.number(pending)?;
+            if left == 0 {
+                return Ok(());
+            }
+            if left != last {
+                (moved, last) = (asked, left);
+            }
+            if moved.elapsed() > STALL_TIMEOUT {
+                return Err("events were still waiting".into());
+            }
+            // Polling competes with the measurement, so limit it to a twentieth of one processor.
+            tokio::time::sleep(Duration::from_millis(2) + asked.elapsed() * 20).await;
         }
     }
 }
