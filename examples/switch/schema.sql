@@ -1,5 +1,2 @@
--- The keys that once() stores.
-create table webhook_once (idempotency_key varchar(64) primary key);
-
 -- The example handlers' work. It has no unique index, so an event that is applied twice has two rows.
 create table ledger (event_id varchar(255) not null);

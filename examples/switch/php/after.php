@@ -1,29 +1,23 @@
 <?php
 
 // A handler behind Sekali, which stores the answers: php -S 127.0.0.1:8001 php/after.php
+// First create the library's tables: vendor/bin/sekali-app migrate php/after.php
 
 declare(strict_types=1);
 
-// With display_errors, PHP would answer an uncaught exception with 200.
-http_response_code(500);
+use Sekali\App\Event;
+use Sekali\App\Handlers;
 
-require __DIR__ . '/once.php';
+require_once __DIR__ . '/../vendor/autoload.php';
 
-$body = (string) file_get_contents('php://input');
-$key = Sekali\verify((string) getenv('APPLICATION_SECRET'), getallheaders(), $body);
-if ($key === null) {
-    http_response_code(401);
-    exit;
+$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), new PDO((string) getenv('DATABASE_DSN')));
+
+$webhooks->each('gateway', '*', function (Event $event, PDO $database): array {
+    $database->prepare('insert into ledger (event_id) values (?)')->execute([$event->id]);
+    return ['received' => $event->id];
+});
+
+if (PHP_SAPI !== 'cli') {
+    $webhooks->serve();
 }
-
-$event = json_decode($body, true, flags: JSON_THROW_ON_ERROR);
-$database = new PDO((string) getenv('DATABASE_DSN'));
-$database->beginTransaction();
-if (Sekali\once($database, $key)) {
-    $database->prepare('insert into ledger (event_id) values (?)')->execute([$event['id']]);
-}
-$database->commit();
-
-http_response_code(200);
-header('Content-Type: application/json');
-echo json_encode(['received' => $event['id']]);
+return $webhooks;

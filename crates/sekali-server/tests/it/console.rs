@@ -14,6 +14,7 @@ mod bulk;
 mod cross_site;
 mod entity;
 mod fields;
+mod handlers;
 mod health;
 mod redaction;
 mod scripts;

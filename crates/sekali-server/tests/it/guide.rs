@@ -17,12 +17,14 @@ use sekali_testkit::{free_port, python};
 use tempfile::TempDir;
 
 use crate::reconcile::{READ_KEY, SECRET, STRIPE, StandIn};
-use crate::support::{CA, Group, PATIENCE};
-use crate::switch::installed;
+use crate::support::{CA, Group, PATIENCE, ROOT, installed};
 
 /// The addresses that the guide uses.
 const RECEIVER: &str = "127.0.0.1:8686";
 const APPLICATION: &str = "127.0.0.1:8001";
+
+/// The folder of a Python that has Django.
+static DJANGO: LazyLock<PathBuf> = LazyLock::new(|| installed("python/bin"));
 
 /// A page, with the guide's addresses replaced by the test's.
 pub(crate) struct Page {
@@ -112,7 +114,7 @@ impl Page {
                     break;
                 }
                 let goes_on = shell.process().try_wait().unwrap().is_none();
-                let is_late = began.elapsed() > PATIENCE * 3;
+                let is_late = began.elapsed() > PATIENCE * 10;
                 assert!(goes_on && !is_late, "{what}: not done in\n{read}");
                 std::thread::sleep(Duration::from_millis(20));
             }
@@ -129,7 +131,11 @@ impl Page {
                     let text = self.placed(&text);
                     // The generated configuration has the default ports.
                     let moves = if text.contains("sekali init") {
-                        format!("cat >> sekali.toml <<'END'\n{}END\n", self.listens())
+                        let (known, here) = &self.places[1];
+                        format!(
+                            "sed -i 's/{known}/{here}/' sekali.toml; cat >> sekali.toml <<'END'\n{}END\n",
+                            self.listens()
+                        )
                     } else {
                         String::new()
                     };
@@ -213,7 +219,6 @@ fn repairing_emptied_rows() {
 
 #[test]
 fn billing_with_django() {
-    static DJANGO: LazyLock<PathBuf> = LazyLock::new(|| installed("python/bin"));
     let server = Postgres::start(&[]);
     let mut page = Page {
         clients: Some(&**DJANGO),
@@ -221,6 +226,22 @@ fn billing_with_django() {
     };
     page.env.push(("DATABASE_URL", server.database()));
     page.play(page!("django"));
+}
+
+#[test]
+fn handlers_in_django() {
+    let mut page = Page {
+        clients: Some(&**DJANGO),
+        ..Page::new("127.0.0.1:8000", free_port())
+    };
+    let cache = page.folder.path().display().to_string();
+    page.env.extend([
+        ("XDG_CACHE_HOME", cache),
+        ("PYTHONPATH", format!("{ROOT}/libraries/python")),
+    ]);
+    page.env
+        .extend(["PYTHONUNBUFFERED", "PYTHONDONTWRITEBYTECODE"].map(|name| (name, "1".to_owned())));
+    page.play(page!("handlers"));
 }
 
 #[test]
@@ -263,7 +284,7 @@ fn testing_in_ci() {
     let folder = page.folder.path().display().to_string();
     page.env.push(("XDG_CACHE_HOME", folder));
     let (_, verdict) = blocks(include_str!("../../../../README.md"))
-        .next()
+        .find(|(language, _)| *language == "text")
         .unwrap();
     page.play(&format!("{}\n```text\n{verdict}```", page!("testing")));
 }

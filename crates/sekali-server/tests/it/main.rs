@@ -19,6 +19,7 @@ mod examples;
 mod facts;
 mod forwarded;
 mod guide;
+mod handlers;
 mod kill;
 mod layers;
 mod limits;

@@ -12,6 +12,7 @@ pub(crate) mod counted;
 mod database;
 mod group;
 mod hook;
+mod language;
 mod pair;
 mod server;
 mod shared;
@@ -25,7 +26,8 @@ pub(crate) use config::{
 pub(crate) use connection::{Connection, Reply};
 pub(crate) use database::{Database, Hold, Kind, on_each_server};
 pub(crate) use group::Group;
-pub(crate) use hook::{Hook, hook, research_hook};
+pub(crate) use hook::{Hook, hook, research_hook, sign};
+pub(crate) use language::{Language, ROOT, installed, pdo_dsn};
 pub(crate) use pair::Pair;
 pub(crate) use server::{Background, Server};
 pub(crate) use shared::{TestStore, on_each_store};

@@ -1,44 +1,24 @@
 //! Moving an existing handler behind Sekali: the guide, `examples/switch` and `import-keys`.
 
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use sekali_testkit::{free_port, program, require, run};
+use sekali_testkit::{free_port, run};
 use tempfile::TempDir;
 
 use crate::guide::Page;
-use crate::support::{Kind, TestStore};
+use crate::support::{Kind, Language, ROOT, TestStore};
 
 mod handlers;
 mod import;
-mod once;
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const GUIDE: &str = include_str!("../../../../docs/guide/switch.md");
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Language {
-    Node,
-    Php,
-    Python,
-}
-
-impl Language {
-    fn folder(self) -> &'static str {
-        match self {
-            Self::Node => "node",
-            Self::Php => "php",
-            Self::Python => "python",
-        }
-    }
-
-    fn script(self, name: &str) -> String {
-        match self {
-            Self::Node => format!("{name}.mjs"),
-            Self::Php => format!("{name}.php"),
-            Self::Python => format!("{name}.py"),
-        }
+fn folder_of(language: Language) -> &'static str {
+    match language {
+        Language::Node => "node",
+        Language::Php => "php",
+        Language::Python => "python",
     }
 }
 
@@ -62,44 +42,13 @@ impl<'a> Example<'a> {
     }
 
     fn folder(&self) -> PathBuf {
-        self.copy.path().join(self.language.folder())
+        self.copy.path().join(folder_of(self.language))
     }
 
     fn interpreter(&self) -> Command {
-        let mut command = match self.language {
-            Language::Node => Command::new(program("node", "nodejs", &[])),
-            Language::Php => Command::new(program("php", "php-cli", &[])),
-            Language::Python => Command::new(installed("python/bin/python")),
-        };
-        command
-            .current_dir(self.folder())
-            .env("DATABASE_URL", &self.database.url)
-            .env("DATABASE_DSN", pdo_dsn(self.database));
-        command
+        self.language
+            .interpreter(&self.folder(), &self.database.url)
     }
-}
-
-fn pdo_dsn(database: &TestStore) -> String {
-    let driver = match database.kind {
-        None => return database.url.clone(),
-        Some(Kind::Postgres) => "pgsql",
-        Some(Kind::MySql(_)) => "mysql",
-    };
-    let url: http::Uri = database.url.parse().unwrap();
-    let (login, _) = url.authority().unwrap().as_str().split_once('@').unwrap();
-    format!(
-        "{driver}:host=127.0.0.1;port={};dbname={};user={}",
-        url.port_u16().unwrap(),
-        url.path().trim_start_matches('/'),
-        login.replace(':', ";password=")
-    )
-}
-
-pub(crate) fn installed(name: &str) -> PathBuf {
-    require("script-tools");
-    let path = Path::new(ROOT).join("target/lint").join(name);
-    assert!(path.exists(), "run `scripts/lint.sh install` first");
-    path
 }
 
 fn copy_example(to: &Path) {
@@ -107,7 +56,8 @@ fn copy_example(to: &Path) {
         .current_dir(format!("{ROOT}/examples/switch"))
         .args(["-r", "node", "php", "python", "schema.sql"])
         .arg(to));
-    symlink(installed("node_modules"), to.join("node_modules")).unwrap();
+    Language::Node.install(to);
+    Language::Php.install(to);
 }
 
 fn read_sql(name: &str) -> String {

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// A recorded request: its headers, plus entries for the body and the `answered` status.
 pub(crate) type Asked = BTreeMap<String, String>;
 
-type Answer = dyn Fn(&Asked) -> u16 + Send + Sync;
+type Answer = dyn Fn(&Asked) -> (u16, String) + Send + Sync;
 
 pub(crate) struct Application {
     port: u16,
@@ -34,6 +34,14 @@ impl Application {
     pub(crate) fn answering(
         port: u16,
         answer: impl Fn(&Asked) -> u16 + Send + Sync + 'static,
+    ) -> Self {
+        Self::with_bodies(port, move |asked| (answer(asked), String::new()))
+    }
+
+    /// Starts with a function that chooses each answer's status and body.
+    pub(crate) fn with_bodies(
+        port: u16,
+        answer: impl Fn(&Asked) -> (u16, String) + Send + Sync + 'static,
     ) -> Self {
         let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -85,15 +93,15 @@ fn serve(mut stream: TcpStream, kept: &Mutex<Vec<Asked>>, answer: &Answer) {
                 kept.push(request.clone());
                 kept.len() - 1
             };
-            let status = answer(&request);
+            let (status, body) = answer(&request);
             request.insert("answered".into(), status.to_string());
             kept.lock().unwrap()[place] = request;
             let len = if status == 204 {
-                ""
+                String::new()
             } else {
-                "Content-Length: 0\r\n"
+                format!("Content-Length: {}\r\n", body.len())
             };
-            let answer = format!("HTTP/1.1 {status} Said\r\n{len}\r\n");
+            let answer = format!("HTTP/1.1 {status} Said\r\n{len}\r\n{body}");
             if stream.write_all(answer.as_bytes()).is_err() {
                 return;
             }

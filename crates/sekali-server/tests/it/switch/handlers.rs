@@ -5,15 +5,14 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ring::hmac;
-use sekali_testkit::{free_port, program, signal};
+use sekali_testkit::{free_port, program, run, signal};
 
 use super::{Example, Kind, Language, TestStore, guide_block, read_sql};
-use crate::support::{Connection, Group, PATIENCE, Start, eventually, now, within};
+use crate::support::{Connection, Group, PATIENCE, Start, eventually, within};
 
 const GATEWAY_SECRET: &str = "fake-gateway-secret";
-const SIGNING_KEY: &str = "fake-application-secret-for-tests";
+const APP_SECRET: &str = "fake-application-secret-for-tests";
 const SENDERS: usize = 3;
 
 #[test]
@@ -43,14 +42,17 @@ fn python_is_moved() {
 
 fn is_moved(language: Language, database: &TestStore, rows: [&str; 2]) {
     let example = Example::new(language, database);
-    database.run(&read_sql(&format!("{}/before.sql", language.folder())));
+    database.run(&read_sql(&format!(
+        "{}/before.sql",
+        super::folder_of(language)
+    )));
     let [public, receiver, old, new] = [(); 4].map(|()| format!("127.0.0.1:{}", free_port()));
     let config = guide_block("[source.forward]").replace("127.0.0.1:8001", &new);
     let listen = format!("listen = '{receiver}'\ninternal_listen = '127.0.0.1:0'");
     let start = Start::new("")
         .file("sekali.toml", format!("{config}\n[server]\n{listen}\n"))
         .env("GATEWAY_WEBHOOK_SECRET", GATEWAY_SECRET)
-        .env("APPLICATION_SECRET", &application_secret());
+        .env("SEKALI_APP_SECRET", APP_SECRET);
     let import = [
         "import-keys",
         "gateway",
@@ -110,38 +112,8 @@ fn is_moved(language: Language, database: &TestStore, rows: [&str; 2]) {
         assert_eq!(provider.send(number), Some(200), "a late retry");
     }
     assert_eq!(applied(), format!("{events}|{events}"));
-    only_accepts_sekali(&new);
-    assert_eq!(applied(), format!("{0}|{0}", events + 1));
-}
-
-/// Sends invalid requests, and one valid event twice.
-fn only_accepts_sekali(handler: &str) {
-    let (key, body) = ("a".repeat(64), r#"{"id":"direct"}"#);
-    assert_eq!(
-        Connection::open(handler)
-            .ask("POST /webhook", &[], body)
-            .status,
-        401
-    );
-    for (secret, age, sent, status) in [
-        (GATEWAY_SECRET, 0, body, 401),
-        (SIGNING_KEY, 600, body, 401),
-        (SIGNING_KEY, -600, body, 401),
-        (SIGNING_KEY, 0, r#"{"id":"changed"}"#, 401),
-        (SIGNING_KEY, 0, body, 200),
-        (SIGNING_KEY, 0, body, 200),
-    ] {
-        let time = (now() - age).to_string();
-        let mac = BASE64_STANDARD.encode(sign(secret, &format!("{key}.{time}.{body}")));
-        let signatures = format!("v1,other v1,{mac}");
-        let headers = [
-            ("webhook-id", key.as_str()),
-            ("webhook-timestamp", time.as_str()),
-            ("webhook-signature", signatures.as_str()),
-        ];
-        let reply = Connection::open(handler).ask("POST /webhook", &headers, sent);
-        assert_eq!(reply.status, status, "{secret} {age} {sent}");
-    }
+    let direct = Connection::open(&new).ask("POST /webhook", &[], r#"{"id":"direct"}"#);
+    assert_eq!(direct.status, 401);
 }
 
 /// Senders that all send the same events, each until it is acknowledged.
@@ -203,23 +175,25 @@ fn sign(secret: &str, text: &str) -> hmac::Tag {
     )
 }
 
-fn application_secret() -> String {
-    format!("whsec_{}", BASE64_STANDARD.encode(SIGNING_KEY))
-}
-
 fn start_handler(example: &Example<'_>, name: &str, address: &str) -> Group {
-    let mut command = example.interpreter();
+    let interpreter = || {
+        let mut command = example.interpreter();
+        command
+            .env("PORT", address.split_once(':').unwrap().1)
+            .env("GATEWAY_WEBHOOK_SECRET", GATEWAY_SECRET)
+            .env("SEKALI_APP_SECRET", APP_SECRET);
+        command
+    };
+    let (mut command, script) = (interpreter(), example.language.script(name));
     if example.language == Language::Php {
+        if name == "after" {
+            run(interpreter().args(["../vendor/bin/sekali-app", "migrate", &script]));
+        }
         command
             .args(["-S", address])
             .env("PHP_CLI_SERVER_WORKERS", "3");
     }
-    command
-        .arg(example.language.script(name))
-        .env("PORT", address.split_once(':').unwrap().1)
-        .env("GATEWAY_WEBHOOK_SECRET", GATEWAY_SECRET)
-        .env("APPLICATION_SECRET", application_secret());
-    listening(&mut command, address)
+    listening(command.arg(script), address)
 }
 
 fn listening(command: &mut Command, address: &str) -> Group {

@@ -1,0 +1,82 @@
+//! An event's row and page say what its handlers did.
+
+use super::Console;
+use crate::handlers::model::{Model, Route};
+use crate::handlers::operations::{SOURCE, event};
+use crate::handlers::post;
+use crate::support::{assert_has, eventually};
+
+#[test]
+fn rows_and_pages_show_whether_handlers_ran_waited_or_failed() {
+    let model = Model::start();
+    let stories = [
+        ("fine", "", "good", "handlers ran", "ran count, keep"),
+        (
+            "unwanted",
+            "done",
+            "quiet",
+            "no handler",
+            "no handler matched",
+        ),
+        (
+            "early",
+            "wait",
+            "quiet",
+            "handler waits",
+            "count waits: &lt;b&gt;why",
+        ),
+        (
+            "broken",
+            "failed",
+            "odd",
+            "handler will retry",
+            "count failed: &lt;b&gt;why",
+        ),
+        (
+            "wrong",
+            "reject",
+            "bad",
+            "handler failed",
+            "count rejected the event: &lt;b&gt;why",
+        ),
+    ];
+    let console = Console::start(&model.config(Route::Message, SOURCE));
+    let cookie = console.log_in(&console.token("viewer", "viewer"));
+    for (version, (id, result, class, label, text)) in (1..).zip(stories) {
+        if !result.is_empty() {
+            model.script(id, result, "<b>why");
+        }
+        post(&console.server, "shop", &event(id, version));
+        let row = || {
+            let list = console.page("/events", &cookie).text();
+            list.split("<tr")
+                .find(|row| row.contains(&format!(">{id}<")))
+                .unwrap()
+                .to_owned()
+        };
+        eventually(&format!("the row of {id} says {label}"), || {
+            row().contains(label)
+        });
+        for html in [
+            row(),
+            console.page(&format!("/events/{version}"), &cookie).text(),
+        ] {
+            let (before, _) = html.split_once(&format!(">{label}<")).unwrap();
+            assert_has(before.rsplit_once('<').unwrap().1, class);
+            assert_has(&html, text);
+            assert!(result != "reject" || !html.contains(">applied<"), "{html}");
+        }
+        assert_eq!(console.server.status(id), "processed");
+    }
+}
+
+#[test]
+fn a_forwarded_event_names_its_handlers() {
+    let console = Console::start(&Model::start().config(Route::Forward, SOURCE));
+    let cookie = console.log_in(&console.token("viewer", "viewer"));
+    post(&console.server, "shop", &event("fine", 1));
+    console.server.wait_applied();
+    for path in ["/events", "/events/1"] {
+        assert_has(&console.page(path, &cookie).text(), "ran count, keep");
+    }
+}

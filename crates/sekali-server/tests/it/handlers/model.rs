@@ -1,0 +1,140 @@
+//! An application that follows `docs/guide/app-protocol.md` in memory, with one `each` and one `latest` handler.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use serde_json::{Value, json};
+
+use crate::support::{Application, TestStore, eventually};
+
+/// How a source's events reach the handlers.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Route {
+    Message,
+    Forward,
+}
+
+#[derive(Default)]
+struct State {
+    receipts: BTreeSet<String>,
+    /// The id of an event, whenever `each` ran for it.
+    counted: Vec<String>,
+    /// The position and the id of each entity's newest event.
+    latest: BTreeMap<String, (String, String)>,
+    /// The answers that replace the handlers, by event id.
+    scripted: BTreeMap<String, Value>,
+    heads: Vec<Value>,
+}
+
+impl State {
+    fn answer(&mut self, head: &Value) -> Value {
+        self.heads.push(head.clone());
+        let text = |pointer| {
+            head.pointer(pointer)
+                .and_then(Value::as_str)
+                .unwrap_or_default()
+                .to_owned()
+        };
+        let (id, position) = (text("/id"), text("/order/position"));
+        if let Some(answer) = self.scripted.get(&id) {
+            return answer.clone();
+        }
+        if !self.receipts.insert(text("/key")) {
+            return json!({ "result": "done", "duplicate": true });
+        }
+        let (mut ran, mut late) = (Vec::new(), Vec::new());
+        if head["latest_only"] == false {
+            self.counted.push(id.clone());
+            ran.push("count");
+        }
+        let newest = self.latest.entry(text("/entity")).or_default();
+        if newest.0 <= position {
+            *newest = (position, id);
+            ran.push("keep");
+        } else {
+            late.push("keep");
+        }
+        json!({ "result": "done", "ran": ran, "late": late })
+    }
+}
+
+pub(crate) struct Model {
+    server: Application,
+    state: Arc<Mutex<State>>,
+}
+
+impl Model {
+    pub(crate) fn start() -> Self {
+        let state = Arc::<Mutex<State>>::default();
+        let shared = state.clone();
+        let server = Application::with_bodies(0, move |asked| {
+            let line = asked["body"].lines().next().unwrap();
+            let head: Value = serde_json::from_str(line).unwrap();
+            let mut answer = shared.lock().unwrap().answer(&head);
+            (answer["sekali"], answer["key"]) = (1.into(), head["key"].clone());
+            (200, answer.to_string())
+        });
+        Self { server, state }
+    }
+
+    /// Returns a config file with one source that has these keys and tables. A message's destination comes last.
+    pub(crate) fn config(&self, route: Route, source: &str) -> String {
+        // The space keeps `Start` from taking it for the store's URL.
+        let target = format!(
+            " url = 'http://127.0.0.1:{}/'\nsecret = 'env:ORDERS_SECRET'\n",
+            self.server.port()
+        );
+        let (mode, rest) = match route {
+            Route::Message => (
+                "",
+                "[[source.effect]]\nkind = 'message'\nto = 'app'\n[[destination]]\nid = 'app'\nkind = 'app'",
+            ),
+            Route::Forward => ("mode = 'sync'", "[source.forward]\nformat = 'app'"),
+        };
+        format!("edition = 2\n[[source]]\nid = 'shop'\n{mode}\n{source}\n{rest}\n{target}")
+    }
+
+    /// Answers an event in this way from now on.
+    pub(crate) fn script(&self, id: &str, result: &str, message: &str) {
+        let answer =
+            json!({ "result": result, "error": { "handler": "count", "message": message } });
+        self.state
+            .lock()
+            .unwrap()
+            .scripted
+            .insert(id.to_owned(), answer);
+    }
+
+    pub(crate) fn mend(&self) {
+        self.state.lock().unwrap().scripted.clear();
+    }
+
+    /// Lists the events for which `each` has run, sorted.
+    pub(super) fn counted(&self) -> Vec<String> {
+        let mut ids = self.state.lock().unwrap().counted.clone();
+        ids.sort();
+        ids
+    }
+
+    /// Returns the id of the event for which `latest` ran last, by entity.
+    pub(super) fn latest(&self) -> BTreeMap<String, String> {
+        let state = self.state.lock().unwrap();
+        state
+            .latest
+            .iter()
+            .map(|(entity, (_, id))| (entity.clone(), id.clone()))
+            .collect()
+    }
+
+    /// Returns the first line of each request so far.
+    pub(super) fn heads(&self) -> Vec<Value> {
+        self.state.lock().unwrap().heads.clone()
+    }
+}
+
+/// Waits until no event and no message is pending.
+pub(crate) fn settle(store: &TestStore) {
+    store.wait_applied();
+    let pending = "select count(*) from webhook_outbox where processing_status in ('received', 'processing', 'failed')";
+    eventually("no message is pending", || store.query(pending) == "0");
+}

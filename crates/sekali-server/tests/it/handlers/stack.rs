@@ -1,0 +1,185 @@
+//! Runs the application of `libraries/conformance` on one library, database layer and framework.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use sekali_testkit::{free_port, require, run};
+use tempfile::TempDir;
+
+use super::SECRET;
+use crate::support::{Connection, Group, Language, PATIENCE, ROOT, eventually, within};
+
+pub(super) const SCHEMA: &str = "create table ledger (event_id varchar(64) not null);
+    create table balances (id varchar(64) primary key, amount integer not null);
+    create table states (id varchar(64) primary key, state varchar(64) not null);
+    create table webhook_once (idempotency_key varchar(64) primary key);";
+
+/// The sources that the application has handlers for. `APP` stands for its address.
+const CONFIG: &str = r#"edition = 2
+
+[[source]]
+id = "shop"
+unsigned = true
+map = { event_id = "/id", event_type = "/type", entity_id = "/entity", occurred_at = "/at" }
+effect = [{ kind = "message", to = "app" }]
+
+[[source]]
+id = "sync"
+mode = "sync"
+unsigned = true
+map = { event_id = "/id", event_type = "/type", entity_id = "/entity", occurred_at = "/at" }
+retry = { base = "100ms", cap = "300ms", max_attempts = 200 }
+forward = { format = "app", url = "http://APP/sekali", secret = "env:SEKALI_APP_SECRET" }
+
+[[destination]]
+id = "app"
+kind = "app"
+ url = "http://APP/sekali"
+secret = "env:SEKALI_APP_SECRET"
+retry = { base = "100ms", cap = "300ms", max_attempts = 200 }
+"#;
+
+/// Returns Sekali's configuration for an application at a port. It ends within the destination's table.
+pub(super) fn config(port: u16) -> String {
+    CONFIG.replace("http://APP/", &format!("http://127.0.0.1:{port}/"))
+}
+
+/// A language, and the name by which its application knows a database layer with a framework.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stack(pub(super) Language, pub(super) &'static str);
+
+pub(super) struct App {
+    stack: Stack,
+    database_url: String,
+    pub(super) port: u16,
+    process: Option<Group>,
+    folder: TempDir,
+}
+
+impl App {
+    pub(super) fn start(stack: Stack, database_url: &str) -> Self {
+        let folder = TempDir::new().unwrap();
+        run(Command::new("cp")
+            .arg("-r")
+            .arg(format!("{ROOT}/libraries/conformance/."))
+            .arg(folder.path()));
+        let mut app = Self {
+            stack,
+            database_url: database_url.to_owned(),
+            port: free_port(),
+            process: None,
+            folder,
+        };
+        if stack.0 == Language::Php {
+            require("php-laravel-framework");
+            run(app.command().arg("app.php"));
+        }
+        app.restart();
+        app
+    }
+
+    fn command(&self) -> Command {
+        let Stack(language, name) = self.stack;
+        let mut command = language.interpreter(self.folder.path(), &self.database_url);
+        command
+            .env("STACK", name)
+            .env("PORT", self.port.to_string())
+            .env("SEKALI_APP_SECRET", SECRET);
+        command
+    }
+
+    /// Ends it as `kill -9` does.
+    pub(super) fn kill(&mut self) {
+        self.process = None;
+        eventually("the application is gone", || {
+            Connection::try_open(&self.address()).is_err()
+        });
+    }
+
+    pub(super) fn restart(&mut self) {
+        self.kill();
+        let (language, mut command) = (self.stack.0, self.command());
+        if language == Language::Php {
+            command
+                .args(["-S", &self.address()])
+                .env("PHP_CLI_SERVER_WORKERS", "4");
+        }
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.file("log"))
+            .unwrap();
+        let mut process = Group::start(
+            command
+                .arg(language.script("app"))
+                .stdout(log.try_clone().unwrap())
+                .stderr(log),
+        );
+        within(PATIENCE * 3, "the application listens", || {
+            assert!(
+                process.process().try_wait().unwrap().is_none(),
+                "the application has ended"
+            );
+            Connection::try_open(&self.address()).is_ok()
+        });
+        self.process = Some(process);
+    }
+
+    pub(super) fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
+    }
+
+    pub(super) fn file(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// Creates one of the files that steer the handlers, until the result is dropped.
+    pub(super) fn set(&self, name: &str) -> Flag {
+        File::create(self.file(name)).unwrap();
+        Flag(self.file(name))
+    }
+
+    /// Stops an event's handler at a point, after `send` has delivered it.
+    pub(super) fn hold(&self, point: &str, id: &str, send: impl FnOnce()) -> Flag {
+        let flag = self.set(&format!("hold-{point}-{id}"));
+        send();
+        eventually(&format!("{id} is at {point}"), || {
+            self.file(&format!("at-{point}-{id}")).exists()
+        });
+        flag
+    }
+
+    /// Counts how often the `after` handler has finished for an event.
+    pub(super) fn notified(&self, id: &str) -> usize {
+        read(&self.file("notified"))
+            .lines()
+            .filter(|line| *line == id)
+            .count()
+    }
+}
+
+impl Drop for App {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log = read(&self.file("log"));
+            println!(
+                "{:?} logged:\n{}",
+                self.stack,
+                &log[log.floor_char_boundary(log.len().saturating_sub(4000))..]
+            );
+        }
+    }
+}
+
+fn read(file: &Path) -> String {
+    std::fs::read_to_string(file).unwrap_or_default()
+}
+
+pub(super) struct Flag(PathBuf);
+
+impl Drop for Flag {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
