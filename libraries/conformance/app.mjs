@@ -69,7 +69,8 @@ async function credit(event, tx, attempt) {
   if (then === "catch" && event.attempt === 1) await sql(tx, "select * from no_such_table").catch(ignore);
   if (then === "cross") await cross();
   if (then === "cross and catch") await cross().catch(writeLedger).catch(ignore);
-  if (then === "commit") await sql(tx, "commit").then(() => Promise.reject(new Error("after the commit")));
+  if (then === "commit") await sql(tx, "/* unnoticed */ commit").then(() => Promise.reject(new Error("after the commit")));
+  if (then === "rollback") await sql(tx, "/* unnoticed */ rollback").then(writeLedger);
   if (then === "reject" && existsSync("broken")) throw new Reject("it is broken");
   if (then === "fail" && existsSync("broken")) {
     // This branch outlives the handler, as in a Promise.all that has failed.

@@ -183,6 +183,9 @@ async def credit(event, *rest):
     elif then == "commit":
         await sql("commit", rest)
         raise ValueError("after the commit")
+    elif then == "rollback":
+        await sql("rollback", rest)
+        await sql(write_ledger, rest)
     elif then in ("fail", "reject") and Path("broken").exists():
         raise {"fail": ValueError, "reject": Reject}[then]("it is broken")
     return {"attempt": rest[-1]}

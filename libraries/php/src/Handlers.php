@@ -129,6 +129,8 @@ final class Handlers
         ob_start();
         try {
             $answer = ['result' => 'done'] + get_object_vars($run->finish());
+            $sources = array_values(array_unique(array_column($this->handlers, 'source')));
+            $answer['sources'] = in_array($run->event->source, $sources, true) ? [] : $sources;
         } catch (Throwable $error) {
             $failure = $run->running !== null || $run->hasReachedTables ? 'failed' : 'unavailable';
             $result = [Wait::class => 'wait', Reject::class => 'reject'][$error::class] ?? $failure;
@@ -180,14 +182,14 @@ final class Handlers
 
     private function add(Handler $handler): void
     {
-        [$same, $namesakes] = [null, []];
         $others = array_filter($this->handlers, static fn (Handler $one): bool => $one->source === $handler->source);
         foreach ($others as $other) {
-            $handler->checkGroup($other);
-            $same ??= $handler->isSame($other) ? $other->name : null;
-            $namesakes += preg_replace('/#\d+$/', '', $other->name) === $handler->name ? [$other->name => true] : [];
+            if ($handler->isSame($other)) {
+                $handler->name = $other->name;
+                continue;
+            }
+            $handler->checkPair($other);
         }
-        $handler->name = $same ?? $handler->name . ($namesakes === [] ? '' : '#' . (count($namesakes) + 1));
         $this->handlers[] = $handler;
     }
 }

@@ -40,6 +40,7 @@ final class Testing
             'sekali' => 1,
             'destination' => 'test',
             'key' => hash('sha256', "$source\n$tenant\n$id\n\ntest"),
+            'first_key' => null,
             'once_key' => hash('sha256', "$source\n$tenant\n$id"),
             'latest_only' => false,
             'wants_response' => $options['forward'] ?? false,
@@ -60,6 +61,11 @@ final class Testing
                 'time' => $time . $entity,
             ],
         ]);
-        return $handlers->test($head, $body);
+        $outcome = $handlers->test($head, $body);
+        if ($outcome->duplicate) {
+            // A receipt from an earlier test must not look like a run.
+            [$outcome->ran, $outcome->late] = [[], []];
+        }
+        return $outcome;
     }
 }

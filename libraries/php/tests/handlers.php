@@ -70,7 +70,26 @@ $late = Testing::deliver($webhooks, 'shop', 'order.created', [], ['version' => 1
 $same([['count'], ['keep']], [$late->ran, $late->late]);
 $same([], Testing::deliver($webhooks, 'shop', 'orderly', [])->ran);
 $throws('need a group', fn () => $webhooks->latest('shop', 'b', fn () => 1));
-$throws('both need a `by`', fn () => $webhooks->latest('shop', 'b', $keep, by: fn () => 1));
+$throws('are named "keep"', fn () => $webhooks->latest('shop', 'b', $keep, group: 'other', name: 'keep'));
+$webhooks->latest('other', 'a', $keep, group: 'one');
+$throws('both need a `by`', fn () => $webhooks->latest('other', 'b', $keep, group: 'one', by: fn () => 1));
+
+// An own key keeps the order of each entity.
+[$webhooks] = $setUp();
+$webhooks->latest('shop', '*', $keep, by: fn () => 'user', name: 'keep');
+foreach ([['a', 2, []], ['b', 1, []], ['a', 1, ['keep']]] as [$entity, $version, $late]) {
+    $same($late, Testing::deliver($webhooks, 'shop', 'set', [$entity, $version], compact('entity', 'version'))->late);
+}
+
+// A rollback in a handler is not retried, and a returned failure does not commit.
+[$webhooks] = $setUp();
+$webhooks->each('shop', 'undone', fn (Event $event, PDO $database) => $database->rollBack());
+$webhooks->each('shop', 'failed', fn () => new Response(500));
+$throws('later writes may be stored', fn () => Testing::deliver($webhooks, 'shop', 'undone', []));
+$throws('returned the status 500', fn () => Testing::deliver($webhooks, 'shop', 'failed', []));
+
+// A payload may have a byte order mark, and half of a surrogate pair.
+$same(["\u{fffd}", "\u{1f600}", '\ud83d'], Protocol::parseJson("\u{feff}" . '["\ud83d", "\ud83d\ude00", "\\\\ud83d"]'));
 
 // A duplicate is not prepared, and gets the stored response.
 [$webhooks] = $setUp();
@@ -87,7 +106,7 @@ $same(1, count($calls));
 [$webhooks] = $setUp();
 $calls = new ArrayObject();
 $webhooks->after('shop', '*', fn () => ($calls[] = 'flaky') && count($calls) > 1 or throw new Exception('not yet'));
-$webhooks->after('shop', '*', fn () => $calls[] = 'steady');
+$webhooks->after('shop', '*', fn () => $calls[] = 'steady', name: 'steady');
 $throws('not yet', fn () => Testing::deliver($webhooks, 'shop', 'paid', []));
 Testing::deliver($webhooks, 'shop', 'paid', []);
 Testing::deliver($webhooks, 'shop', 'paid', []);

@@ -54,7 +54,7 @@ def parse_json(text: bytes) -> Any:
 def read_event(head: Mapping[str, Any], body: bytes) -> Event:
     try:
         payload = head["document"] if "document" in head else parse_json(body)
-    except ValueError:
+    except (json.JSONDecodeError, UnicodeDecodeError):
         payload = None
     names = ("source", "tenant", "id", "type", "entity_type", "entity", "version", "attempt", "key", "headers")
     return Event(

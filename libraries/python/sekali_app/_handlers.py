@@ -84,25 +84,22 @@ class BaseHandlers(ABC):
     def _convert_response(self, value: object) -> object:
         return value
 
+    def _release(self) -> None:
+        """Ends what a function outside of the transaction has left open."""
+        return
+
     def _add(self, function: F, handler: Handler) -> F:
         name = getattr(function, "__name__", type(function).__name__)
         if not handler.types or not all(isinstance(text, str) for text in (handler.source, *handler.types)):
             raise TypeError(f'{name}: name a source and its event types, such as {handler.kind}("stripe", "*")')
         if not self.is_async and any(map(inspect.iscoroutinefunction, (function, handler.prepare))):
             raise TypeError(f"{name} is async, but the transaction is not; write it with def")
-        others = [other for other in self._handlers if other.source == handler.source]
-        for other in (other for other in others if other.kind == handler.kind == "latest"):
-            if other.function != function and not (other.group and handler.group):
-                raise ValueError(
-                    f"{other.name} and {name} need a group=. Give them the same one if they write the same thing. "
-                    f'A function that has run without one keeps its order with group="{DEFAULT_GROUP}"'
-                )
-            is_same_group = (other.group or DEFAULT_GROUP) == (handler.group or DEFAULT_GROUP)
-            if is_same_group and bool(other.by) != bool(handler.by):
-                raise ValueError(f"{other.name} and {name} share a group, so both need a by=, or neither")
-        same = (other.name for other in others if (other.function, other.kind) == (function, handler.kind))
-        namesakes = len({other.name for other in others if other.name.partition("#")[0] == name})
-        self._handlers.append(replace(handler, name=next(same, f"{name}#{namesakes + 1}" if namesakes else name)))
+        handler = replace(handler, name=name)
+        for other in self._handlers:
+            # One function may be registered for further types.
+            if other.source == handler.source and replace(other, types=handler.types) != handler:
+                _check_pair(other, handler)
+        self._handlers.append(handler)
         return function
 
     def _start(self, head: Mapping[str, Any], body: bytes, is_test: bool = False) -> Run:
@@ -112,7 +109,8 @@ class BaseHandlers(ABC):
             is_wanted = handler.kind == "latest" or not head["latest_only"]
             if is_wanted and handler.source == head["source"] and re.fullmatch(pattern, head["type"]):
                 matching.setdefault(handler.name, handler)
-        database = Database(partial(self._begin, is_test), self.is_async, self._once_table, self._convert_response)
+        begin = partial(self._begin, is_test)
+        database = Database(begin, self.is_async, self._once_table, self._convert_response, self._release)
         return Run(database, list(matching.values()), head, body)
 
     async def _answer(self, signature: str, body: bytes) -> tuple[int, bytes]:
@@ -124,6 +122,8 @@ class BaseHandlers(ABC):
         run = self._start(head, event_body)
         try:
             answer = {"result": "done", **asdict(await run.finish())}
+            sources = sorted({handler.source for handler in self._handlers})
+            answer["sources"] = [] if run.event.source in sources else sources
         except Exception as error:
             if isinstance(error, Wait | Reject):
                 result = "wait" if isinstance(error, Wait) else "reject"
@@ -159,6 +159,21 @@ class BaseHandlers(ABC):
             return value
         coroutine.close()
         raise TypeError("these handlers are asynchronous; use their asgi route, or await deliver_async")
+
+
+def _check_pair(one: Handler, other: Handler) -> None:
+    """Refuses two handlers of a source that could be mistaken for each other, or whose order would be unclear."""
+    if one.name == other.name:
+        raise ValueError(f"two handlers of {one.source} are named {one.name}; give each a function with its own name")
+    if one.kind != "latest" or other.kind != "latest":
+        return
+    if not (one.group and other.group):
+        raise ValueError(
+            f"{one.name} and {other.name} need a group=. Give them the same one if they write the same thing. "
+            f'A function that has run without one keeps its order with group="{DEFAULT_GROUP}"'
+        )
+    if one.group == other.group and bool(one.by) != bool(other.by):
+        raise ValueError(f"{one.name} and {other.name} share a group, so both need a by=, or neither")
 
 
 class SyncHandlers(BaseHandlers):

@@ -16,6 +16,7 @@ from ._event import Response, parse_json
 PROTOCOL = 1
 TOLERANCE_SECONDS = 300
 MAX_BODY_BYTES = 64 << 20
+MAX_RESPONSE_BYTES = 64 << 10
 _LIBRARIES = (str(Path(__file__).parent), sysconfig.get_path("stdlib"), "<")
 
 
@@ -46,6 +47,8 @@ def verify(
 
 def write_response(value: object) -> dict[str, Any]:
     """Turns what a handler returned into the answer to the provider."""
+    if isinstance(value, tuple):
+        raise TypeError("it returned a tuple; for a status, return sekali_app.Response(status, body)")
     if isinstance(value, str | bytes):
         value = Response(200, value)
     elif not isinstance(value, Response):
@@ -53,6 +56,8 @@ def write_response(value: object) -> dict[str, Any]:
     if not 200 <= value.status <= 599:
         raise ValueError(f"{value.status} is not the status of a response")
     body = value.body.encode() if isinstance(value.body, str) else value.body
+    if len(body) > MAX_RESPONSE_BYTES:
+        raise ValueError("the response is longer than the 64 KiB that Sekali stores")
     return {"status": value.status, "content_type": value.content_type, "body": base64.b64encode(body).decode()}
 
 

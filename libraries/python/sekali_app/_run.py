@@ -14,9 +14,10 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from typing import Any, Literal
+from uuid import UUID
 
 from . import _store as store
-from ._event import Event, read_event
+from ._event import Event, Reject, Response, Wait, read_event
 from ._protocol import write_response
 
 MAX_TRIES = 8
@@ -53,6 +54,7 @@ class Database:
     is_async: bool
     once_table: str | None
     convert_response: Callable[[object], object]
+    release: Callable[[], None]
 
 
 def digest(*parts: str) -> str:
@@ -79,6 +81,8 @@ class Run:
         if self.inside and not (any(handler.prepare for handler in self.inside) and await self._was_handled()):
             keys = {handler.name: await self._key(handler) for handler in self.inside if handler.kind == "latest"}
             prepared = {h.name: (await self._call(h, h.prepare),) for h in self.inside if h.prepare}
+            if prepared or any(handler.by for handler in self.inside):
+                self.database.release()
             self.outcome = await self._commit(keys, prepared)
         await self._run_after()
         return self.outcome
@@ -93,8 +97,8 @@ class Run:
     async def _key(self, handler: Handler) -> str:
         by = await self._call(handler, handler.by) if handler.by else None
         self.running = handler.name
-        if handler.by and (by is None or by == ""):
-            raise ValueError("by= returned no key")
+        if handler.by and (by == "" or not isinstance(by, str | int | UUID)):
+            raise ValueError("by= must return a text, an integer or a UUID")
         if not handler.by and self.event.entity is None:
             raise ValueError("the event has no entity to be ordered by; pass by=, or set the source's map.entity_id")
         self.running = None
@@ -118,30 +122,63 @@ class Run:
         key, token, outcome = self.event.key, secrets.token_hex(16), Outcome()
         if not await store.open_receipt(tx, key, token):
             return self._repeat(await store.read_receipt(tx, key) or "")
+        if self.head["latest_only"] and await store.read_receipt(tx, self.head["first_key"]) is None:
+            raise Wait("its order has changed, but its handlers have not run yet")
+        if self.head["first_key"] and not self.head["latest_only"]:
+            # A forced replay may be the event's first run.
+            await store.open_receipt(tx, self.head["first_key"], "", "{}")
         if self.database.once_table and self.head["once_key"]:
-            row = {"idempotency_key": self.head["once_key"]}
-            outcome.duplicate = not await store.insert_new(tx, self.database.once_table, row)
+            outcome.duplicate = await self._was_forwarded(tx, self.database.once_table, self.head["once_key"])
         self.has_reached_tables = True
         # In sorted order, so that two events cannot wait for each other.
-        is_newest = {one: await store.advance(tx, one, token, self.head["order"]) for one in sorted({*keys.values()})}
+        own_keys = {keys[handler.name] for handler in self.inside if handler.by}
+        is_newest = {one: await self._advance(tx, one, token, one in own_keys) for one in sorted({*keys.values()})}
         for handler in [] if outcome.duplicate else self.inside:
             if handler.kind == "latest" and not is_newest[keys[handler.name]]:
                 outcome.late.append(handler.name)
                 continue
             value = await self._call(handler, handler.function, *tx.arguments, *prepared.get(handler.name, ()))
+            self.running = handler.name
+            outcome.response = self._respond(self.database.convert_response(value)) or outcome.response
+            self.running = None
             outcome.ran.append(handler.name)
-            if value is not None and self.head["wants_response"]:
-                outcome.response = write_response(self.database.convert_response(value))
         stored = json.dumps({"ran": outcome.ran, "late": outcome.late, "response": outcome.response})
+        problem = "the transaction ended before the commit, so nothing is stored. "
+        problem += "A handler may have caught a database error without a savepoint"
         try:
-            if not await store.close_receipt(tx, key, token, stored):
-                raise RuntimeError("its receipt is gone")
+            has_receipt = await store.close_receipt(tx, key, token, stored)
         except Exception as error:
-            raise RuntimeError(
-                "the transaction ended before the commit, so nothing is stored. "
-                f"A handler may have caught a database error without a savepoint: {error}"
-            ) from error
-        return outcome
+            raise RuntimeError(f"{problem}: {error}") from error
+        if has_receipt:
+            return outcome
+        if tx.dialect == "mysql":
+            raise RuntimeError(problem)
+        # Every retry would store those writes again.
+        raise Reject("a handler has rolled back, so its later writes may be stored. Check them, and use a savepoint")
+
+    async def _was_forwarded(self, tx: store.Transaction, table: str, once_key: str) -> bool:
+        """Returns whether an earlier handler has stored the key. A mark tells the keys that the library adds."""
+        mark = digest("once", once_key)
+        if await tx.fetch(f"select idempotency_key from {table} where idempotency_key = ?", [once_key]):
+            return await store.read_receipt(tx, mark) is None
+        await tx.execute(f"insert into {table} (idempotency_key) values (?)", [once_key])
+        await store.open_receipt(tx, mark, "", "{}")
+        return False
+
+    async def _advance(self, tx: store.Transaction, key: str, token: str, is_own_key: bool) -> bool:
+        order = self.head["order"]
+        # A position remembers one entity. Times need not agree with versions, so each entity gets a position too.
+        keys = [digest(key, order["entity"]), key] if is_own_key and self.event.version is not None else [key]
+        for one in keys:
+            if not await store.advance(tx, one, token, order):
+                return False
+        return True
+
+    def _respond(self, value: object) -> dict[str, Any] | None:
+        wants_response = self.head["wants_response"]
+        if isinstance(value, Response) and value.status >= (500 if wants_response else 400):
+            raise ValueError(f"it returned the status {value.status}; to fail, raise an error, Wait or Reject")
+        return write_response(value) if wants_response and value is not None else None
 
     def _repeat(self, stored: str) -> Outcome:
         self.has_reached_tables = True
@@ -169,8 +206,11 @@ class Run:
                 except Exception as error:
                     errors.append((handler.name, error))
                     continue
+                finally:
+                    self.database.release()
                 async with self.database.begin() as tx:
-                    await store.open_receipt(tx, mark, "", "{}")
+                    for key in filter(None, (self.event.key, self.head["first_key"])):
+                        await store.open_receipt(tx, digest(key, handler.name), "", "{}")
             self.outcome.ran.append(handler.name)
         if errors:
             self.running, first = errors[0]

@@ -41,16 +41,11 @@ def schema(dialect: Dialect) -> list[str]:
     ]
 
 
-async def insert_new(tx: Transaction, table: str, row: Mapping[str, object]) -> bool:
-    """Inserts a row, and returns whether its key is new. A twin waits for the first transaction to end."""
-    into = f"into {table} ({', '.join(row)}) values ({', '.join('?' * len(row))})"
-    sql = f"insert ignore {into}" if tx.dialect == "mysql" else f"insert {into} on conflict do nothing"
-    return await tx.execute(sql, list(row.values())) == 1
-
-
 async def open_receipt(tx: Transaction, key: str, token: str, outcome: str = "") -> bool:
-    row = {"id": key, "token": token, "created_at": int(time.time()), "outcome": outcome}
-    return await insert_new(tx, "sekali_receipts", row)
+    """Inserts a receipt, and returns whether its key is new. A twin waits for the first transaction to end."""
+    into = "into sekali_receipts (id, token, created_at, outcome) values (?, ?, ?, ?)"
+    sql = f"insert ignore {into}" if tx.dialect == "mysql" else f"insert {into} on conflict do nothing"
+    return await tx.execute(sql, [key, token, int(time.time()), outcome]) == 1
 
 
 async def close_receipt(tx: Transaction, key: str, token: str, outcome: str) -> bool:
@@ -88,14 +83,13 @@ async def prune_some(tx: Transaction, before: int) -> int:
     return await tx.execute(f"delete from sekali_receipts where id in (select id from ({old}) as old_ones)", [before])
 
 
-def is_conflict(error: BaseException | None) -> bool:
+def is_conflict(error: BaseException | None, depth: int = 0) -> bool:
     """Returns whether the database asks for the transaction to be run again."""
-    while error:
-        first = error.args[0] if error.args else None
-        state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
-        # pg8000 and the MySQL drivers pass the code as the first argument.
-        code = first.get("C") if isinstance(first, dict) else first
-        if state in ("40001", "40P01") or code in ("40001", "40P01", 1020, 1213, "database is locked"):
-            return True
-        error = error.__cause__
-    return False
+    if error is None or depth > 6:
+        return False
+    first = error.args[0] if error.args else None
+    state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
+    # pg8000 and the MySQL drivers pass the code as the first argument.
+    code = first.get("C") if isinstance(first, dict) else first
+    is_own = state in ("40001", "40P01") or code in ("40001", "40P01", 1020, 1213, "database is locked")
+    return is_own or is_conflict(error.__cause__, depth + 1)

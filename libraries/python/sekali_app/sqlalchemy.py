@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, cast
 
 import sqlalchemy as sa
 from sqlalchemy.dialects.mysql import LONGTEXT
-from sqlalchemy.orm import Session
+from sqlalchemy.orm import Session, scoped_session
 
 from ._cursor import NESTED
 from ._handlers import KEEP_DAYS, BaseHandlers, SyncHandlers
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class Handlers(SyncHandlers):
-    """Handlers that get `(event, session)`. `sessions` is a `sessionmaker`."""
+    """Handlers that get `(event, session)`. `sessions` is a `sessionmaker` or a `scoped_session`."""
 
     def __init__(
         self,
@@ -39,6 +39,10 @@ class Handlers(SyncHandlers):
         _refuse_nesting(session, is_test)
         with session, session.begin(), _without_commit(session):
             yield _Transaction(session, _dialect(session), (session,))
+
+    def _release(self) -> None:
+        if isinstance(self.sessions, scoped_session):
+            self.sessions.rollback()
 
 
 class AsyncHandlers(BaseHandlers):
@@ -79,7 +83,8 @@ def add_tables(metadata: sa.MetaData) -> None:
 
     def table(name: str, *rest: sa.schema.SchemaItem) -> None:
         key = sa.Column("id", sa.String(64), primary_key=True)
-        sa.Table(name, metadata, key, sa.Column("token", sa.String(32), nullable=False), *rest)
+        token = sa.Column("token", sa.String(32), nullable=False)
+        sa.Table(name, metadata, key, token, *rest, schema=sa.BLANK_SCHEMA)
 
     table(
         "sekali_receipts",

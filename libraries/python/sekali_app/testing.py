@@ -1,6 +1,7 @@
 """Delivers an event to the handlers without a server."""
 
 import json
+from dataclasses import replace
 from datetime import datetime, timezone
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, TypedDict
@@ -29,14 +30,16 @@ class Options(TypedDict, total=False):
 
 def deliver(handlers: BaseHandlers, source: str, type: str, payload: object, **options: "Unpack[Options]") -> Outcome:
     """Runs the handlers as for a request from Sekali, and raises what they raise. A transaction may be open."""
-    return handlers._wait_for(_start(handlers, source, type, payload, options).finish())
+    return handlers._wait_for(deliver_async(handlers, source, type, payload, **options))
 
 
 async def deliver_async(
     handlers: BaseHandlers, source: str, type: str, payload: object, **options: "Unpack[Options]"
 ) -> Outcome:
     """The same for `AsyncHandlers`."""
-    return await _start(handlers, source, type, payload, options).finish()
+    outcome = await _start(handlers, source, type, payload, options).finish()
+    # A receipt from an earlier test must not look like a run.
+    return replace(outcome, ran=[], late=[]) if outcome.duplicate else outcome
 
 
 def _start(handlers: BaseHandlers, source: str, type: str, payload: object, options: Options) -> Run:
@@ -48,6 +51,7 @@ def _start(handlers: BaseHandlers, source: str, type: str, payload: object, opti
     head: dict[str, Any] = {
         "destination": "test",
         "key": digest(source, tenant, event_id, "", "test"),
+        "first_key": None,
         "once_key": digest(source, tenant, event_id),
         "latest_only": False,
         "wants_response": options.get("forward", False),

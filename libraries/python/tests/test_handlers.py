@@ -5,7 +5,7 @@ import sys
 from datetime import datetime, timezone
 
 import pytest
-from sekali_app import Response, Wait
+from sekali_app import Reject, Response, Wait
 from sekali_app.dbapi import Handlers
 from sekali_app.testing import deliver
 
@@ -57,8 +57,32 @@ def test_an_unclear_order_is_refused(webhooks):
     webhooks.latest("shop", "a")(count)
     with pytest.raises(ValueError, match="count and keep need a group"):
         webhooks.latest("shop", "b")(keep)
+    with pytest.raises(ValueError, match="two handlers of shop are named count"):
+        webhooks.latest("shop", "b", group="other")(count)
+    webhooks.latest("other", "a", group="one")(count)
     with pytest.raises(ValueError, match="both need a by"):
-        webhooks.latest("shop", "b", by=lambda event: event.id)(count)
+        webhooks.latest("other", "b", group="one", by=lambda event: event.id)(keep)
+
+
+def test_an_own_key_keeps_the_order_of_each_entity(webhooks):
+    webhooks.latest("shop", "*", by=lambda event: "user")(keep)
+    steps = [("a", 2), ("b", 1), ("a", 1)]
+    outcomes = [deliver(webhooks, "shop", "set", step, entity=step[0], version=step[1]) for step in steps]
+    assert [outcome.late for outcome in outcomes] == [[], [], ["keep"]]
+
+
+def test_a_rollback_in_a_handler_is_not_retried(webhooks):
+    webhooks.each("shop", "*")(lambda event, cursor: cursor.execute("rollback"))
+    with pytest.raises(Reject, match="later writes may be stored"):
+        deliver(webhooks, "shop", "paid", {})
+
+
+def test_a_returned_failure_does_not_commit(webhooks):
+    webhooks.each("shop", "*")(lambda event, cursor: Response(event.payload))
+    for status, forward in [(404, False), (500, True)]:
+        with pytest.raises(ValueError, match=f"returned the status {status}"):
+            deliver(webhooks, "shop", "paid", status, forward=forward)
+    assert deliver(webhooks, "shop", "paid", 404, forward=True).response["status"] == 404
 
 
 def test_a_duplicate_is_not_prepared_and_names_new_handlers(webhooks):
@@ -68,7 +92,7 @@ def test_a_duplicate_is_not_prepared_and_names_new_handlers(webhooks):
     assert not deliver(webhooks, "shop", "paid", {}).duplicate
     webhooks.each("shop", "paid")(count)
     again = deliver(webhooks, "shop", "paid", {})
-    assert (again.duplicate, again.missed, calls) == (True, ["count"], [1, 7])
+    assert (again.duplicate, again.ran, again.missed, calls) == (True, [], ["count"], [1, 7])
 
 
 def test_only_an_unmarked_after_runs_again(webhooks):

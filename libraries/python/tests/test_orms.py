@@ -14,7 +14,7 @@ from sekali_app import Wait, sqlalchemy
 from sekali_app.django import Handlers
 from sekali_app.testing import deliver, deliver_async
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
-from sqlalchemy.orm import sessionmaker
+from sqlalchemy.orm import scoped_session, sessionmaker
 
 SECRET = "fake-app-secret-for-tests"
 
@@ -61,6 +61,19 @@ def test_sqlalchemy_refuses_a_commit_in_a_handler():
     for _ in range(2):
         with pytest.raises(RuntimeError, match="a handler must not commit"):
             deliver(webhooks, "shop", "paid", {})
+
+
+def test_a_scoped_session_may_be_read_outside_of_the_transaction():
+    sessions = scoped_session(sessionmaker(sa.create_engine("sqlite://")))
+    webhooks = sqlalchemy.Handlers(secret=SECRET, sessions=sessions)
+    webhooks.migrate()
+
+    def read(event):
+        return sessions.scalar(sa.text("select 1"))
+
+    webhooks.each("shop", "*", prepare=read)(lambda event, session, one: None)
+    webhooks.after("shop", "*")(read)
+    assert deliver(webhooks, "shop", "paid", {}).ran == ["<lambda>", "read"]
 
 
 def test_sqlalchemy_refuses_autocommit():

@@ -1,5 +1,7 @@
 /** What an adapter provides, and what makes its transactions safe. */
 
+import { Guard } from "./guard.js";
+
 export type Dialect = "postgresql" | "mysql" | "sqlite";
 
 /** An application's database layer. `Tx` is what handlers get. Statements have `?` for their parameters. */
@@ -19,32 +21,29 @@ export class Transaction<Tx extends object> {
   readonly dialect: Dialect;
   /** What handlers get. It refuses every use once they are done. */
   readonly forHandlers: Tx;
-  private isOpen = true;
+  readonly guard = new Guard();
+  /** After the time limit, the library's own work goes on too, and must stop here. */
+  hasEnded = false;
 
   constructor(
     private readonly database: Database<Tx>,
-    tx: Tx,
+    private readonly tx: Tx,
   ) {
     this.dialect = database.dialect;
-    // If one branch of a Promise.all fails, the others go on. After the rollback, their writes would commit by themselves.
-    const get = (target: Tx, name: string | symbol) => {
-      if (!this.isOpen) throw new Error("the transaction has ended; await every query in the handler");
-      const value = Reflect.get(target, name);
-      return typeof value === "function" && name !== "constructor" ? value.bind(target) : value;
-    };
-    this.forHandlers = new Proxy(tx, { get });
-  }
-
-  close(): void {
-    this.isOpen = false;
+    this.forHandlers = this.guard.watch(tx);
   }
 
   execute(sql: string, values: unknown[] = []): Promise<number> {
-    return this.database.execute(this.forHandlers, sql, values);
+    return this.database.execute(this.open(), sql, values);
   }
 
   query(sql: string, values: unknown[]): Promise<unknown[]> {
-    return this.database.query(this.forHandlers, sql, values);
+    return this.database.query(this.open(), sql, values);
+  }
+
+  private open(): Tx {
+    if (this.hasEnded) throw new Error("the transaction has ended");
+    return this.tx;
   }
 }
 
@@ -100,7 +99,8 @@ async function limited<Tx extends object, T>(database: Database<Tx>, tx: Tx, wor
     return await Promise.race([work(transaction), timeout]);
   } finally {
     clearTimeout(timer);
-    transaction.close();
+    transaction.hasEnded = true;
+    await transaction.guard.close();
   }
 }
 

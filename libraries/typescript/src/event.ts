@@ -37,6 +37,7 @@ export interface Event<Payload = any> {
 export interface Head extends Pick<Event, "source" | "tenant" | "id" | "type" | "entity" | "version" | "attempt" | "key" | "headers"> {
   sekali: number;
   destination: string;
+  first_key: string | null;
   once_key: string | null;
   latest_only: boolean;
   wants_response: boolean;

@@ -98,7 +98,8 @@ export class Handlers<Tx extends object> {
     }
     const [{ key, id, source }, run] = [verified[0], this.start(...verified)];
     try {
-      return [200, { sekali: PROTOCOL, key, result: "done", ...(await run.finish()) }];
+      const sources = this.handlers.some((handler) => handler.source === source) ? [] : [...new Set(this.handlers.map((handler) => handler.source))];
+      return [200, { sekali: PROTOCOL, key, result: "done", ...(await run.finish()), sources }];
     } catch (error) {
       const failure = run.running || run.hasReachedTables ? "failed" : "unavailable";
       const result = error instanceof Wait ? "wait" : error instanceof Reject ? "reject" : failure;
@@ -134,28 +135,32 @@ export class Handlers<Tx extends object> {
   private add(kind: Registered<Tx>["kind"], source: string, types: Types, rest: Rest<LatestOptions<unknown>, Handler<Tx, never>>): void {
     const [options, handler] = rest.length === 1 ? [{} as LatestOptions<unknown>, rest[0]] : rest;
     const patterns = [types].flat();
-    if (typeof handler !== "function" || patterns.length === 0 || patterns.some((type) => typeof type !== "string")) {
-      throw new TypeError(`write ${kind}(source, types, handler), or ${kind}(source, types, options, handler)`);
+    const isFunction = typeof handler === "function" && !/Generator/.test(handler.constructor.name);
+    if (!isFunction || patterns.length === 0 || [source, ...patterns].some((text) => typeof text !== "string")) {
+      throw new TypeError(`write ${kind}(source, types, handler), or ${kind}(source, types, options, handler), with a function that returns`);
     }
     const run = handler as Registered<Tx>["run"];
     // A shorter name is a minifier's, and changes with every build.
-    const wanted = options.name ?? (run.name.length > 2 ? run.name : `${kind} ${patterns.join(" ")}`);
-    const others = this.handlers.filter((other) => other.source === source);
-    for (const other of others.filter((other) => kind === "latest" && other.kind === kind)) {
-      if (other.run !== run && !(other.group && options.group)) {
-        throw new Error(
-          `"${other.name}" and "${wanted}" need a group. Give them the same one if they write the same thing. A handler that has run without one keeps its order with group: "${DEFAULT_GROUP}"`,
-        );
-      }
-      if ((other.group ?? DEFAULT_GROUP) === (options.group ?? DEFAULT_GROUP) && !other.by !== !options.by) {
-        throw new Error(`"${other.name}" and "${wanted}" share a group, so both need a \`by\`, or neither`);
-      }
-    }
-    const namesakes = new Set(others.map((other) => other.name).filter((name) => name.replace(/#\d+$/, "") === wanted)).size;
-    const name = others.find((other) => other.run === run && other.kind === kind)?.name ?? (namesakes ? `${wanted}#${namesakes + 1}` : wanted);
+    const name = options.name ?? (run.name.length > 2 ? run.name : `${kind} ${patterns.join(" ")}`);
     const escaped = patterns.map((type) => type.replace(/[\\^$.+?()[\]{}|]/g, "\\$&").replaceAll("*", ".*"));
-    this.handlers.push({ ...options, kind, name, source, types: new RegExp(`^(?:${escaped.join("|")})$`), run });
+    const added = { ...options, kind, name, source, types: new RegExp(`^(?:${escaped.join("|")})$`), run };
+    // One function may be registered for further types.
+    const isSame = (other: Registered<Tx>) => (["kind", "run", "prepare", "group", "by"] as const).every((part) => other[part] === added[part]);
+    const others = this.handlers.filter((other) => other.source === source);
+    for (const other of others) if (!isSame(other)) checkPair(other, added);
+    this.handlers.push({ ...added, name: others.find(isSame)?.name ?? name });
   }
+}
+
+/** Refuses two handlers of a source that could be mistaken for each other, or whose order would be unclear. */
+function checkPair<Tx>(one: Registered<Tx>, other: Registered<Tx>): void {
+  if (one.name === other.name) throw new Error(`two handlers of ${one.source} are named "${one.name}"; give each its own \`name\``);
+  if (one.kind !== "latest" || other.kind !== "latest") return;
+  const both = `"${one.name}" and "${other.name}"`;
+  if (!(one.group && other.group)) {
+    throw new Error(`${both} need a group. Give them the same one if they write the same thing. A handler that has run without one keeps its order with group: "${DEFAULT_GROUP}"`);
+  }
+  if (one.group === other.group && !one.by !== !other.by) throw new Error(`${both} share a group, so both need a \`by\`, or neither`);
 }
 
 /** Reads a body, and stops at the size limit. */

@@ -5,6 +5,7 @@ import { type Head, parseJson } from "./event.js";
 
 export const PROTOCOL = 1;
 export const MAX_BODY_BYTES = 64 << 20;
+const MAX_RESPONSE_BYTES = 64 << 10;
 const TOLERANCE_SECONDS = 300;
 
 /** The request is not one that Sekali has just sent to these handlers. */
@@ -39,8 +40,10 @@ export function verify(secrets: readonly string[], destination: string | undefin
 
 /** Turns what a handler returned into the answer to the provider. */
 export async function writeResponse(value: unknown): Promise<WrittenResponse> {
-  const response = value instanceof Response ? value : typeof value === "string" ? new Response(value) : Response.json(value);
-  const body = Buffer.from(await response.arrayBuffer()).toString("base64");
+  const response = value instanceof Response ? value : typeof value === "string" || value instanceof Uint8Array ? new Response(value as string) : Response.json(value);
+  const bytes = Buffer.from(await response.arrayBuffer());
+  if (bytes.length > MAX_RESPONSE_BYTES) throw new Error("the response is longer than the 64 KiB that Sekali stores");
+  const body = bytes.toString("base64");
   return { status: response.status, content_type: response.headers.get("content-type") ?? "text/plain", body };
 }
 

@@ -3,9 +3,9 @@
 import { createHash, randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Begin, isConflict, type Transaction } from "./database.js";
-import { type Event, type Head, readEvent } from "./event.js";
+import { type Event, type Head, Reject, readEvent, Wait } from "./event.js";
 import { type WrittenResponse, writeResponse } from "./protocol.js";
-import { advance, closeReceipt, insertNew, openReceipt, readReceipt } from "./store.js";
+import { advance, closeReceipt, openReceipt, readReceipt } from "./store.js";
 
 const MAX_TRIES = 8;
 export const DEFAULT_GROUP = "default";
@@ -41,6 +41,16 @@ export function digest(...parts: string[]): string {
 export function positionKey(head: Head, group: string, by: string | null): string {
   const owner = group === DEFAULT_GROUP ? [head.destination, head.source] : ["", ""];
   return digest(group, ...owner, ...(by === null ? ["entity", head.order.entity] : ["by", by]));
+}
+
+/** Returns whether an earlier handler has stored the key. A mark tells the keys that the library adds. */
+async function wasForwarded<Tx extends object>(tx: Transaction<Tx>, table: string, onceKey: string): Promise<boolean> {
+  const mark = digest("once", onceKey);
+  const known = await tx.query(`select idempotency_key from ${table} where idempotency_key = ?`, [onceKey]);
+  if (known.length > 0) return (await readReceipt(tx, mark)) === undefined;
+  await tx.execute(`insert into ${table} (idempotency_key) values (?)`, [onceKey]);
+  await openReceipt(tx, mark, "", "{}");
+  return false;
 }
 
 export class Run<Tx extends object> {
@@ -100,14 +110,17 @@ export class Run<Tx extends object> {
   }
 
   private async apply(tx: Transaction<Tx>): Promise<Outcome> {
-    const [{ key, once_key, order, wants_response }, token, outcome] = [this.head, randomUUID().replaceAll("-", ""), nothing()];
+    const [{ key, first_key, once_key, latest_only, wants_response }, token, outcome] = [this.head, randomUUID().replaceAll("-", ""), nothing()];
     if (!(await openReceipt(tx, key, token))) return this.repeat((await readReceipt(tx, key)) ?? "");
-    if (this.onceTable && once_key) outcome.duplicate = !(await insertNew(tx, this.onceTable, { idempotency_key: once_key }));
+    if (first_key && latest_only && (await readReceipt(tx, first_key)) === undefined) throw new Wait("its order has changed, but its handlers have not run yet");
+    // A forced replay may be the event's first run.
+    if (first_key && !latest_only) await openReceipt(tx, first_key, "", "{}");
+    if (this.onceTable && once_key) outcome.duplicate = await wasForwarded(tx, this.onceTable, once_key);
     this.hasReachedTables = true;
     const late = new Set<string | undefined>();
     // In sorted order, so that two events cannot wait for each other.
     for (const position of [...new Set(this.keys.values())].sort()) {
-      if (!(await advance(tx, position, token, order))) late.add(position);
+      if (!(await this.advance(tx, position, token))) late.add(position);
     }
     for (const handler of outcome.duplicate ? [] : this.inside) {
       if (late.has(this.keys.get(handler))) {
@@ -116,19 +129,29 @@ export class Run<Tx extends object> {
       }
       await this.blame(handler, async () => {
         const value = await handler.run(this.event, tx.forHandlers, this.prepared.get(handler));
+        if (value instanceof Response && value.status >= (wants_response ? 500 : 400)) {
+          throw new Error(`it returned the status ${value.status}; to fail, throw an error, Wait or Reject`);
+        }
         if (wants_response && value !== undefined && value !== null) outcome.response = await writeResponse(value);
       });
       outcome.ran.push(handler.name);
     }
-    try {
-      const { ran, late, response } = outcome;
-      // In ASCII, so that the column's character set does not matter.
-      const stored = JSON.stringify({ ran, late, response }).replace(/[^ -~]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`);
-      if (!(await closeReceipt(tx, key, token, stored))) throw new Error("its receipt is gone");
-    } catch (cause) {
-      throw new Error("the transaction ended before the commit, so nothing is stored. A handler may have caught a database error without a savepoint", { cause });
-    }
-    return outcome;
+    await tx.guard.close();
+    // In ASCII, so that the column's character set does not matter.
+    const asAscii = (unit: string) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
+    const stored = JSON.stringify(outcome, ["ran", "late", "response", "status", "content_type", "body"]).replace(/[^ -~]/g, asAscii);
+    const problem = "the transaction ended before the commit, so nothing is stored. A handler may have caught a database error without a savepoint";
+    if (await closeReceipt(tx, key, token, stored).catch((cause) => Promise.reject(new Error(problem, { cause })))) return outcome;
+    if (tx.dialect === "mysql") throw new Error(problem);
+    // Every retry would store those writes again.
+    throw new Reject("a handler has rolled back, so its later writes may be stored. Check them, and use a savepoint");
+  }
+
+  private async advance(tx: Transaction<Tx>, key: string, token: string): Promise<boolean> {
+    const { order, version } = this.head;
+    // A position remembers one entity. Times need not agree with versions, so each entity gets a position too.
+    const isOwnKey = version !== null && this.inside.some((handler) => handler.by && this.keys.get(handler) === key);
+    return (!isOwnKey || (await advance(tx, digest(key, order.entity), token, order))) && advance(tx, key, token, order);
   }
 
   private repeat(stored: string): Outcome {
@@ -158,7 +181,9 @@ export class Run<Tx extends object> {
           errors.push([name, error]);
           continue;
         }
-        await this.begin((tx) => openReceipt(tx, mark, "", "{}"));
+        await this.begin(async (tx) => {
+          for (const key of [this.head.key, this.head.first_key]) if (key) await openReceipt(tx, digest(key, name), "", "{}");
+        });
       }
       this.outcome.ran.push(name);
     }

@@ -14,16 +14,11 @@ export function schema(dialect: Dialect): string[] {
     : [`${receipts} text not null)`, "create index if not exists sekali_receipts_age on sekali_receipts (created_at)", positions];
 }
 
-/** Inserts a row, and returns whether its key is new. A twin waits for the first transaction to end. */
-export async function insertNew(tx: Tx, table: string, row: Record<string, unknown>): Promise<boolean> {
-  const columns = Object.keys(row);
-  const into = `into ${table} (${columns.join(", ")}) values (${columns.map(() => "?").join(", ")})`;
+/** Inserts a receipt, and returns whether its key is new. A twin waits for the first transaction to end. */
+export async function openReceipt(tx: Tx, id: string, token: string, outcome = ""): Promise<boolean> {
+  const into = "into sekali_receipts (id, token, created_at, outcome) values (?, ?, ?, ?)";
   const sql = tx.dialect === "mysql" ? `insert ignore ${into}` : `insert ${into} on conflict do nothing`;
-  return (await tx.execute(sql, Object.values(row))) === 1;
-}
-
-export function openReceipt(tx: Tx, id: string, token: string, outcome = ""): Promise<boolean> {
-  return insertNew(tx, "sekali_receipts", { id, token, created_at: Math.floor(Date.now() / 1000), outcome });
+  return (await tx.execute(sql, [id, token, Math.floor(Date.now() / 1000), outcome])) === 1;
 }
 
 /** Stores the outcome. Returns false if the receipt is gone, because its transaction was rolled back. */

@@ -20,7 +20,7 @@ export interface DeliverOptions<Tx> {
 }
 
 /** Runs the handlers as for a request from Sekali, and throws what they throw. */
-export function deliver<Tx extends object>(handlers: Handlers<Tx>, source: string, type: string, payload: unknown, options: DeliverOptions<Tx> = {}): Promise<Outcome> {
+export async function deliver<Tx extends object>(handlers: Handlers<Tx>, source: string, type: string, payload: unknown, options: DeliverOptions<Tx> = {}): Promise<Outcome> {
   const body = Buffer.from(payload instanceof Uint8Array ? payload : JSON.stringify(payload));
   const { id = digest(type, body.toString("hex")).slice(0, 24), entity = "entity", tenant = "", version = null } = options;
   const [now, time] = [new Date().toISOString(), (options.time ?? new Date()).toISOString()];
@@ -28,6 +28,7 @@ export function deliver<Tx extends object>(handlers: Handlers<Tx>, source: strin
     sekali: 1,
     destination: "test",
     key: digest(source, tenant, id, "", "test"),
+    first_key: null,
     once_key: digest(source, tenant, id),
     latest_only: false,
     wants_response: options.forward ?? false,
@@ -44,5 +45,7 @@ export function deliver<Tx extends object>(handlers: Handlers<Tx>, source: strin
     headers: {},
     order: { entity: digest(source, tenant, entity), position: String(version ?? 0).padStart(19, "0") + time, time: time + entity },
   };
-  return handlers.start(head, body, options.transaction).finish();
+  const outcome = await handlers.start(head, body, options.transaction).finish();
+  // A receipt from an earlier test must not look like a run.
+  return outcome.duplicate ? { ...outcome, ran: [], late: [] } : outcome;
 }

@@ -44,7 +44,35 @@ test("an unclear order is refused", async () => {
   const { webhooks } = await setUp();
   webhooks.latest("shop", "a", count);
   expect(() => webhooks.latest("shop", "b", keep)).toThrow('"count" and "keep" need a group');
-  expect(() => webhooks.latest("shop", "b", { by: (event) => event.id }, count)).toThrow("both need a `by`");
+  expect(() => webhooks.latest("shop", "b", { group: "other" }, count)).toThrow('two handlers of shop are named "count"');
+  webhooks.latest("other", "a", { group: "one" }, count);
+  expect(() => webhooks.latest("other", "b", { group: "one", by: (event) => event.id }, keep)).toThrow("both need a `by`");
+});
+
+test("an own key keeps the order of each entity", async () => {
+  const { webhooks } = await setUp();
+  webhooks.latest("shop", "*", { by: () => "user" }, keep);
+  for (const [day, entity, version, late] of [[1, "a", 2, []], [2, "b", 1, []], [3, "a", 1, ["keep"]]]) {
+    expect(await deliver(webhooks, "shop", "set", day, { entity, version, time: new Date(2026, 0, day) })).toMatchObject({ late });
+  }
+});
+
+test("a branch that outlives its handler writes nothing", async () => {
+  const { webhooks, rows } = await setUp();
+  const branches = [];
+  const straggle = ({ run }) => branches.push(sleep(20).then(() => run(sql`insert into ledger values ('late')`)).catch(String));
+  webhooks.each("shop", "done", (_event, tx) => straggle(tx));
+  webhooks.each("shop", "nested", (_event, tx) => tx.transaction(async (inner) => straggle(inner) && Promise.reject(new Wait("not yet"))));
+  await deliver(webhooks, "shop", "done", {});
+  await expect(deliver(webhooks, "shop", "nested", {})).rejects.toThrow(Wait);
+  expect(await Promise.all(branches)).toEqual(Array(2).fill("Error: the transaction has ended; await every query in the handler"));
+  expect(await rows()).toBe(0);
+});
+
+test("a returned failure does not commit", async () => {
+  const { webhooks } = await setUp();
+  webhooks.each("shop", "*", () => new Response("", { status: 500 }));
+  await expect(deliver(webhooks, "shop", "paid", {})).rejects.toThrow("returned the status 500");
 });
 
 test("a duplicate is not prepared, and gets the stored response", async () => {
@@ -63,7 +91,7 @@ test("only an unmarked after runs again", async () => {
   webhooks.after("shop", "*", () => {
     if (calls.push("flaky") === 1) throw new Error("not yet");
   });
-  webhooks.after("shop", "*", () => calls.push("steady"));
+  webhooks.after("shop", "*", { name: "steady" }, () => calls.push("steady"));
   await expect(deliver(webhooks, "shop", "paid", {})).rejects.toThrow("not yet");
   await deliver(webhooks, "shop", "paid", {});
   await deliver(webhooks, "shop", "paid", {});

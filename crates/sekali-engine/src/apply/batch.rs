@@ -18,7 +18,7 @@ use super::inherit::inherit;
 use super::messages::{Messages, PendingMessage};
 use super::order::{EventOrder, Ledger, Target};
 use super::outcome::{EventOutcome, RolledBack};
-use super::placement::{Compared, Known};
+use super::placement::{Compared, Occasion, Placing};
 use super::prepare::Prepared;
 use super::ready::{NotReady, Readying};
 use super::steps::Step;
@@ -399,8 +399,16 @@ impl<'e> Batch<'e> {
             .filter(|done| done.status.is_applied())
             .map(|done| done.seq)
             .collect();
+        let occasion = Occasion::Apply(&finished);
         self.messages
-            .place(conn, prepared, compared, &Known::Finished(&finished), None)
+            .place(
+                conn,
+                &Placing {
+                    prepared,
+                    compared,
+                    occasion,
+                },
+            )
             .await
     }
 

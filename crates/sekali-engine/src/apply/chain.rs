@@ -53,12 +53,20 @@ pub(super) async fn order_tied(
     let (Some(Sequence::Follows(change)), 2..) = (&source.mapping.sequence, tied.len()) else {
         return Ok((tied, false));
     };
-    let base = others
+    let earlier = others
         .iter()
-        .filter(|event| moment(&event.position) < moment(at))
-        .max_by_key(|event| (moment(&event.position), event.seq));
+        .map(|event| &event.position)
+        .filter(|other| moment(other) < moment(at));
+    let base = match earlier.max_by_key(|other| moment(other)).cloned() {
+        // The events before these may be tied too.
+        Some(earlier) => Box::pin(order_tied(conn, source, key, &earlier, others))
+            .await?
+            .0
+            .pop(),
+        None => None,
+    };
     let mut documents = Vec::new();
-    for event in tied.iter().chain(base) {
+    for event in tied.iter().chain(&base) {
         documents.push(find_event(conn, event.seq).await?.and_then(|event| {
             Some(source.mapping.look(
                 &headers::read(&event.headers),

@@ -176,8 +176,7 @@ async fn compare_with_untimed(
         && let Some(seq) = find_event_seq(conn, key, &position.event_id).await?
         && let Some(last) = find_event(conn, seq).await?
         && !last.position.is_placed()
-        // A handler leaves no tombstone, so only the type shows that it deleted something.
-        && (is_about_deletion || last.event_type.to_ascii_lowercase().contains("delet"))
+        && (is_about_deletion || is_deletion(&last.event_type))
         && at / 1_000_000 <= last.received_at
     {
         let is_restored = remapped.restores && event.seq > seq;
@@ -188,6 +187,11 @@ async fn compare_with_untimed(
         }));
     }
     Ok(None)
+}
+
+/// A handler leaves no tombstone, so only an event's type shows that it deleted something.
+pub(super) fn is_deletion(event_type: &str) -> bool {
+    event_type.to_ascii_lowercase().contains("delet")
 }
 
 /// Whether earlier versions are missing, for a source with contiguous versions.

@@ -9,10 +9,10 @@ use sekali_model::event::EntityKey;
 use sekali_model::placed::Placed;
 use sha2::{Digest as _, Sha256};
 
-use super::placement::{Compared, Known, forced_replay, place};
+use super::placement::{Occasion, Placing, forced_replay};
 use super::prepare::{Prepared, prepare_stored};
 use crate::sources::effect::{Effect, PlannedMessage};
-use crate::store::NewMessage;
+use crate::store::{EventSummary, NewMessage, has_message};
 
 /// A message that is not yet in the outbox.
 pub(super) struct PendingMessage<'e> {
@@ -57,18 +57,9 @@ impl<'e> Messages<'e> {
     }
 
     /// Gives the messages that were just added for an event their sort key, and adds those of the events that it raises.
-    ///
-    /// `replayed_to` is the one destination of a replay that only delivers. Such a replay repeats no handler.
-    pub(super) async fn place(
-        &mut self,
-        conn: &mut Conn<'_>,
-        prepared: &Prepared,
-        compared: &Compared,
-        known: &Known<'_>,
-        replayed_to: Option<&str>,
-    ) -> Result<()> {
-        let event = &prepared.event;
-        let placement = place(conn, prepared, compared, known).await?;
+    pub(super) async fn place(&mut self, conn: &mut Conn<'_>, placing: &Placing<'_>) -> Result<()> {
+        let (source, event) = (&placing.prepared.source, &placing.prepared.event);
+        let placement = placing.place(conn).await?;
         let of_event = self
             .pending
             .iter_mut()
@@ -78,9 +69,9 @@ impl<'e> Messages<'e> {
             .filter(|(message, _)| message.effect.is_for_app())
             .collect();
         for (message, placed) in for_apps {
-            let replayed_at = match replayed_to {
-                Some(_) => None,
-                None => forced_replay(conn, event, Some(&message.planned.to)).await?,
+            let replayed_at = match placing.occasion {
+                Occasion::Replay(_) => None,
+                _ => forced_replay(conn, event, Some(&message.planned.to)).await?,
             };
             *placed = Some(Placed {
                 sort_key: placement.sort_key.clone(),
@@ -88,22 +79,29 @@ impl<'e> Messages<'e> {
                 is_latest_only: false,
             });
         }
-        for (seq, placed) in placement.raised {
-            let Some(other) =
-                prepare_stored(conn, &prepared.source, seq, Effect::is_for_app).await?
-            else {
+        for (EventSummary { seq, .. }, placed) in placement.raised {
+            let Some(other) = prepare_stored(conn, source, seq, Effect::is_for_app).await? else {
                 continue;
             };
-            let destinations: BTreeSet<Arc<str>> = planned(&other)
-                .map(|message| message.planned.to.clone())
-                .filter(|to| replayed_to.is_none_or(|only| only == &**to))
-                .collect();
             let other = Arc::new(other);
-            self.raised.extend(
-                destinations
-                    .into_iter()
-                    .map(|to| (other.clone(), to, placed.clone())),
-            );
+            for to in BTreeSet::from_iter(planned(&other).map(|message| &message.planned.to)) {
+                let is_pending = || {
+                    self.pending.iter().any(|(message, _)| {
+                        message.prepared.event.seq == seq && message.planned.to == *to
+                    })
+                };
+                let was_sent = match placing.occasion {
+                    Occasion::Replay(only) => only == &**to && has_message(conn, seq, to).await?,
+                    _ => is_pending() || has_message(conn, seq, to).await?,
+                };
+                let is_known = |(event, other_to, other): &(Arc<Prepared>, _, Placed)| {
+                    event.event.seq == seq && other_to == to && other.sort_key == placed.sort_key
+                };
+                if was_sent && !self.raised.iter().any(is_known) {
+                    self.raised
+                        .push((other.clone(), to.clone(), placed.clone()));
+                }
+            }
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use sekali_model::placed::Placed;
 use sekali_model::reason::{Reason, Status};
 
 use super::chain::{moment, order_tied};
-use super::gate::{Comparison, compare_with_entity};
+use super::gate::{Comparison, compare_with_entity, is_deletion};
 use super::inherit::inherit;
 use super::prepare::Prepared;
 use crate::sources::effect::Effect;
@@ -48,6 +48,21 @@ impl Compared {
             })
     }
 
+    /// Compares an event that a replay only delivers. It belongs to the time before a reset, unless it was applied since.
+    pub(super) async fn read_finished(conn: &mut Conn<'_>, prepared: &Prepared) -> Result<Self> {
+        let (mut compared, event) = (Self::read(conn, prepared).await?, &prepared.event);
+        if let Some(reset) = compared
+            .last_reset
+            .filter(|reset| event.received_at <= *reset)
+        {
+            let attempts = read_attempts(conn, event.seq).await?;
+            compared.comparison.precedes_reset |= !attempts.iter().any(|attempt| {
+                attempt.was_newest && !attempt.is_replay && attempt.started_at > reset
+            });
+        }
+        Ok(compared)
+    }
+
     /// Compares an event outside of its apply transaction, without locking or changing its entity.
     pub(super) async fn read(conn: &mut Conn<'_>, prepared: &Prepared) -> Result<Self> {
         let Some(key) = prepared.event.entity() else {
@@ -73,212 +88,296 @@ impl Compared {
 pub(super) struct Placement {
     /// The event's own key.
     pub(super) sort_key: String,
-    /// The other events that got a higher key, by their number in the inbox.
-    pub(super) raised: Vec<(i64, Placed)>,
+    /// The other events that got a higher key.
+    pub(super) raised: Vec<(EventSummary, Placed)>,
 }
 
-/// Which other events of the entity the application already has keys for.
-pub(super) enum Known<'k> {
-    /// Those that are finished, in the inbox or in this list.
-    Finished(&'k [i64]),
-    /// All that a worker has started. A forward is placed before it is applied.
-    Started,
+/// Why an event is placed. That shows which other events of its entity the application has keys for.
+#[derive(Clone, Copy)]
+pub(super) enum Occasion<'k> {
+    /// It is being applied. The list has the events that its transaction has finished so far.
+    Apply(&'k [i64]),
+    /// It is forwarded, before it is applied. Others may be on their way at the same time.
+    Forward,
+    /// A replay sends it to this destination, which may have had any of the others.
+    Replay(&'k str),
 }
 
-impl Known<'_> {
-    fn contains(&self, event: &EventSummary) -> bool {
-        match self {
-            Self::Finished(seqs) => {
-                seqs.contains(&event.seq) || event.status.is_some_and(Status::is_applied)
-            }
-            Self::Started => true,
-        }
+impl Occasion<'_> {
+    fn has_finished(self, event: &EventSummary) -> bool {
+        matches!(self, Self::Apply(seqs) if seqs.contains(&event.seq))
+            || event.status.is_some_and(Status::is_applied)
     }
 }
 
-/// Places an event. If the source links its events, the caller must hold the entity's lock.
-pub(super) async fn place(
-    conn: &mut Conn<'_>,
-    prepared: &Prepared,
-    compared: &Compared,
-    known: &Known<'_>,
-) -> Result<Placement> {
-    let event = &prepared.event;
-    let mut own = own_key(prepared, compared);
-    let mut raised = Vec::new();
-    let is_linked = prepared.source.mapping.links_events() && event.position.is_placed();
-    if let Some(key) = event
-        .entity()
-        .filter(|_| is_linked && !compared.comparison.precedes_reset)
-    {
-        for at in &ties_to_revise(conn, event, &key, compared, known).await? {
-            for (tied, tie) in revise_tie(conn, prepared, &key, at, known).await? {
-                if tied.seq == event.seq {
-                    own.tie = tie;
-                } else {
-                    let sort_key = SortKey {
-                        position: tied.position,
-                        tie,
-                        ..own.clone()
+/// One event that is being placed.
+pub(super) struct Placing<'p> {
+    pub(super) prepared: &'p Prepared,
+    pub(super) compared: &'p Compared,
+    pub(super) occasion: Occasion<'p>,
+}
+
+impl Placing<'_> {
+    /// Places the event. If its source links events, the caller must hold the entity's lock.
+    pub(super) async fn place(&self, conn: &mut Conn<'_>) -> Result<Placement> {
+        let (event, mapping) = (&self.prepared.event, &self.prepared.source.mapping);
+        let key = event
+            .entity()
+            .filter(|_| !self.compared.comparison.precedes_reset);
+        let others = match &key {
+            Some(key) if mapping.links_events() || mapping.rules.have_untimed() => {
+                self.others(conn, key).await?
+            }
+            _ => Vec::new(),
+        };
+        let mut own = self.own_key(&others);
+        let mut raised = Vec::new();
+        if let Some(key) = key.filter(|_| mapping.links_events() && event.position.is_placed()) {
+            for at in self.ties_to_revise(&others) {
+                for (tied, tie) in self.revise_tie(conn, &key, at).await? {
+                    if tied.seq == event.seq {
+                        own.tie = tie;
+                    } else if self.has_key(&tied) {
+                        let position = tied.position.clone();
+                        let sort_key = SortKey {
+                            position,
+                            tie,
+                            ..own.clone()
+                        }
+                        .to_string();
+                        raised.push((
+                            tied,
+                            Placed {
+                                sort_key,
+                                replayed_at: None,
+                                is_latest_only: true,
+                            },
+                        ));
                     }
-                    .to_string();
-                    raised.push((
-                        tied.seq,
-                        Placed {
-                            sort_key,
-                            replayed_at: None,
-                            is_latest_only: true,
-                        },
-                    ));
                 }
             }
         }
+        Ok(Placement {
+            sort_key: own.to_string(),
+            raised,
+        })
     }
-    Ok(Placement {
-        sort_key: own.to_string(),
-        raised,
-    })
-}
 
-/// Returns the positions at which an event may change the order of tied events: its own, and the entity's newest.
-///
-/// The entity's stored position is not enough. Events that matched no effect did not move it, but a replay can send them.
-async fn ties_to_revise(
-    conn: &mut Conn<'_>,
-    event: &ClaimedEvent,
-    key: &EntityKey,
-    compared: &Compared,
-    known: &Known<'_>,
-) -> Result<Vec<Position>> {
-    let own = &event.position;
-    let unbounded = Position {
-        version: None,
-        occurred_at: None,
-        ..own.clone()
-    };
-    let recent = recent_until(conn, key, &unbounded).await?;
-    let others = recent
-        .iter()
-        .filter(|other| other.seq != event.seq && known.contains(other));
-    let newest = others
-        .map(|other| &other.position)
-        .chain(&compared.last)
-        .max_by_key(|other| moment(other));
-    Ok(match newest {
-        // A late event may be the one that the newest events follow.
-        Some(newest) if moment(newest) > moment(own) => vec![own.clone(), newest.clone()],
-        Some(newest) if moment(newest) == moment(own) => vec![own.clone()],
-        _ => Vec::new(),
-    })
-}
+    /// Reads the entity's other recent events that the application may have keys for, newest first.
+    ///
+    /// The entity's stored position is not enough. Events that matched no effect did not move it, but a replay can send them.
+    async fn others(&self, conn: &mut Conn<'_>, key: &EntityKey) -> Result<Vec<EventSummary>> {
+        let event = &self.prepared.event;
+        let unbounded = Position {
+            version: None,
+            occurred_at: None,
+            ..event.position.clone()
+        };
+        let mut recent = recent_until(conn, key, &unbounded).await?;
+        recent.retain(|other| other.seq != event.seq && self.has_key(other));
+        Ok(recent)
+    }
 
-/// Returns the key that agrees with the gate's decision, before any tie is revised.
-fn own_key(
-    prepared: &Prepared,
-    Compared {
-        last,
-        last_reset,
-        comparison,
-    }: &Compared,
-) -> SortKey {
-    let (event, own) = (&prepared.event, &prepared.event.position);
-    let arrival = TiePlace::Arrival {
-        received_at: event.received_at,
-        seq: event.seq,
-    };
-    let is_untimed = prepared.remapped.is_untimed;
-    let (position, tie) = match last
-        .as_ref()
-        .filter(|last| last.is_placed() && !comparison.precedes_reset)
-    {
-        // It has no time, or it restores what an event without a time deleted.
-        Some(last) if !comparison.is_late() && (is_untimed || moment(own) < moment(last)) => {
-            (own.behind(last), arrival)
-        }
-        Some(last)
-            if comparison.standing == Standing::Stale(Reason::EqualVersion)
-                || comparison.is_late() && moment(own) > moment(last) =>
-        {
-            (
+    /// Returns whether the application may have a key for an event that still counts.
+    fn has_key(&self, other: &EventSummary) -> bool {
+        let follows_reset = self
+            .compared
+            .last_reset
+            .is_none_or(|reset| other.received_at > reset);
+        follows_reset
+            && (matches!(self.occasion, Occasion::Forward) || self.occasion.has_finished(other))
+    }
+
+    /// Returns the position that the event must pass if the gate finds it newer.
+    ///
+    /// The key of an event without a time has its arrival, so that it depends on nothing that a restore or a request in
+    /// flight could hide. Say a deletion arrives at 12:00, and then a restore that is dated 11:59. Both get 12:00.
+    fn floor(&self, others: &[EventSummary]) -> Option<Position> {
+        let Prepared {
+            event, remapped, ..
+        } = self.prepared;
+        let last = self
+            .compared
+            .last
+            .as_ref()
+            .filter(|last| last.is_placed() && !self.compared.comparison.precedes_reset);
+        let is_passed = |other: &&EventSummary| {
+            // The gate knows nothing of an event that matched no effect.
+            let stays_deleted = other.status == Some(Status::IgnoredUnmatched)
+                && is_deletion(&other.event_type)
+                && !remapped.restores;
+            !other.position.is_placed()
+                && other.seq < event.seq
+                && self.occasion.has_finished(other)
+                && !stays_deleted
+        };
+        let arrivals = others
+            .iter()
+            .filter(is_passed)
+            .map(|other| other.received_at);
+        let Some(untimed_at) = arrivals
+            .chain(remapped.is_untimed.then_some(event.received_at))
+            .max()
+        else {
+            return last.cloned();
+        };
+        let base = last.unwrap_or(&event.position);
+        Some(Position {
+            occurred_at: last
+                .and_then(|last| last.occurred_at)
+                .max(Some(untimed_at.saturating_mul(1_000_000))),
+            rank: i64::MAX,
+            ..base.clone()
+        })
+    }
+
+    /// Returns the key that agrees with the gate's decision, before any tie is revised.
+    fn own_key(&self, others: &[EventSummary]) -> SortKey {
+        let Compared {
+            last,
+            last_reset,
+            comparison,
+        } = self.compared;
+        let Prepared {
+            event,
+            remapped,
+            source,
+            ..
+        } = self.prepared;
+        let (own, arrival) = (&event.position, arrival(event));
+        let is_overruled = |last: &&Position| {
+            let is_higher = comparison.is_late() && moment(own) > moment(last);
+            last.is_placed()
+                && !comparison.precedes_reset
+                && (is_higher || comparison.standing == Standing::Stale(Reason::EqualVersion))
+        };
+        let floor = self
+            .floor(others)
+            .filter(|floor| !comparison.is_late() && moment(own) < moment(floor));
+        let (position, sequence, tie) = match (floor, last.as_ref().filter(is_overruled)) {
+            (Some(floor), _) => (own.behind(&floor), None, arrival),
+            (None, Some(last)) => (
                 Position {
                     event_id: own.event_id.clone(),
                     ..*last
                 },
+                None,
                 TiePlace::Overruled(own.occurred_at),
+            ),
+            // Neither a version nor a time: the rank must not decide either.
+            _ if !own.is_placed() => (
+                Position {
+                    rank: 0,
+                    ..own.clone()
+                },
+                self.prepared.sequence,
+                arrival,
+            ),
+            _ if source.tie == Tie::Id => (own.clone(), self.prepared.sequence, TiePlace::Id),
+            _ => (own.clone(), self.prepared.sequence, arrival),
+        };
+        SortKey {
+            epoch: last_reset.filter(|_| !comparison.precedes_reset),
+            outranks_versions: remapped.drops_version,
+            position,
+            sequence,
+            tie,
+        }
+    }
+
+    /// Returns the positions at which the event may change the order of tied events: its own, and the entity's newest.
+    fn ties_to_revise<'s>(&'s self, others: &'s [EventSummary]) -> Vec<&'s Position> {
+        let own = &self.prepared.event.position;
+        let positions = others.iter().map(|other| &other.position);
+        match positions
+            .chain(&self.compared.last)
+            .max_by_key(|other| moment(other))
+        {
+            // A late event may be the one that the newest events follow.
+            Some(newest) if moment(newest) > moment(own) => vec![own, newest],
+            Some(newest) if moment(newest) == moment(own) => vec![own],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Orders the events that are tied with `at`, without the new event and with it. Returns the places that change.
+    async fn revise_tie(
+        &self,
+        conn: &mut Conn<'_>,
+        key: &EntityKey,
+        at: &Position,
+    ) -> Result<Vec<(EventSummary, TiePlace)>> {
+        let (event, source) = (&self.prepared.event, &self.prepared.source);
+        // As for the gate, an event that waits or has failed still shows the order of the others.
+        let recent = recent_until(conn, key, at).await?;
+        let is_tied = |other: &&EventSummary| moment(&other.position) == moment(at);
+        let generation = Generation {
+            received_at: recent
+                .iter()
+                .map(|other| other.received_at)
+                .max()
+                .unwrap_or(0),
+            tied: recent.iter().filter(is_tied).count(),
+            known: recent.len(),
+        };
+        if generation.tied < 2 {
+            return Ok(Vec::new());
+        }
+        let (after, is_linked) = order_tied(conn, source, key, at, recent.clone()).await?;
+        let places = if is_linked && generation.tied <= MAX_CHAIN {
+            let before = self.order_of_keys(conn, key, at, recent).await?;
+            revise(
+                &before,
+                &Vec::from_iter(after.iter().map(|tied| tied.seq)),
+                generation,
             )
+        } else {
+            // The others keep their order, and the gate has compared this event with the last of them.
+            let comparison = &self.compared.comparison;
+            let place = if comparison.is_late() {
+                TiePlace::First(generation.tied)
+            } else {
+                arrival(event)
+            };
+            Vec::from_iter(comparison.tie.map(|_| (event.seq, place)))
+        };
+        let with_place = |tied: EventSummary| {
+            let (_, place) = places.iter().find(|(seq, _)| *seq == tied.seq)?;
+            Some((tied, *place))
+        };
+        Ok(after.into_iter().filter_map(with_place).collect())
+    }
+
+    /// Returns the order that the keys of the other tied events have. If that is not certain, it is empty, so all get new keys.
+    async fn order_of_keys(
+        &self,
+        conn: &mut Conn<'_>,
+        key: &EntityKey,
+        at: &Position,
+        mut others: Vec<EventSummary>,
+    ) -> Result<Vec<i64>> {
+        let event = &self.prepared.event;
+        others.retain(|other| other.seq != event.seq);
+        // An earlier attempt may have sent only some of the keys that later events have relied on.
+        let is_new = !matches!(self.occasion, Occasion::Replay(_)) && is_first_attempt(event);
+        if !is_new || !others.iter().all(|other| self.has_key(other)) {
+            return Ok(Vec::new());
         }
-        _ if prepared.source.tie == Tie::Id && own.is_placed() && !is_untimed => {
-            (own.clone(), TiePlace::Id)
-        }
-        // Neither a version nor a time: the rank must not decide either.
-        _ if !own.is_placed() => (
-            Position {
-                rank: 0,
-                ..own.clone()
-            },
-            arrival,
-        ),
-        _ => (own.clone(), arrival),
-    };
-    SortKey {
-        epoch: last_reset.filter(|_| !comparison.precedes_reset),
-        outranks_versions: prepared.remapped.drops_version,
-        position,
-        sequence: prepared
-            .sequence
-            .filter(|_| !matches!(tie, TiePlace::Overruled(_))),
-        tie,
+        let (tied, is_linked) = order_tied(conn, &self.prepared.source, key, at, others).await?;
+        let is_certain = is_linked || tied.len() == 1;
+        Ok(tied
+            .iter()
+            .filter(|_| is_certain)
+            .map(|tied| tied.seq)
+            .collect())
     }
 }
 
-/// Orders the events that are tied with `at`, without the new event and with it. Returns the places that change.
-async fn revise_tie(
-    conn: &mut Conn<'_>,
-    prepared: &Prepared,
-    key: &EntityKey,
-    at: &Position,
-    known: &Known<'_>,
-) -> Result<Vec<(EventSummary, TiePlace)>> {
-    let (event, source) = (&prepared.event, &prepared.source);
-    let mut recent = recent_until(conn, key, at).await?;
-    recent.retain(|other| other.seq == event.seq || known.contains(other));
-    let is_tied = |other: &&EventSummary| moment(&other.position) == moment(at);
-    let generation = Generation {
-        received_at: recent
-            .iter()
-            .map(|other| other.received_at)
-            .max()
-            .unwrap_or(0),
-        tied: recent.iter().filter(is_tied).count(),
-        known: recent.len(),
-    };
-    if generation.tied < 2 {
-        return Ok(Vec::new());
-    } else if generation.tied > MAX_CHAIN {
-        // Too many to link, so the new event is the last.
-        let own = recent
-            .iter()
-            .filter(is_tied)
-            .find(|other| other.seq == event.seq);
-        return Ok(Vec::from_iter(own.map(|own| {
-            (own.clone(), TiePlace::Revised(generation, MAX_CHAIN))
-        })));
+fn arrival(event: &ClaimedEvent) -> TiePlace {
+    TiePlace::Arrival {
+        received_at: event.received_at,
+        seq: event.seq,
     }
-    let mut others = recent.clone();
-    // An earlier attempt of a forward may have sent only some of the keys that later events have relied on.
-    if matches!(known, Known::Started) && !is_first_attempt(event) && generation.tied > 2 {
-        others.clear();
-    }
-    others.retain(|other| other.seq != event.seq);
-    let (before, _) = order_tied(conn, source, key, at, others).await?;
-    let (after, _) = order_tied(conn, source, key, at, recent).await?;
-    let seqs = |events: &[EventSummary]| Vec::from_iter(events.iter().map(|event| event.seq));
-    let places = revise(&seqs(&before), &seqs(&after), generation);
-    let with_place = |tied: EventSummary| {
-        let (_, place) = places.iter().find(|(seq, _)| *seq == tied.seq)?;
-        Some((tied, *place))
-    };
-    Ok(after.into_iter().filter_map(with_place).collect())
 }
 
 fn is_first_attempt(event: &ClaimedEvent) -> bool {

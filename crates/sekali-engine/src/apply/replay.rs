@@ -14,7 +14,7 @@ use sekali_model::error::chain;
 use sekali_model::reason::{ReplayStatus, Status};
 
 use super::messages::{Messages, PendingMessage, planned};
-use super::placement::{Compared, Known};
+use super::placement::{Compared, Occasion, Placing};
 use super::prepare::{Prepared, prepare};
 use super::worker::Worker;
 use crate::queue::wake::Wake;
@@ -290,9 +290,19 @@ async fn messages_for<'e>(
             });
         }
         if is_for_app(prepared) {
-            let compared = Compared::read(conn, prepared).await?;
+            let (compared, occasion) = (
+                &Compared::read_finished(conn, prepared).await?,
+                Occasion::Replay(to),
+            );
             messages
-                .place(conn, prepared, &compared, &Known::Finished(&[]), Some(to))
+                .place(
+                    conn,
+                    &Placing {
+                        prepared,
+                        compared,
+                        occasion,
+                    },
+                )
                 .await?;
         }
     }

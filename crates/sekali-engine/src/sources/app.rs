@@ -62,6 +62,7 @@ struct Head<'r> {
     sekali: u8,
     destination: &'r str,
     key: &'r str,
+    first_key: Option<String>,
     once_key: Option<&'r str>,
     latest_only: bool,
     wants_response: bool,
@@ -90,18 +91,32 @@ struct Order<'r> {
 }
 
 impl AppRequest<'_> {
+    /// Returns what tells this request from the event's first one, if the event is meant to run again.
+    fn repeat(&self) -> Option<String> {
+        let Placed {
+            sort_key,
+            replayed_at,
+            is_latest_only,
+        } = self.placed;
+        if *is_latest_only {
+            Some(sort_key.clone())
+        } else {
+            replayed_at.map(|at| at.to_string())
+        }
+    }
+
     /// Returns the key of the application's receipt. It is derived from nothing that a restore or a redrive changes.
     fn key(&self) -> String {
+        self.key_of(&self.repeat().unwrap_or_default())
+    }
+
+    fn key_of(&self, repeat: &str) -> String {
         let Message {
             source,
             scope,
             event_id,
             ..
         } = self.message;
-        let repeat = match (self.placed.is_latest_only, self.placed.replayed_at) {
-            (true, _) => self.placed.sort_key.clone(),
-            (false, replayed_at) => replayed_at.map_or_else(String::new, |at| at.to_string()),
-        };
         // Only the destination may contain a newline, and it is last.
         let parts = format!(
             "{source}\n{scope}\n{event_id}\n{repeat}\n{}",
@@ -118,9 +133,10 @@ impl AppRequest<'_> {
             event_id,
             ..
         } = self.message;
-        let is_repeat = self.placed.is_latest_only || self.placed.replayed_at.is_some();
         let scoped = || scoped_key(source, scope, event_id);
-        (!is_repeat).then(|| self.forward_key.map_or_else(scoped, str::to_owned))
+        self.repeat()
+            .is_none()
+            .then(|| self.forward_key.map_or_else(scoped, str::to_owned))
     }
 
     /// Writes the head as one line of JSON, followed by the event's raw body.
@@ -139,6 +155,7 @@ impl AppRequest<'_> {
             sekali: PROTOCOL,
             destination: self.destination,
             key,
+            first_key: self.repeat().map(|_| self.key_of("")),
             once_key,
             latest_only: self.placed.is_latest_only,
             wants_response: self.forward_key.is_some() && !self.placed.is_latest_only,

@@ -513,7 +513,8 @@ impl Source {
 
     /// Returns whether an event may wait for other events of its entity, or be compared with more than the latest one.
     pub(crate) fn needs_entity_history(&self) -> bool {
-        let follows = self.mapping.links_events();
+        let follows =
+            self.mapping.links_events() || self.mapping.rules.have_untimed() && self.feeds_app();
         let mut effects = self.effects.iter();
         self.ordering.contiguous || follows || effects.any(|effect| effect.machine().is_some())
     }

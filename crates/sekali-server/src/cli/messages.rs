@@ -122,7 +122,7 @@ impl ListMessagesArgs {
         let others = waiting - messages.len() as i64;
         if !self.dead && others > 0 {
             output::note(&format!(
-                "{others} more are in flight or waiting for their first attempt"
+                "{others} more are in flight, wait for their first attempt, or are beyond --limit"
             ));
         }
         Ok(DONE)

@@ -155,6 +155,12 @@ impl DestinationConfig {
         forwarder: &Arc<dyn Forwarder>,
     ) -> Result<Destination, Invalid> {
         let target = self.target()?;
+        if matches!(self.kind, DestinationKind::App) && self.order != MessageOrder::None {
+            return Err(Invalid::new(
+                "order",
+                "does not apply to kind = \"app\"; `latest` handlers keep the order, and a Wait would block the event that it waits for",
+            ));
+        }
         if self.on_dead == OnDead::Block && self.order == MessageOrder::None {
             return Err(Invalid::new(
                 "on_dead",

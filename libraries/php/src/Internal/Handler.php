@@ -51,24 +51,29 @@ final class Handler
     public function isSame(self $other): bool
     {
         // Two closures of one function or method are equal, but not identical.
-        return $this->kind === $other->kind && $this->run == $other->run;
+        return [$this->kind, $this->group] === [$other->kind, $other->group]
+            && [$this->run, $this->prepare, $this->by] == [$other->run, $other->prepare, $other->by];
     }
 
-    /** Refuses two `latest` handlers of one source whose order would be unclear. */
-    public function checkGroup(self $other): void
+    /** Refuses two handlers of a source that could be mistaken for each other, or whose order would be unclear. */
+    public function checkPair(self $other): void
     {
+        if ($this->name === $other->name) {
+            throw new InvalidArgumentException(
+                "two handlers of $this->source are named \"$this->name\"; give each its own `name`"
+            );
+        }
         if ([$this->kind, $other->kind] !== ['latest', 'latest']) {
             return;
         }
         $both = "\"$other->name\" and \"$this->name\"";
-        if (!$this->isSame($other) && in_array(null, [$this->group, $other->group], true)) {
+        if (in_array(null, [$this->group, $other->group], true)) {
             throw new InvalidArgumentException(
                 "$both need a group. Give them the same one if they write the same thing. "
                 . "A handler that has run without one keeps its order with group: '" . Head::DEFAULT_GROUP . "'"
             );
         }
-        $isOneGroup = ($this->group ?? Head::DEFAULT_GROUP) === ($other->group ?? Head::DEFAULT_GROUP);
-        if ($isOneGroup && ($this->by === null) !== ($other->by === null)) {
+        if ($this->group === $other->group && ($this->by === null) !== ($other->by === null)) {
             throw new InvalidArgumentException("$both share a group, so both need a `by`, or neither");
         }
     }

@@ -9,7 +9,8 @@ namespace Sekali\App\Internal;
  *
  * @phpstan-type Order array{entity: string, position: string, time: string}
  * @phpstan-type Fields array{
- *     sekali: int, destination: string, key: string, once_key: ?string, latest_only: bool, wants_response: bool,
+ *     sekali: int, destination: string, key: string, first_key: ?string, once_key: ?string,
+ *     latest_only: bool, wants_response: bool,
  *     source: string, tenant: string, id: string, type: string, entity_type: ?string, entity: ?string, version: ?int,
  *     time: ?string, received_at: string, attempt: int, headers: array<string, string>, order: Order, document?: mixed
  * }

@@ -18,6 +18,7 @@ final class Protocol
 {
     public const VERSION = 1;
     private const TOLERANCE_SECONDS = 300;
+    private const MAX_RESPONSE_BYTES = 64 << 10;
 
     /** @param list<string> $secrets */
     public function __construct(private readonly array $secrets, private readonly ?string $destination)
@@ -60,6 +61,9 @@ final class Protocol
     /** Parses JSON without rounding a number. */
     public static function parseJson(string $text): mixed
     {
+        // PHP refuses a byte order mark, and half of a surrogate pair.
+        $halves = '/\\\\(?:ud[89ab]..\\\\ud[c-f]..|[^u])(*SKIP)(*FAIL)|\\\\ud[89a-f]../i';
+        $text = (string) preg_replace([$halves, '/^\xEF\xBB\xBF/'], ['\\\\ufffd', ''], $text);
         // A float holds any 15 digits.
         if (preg_match('/[:,[]\s*-?(?:[\d.]{16}|[\d.]+[eE][+-]?\d{3})/', $text) === 1) {
             $isInString = false;
@@ -96,6 +100,9 @@ final class Protocol
                 'a handler returned a ' . $value::class . '; return an array, a string or a ' . Response::class
             ),
         };
+        if (strlen($response->body) > self::MAX_RESPONSE_BYTES) {
+            throw new UnexpectedValueException('the response is longer than the 64 KiB that Sekali stores');
+        }
         $body = base64_encode($response->body);
         return ['status' => $response->status, 'content_type' => $response->contentType, 'body' => $body];
     }

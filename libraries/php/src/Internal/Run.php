@@ -7,6 +7,8 @@ namespace Sekali\App\Internal;
 use RuntimeException;
 use Sekali\App\Event;
 use Sekali\App\Outcome;
+use Sekali\App\Response;
+use Sekali\App\Wait;
 use Throwable;
 
 /** Runs the handlers of one event. */
@@ -89,16 +91,16 @@ final class Run
         if (!$this->store->openReceipt($key, $token, '')) {
             return $this->repeat($this->store->readReceipt($key) ?? '');
         }
+        $this->settleFirstRun();
         $onceKey = $this->head->fields['once_key'];
         if ($this->onceTable !== null && $onceKey !== null) {
-            $outcome->duplicate = !$this->store->insertNew($this->onceTable, ['idempotency_key' => $onceKey]);
+            $outcome->duplicate = $this->store->wasForwarded($this->onceTable, $onceKey);
         }
         $this->hasReachedTables = true;
         $positions = array_unique($this->keys);
         // In sorted order, so that two events cannot wait for each other.
         sort($positions, SORT_STRING);
-        $order = $this->head->fields['order'];
-        $late = array_filter($positions, fn (string $id): bool => !$this->store->advance($id, $token, $order));
+        $late = array_filter($positions, fn (string $id): bool => !$this->advance($id, $token));
         foreach ($outcome->duplicate ? [] : $this->inside as $handler) {
             if (in_array($this->keys[$handler->name] ?? null, $late, true)) {
                 $outcome->late[] = $handler->name;
@@ -111,14 +113,39 @@ final class Run
         return $outcome;
     }
 
+    /** An event that is sent again for its order must have run before. A forced replay may be its first run. */
+    private function settleFirstRun(): void
+    {
+        ['first_key' => $firstKey, 'latest_only' => $isLatestOnly] = $this->head->fields;
+        if ($firstKey !== null && !$isLatestOnly) {
+            $this->store->openReceipt($firstKey, '', '{}');
+        } elseif ($firstKey !== null && $this->store->readReceipt($firstKey) === null) {
+            throw new Wait('its order has changed, but its handlers have not run yet');
+        }
+    }
+
+    private function advance(string $id, string $token): bool
+    {
+        $order = $this->head->fields['order'];
+        $hasOwnKey = fn (Handler $handler): bool => $handler->by !== null && $this->keys[$handler->name] === $id;
+        // A position remembers one entity. Times need not agree with versions, so each entity gets a position too.
+        $isOwnKey = $this->event->version !== null && array_filter($this->inside, $hasOwnKey) !== [];
+        return (!$isOwnKey || $this->store->advance(hash('sha256', "$id\n{$order['entity']}"), $token, $order))
+            && $this->store->advance($id, $token, $order);
+    }
+
     private function call(Handler $handler, Outcome $outcome): void
     {
         $this->running = $handler->name;
         $arguments = [$this->event, $this->store->database->forHandlers(), ...$this->prepared[$handler->name]];
         /** @var mixed $value */
-        $value = ($handler->run)(...$arguments);
-        if ($value !== null && $this->head->fields['wants_response']) {
-            $outcome->response = Protocol::writeResponse($this->store->database->toResponse($value));
+        $value = $this->store->database->toResponse(($handler->run)(...$arguments));
+        $wantsResponse = $this->head->fields['wants_response'];
+        if ($value instanceof Response && $value->status >= ($wantsResponse ? 500 : 400)) {
+            throw new RuntimeException("it returned the status $value->status; to fail, throw an exception");
+        }
+        if ($value !== null && $wantsResponse) {
+            $outcome->response = Protocol::writeResponse($value);
         }
         $outcome->ran[] = $handler->name;
         $this->running = null;
@@ -135,12 +162,14 @@ final class Run
         }
         /**
          * @var array{
-         *     ran: list<string>, late: list<string>, response: ?array{status: int, content_type: string, body: string}
+         *     ran?: list<string>, late?: list<string>,
+         *     response?: ?array{status: int, content_type: string, body: string}
          * } $was
          */
         $was = json_decode($stored, true, 512, JSON_THROW_ON_ERROR);
         $outcome = new Outcome();
-        [$outcome->ran, $outcome->late, $outcome->response] = [$was['ran'], $was['late'], $was['response']];
+        [$outcome->ran, $outcome->late] = [$was['ran'] ?? [], $was['late'] ?? []];
+        $outcome->response = $was['response'] ?? null;
         $known = [...$outcome->ran, ...$outcome->late];
         $outcome->missed = $known === [] ? [] : array_values(array_diff(array_column($this->inside, 'name'), $known));
         $outcome->duplicate = true;
@@ -162,7 +191,10 @@ final class Run
                     $first ??= [$handler->name, $error];
                     continue;
                 }
-                $this->store->transaction(fn (): bool => $this->store->openReceipt($mark, '', '{}'));
+                foreach (array_filter([$this->head->fields['first_key'], $this->event->key]) as $key) {
+                    $id = hash('sha256', "$key\n$handler->name");
+                    $this->store->transaction(fn (): bool => $this->store->openReceipt($id, '', '{}'));
+                }
             }
             $this->outcome->ran[] = $handler->name;
         }

@@ -9,6 +9,7 @@ use PDOException;
 use PDOStatement;
 use RuntimeException;
 use Sekali\App\Database;
+use Sekali\App\Reject;
 use Throwable;
 
 /**
@@ -20,6 +21,10 @@ use Throwable;
  */
 final class Store
 {
+    public const RESTORE_AUTOCOMMIT = 'set autocommit = coalesce(@sekali_autocommit, 1)';
+
+    private static bool $hasShutdownFunction = false;
+
     /** Only a test may run inside another transaction. */
     public function __construct(public readonly Database $database, private readonly bool $isTest)
     {
@@ -71,22 +76,24 @@ final class Store
         }
     }
 
-    /**
-     * Inserts a row, and returns whether its key is new. A twin waits for the first transaction to end.
-     *
-     * @param array<string, string|int> $row
-     */
-    public function insertNew(string $table, array $row): bool
-    {
-        $into = "into $table (" . implode(', ', array_keys($row)) . ') values (?' . str_repeat(', ?', count($row) - 1);
-        $sql = $this->driver() === 'mysql' ? "insert ignore $into)" : "insert $into) on conflict do nothing";
-        return $this->run($sql, array_values($row))->rowCount() === 1;
-    }
-
+    /** Inserts a receipt, and returns whether its key is new. A twin waits for the first transaction to end. */
     public function openReceipt(string $id, string $token, string $outcome): bool
     {
-        $row = ['id' => $id, 'token' => $token, 'created_at' => time(), 'outcome' => $outcome];
-        return $this->insertNew('sekali_receipts', $row);
+        $into = 'into sekali_receipts (id, token, created_at, outcome) values (?, ?, ?, ?)';
+        $sql = $this->driver() === 'mysql' ? "insert ignore $into" : "insert $into on conflict do nothing";
+        return $this->run($sql, [$id, $token, time(), $outcome])->rowCount() === 1;
+    }
+
+    /** Returns whether an earlier handler has stored the key. A mark tells the keys that the library adds. */
+    public function wasForwarded(string $table, string $onceKey): bool
+    {
+        $mark = hash('sha256', "once\n$onceKey");
+        if ($this->run("select 1 from $table where idempotency_key = ?", [$onceKey])->fetchAll() !== []) {
+            return $this->readReceipt($mark) === null;
+        }
+        $this->run("insert into $table (idempotency_key) values (?)", [$onceKey]);
+        $this->openReceipt($mark, '', '{}');
+        return false;
     }
 
     /** Stores the outcome. Fails if the receipt is gone, because its transaction was rolled back. */
@@ -101,7 +108,10 @@ final class Store
             throw new RuntimeException("$problem: {$error->getMessage()}", 0, $error);
         }
         if ($count !== 1) {
-            throw new RuntimeException("$problem: its receipt is gone");
+            // Only on MySQL is autocommit off. Elsewhere, every retry would store those writes again.
+            throw $this->driver() === 'mysql' ? new RuntimeException($problem) : new Reject(
+                'a handler has rolled back, so its later writes may be stored. Check them, and use a savepoint'
+            );
         }
     }
 
@@ -163,23 +173,32 @@ final class Store
      */
     private function withoutAutocommit(callable $work): mixed
     {
-        $this->database->pdo()->exec('set @sekali_autocommit = @@autocommit, autocommit = 0');
-        $restore = 'set autocommit = coalesce(@sekali_autocommit, 1)';
+        $pdo = $this->database->pdo();
+        if ($pdo->getAttribute(PDO::ATTR_PERSISTENT) === true && !self::$hasShutdownFunction) {
+            // After `die` or a fatal error, the connection's next user would find autocommit off.
+            register_shutdown_function(static fn (): bool => self::abandon($pdo));
+            self::$hasShutdownFunction = true;
+        }
+        $pdo->exec('set @sekali_autocommit = @@autocommit, autocommit = 0');
         try {
             $value = $this->database->transaction($work);
         } catch (Throwable $error) {
-            try {
-                // Restoring commits, so it comes after the rollback.
-                $this->database->pdo()->exec('rollback');
-                $this->database->pdo()->exec($restore);
-            } catch (PDOException) {
-                // The connection is lost. That must not hide the cause.
-                throw $error;
-            }
+            self::abandon($this->database->pdo());
             throw $error;
         }
-        $this->database->pdo()->exec($restore);
+        $this->database->pdo()->exec(self::RESTORE_AUTOCOMMIT);
         return $value;
+    }
+
+    /** Returns false if the connection is lost, which must not hide the cause. */
+    private static function abandon(PDO $pdo): bool
+    {
+        try {
+            // Restoring commits, so it comes after the rollback.
+            return $pdo->exec('rollback') !== false && $pdo->exec(self::RESTORE_AUTOCOMMIT) !== false;
+        } catch (PDOException) {
+            return false;
+        }
     }
 
     /** @param list<string|int> $values */

@@ -7,6 +7,7 @@ namespace Sekali\App\Laravel;
 use Illuminate\Contracts\Config\Repository;
 use Illuminate\Contracts\Routing\Registrar;
 use Illuminate\Database\DatabaseManager;
+use Illuminate\Database\DatabaseTransactionsManager;
 use Illuminate\Support\ServiceProvider as BaseProvider;
 use RuntimeException;
 use Sekali\App\Handlers;
@@ -26,7 +27,9 @@ final class ServiceProvider extends BaseProvider
             $databases = $this->app->make('db');
             /** @var array{secret: ?string, connection: ?string, destination: ?string, once_table: ?string} $settings */
             $settings = $config->get('sekali');
-            $database = new LaravelDatabase($databases->connection($settings['connection']));
+            /** @var DatabaseTransactionsManager $callbacks */
+            $callbacks = $this->app->make('db.transactions');
+            $database = new LaravelDatabase($databases->connection($settings['connection']), $callbacks);
             $webhooks = new Handlers($settings['secret'], $database, $settings['destination'], $settings['once_table']);
             $file = $this->app->basePath('routes/sekali.php');
             is_file($file) ? require $file : throw new RuntimeException("write your handlers in $file");

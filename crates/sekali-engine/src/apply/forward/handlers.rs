@@ -10,7 +10,7 @@ use sekali_model::placed::Placed;
 use sekali_model::reason::{Reason, Status};
 
 use super::Forwarded;
-use crate::apply::placement::{Compared, Known, forced_replay, place};
+use crate::apply::placement::{Compared, Occasion, Placing, forced_replay};
 use crate::apply::prepare::{Prepared, prepare_stored};
 use crate::apply::worker::Worker;
 use crate::sources::app::{App, AppAnswer, AppRequest, FORWARD};
@@ -35,11 +35,24 @@ impl Worker {
         };
         let (own, raised) = placed.map_err(|error| forward_failed(chain(&error)))?;
         let answer = self.call_once(&prepared, &own, app, forwarder).await?;
-        for (other, placed) in &raised {
-            match self.call_once(other, placed, app, forwarder).await {
-                // An event that a handler rejects is not this one's fault.
-                Err(failure) if !failure.is_permanent => return Err(failure),
-                _ => {}
+        for Raised {
+            prepared,
+            placed,
+            is_finished,
+        } in &raised
+        {
+            let Err(failure) = self.call_once(prepared, placed, app, forwarder).await else {
+                continue;
+            };
+            // A finished event waits only if the handlers have never had it.
+            let was_never_handled = *is_finished && failure.reason == Reason::WaitingForRow;
+            if !failure.is_permanent && !was_never_handled {
+                let id = &prepared.event.position.event_id;
+                let message = format!(
+                    "this event is handled, and shows that {id} is newer; for that one, {}",
+                    failure.message
+                );
+                return Err(Failure { message, ..failure });
             }
         }
         let usual = || {
@@ -108,12 +121,19 @@ impl Worker {
     }
 }
 
+/// Another event that is sent again with a higher key.
+struct Raised {
+    prepared: Prepared,
+    placed: Placed,
+    is_finished: bool,
+}
+
 /// Places an event before it is forwarded. Writes only if the source links its events, so that tied ones find each other.
 struct PlaceForward(Arc<Prepared>);
 
 impl Transaction for PlaceForward {
     /// The event's own place, and the events that it raises.
-    type Output = (Placed, Vec<(Prepared, Placed)>);
+    type Output = (Placed, Vec<Raised>);
     const STEP: &'static str = "order an event before it is forwarded";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -128,16 +148,32 @@ impl Transaction for PlaceForward {
             )
             .await?;
         }
-        let compared = Compared::read(conn, prepared).await?;
-        let placement = place(conn, prepared, &compared, &Known::Started).await?;
+        let (compared, occasion) = (&Compared::read(conn, prepared).await?, Occasion::Forward);
+        let placement = Placing {
+            prepared,
+            compared,
+            occasion,
+        }
+        .place(conn)
+        .await?;
         let mut raised = Vec::new();
-        for (seq, placed) in placement.raised {
-            let other = prepare_stored(conn, source, seq, |_| false).await?;
-            raised.extend(
-                other
-                    .filter(|other| other.payload.is_some())
-                    .map(|other| (other, placed)),
-            );
+        for (other, placed) in placement.raised {
+            let is_finished = other.status.is_some_and(Status::is_applied);
+            let Some(prepared) = prepare_stored(conn, source, other.seq, |_| false).await? else {
+                continue;
+            };
+            // Its own next attempt places it again.
+            let is_retried = match other.status {
+                Some(Status::Received) => prepared.event.waited_for.is_some(),
+                status => matches!(status, Some(Status::Failed | Status::DeadLetter)),
+            };
+            if !is_retried && prepared.payload.is_some() {
+                raised.push(Raised {
+                    prepared,
+                    placed,
+                    is_finished,
+                });
+            }
         }
         let own = Placed {
             sort_key: placement.sort_key,

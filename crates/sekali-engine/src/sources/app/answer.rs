@@ -34,6 +34,9 @@ struct Written {
     late: Vec<String>,
     #[serde(default)]
     missed: Vec<String>,
+    /// The sources that have handlers, if the event's has none.
+    #[serde(default)]
+    sources: Vec<String>,
     error: Option<WrittenError>,
     response: Option<WrittenResponse>,
 }
@@ -115,7 +118,7 @@ fn foreign(status: u16) -> Failure {
         ),
         _ => (
             Reason::DestinationUnavailable,
-            "check that url is the handlers' route, and that no login, redirect or CSRF check comes first",
+            "check that url is the handlers' route, that the application allows its host, and that no login, redirect or CSRF check comes first",
         ),
     };
     failure(
@@ -173,7 +176,13 @@ impl Written {
         .flatten()
         .collect();
         let (reason, summary) = match (&self.ran[..], &self.late[..]) {
-            _ if parts.is_empty() => (Some(Reason::NoEffect), "no handler matched".to_owned()),
+            _ if parts.is_empty() => {
+                let hint = names("; the application has handlers only for", &self.sources);
+                (
+                    Some(Reason::NoEffect),
+                    format!("no handler matched{}", hint.unwrap_or_default()),
+                )
+            }
             ([], []) => (Some(Reason::AlreadyApplied), parts.join("; ")),
             ([], _) => (Some(Reason::OlderTime), parts.join("; ")),
             _ => (None, parts.join("; ")),

@@ -112,7 +112,7 @@ impl Framework {
     pub(super) fn steps(self) -> anyhow::Result<String> {
         let Starter { install, steps, .. } = self.starter();
         let lines = format!(
-            "export SEKALI_APP_SECRET={}     # for Sekali and for your application\n{install}     # SEKALI is your clone of Sekali\n{steps}\n# start your application, and check that the url in the config file leads to it",
+            "export SEKALI_APP_SECRET={}     # for Sekali and for your application\n{install}     # SEKALI is your clone of Sekali\n{steps}\n# start your application, at the url in the config file\nsekali destinations test app     # is the url right, and the secret?",
             // The prefix marks the console's tokens.
             new_secret()?.trim_start_matches("sek_")
         );

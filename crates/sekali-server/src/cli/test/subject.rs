@@ -42,11 +42,20 @@ pub(super) struct TestEvent {
 struct Accepting;
 
 impl Forwarder for Accepting {
-    fn call(&self, _: Call) -> Calling<'_> {
+    fn call(&self, call: Call) -> Calling<'_> {
+        // Handlers have to name the receipt of the request.
+        let line = call
+            .body
+            .split(|byte| *byte == b'\n')
+            .next()
+            .filter(|_| call.headers.contains_key("sekali-signature"));
+        let head = line.and_then(|line| serde_json::from_slice::<serde_json::Value>(line).ok());
+        let done = head
+            .map(|head| serde_json::json!({ "sekali": 1, "key": head["key"], "result": "done" }));
         Box::pin(std::future::ready(Ok(StoredAnswer {
             status: 200,
             headers: Vec::new(),
-            body: Vec::new(),
+            body: done.map_or_else(Vec::new, |done| done.to_string().into()),
         })))
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use sekali_testkit::proxy::{Fault, Proxy};
 use serde_json::{Value, json};
 
+use super::order::{AT, STRIPE, change, send_as_stripe};
 use super::stack::{App, SCHEMA, Stack, config};
 use super::{SECRET, permutations, post};
 use crate::support::{
@@ -62,11 +63,15 @@ fn conforms(stack: Stack, database: &TestStore) {
     setup.duplicates_and_twins();
     setup.every_order();
     setup.entities_that_share_a_key();
+    setup.a_mistyped_source();
     setup.a_caught_error();
     setup.a_wait();
     setup.a_failure_and_a_rejection();
     setup.a_failing_after();
     setup.a_commit_in_a_handler();
+    setup.a_rollback_in_a_handler();
+    setup.a_forced_replay_that_is_the_first_run();
+    setup.a_revised_tie();
     setup.a_stall_past_the_successor();
     setup.a_lost_answer();
     setup.a_switch_from_once();
@@ -250,6 +255,15 @@ impl Setup<'_> {
         }
     }
 
+    fn a_mistyped_source(&self) {
+        let sekali = receiver(&config(self.app.port).replace("\"shop\"", "\"store\"")).serve();
+        post(&sekali, "store", &payment("mistyped", ""));
+        assert_has(
+            &message(&sekali, "mistyped", "processed"),
+            "no handler matched; the application has handlers only for shop, sync",
+        );
+    }
+
     fn a_caught_error(&self) {
         self.pay("caught", "catch");
         self.done("caught");
@@ -355,6 +369,67 @@ impl Setup<'_> {
         );
     }
 
+    fn a_rollback_in_a_handler(&self) {
+        let sekali = receiver(&config(self.app.port)).serve();
+        self.open_balance("undone");
+        post(&sekali, "shop", &payment("undone", "rollback"));
+        // Either its later write is not stored, or it is not repeated.
+        let has_ended = "select count(*) from webhook_outbox where processing_status = 'dead_letter' or attempts > 2";
+        eventually("it is given up or retried", || {
+            sekali.count(has_ended, &[]) == 1
+        });
+        if self.money("undone") != "0|0" {
+            assert_has(
+                &message(&sekali, "undone", "dead_letter 1 "),
+                "its later writes may be stored",
+            );
+        }
+    }
+
+    fn a_forced_replay_that_is_the_first_run(&self) {
+        let broken = self.app.set("broken");
+        self.pay("forced", "reject");
+        message(&self.sekali, "forced", "dead_letter");
+        drop(broken);
+        self.sekali
+            .start
+            .succeeds(&["events", "replay", "forced", "--force"]);
+        self.done("forced");
+        self.sekali
+            .start
+            .succeeds(&["messages", "redrive", "--all", "--to", "app"]);
+        attempt(&self.sekali, "forced", "handled before");
+        assert_eq!(
+            (&*self.money("forced"), self.app.notified("forced")),
+            ("10|1", 1)
+        );
+    }
+
+    /// Stripe's events of one second, whose order only their previous values show.
+    fn a_revised_tie(&self) {
+        let map = "unsigned = true\nmap = { event_id = \"/id\", event_type = \"/type\", entity_id = \"/entity\", occurred_at = \"/at\" }";
+        let sekali = receiver(&config(self.app.port).replacen(map, STRIPE, 1)).serve();
+        self.open_state("tied");
+        let change = |step: usize| {
+            let mut event = change(
+                "tied",
+                &step.to_string(),
+                (&(step - 1).to_string(), &step.to_string()),
+                AT,
+            );
+            (event["type"], event["state"]) = ("state.updated".into(), step.to_string().into());
+            send_as_stripe(&sekali, &event);
+        };
+        change(1);
+        let held = self.app.hold("prepare", "evt_tied_3", || change(3));
+        change(2);
+        message(&sekali, "evt_tied_2", "processed");
+        drop(held);
+        let pending = "select count(*) from webhook_outbox where processing_status <> 'processed'";
+        eventually("all are handled", || sekali.count(pending, &[]) == 0);
+        assert_eq!(self.state("tied"), "3");
+    }
+
     fn a_stall_past_the_successor(&self) {
         for point in ["prepare", "inside"] {
             self.open_state(point);
@@ -419,6 +494,17 @@ impl Setup<'_> {
         sekali.restart();
         eventually("it is handled", || sekali.status("switched") == "processed");
         assert_eq!(self.money("switched"), "10|1");
+
+        // A key that the library has added does not keep the event from another destination.
+        let other = config(self.app.port)
+            .replace("to = \"app\"", "to = \"other\"")
+            .replace("id = \"app\"", "id = \"other\"");
+        self.pay("shared", "");
+        self.done("shared");
+        let other = receiver(&other).serve();
+        post(&other, "shop", &payment("shared", ""));
+        message(&other, "shared", "processed");
+        assert_eq!(self.money("shared"), "20|2");
     }
 
     fn a_restore(&self) {

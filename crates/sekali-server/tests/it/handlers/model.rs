@@ -36,9 +36,17 @@ impl State {
                 .to_owned()
         };
         let (id, position) = (text("/id"), text("/order/position"));
-        if let Some(answer) = self.scripted.get(&id) {
+        if let Some(answer) = self
+            .scripted
+            .get(&id)
+            .filter(|_| head["latest_only"] == false)
+        {
             return answer.clone();
         }
+        if head["latest_only"] == true && !self.receipts.contains(&text("/first_key")) {
+            return json!({ "result": "wait", "error": { "message": "it has not run yet" } });
+        }
+        self.receipts.insert(text("/first_key"));
         if !self.receipts.insert(text("/key")) {
             return json!({ "result": "done", "duplicate": true });
         }

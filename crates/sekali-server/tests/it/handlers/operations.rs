@@ -229,6 +229,22 @@ fn a_destination_can_be_tested() {
 }
 
 #[test]
+fn sekali_test_stands_in_for_the_handlers() {
+    let model = Model::start();
+    for route in [Route::Message, Route::Forward] {
+        let config = model.config(route, &format!("{SOURCE}\n[[source.effect]]\nkind = 'upsert'\ntable = 'kept'\nkey.id = '/entity'\ncolumns.event = '/id'"));
+        let start = Start::new(&config).file(
+            "schema.sql",
+            "create table kept (id text primary key, event text);",
+        );
+        start
+            .file("events", format!("{}\n{}", event("a", 1), event("b", 2)))
+            .succeeds(&["test", "--database", "sqlite:test.db", "events"]);
+    }
+    assert!(model.heads().is_empty());
+}
+
+#[test]
 fn a_plain_forward_marks_a_late_event() {
     let application = Application::answering(0, |_| 200);
     let forward = format!(
@@ -264,6 +280,10 @@ fn settings_that_handlers_cannot_honour_are_refused() {
             "transform: does not apply to a destination with kind = \"app\"",
         ),
         (effect_with("topic = 'orders'"), "topic: does not apply"),
+        (
+            message.clone() + "order = 'entity'",
+            "order: does not apply",
+        ),
         (
             forward.clone() + "final = [422]",
             "a handler raises Reject instead",

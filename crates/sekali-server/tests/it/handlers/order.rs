@@ -2,17 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use ring::hmac;
 use serde_json::{Value, json};
 
 use super::model::{Model, Route, settle};
 use super::{permutations, post};
 use crate::support::{
-    Connection, ORDERS_SECRET, Server, TestStore, at_once, now, on_each_store, sign,
+    Connection, ORDERS_SECRET, Server, TestStore, asked, at_once, now, on_each_store, sign,
 };
 
 const ROUTES: [Route; 2] = [Route::Message, Route::Forward];
-const STRIPE: &str = "preset = 'stripe'\nsecrets = ['env:ORDERS_SECRET']";
-const AT: i64 = 1_767_225_600;
+pub(super) const STRIPE: &str = "preset = 'stripe'\nsecrets = ['env:ORDERS_SECRET']";
+pub(super) const AT: i64 = 1_767_225_600;
+
+const KEPT: &str =
+    "create table if not exists kept (entity varchar(64) primary key, event varchar(99));";
+const KEEPS: &str = "[[source.effect]]\nkind = 'upsert'\ntable = 'kept'\nkey.entity = 'event:entity_id'\ncolumns.event = 'event:id'";
 
 on_each_store! {
     messages_end_where_a_table_ends;
@@ -20,6 +26,8 @@ on_each_store! {
     messages_follow_revised_ties;
     forwards_follow_revised_ties;
     a_replay_to_new_handlers_follows_ties;
+    random_ties_end_where_a_table_ends;
+    untimed_deletions_end_where_a_table_ends;
 }
 
 fn messages_end_where_a_table_ends(store: &TestStore) {
@@ -35,8 +43,7 @@ fn ends_where_a_table_ends(store: &TestStore, route: Route) {
     let seed = fastrand::u64(..);
     println!("seed {seed}");
     let mut dice = fastrand::Rng::with_seed(seed);
-    let schema =
-        "create table if not exists kept (entity varchar(64) primary key, event varchar(64));";
+
     let (version, time) = ("map.version = '/version'", "map.occurred_at = '/at'");
     let orders = [
         format!("{version}\n{time}"),
@@ -46,13 +53,10 @@ fn ends_where_a_table_ends(store: &TestStore, route: Route) {
     ];
     for (round, order) in orders.iter().enumerate() {
         let source = format!(
-            "unsigned = true\n{order}\nmap.event_id = '/id'\nmap.event_type = '/type'\nmap.entity_id = '/entity'\n\
-            [[source.effect]]\nkind = 'upsert'\ntable = 'kept'\nkey.entity = '/entity'\ncolumns.event = 'event:id'"
+            "unsigned = true\n{order}\nmap.event_id = '/id'\nmap.event_type = '/type'\nmap.entity_id = '/entity'\n{KEEPS}"
         );
         let model = Model::start();
-        let sekali = store
-            .receiver(&model.config(route, &source), schema)
-            .serve();
+        let sekali = store.receiver(&model.config(route, &source), KEPT).serve();
         let ids = Vec::from_iter(
             (0..40).map(|number| format!("{round}-{:02}-{number}", dice.usize(..99))),
         );
@@ -92,13 +96,13 @@ fn ends_where_a_table_ends(store: &TestStore, route: Route) {
 }
 
 /// Returns a change of a subscription's status. Only the statuses show its place within a second.
-fn change(entity: &str, id: &str, (before, status): (&str, &str), at: i64) -> Value {
+pub(super) fn change(entity: &str, id: &str, (before, status): (&str, &str), at: i64) -> Value {
     let object = json!({ "id": entity, "object": "subscription", "status": status });
     let data = json!({ "object": object, "previous_attributes": { "status": before } });
     json!({ "id": format!("evt_{entity}_{id}"), "type": "customer.subscription.updated", "created": at, "data": data })
 }
 
-fn send_as_stripe(sekali: &Server, event: &Value) {
+pub(super) fn send_as_stripe(sekali: &Server, event: &Value) {
     let (body, time) = (event.to_string(), now().to_string());
     let signature = format!(
         "t={time},v1={}",
@@ -233,4 +237,244 @@ fn a_replay_to_new_handlers_follows_ties(store: &TestStore) {
         settle(store);
         assert_right(&model, &stories);
     }
+}
+
+/// Sends five events for each of many entities, on both routes, and compares handlers and table after each step.
+fn agrees_with_a_table(
+    store: &TestStore,
+    source: &str,
+    story: impl Fn(&mut fastrand::Rng, &str) -> Vec<Value>,
+    send: fn(&Server, &Value),
+) {
+    let seed = fastrand::u64(..);
+    println!("seed {seed}");
+    let mut dice = fastrand::Rng::with_seed(seed);
+    for route in ROUTES {
+        let model = Model::start();
+        let sekali = store
+            .receiver(&model.config(route, &format!("{source}\n{KEEPS}")), KEPT)
+            .serve();
+        let mut stories = BTreeMap::new();
+        for entity in
+            (0..asked("SEKALI_HANDLER_STORIES", 12)).map(|number| format!("{route:?}{number}"))
+        {
+            let mut events = story(&mut dice, &entity);
+            dice.shuffle(&mut events);
+            stories.insert(entity, events);
+        }
+        for step in 0..5 {
+            stories
+                .values()
+                .for_each(|events| send(&sekali, &events[step]));
+            settle(store);
+            let (kept, latest) = (
+                store.query("select entity, event from kept"),
+                model.latest(),
+            );
+            for (entity, events) in &stories {
+                let row = format!("{entity}|{}", latest[entity]);
+                assert!(
+                    kept.lines().any(|line| line == row),
+                    "{row} after {}",
+                    json!(events[..=step])
+                );
+            }
+        }
+    }
+}
+
+fn random_ties_end_where_a_table_ends(store: &TestStore) {
+    let story = |dice: &mut fastrand::Rng, entity: &str| {
+        let (mut status, mut at) = (0, AT);
+        let next = |step: usize| {
+            let before = status.to_string();
+            (status, at) = (
+                (status + dice.usize(1..4)) % 4,
+                at + i64::from(dice.u8(..3) == 0),
+            );
+            change(
+                entity,
+                &step.to_string(),
+                (&before, &status.to_string()),
+                at,
+            )
+        };
+        (0..5).map(next).collect()
+    };
+    agrees_with_a_table(store, STRIPE, story, send_as_stripe);
+}
+
+const WOOCOMMERCE: &str = "preset = 'woocommerce'\nsecrets = ['env:ORDERS_SECRET']";
+
+/// Returns an event of an order. A deletion has no time.
+fn order(entity: &str, step: usize, action: &str) -> Value {
+    let mut body = json!({ "id": entity });
+    if action != "deleted" {
+        body["date_modified_gmt"] = format!("2026-01-01T00:00:0{step}").into();
+    }
+    json!({ "id": format!("{entity}-{step}"), "topic": format!("order.{action}"), "body": body })
+}
+
+fn send_as_woocommerce(sekali: &Server, event: &Value) {
+    let body = event["body"].to_string();
+    let signature = BASE64_STANDARD.encode(hmac::sign(
+        &hmac::Key::new(hmac::HMAC_SHA256, ORDERS_SECRET.as_bytes()),
+        body.as_bytes(),
+    ));
+    let headers = [
+        ("X-WC-Webhook-Signature", &*signature),
+        ("X-WC-Webhook-Delivery-ID", event["id"].as_str().unwrap()),
+        ("X-WC-Webhook-Topic", event["topic"].as_str().unwrap()),
+        ("X-WC-Webhook-Resource", "order"),
+        ("X-WC-Webhook-Source", "shop"),
+    ];
+    Connection::open(sekali.address()).ask("POST /hooks/shop", &headers, &body);
+}
+
+fn untimed_deletions_end_where_a_table_ends(store: &TestStore) {
+    let story = |dice: &mut fastrand::Rng, entity: &str| {
+        let mut action = "";
+        let next = |step| {
+            action = if action == "deleted" {
+                "restored"
+            } else {
+                ["updated", "deleted"][dice.usize(..2)]
+            };
+            order(entity, step, action)
+        };
+        (0..5).map(next).collect()
+    };
+    agrees_with_a_table(store, WOOCOMMERCE, story, send_as_woocommerce);
+}
+
+#[test]
+fn a_replay_to_new_handlers_follows_untimed_deletions() {
+    let (store, model) = (TestStore::sqlite(), Model::start());
+    let earlier = store
+        .receiver(
+            &format!("edition = 2\n[[source]]\nid = 'shop'\n{WOOCOMMERCE}"),
+            "",
+        )
+        .serve();
+    for (entity, actions) in [
+        ("a", ["updated", "deleted", "restored"]),
+        ("b", ["created", "deleted", "updated"]),
+    ] {
+        for (step, action) in actions.into_iter().enumerate() {
+            send_as_woocommerce(&earlier, &order(entity, step, action));
+        }
+    }
+    store.wait_applied();
+    drop(earlier);
+    let sekali = store
+        .receiver(&model.config(Route::Message, WOOCOMMERCE), "")
+        .serve();
+    sekali.start.succeeds(&[
+        "events",
+        "replay",
+        "--source",
+        "shop",
+        "--to",
+        "app",
+        "--because",
+        "test",
+        "--wait",
+    ]);
+    settle(&store);
+    assert_eq!(
+        Vec::from_iter(model.latest().values().map(|id| &id[..3])),
+        ["a-2", "b-1"]
+    );
+}
+
+/// Plays steps on one subscription: a change as `ID BEFORE AFTER SECOND`, or else a command. Returns where `latest` ends.
+fn after_steps(model: &Model, route: Route, effects: &str, steps: &[&str]) -> String {
+    let store = TestStore::sqlite();
+    let sekali = store
+        .receiver(
+            &model.config(route, &format!("{STRIPE}\nwait_for_row = '1s'\n{effects}")),
+            KEPT,
+        )
+        .serve();
+    for step in steps {
+        match step.split(' ').collect::<Vec<_>>()[..] {
+            [id, before, after, second] if id.len() == 1 => {
+                send_as_stripe(
+                    &sekali,
+                    &change(
+                        "sub",
+                        id,
+                        (before, after),
+                        AT + second.parse::<i64>().unwrap(),
+                    ),
+                );
+            }
+            ref command => drop(sekali.start.succeeds(command)),
+        }
+        settle(&store);
+    }
+    model.latest()["sub"].replace("evt_sub_", "")
+}
+
+#[test]
+fn ties_survive_resets_erasing_and_dead_letters() {
+    const RESET: &str = "entities reset shop sub --yes";
+    for route in ROUTES {
+        for (steps, last) in [
+            (
+                &["x b a 9", "y a b 9", RESET, "a c a 0", "b a d 1"][..],
+                "b",
+            ),
+            (&["a 0 1 0", "c 2 3 0", RESET, "b 1 2 0"], "b"),
+            (
+                &[
+                    "b 1 2 0",
+                    "a 0 1 0",
+                    "events erase evt_sub_b --yes",
+                    "events replay evt_sub_a --force",
+                ],
+                "b",
+            ),
+            // The events before the tie are tied too.
+            (&["c a b 1", "d b a 2", "e a b 2", "b c a 1"], "e"),
+        ] {
+            assert_eq!(
+                after_steps(&Model::start(), route, "", steps),
+                last,
+                "{route:?} {steps:?}"
+            );
+        }
+        let rejects = Model::start();
+        rejects.script("evt_sub_c", "reject", "fraud");
+        assert_eq!(
+            after_steps(&rejects, route, "", &["a 0 1 0", "c 2 3 0", "b 1 2 0"]),
+            "b"
+        );
+    }
+    let steps = [
+        "x 0 1 9",
+        RESET,
+        "events replay --source shop --to app --because test --wait",
+        "a 0 1 0",
+    ];
+    let late = Model::start();
+    late.script("evt_sub_x", "done", "");
+    assert_eq!(after_steps(&late, Route::Message, "", &steps), "a");
+    let keys = Vec::from_iter(
+        late.heads()
+            .iter()
+            .map(|head| head["order"]["position"].to_string()),
+    );
+    assert!(keys[1] < keys[2], "{keys:?}");
+
+    let fails_for_b = format!("{KEEPS}\ncondition = '.id != \"evt_sub_b\" or error'");
+    assert_eq!(
+        after_steps(
+            &Model::start(),
+            Route::Message,
+            &fails_for_b,
+            &["b 1 2 0", "c 2 3 0", "a 0 1 0"]
+        ),
+        "c"
+    );
 }

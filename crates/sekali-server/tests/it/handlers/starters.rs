@@ -88,6 +88,9 @@ impl Starter {
             .env("STRIPE_WEBHOOK_SECRET", "whsec_fake_for_tests")
             .serve();
         sekali.start.succeeds(&["check", "--strict"]);
+        Start::new(&config)
+            .env("SEKALI_APP_SECRET", secret)
+            .succeeds(&["destinations", "test", "app"]);
         for scenario in ["checkout", "subscription"] {
             sekali.start.succeeds(&[
                 "send",

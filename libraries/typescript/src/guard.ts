@@ -1,0 +1,50 @@
+/** Keeps a handler's queries inside its transaction. */
+
+import { setTimeout as sleep } from "node:timers/promises";
+
+/** How long calls that have started may take to end. */
+const DRAIN_MS = 30_000;
+const ENDS_TRANSACTION = /^\s*(begin|start\s+transaction|commit|end|abort|rollback)\b(?!\s+((work|transaction)\s+)?to\b)/i;
+
+/**
+ * If one branch of a `Promise.all` fails, the others go on. After the rollback their writes would commit by themselves, and
+ * on PostgreSQL an error just before the commit would undo the event without a word.
+ */
+export class Guard {
+  private isOpen = true;
+  private readonly running = new Set<Promise<unknown>>();
+
+  /** Returns a proxy whose calls are watched. `depth` reaches models such as `tx.user` and `tx.query.users`. */
+  watch<T extends object>(subject: T, depth = 2): T {
+    const get = (target: T, name: string | symbol): unknown => {
+      const value: unknown = Reflect.get(target, name);
+      if (typeof value === "function" && name !== "constructor") return (...values: unknown[]) => this.call(target, name, value as () => unknown, values);
+      return depth > 0 && typeof value === "object" && value !== null ? this.watch(value, depth - 1) : value;
+    };
+    return new Proxy(subject, { get });
+  }
+
+  /** Refuses new calls, and waits for those that have started. */
+  async close(): Promise<void> {
+    this.isOpen = false;
+    if (this.running.size > 0) await Promise.race([Promise.all(this.running), sleep(DRAIN_MS, null, { ref: false })]);
+  }
+
+  private call(target: object, name: string | symbol, method: () => unknown, values: unknown[]): unknown {
+    const [first] = values;
+    if (!this.isOpen) throw new Error("the transaction has ended; await every query in the handler");
+    const text: unknown = Object(first).text ?? first;
+    if (typeof text === "string" && /query|execute/.test(String(name)) && ENDS_TRANSACTION.test(text)) {
+      throw new Error("a handler must not begin or end a transaction; use a savepoint");
+    }
+    const isNesting = /^\$?transaction$/.test(String(name)) && typeof first === "function";
+    const result: unknown = Reflect.apply(method, target, isNesting ? [(inner: object) => first(this.watch(inner)), ...values.slice(1)] : values);
+    if (result instanceof Promise) {
+      const ended: Promise<unknown> = Promise.allSettled([result]).then(() => this.running.delete(ended));
+      this.running.add(ended);
+      return result;
+    }
+    // The queries of Prisma and Drizzle start when they are awaited.
+    return typeof Object(result).then === "function" ? this.watch(result as object, 0) : result;
+  }
+}
