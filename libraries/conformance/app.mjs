@@ -37,7 +37,7 @@ const drizzles = {
 };
 
 const database = await {
-  pg: async () => (await import("sekali-app/pg")).withPg(await pgPool()),
+  pg: async () => (await import("sekali-app/pg")).withPg(await pgPool(), { prepare: true }),
   mysql2: async () => (await import("sekali-app/mysql2")).withMysql2(await mysqlPool()),
   prisma: async () => (await import("sekali-app/prisma")).withPrisma(await prismaClient()),
   drizzle: async () => (await import("sekali-app/drizzle")).withDrizzle(await drizzles[dialect]()),

@@ -16,6 +16,7 @@ use crate::apply::ready::{NotReady, Readying};
 use crate::apply::steps::Step;
 use crate::apply::writes::EventEffect;
 use crate::sources::effect::Effect;
+use crate::store::EventSummary;
 
 impl Batch<'_> {
     /// Writes the rows of the finished events that now turn out to follow the entity's last one. Their other effects are not
@@ -35,8 +36,11 @@ impl Batch<'_> {
             .iter()
             .position(|event| event.position == last)
             .map_or(chain.len(), |last| last + 1);
+        let reset = self.ledger.entities[key].origins().epoch;
+        let follows_reset =
+            |event: &&EventSummary| reset.is_none_or(|reset| event.received_at > reset);
         let mut note = None;
-        for event in &chain[after..] {
+        for event in chain[after..].iter().filter(follows_reset) {
             let in_this_batch = self
                 .done
                 .iter()

@@ -413,6 +413,13 @@ fn after_steps(model: &Model, route: Route, effects: &str, steps: &[&str]) -> St
         }
         settle(&store);
     }
+    if !effects.is_empty() {
+        assert_eq!(
+            store.query("select event from kept"),
+            model.latest()["sub"],
+            "{steps:?}"
+        );
+    }
     model.latest()["sub"].replace("evt_sub_", "")
 }
 
@@ -439,7 +446,7 @@ fn ties_survive_resets_erasing_and_dead_letters() {
             (&["c a b 1", "d b a 2", "e a b 2", "b c a 1"], "e"),
         ] {
             assert_eq!(
-                after_steps(&Model::start(), route, "", steps),
+                after_steps(&Model::start(), route, KEEPS, steps),
                 last,
                 "{route:?} {steps:?}"
             );
