@@ -118,7 +118,7 @@ impl Model {
     }
 
     /// Lists the events for which `each` has run, sorted.
-    pub(super) fn counted(&self) -> Vec<String> {
+    pub(crate) fn counted(&self) -> Vec<String> {
         let mut ids = self.state.lock().unwrap().counted.clone();
         ids.sort();
         ids

@@ -197,6 +197,21 @@ fn an_accepted_variant_runs_and_an_erased_event_does_not() {
 }
 
 #[test]
+fn a_reload_can_add_handlers() {
+    let model = Model::start();
+    let sekali = Start::new(&format!("edition = 2\n[[source]]\nid = 'shop'\n{SOURCE}")).serve();
+    sekali.reconfigure(&model.config(Route::Message, SOURCE));
+    sekali.signal("HUP");
+    eventually("it has reloaded", || {
+        sekali.log().contains("configuration reloaded")
+    });
+    post(&sekali, "shop", &event("new", 2));
+    post(&sekali, "shop", &event("old", 1));
+    eventually("both are handled", || model.counted() == ["new", "old"]);
+    assert_eq!(model.latest()["order"], "new");
+}
+
+#[test]
 fn a_form_arrives_parsed() {
     for route in [Route::Message, Route::Forward] {
         let (store, model) = (TestStore::sqlite(), Model::start());

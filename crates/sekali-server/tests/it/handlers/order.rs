@@ -196,6 +196,11 @@ fn tied_events_may_arrive_at_once() {
     }
 }
 
+fn replay_to_app(sekali: &Server) {
+    let command = "events replay --source shop --to app --because test --per-second 10000 --wait";
+    sekali.start.succeeds(&Vec::from_iter(command.split(' ')));
+}
+
 fn a_replay_to_new_handlers_follows_ties(store: &TestStore) {
     let (model, stories) = (Model::start(), tied_stories());
     let earlier = store
@@ -220,19 +225,7 @@ fn a_replay_to_new_handlers_follows_ties(store: &TestStore) {
         .receiver(&model.config(Route::Message, STRIPE), "")
         .serve();
     for _ in 0..2 {
-        sekali.start.succeeds(&[
-            "events",
-            "replay",
-            "--source",
-            "shop",
-            "--to",
-            "app",
-            "--because",
-            "test",
-            "--per-second",
-            "10000",
-            "--wait",
-        ]);
+        replay_to_app(&sekali);
         late.iter().for_each(|event| send_as_stripe(&sekali, event));
         settle(store);
         assert_right(&model, &stories);
@@ -369,17 +362,7 @@ fn a_replay_to_new_handlers_follows_untimed_deletions() {
     let sekali = store
         .receiver(&model.config(Route::Message, WOOCOMMERCE), "")
         .serve();
-    sekali.start.succeeds(&[
-        "events",
-        "replay",
-        "--source",
-        "shop",
-        "--to",
-        "app",
-        "--because",
-        "test",
-        "--wait",
-    ]);
+    replay_to_app(&sekali);
     settle(&store);
     assert_eq!(
         Vec::from_iter(model.latest().values().map(|id| &id[..3])),

@@ -4,6 +4,8 @@ use serde_json::json;
 
 use super::senders::GITHUB;
 use super::{ADMIN, RECORD, STRIPE, applied, console, missing, serve};
+use crate::handlers::model::{Model, Route};
+use crate::support::eventually;
 
 #[test]
 fn a_different_body_needs_a_review_only_between_two_deliveries() {
@@ -41,4 +43,20 @@ fn the_replay_guard_covers_a_reconciled_event_after_its_delivery() {
     let kept = "select count(*) from webhook_variants where event_id = 'evt_other'";
     assert_eq!(server.count(kept, &[]), 1);
     assert_eq!(applied(&server), ["evt_1"]);
+}
+
+#[test]
+fn handlers_get_a_reconciled_event_once() {
+    let model = Model::start();
+    let config = model.config(Route::Message, "");
+    let (api, server) = serve(
+        &STRIPE,
+        &config[config.find("[[source.effect]]").unwrap()..],
+    );
+    api.lose(1);
+    assert_eq!(missing(&server, &["--fill"]), "evt_1 reconciled");
+    api.deliver(1);
+    api.deliver(2);
+    eventually("both are handled", || model.counted() == ["evt_1", "evt_2"]);
+    assert_eq!(server.count("select count(*) from webhook_outbox", &[]), 2);
 }
