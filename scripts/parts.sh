@@ -41,7 +41,7 @@ part_of() {
 # The scenarios that run on every database server use Redis as a lock, and move the clocks of nodes.
 scenarios="util-linux redis-server faketime"
 examples="php-cli python3 nodejs script-tools"
-php_frameworks="php-laravel-framework php-nyholm-psr7 composer php-zip"
+php_frameworks="php-laravel-framework php-nyholm-psr7 composer php-zip curl openssl"
 
 # Debian's packages, and three that scripts/install.sh installs below target/. The tests of a part may use no others.
 declare -A packages_of=(
@@ -50,7 +50,7 @@ declare -A packages_of=(
     [mariadb]="mariadb-server $scenarios $examples $php_frameworks php-mysql nginx"
     # MariaDB's client also talks to MySQL.
     [mysql]="mysql-server mariadb-server $scenarios $examples $php_frameworks php-mysql"
-    [libraries]="postgresql util-linux $examples $php_frameworks php-sqlite3 php-pgsql curl"
+    [libraries]="postgresql util-linux $examples $php_frameworks php-sqlite3 php-pgsql"
     [poolers]="postgresql pgbouncer util-linux php-cli"
     [brokers]="redis-server nats-server rabbitmq-server util-linux python-clients curl jq"
     [browser]="chromium chromium-driver python-clients"
