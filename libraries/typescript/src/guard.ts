@@ -7,8 +7,10 @@ const DRAIN_MS = 30_000;
 const ENDS_TRANSACTION = /^\s*(begin|start\s+transaction|commit|end|abort|rollback)\b(?!\s+((work|transaction)\s+)?to\b)/i;
 
 /**
- * If one branch of a `Promise.all` fails, the others go on. After the rollback their writes would commit by themselves, and
- * on PostgreSQL an error just before the commit would undo the event without a word.
+ * Refuses the queries that a handler starts after it has ended.
+ *
+ * If one branch of a `Promise.all` fails, the others go on. After the rollback, their writes would commit by themselves.
+ * On PostgreSQL, one that fails just before the commit would roll the event back, and `commit` would still report success.
  */
 export class Guard {
   private isOpen = true;
