@@ -12,19 +12,8 @@ use Sekali\App\Testing;
 use Sekali\App\Wait;
 
 require __DIR__ . '/vendor/autoload.php';
+[$same, $throws] = require __DIR__ . '/assertions.php';
 
-$same = static function (mixed $expected, mixed $found): void {
-    $expected === $found or throw new LogicException(var_export(compact('expected', 'found'), true));
-};
-$throws = static function (string $text, callable $work): void {
-    try {
-        $work();
-    } catch (Throwable $error) {
-        str_contains($error->getMessage(), $text) or throw $error;
-        return;
-    }
-    throw new LogicException("nothing threw: $text");
-};
 $setUp = static function (string $file = ':memory:'): array {
     $webhooks = new Handlers('fake-app-secret-for-tests', $database = new PDO("sqlite:$file"));
     $webhooks->migrate();

@@ -24,6 +24,8 @@ final class Store
     public const RESTORE_AUTOCOMMIT = 'set autocommit = coalesce(@sekali_autocommit, 1)';
 
     private static bool $hasShutdownFunction = false;
+    /** The connection whose autocommit is off just now. */
+    private static ?PDO $changed = null;
 
     /** Only a test may run inside another transaction. */
     public function __construct(public readonly Database $database, private readonly bool $isTest)
@@ -174,17 +176,20 @@ final class Store
     private function withoutAutocommit(callable $work): mixed
     {
         $pdo = $this->database->pdo();
-        if ($pdo->getAttribute(PDO::ATTR_PERSISTENT) === true && !self::$hasShutdownFunction) {
-            // After `die` or a fatal error, the connection's next user would find autocommit off.
-            register_shutdown_function(static fn (): bool => self::abandon($pdo));
+        if (!self::$hasShutdownFunction) {
+            // After `die` or a fatal error, the next user of a persistent connection would find autocommit off.
+            register_shutdown_function(static fn (): bool => self::$changed === null || self::abandon(self::$changed));
             self::$hasShutdownFunction = true;
         }
         $pdo->exec('set @sekali_autocommit = @@autocommit, autocommit = 0');
+        self::$changed = $pdo;
         try {
             $value = $this->database->transaction($work);
         } catch (Throwable $error) {
             self::abandon($this->database->pdo());
             throw $error;
+        } finally {
+            self::$changed = null;
         }
         $this->database->pdo()->exec(self::RESTORE_AUTOCOMMIT);
         return $value;

@@ -1,20 +1,27 @@
-//! Runs each library's own tests, which need no server.
+//! Runs each library's own tests, which need no Sekali.
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 
-use sekali_testkit::{require, run};
+use sekali_testkit::{free_port, require, run};
 use tempfile::TempDir;
 
-use crate::support::{Language, ROOT};
+use crate::support::{Connection, Group, Kind, Language, ROOT, TestStore, eventually};
 
-fn passes(language: Language, library: &str, arguments: &[&str]) {
+/// Copies a library's tests into a new folder.
+fn copy(library: &str) -> TempDir {
     let folder = TempDir::new().unwrap();
     let files = [
         format!("{ROOT}/libraries/{library}/tests/."),
         format!("{ROOT}/libraries/vectors.json"),
     ];
     run(Command::new("cp").arg("-r").args(files).arg(folder.path()));
-    run(language.interpreter(folder.path(), "").args(arguments));
+    folder
+}
+
+fn passes(language: Language, library: &str, arguments: &[&str]) {
+    run(language
+        .interpreter(copy(library).path(), "")
+        .args(arguments));
 }
 
 #[test]
@@ -44,4 +51,46 @@ fn with_vitest() {
 fn with_plain_php() {
     require("php-sqlite3");
     passes(Language::Php, "php", &["handlers.php"]);
+}
+
+fn laravel_survives_lost_connections(kind: Kind) {
+    require("php-laravel-framework");
+    let (folder, database) = (copy("php"), TestStore::on(kind));
+    run(Language::Php
+        .interpreter(folder.path(), &database.url)
+        .arg("laravel.php"));
+}
+
+#[test]
+fn laravel_survives_lost_connections_on_postgres() {
+    laravel_survives_lost_connections(Kind::Postgres);
+}
+
+#[test]
+fn laravel_survives_lost_connections_on_mariadb() {
+    laravel_survives_lost_connections(Kind::MARIADB);
+}
+
+#[test]
+fn a_persistent_connection_commits_again_after_a_handler_died_on_mariadb() {
+    require("php-mysql");
+    let (folder, database) = (copy("php"), TestStore::on(Kind::MARIADB));
+    database.run("create table ledger (entry varchar(64))");
+    let address = format!("127.0.0.1:{}", free_port());
+    let mut php = Language::Php.interpreter(folder.path(), &database.url);
+    let _server = Group::start(
+        php.args(["-S", &address, "persistent.php"])
+            .stderr(Stdio::null()),
+    );
+    eventually("PHP listens", || Connection::try_open(&address).is_ok());
+    for request in ["POST /sekali", "POST /signup"] {
+        assert_eq!(Connection::open(&address).ask(request, &[], "").status, 200);
+    }
+    eventually("both have signed up", || {
+        database.query("select count(*) from ledger where entry like 'signup%'") == "2"
+    });
+    assert_eq!(
+        database.query("select entry from ledger order by 1"),
+        "handler on the first\nsignup on the first\nsignup on the second"
+    );
 }

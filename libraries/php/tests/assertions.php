@@ -1,0 +1,18 @@
+<?php
+
+declare(strict_types=1);
+
+$same = static function (mixed $expected, mixed $found): void {
+    $expected === $found or throw new LogicException(var_export(compact('expected', 'found'), true));
+};
+$throws = static function (string $text, callable $work): void {
+    try {
+        $work();
+    } catch (Throwable $error) {
+        str_contains($error->getMessage(), $text) or throw $error;
+        return;
+    }
+    throw new LogicException("nothing threw: $text");
+};
+
+return [$same, $throws];
