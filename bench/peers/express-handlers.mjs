@@ -5,7 +5,7 @@ import pg from 'pg';
 import { Handlers } from 'sekali-app';
 import { withPg } from 'sekali-app/pg';
 
-const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL, max: Number(process.env.POOL ?? 10) });
+const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL, max: Number(process.env.POOL ?? 10), pipeline: true });
 const webhooks = new Handlers({ secret: process.env.WEBHOOK_SECRET, database: withPg(pool, { prepare: true }) });
 
 const DOCUMENT = { name: 'document', text: 'update documents set current_source_version = $2, summary = $3, updated_at = now() where entity_id = $1' };

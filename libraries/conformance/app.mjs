@@ -10,7 +10,7 @@ const dialect = { "postgres:": "postgresql", "mysql:": "mysql", "sqlite:": "sqli
 const login = { host: url.hostname, port: Number(url.port), user: url.username, password: url.password, database: url.pathname.slice(1) };
 const file = `file:${url.pathname}`;
 
-const pgPool = async () => new (await import("pg")).default.Pool(login).on("error", console.error);
+const pgPool = async (options) => new (await import("pg")).default.Pool({ ...login, ...options }).on("error", console.error);
 const mysqlPool = async () => (await import("mysql2/promise")).createPool(login);
 
 async function prismaClient() {
@@ -37,7 +37,8 @@ const drizzles = {
 };
 
 const database = await {
-  pg: async () => (await import("sekali-app/pg")).withPg(await pgPool(), { prepare: true }),
+  pg: async () => (await import("sekali-app/pg")).withPg(await pgPool()),
+  "pg-pipeline": async () => (await import("sekali-app/pg")).withPg(await pgPool({ pipeline: true }), { prepare: true }),
   mysql2: async () => (await import("sekali-app/mysql2")).withMysql2(await mysqlPool()),
   prisma: async () => (await import("sekali-app/prisma")).withPrisma(await prismaClient()),
   drizzle: async () => (await import("sekali-app/drizzle")).withDrizzle(await drizzles[dialect]()),
@@ -102,7 +103,7 @@ for (const source of ["shop", "sync"]) {
   webhooks.after(source, "pay", notify);
 }
 
-if (STACK === "pg" || STACK === "mysql2") {
+if (["pg", "pg-pipeline", "mysql2"].includes(STACK)) {
   const { default: express } = await import("express");
   express().use(express.json()).post("/sekali", webhooks.express).listen(Number(PORT), "127.0.0.1");
 } else {

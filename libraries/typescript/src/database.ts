@@ -11,8 +11,8 @@ export interface Database<Tx extends object> {
   timeoutMs?: number;
   /** Runs `work` on a connection of its own. Commits if it resolves, and rolls back otherwise. */
   transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
-  /** Returns the number of changed rows. */
-  execute(tx: Tx, sql: string, values: unknown[]): Promise<number>;
+  /** Returns the number of changed rows. If `isLast` is set, the commit may be sent with the statement. */
+  execute(tx: Tx, sql: string, values: unknown[], isLast?: boolean): Promise<number>;
   query(tx: Tx, sql: string, values: unknown[]): Promise<unknown[]>;
 }
 
@@ -33,8 +33,8 @@ export class Transaction<Tx extends object> {
     this.forHandlers = this.guard.watch(tx);
   }
 
-  execute(sql: string, values: unknown[] = []): Promise<number> {
-    return this.database.execute(this.open(), sql, values);
+  execute(sql: string, values: unknown[] = [], isLast = false): Promise<number> {
+    return this.database.execute(this.open(), sql, values, isLast);
   }
 
   query(sql: string, values: unknown[]): Promise<unknown[]> {

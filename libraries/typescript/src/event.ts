@@ -2,6 +2,8 @@
 
 import { randomUUID } from "node:crypto";
 
+const UTF8 = new TextDecoder();
+
 /** Rolls back. Sekali sends the event again soon, without using up an attempt. */
 export class Wait extends Error {
   override name = "Wait";
@@ -62,7 +64,7 @@ export function readEvent(head: Head, body: Uint8Array): Event {
 
 /** Parses JSON without rounding a number. */
 export function parseJson(bytes: Uint8Array): unknown {
-  const text = new TextDecoder().decode(bytes);
+  const text = UTF8.decode(bytes);
   const parsed = JSON.parse(text);
   // A double holds any 15 digits.
   if (!/[:,[]\s*-?(?:[\d.]{16}|[\d.]+[eE][+-]?\d{3})/.test(text)) return parsed;

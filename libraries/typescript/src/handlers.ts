@@ -81,10 +81,11 @@ export class Handlers<Tx extends object> {
 
   /** The route for Express or `node:http`: `app.post("/sekali", webhooks.express)`. */
   readonly express = async (request: IncomingMessage & { body?: unknown }, response: ServerResponse): Promise<void> => {
-    // A request that breaks off fails its verification.
-    const body = request.body instanceof Uint8Array ? request.body : await collect(request).catch(() => new Uint8Array());
+    const body = request.body instanceof Uint8Array ? request.body : await collectEvents(request);
     const [status, answer] = await this.answer(String(request.headers["sekali-signature"]), body);
-    response.writeHead(status, { "content-type": "application/json" }).end(JSON.stringify(answer));
+    // Without `writeHead`, the answer gets a length and takes one write.
+    response.statusCode = status;
+    response.setHeader("content-type", "application/json").end(JSON.stringify(answer));
   };
 
   /** Handles a request, given its `Sekali-Signature`. Returns the status and the answer, which is to be sent as JSON. */
@@ -173,4 +174,21 @@ async function collect(chunks: AsyncIterable<Uint8Array>): Promise<Uint8Array> {
     parts.push(chunk);
   }
   return Buffer.concat(parts);
+}
+
+/** Does the same without an iterator, which is slow on Node's streams. A body that breaks off fails its verification. */
+function collectEvents(request: IncomingMessage): Promise<Uint8Array> {
+  const parts: Uint8Array[] = [];
+  let size = 0;
+  return new Promise((resolve) => {
+    const end = () => resolve(Buffer.concat(parts.splice(0)));
+    if (!request.readable) return end();
+    request.on("end", end).on("close", end).on("error", end);
+    request.on("data", (chunk: Uint8Array) => {
+      size += chunk.length;
+      if (size > MAX_BODY_BYTES) request.destroy();
+      else parts.push(chunk);
+    });
+    request.resume();
+  });
 }

@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+import type { Duplex } from "node:stream";
 import type { Pool, PoolClient, QueryConfig } from "pg";
 import { type Database, ignore, numbered } from "./database.js";
 
@@ -7,14 +8,30 @@ export interface PgOptions {
   prepare?: boolean;
 }
 
-/** Runs handlers on a `pg` pool. They get a client. */
+/** The `begin` and `commit` of a transaction, once they are sent. */
+interface Sent {
+  begin: Promise<unknown>;
+  commit?: Promise<unknown>;
+}
+
+/**
+ * Runs handlers on a `pg` pool. They get a client.
+ *
+ * If the pool has `pipeline: true`, `begin` and `commit` travel with the library's first and last statement.
+ */
 export function withPg(pool: Pool, { prepare = false }: PgOptions = {}): Database<PoolClient> {
   if (!("totalCount" in pool)) throw new TypeError("pass a Pool, since each event needs a connection of its own");
   const statements = new Map<string, QueryConfig>();
-  const send = (client: PoolClient, sql: string, values: unknown[]) => {
+  const pipelined = new Map<PoolClient, Sent>();
+  const send = async (client: PoolClient, sql: string, values: unknown[], isLast = false) => {
     const statement = statements.get(sql) ?? { text: numbered(sql), name: prepare ? `sekali_${createHash("sha256").update(sql).digest("hex").slice(0, 32)}` : undefined };
     statements.set(sql, statement);
-    return client.query({ ...statement, values });
+    const sent = pipelined.get(client);
+    if (sent && isLast) writeAtOnce(client);
+    const result = client.query(statement, values);
+    if (sent && isLast) sent.commit = client.query("commit");
+    // No handler may run before `begin` has succeeded.
+    return (await Promise.all([result, sent?.begin, sent?.commit]))[0];
   };
   return {
     dialect: "postgresql",
@@ -23,18 +40,32 @@ export function withPg(pool: Pool, { prepare = false }: PgOptions = {}): Databas
       const client = (await pool.connect()).on("error", ignore);
       let broken: Error | undefined;
       try {
-        await client.query("begin");
+        if (Reflect.get(client, "pipeline")) {
+          writeAtOnce(client);
+          pipelined.set(client, { begin: client.query("begin") });
+        } else {
+          await client.query("begin");
+        }
         const value = await work(client);
-        await client.query("commit");
+        await (pipelined.get(client)?.commit ?? client.query("commit"));
         return value;
       } catch (error) {
+        pipelined.get(client)?.begin.catch(ignore);
         broken = await client.query("rollback").then(ignore, (lost) => lost);
         throw error;
       } finally {
+        pipelined.delete(client);
         client.off("error", ignore).release(broken);
       }
     },
-    execute: async (client, sql, values) => (await send(client, sql, values)).rowCount ?? 0,
+    execute: async (client, sql, values, isLast) => (await send(client, sql, values, isLast)).rowCount ?? 0,
     query: async (client, sql, values) => (await send(client, sql, values)).rows,
   };
+}
+
+/** Joins the queries of this tick into one packet, so that the server wakes once. */
+function writeAtOnce(client: PoolClient): void {
+  const stream: Duplex | undefined = Reflect.get(client, "connection")?.stream;
+  stream?.cork?.();
+  process.nextTick(() => stream?.uncork?.());
 }

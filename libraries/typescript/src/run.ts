@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type Begin, isConflict, type Transaction } from "./database.js";
 import { type Event, type Head, Reject, readEvent, Wait } from "./event.js";
 import { type WrittenResponse, writeResponse } from "./protocol.js";
-import { advance, closeReceipt, openReceipt, readReceipt } from "./store.js";
+import { advance, closeReceipt, openAndAdvance, openReceipt, readReceipt } from "./store.js";
 
 const MAX_TRIES = 8;
 export const DEFAULT_GROUP = "default";
@@ -111,15 +111,21 @@ export class Run<Tx extends object> {
 
   private async apply(tx: Transaction<Tx>): Promise<Outcome> {
     const [{ key, first_key, once_key, latest_only, wants_response }, token, outcome] = [this.head, randomUUID().replaceAll("-", ""), nothing()];
-    if (!(await openReceipt(tx, key, token))) return this.repeat((await readReceipt(tx, key)) ?? "");
+    // In sorted order, so that two events cannot wait for each other.
+    const positions = [...new Set(this.keys.values())].sort();
+    const late = new Set<string | undefined>();
+    // The usual event saves a round trip.
+    const isUsual = tx.dialect === "postgresql" && !first_key && !this.inside.some((handler) => handler.by);
+    const first = isUsual ? positions.shift() : undefined;
+    const { isNew, isNewest } = first ? await openAndAdvance(tx, key, first, token, this.head.order) : { isNew: await openReceipt(tx, key, token), isNewest: true };
+    if (!isNew) return this.repeat((await readReceipt(tx, key)) ?? "");
+    if (!isNewest) late.add(first);
     if (first_key && latest_only && (await readReceipt(tx, first_key)) === undefined) throw new Wait("its order has changed, but its handlers have not run yet");
     // A forced replay may be the event's first run.
     if (first_key && !latest_only) await openReceipt(tx, first_key, "", "{}");
     if (this.onceTable && once_key) outcome.duplicate = await wasForwarded(tx, this.onceTable, once_key);
     this.hasReachedTables = true;
-    const late = new Set<string | undefined>();
-    // In sorted order, so that two events cannot wait for each other.
-    for (const position of [...new Set(this.keys.values())].sort()) {
+    for (const position of positions) {
       if (!(await this.advance(tx, position, token))) late.add(position);
     }
     for (const handler of outcome.duplicate ? [] : this.inside) {

@@ -5,6 +5,17 @@ import type { Head } from "./event.js";
 
 type Tx = Pick<Transaction<object>, "dialect" | "execute" | "query">;
 
+const INTO_RECEIPTS = "into sekali_receipts (id, token, created_at, outcome) values (?, ?, ?, ?)";
+const INSERT_POSITION = "insert into sekali_positions (id, token, entity, entity_order, time_order)";
+const MOVE = "token = ?, entity = ?, entity_order = ?, time_order = ?";
+
+const nowSeconds = (): number => Math.floor(Date.now() / 1000);
+
+function isNewer(dialect: Dialect): string {
+  const asBytes = (column: string) => ({ postgresql: `${column} collate "C"`, mysql: `cast(${column} as binary)`, sqlite: column })[dialect];
+  return `case when sekali_positions.entity = ? then ${asBytes("sekali_positions.entity_order")} <= ? else ${asBytes("sekali_positions.time_order")} < ? end`;
+}
+
 export function schema(dialect: Dialect): string[] {
   const key = "id varchar(64) primary key, token varchar(32) not null";
   const receipts = `create table if not exists sekali_receipts (${key}, created_at bigint not null, outcome`;
@@ -16,14 +27,23 @@ export function schema(dialect: Dialect): string[] {
 
 /** Inserts a receipt, and returns whether its key is new. A twin waits for the first transaction to end. */
 export async function openReceipt(tx: Tx, id: string, token: string, outcome = ""): Promise<boolean> {
-  const into = "into sekali_receipts (id, token, created_at, outcome) values (?, ?, ?, ?)";
-  const sql = tx.dialect === "mysql" ? `insert ignore ${into}` : `insert ${into} on conflict do nothing`;
-  return (await tx.execute(sql, [id, token, Math.floor(Date.now() / 1000), outcome])) === 1;
+  const sql = tx.dialect === "mysql" ? `insert ignore ${INTO_RECEIPTS}` : `insert ${INTO_RECEIPTS} on conflict do nothing`;
+  return (await tx.execute(sql, [id, token, nowSeconds(), outcome])) === 1;
 }
 
-/** Stores the outcome. Returns false if the receipt is gone, because its transaction was rolled back. */
+/** Does the work of `openReceipt` and `advance` in one statement, on PostgreSQL. A known key moves no position. */
+export async function openAndAdvance(tx: Tx, key: string, id: string, token: string, order: Head["order"]): Promise<{ isNew: boolean; isNewest: boolean }> {
+  const sql = `with receipt as (insert ${INTO_RECEIPTS} on conflict do nothing returning id),
+    moved as (${INSERT_POSITION} select ?, ?, ?, ?, ? from receipt on conflict (id) do update set ${MOVE} where ${isNewer("postgresql")} returning id)
+    select exists (select from moved) as is_newest from receipt`;
+  const values = [token, order.entity, order.position, order.time];
+  const [row] = await tx.query(sql, [key, token, nowSeconds(), "", id, ...values, ...values, ...values.slice(1)]);
+  return { isNew: row !== undefined, isNewest: Object.values(row ?? {})[0] === true };
+}
+
+/** Stores the outcome, as the transaction's last statement. Returns false if the receipt is gone, because its transaction was rolled back. */
 export async function closeReceipt(tx: Tx, id: string, token: string, outcome: string): Promise<boolean> {
-  return (await tx.execute("update sekali_receipts set outcome = ? where id = ? and token = ?", [outcome, id, token])) === 1;
+  return (await tx.execute("update sekali_receipts set outcome = ? where id = ? and token = ?", [outcome, id, token], true)) === 1;
 }
 
 export async function readReceipt(tx: Tx, id: string): Promise<string | undefined> {
@@ -33,18 +53,15 @@ export async function readReceipt(tx: Tx, id: string): Promise<string | undefine
 
 /** Moves a position to this event and locks it. Returns false if a newer event has it. */
 export async function advance(tx: Tx, id: string, token: string, { entity, position, time }: Head["order"]): Promise<boolean> {
-  const insert = "insert into sekali_positions (id, token, entity, entity_order, time_order) values (?, ?, ?, ?, ?)";
-  const update = "token = ?, entity = ?, entity_order = ?, time_order = ?";
-  const asBytes = (column: string) => ({ postgresql: `${column} collate "C"`, mysql: `cast(${column} as binary)`, sqlite: column })[tx.dialect];
-  const isNewer = `case when sekali_positions.entity = ? then ${asBytes("sekali_positions.entity_order")} <= ? else ${asBytes("sekali_positions.time_order")} < ? end`;
+  const insert = `${INSERT_POSITION} values (?, ?, ?, ?, ?)`;
   const values = [token, entity, position, time];
   if (tx.dialect !== "mysql") {
-    const sql = `${insert} on conflict (id) do update set ${update} where ${isNewer}`;
+    const sql = `${insert} on conflict (id) do update set ${MOVE} where ${isNewer(tx.dialect)}`;
     return (await tx.execute(sql, [id, ...values, ...values, entity, position, time])) === 1;
   }
   // MySQL's row count cannot tell an insert from a refused update. `insert ignore` would only share the lock.
   await tx.execute(`${insert} on duplicate key update id = id`, [id, "", "", "", ""]);
-  return (await tx.execute(`update sekali_positions set ${update} where id = ? and ${isNewer}`, [...values, id, entity, position, time])) === 1;
+  return (await tx.execute(`update sekali_positions set ${MOVE} where id = ? and ${isNewer(tx.dialect)}`, [...values, id, entity, position, time])) === 1;
 }
 
 export function pruneSome(tx: Tx, beforeSeconds: number): Promise<number> {

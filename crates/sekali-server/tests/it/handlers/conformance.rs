@@ -27,6 +27,7 @@ stacks! {
     async_sqlalchemy_in_fastapi: Python "sqlalchemy-async" on_sqlite on_postgres on_mariadb on_mysql;
     dbapi_in_fastapi: Python "dbapi" on_sqlite on_postgres on_mariadb on_mysql;
     pg_in_express: Node "pg" on_postgres;
+    pipelined_pg_in_express: Node "pg-pipeline" on_postgres;
     mysql2_in_express: Node "mysql2" on_mariadb on_mysql;
     prisma_in_hono: Node "prisma" on_sqlite on_postgres on_mariadb on_mysql;
     drizzle_in_hono: Node "drizzle" on_sqlite on_postgres on_mariadb on_mysql;
