@@ -48,6 +48,7 @@ mod synchronous;
 mod tie;
 mod transaction;
 mod transitions;
+mod untimed;
 mod waiting;
 mod watchdog;
 mod worker;

@@ -78,5 +78,7 @@ pub(crate) use settle::{AttemptResults, EncodedAnswer, RecordFailure, Settlement
 pub use signatures::{ReadWrongSignatures, WrongSignatures};
 pub(crate) use stalls::{ReadDue, RecordStall, is_idle};
 pub use stalls::{Stall, read_stalls};
-pub use summaries::{EventSummary, history, read_event, recent_until};
+pub use summaries::{
+    EventSummary, RECENT_EVENTS, history, read_event, recent_events, recent_until,
+};
 pub use variants::VariantRow;

@@ -8,10 +8,11 @@ use sekali_model::reason::Reason;
 
 use super::prepare::Prepared;
 use super::tie::PositionedEvent;
+use super::untimed::compare_with_untimed;
 use crate::sources::source::gap_wait_ms;
 use crate::store::{
-    EntityState, EventSummary, find_event, find_event_seq, history, is_any_waiting,
-    missing_versions, read_attempts, waiting_since,
+    EntityState, EventSummary, find_event_seq, history, is_any_waiting, missing_versions,
+    read_attempts, waiting_since,
 };
 
 /// The gate's decision about an event.
@@ -70,7 +71,9 @@ pub(super) async fn compare_with_entity(
     (comparison.standing, comparison.tie) = PositionedEvent::of(prepared, key)
         .compare(conn, state.position.as_ref())
         .await?;
-    if let Some(standing) = compare_with_untimed(conn, prepared, key, state).await? {
+    if let Some(standing) =
+        compare_with_untimed(conn, prepared, key, state, comparison.standing).await?
+    {
         comparison.standing = standing;
     }
     if comparison.standing == Standing::Stale(Reason::AlreadyApplied) {
@@ -150,48 +153,6 @@ async fn was_applied_by(conn: &mut Conn<'_>, seq: i64, time_ms: i64) -> Result<b
         || attempts
             .iter()
             .any(|attempt| attempt.was_newest && attempt.started_at <= time_ms))
-}
-
-/// Overrides the comparison if the entity's last event has no time, because its position is then only a guess.
-///
-/// If an update is dated before the arrival of an untimed deletion, it is stale and must not bring the row back. A
-/// restore event does bring it back.
-async fn compare_with_untimed(
-    conn: &mut Conn<'_>,
-    prepared: &Prepared,
-    key: &EntityKey,
-    state: &EntityState,
-) -> Result<Option<Standing>> {
-    let Prepared {
-        event,
-        remapped,
-        source,
-        ..
-    } = prepared;
-    let is_about_deletion = state.is_deleted || remapped.restores;
-    if source.mapping.rules.have_untimed()
-        && (is_about_deletion || source.feeds_app())
-        && !remapped.is_untimed
-        && let (Some(position), Some(at)) = (&state.position, event.position.occurred_at)
-        && let Some(seq) = find_event_seq(conn, key, &position.event_id).await?
-        && let Some(last) = find_event(conn, seq).await?
-        && !last.position.is_placed()
-        && (is_about_deletion || is_deletion(&last.event_type))
-        && at / 1_000_000 <= last.received_at
-    {
-        let is_restored = remapped.restores && event.seq > seq;
-        return Ok(Some(if is_restored {
-            Standing::Newer
-        } else {
-            Standing::Stale(Reason::OlderTime)
-        }));
-    }
-    Ok(None)
-}
-
-/// A handler leaves no tombstone, so only an event's type shows that it deleted something.
-pub(super) fn is_deletion(event_type: &str) -> bool {
-    event_type.to_ascii_lowercase().contains("delet")
 }
 
 /// Whether earlier versions are missing, for a source with contiguous versions.

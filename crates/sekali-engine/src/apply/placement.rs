@@ -7,18 +7,20 @@ use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::{ClaimedEvent, EntityKey};
 use sekali_model::order::sort_key::{Generation, SortKey, TiePlace, revise};
-use sekali_model::order::tick::MAX_CHAIN;
+use sekali_model::order::tick::{MAX_CHAIN, SequenceValue};
 use sekali_model::order::{Position, Standing, Tie};
 use sekali_model::placed::Placed;
 use sekali_model::reason::{Reason, Status};
 
 use super::chain::{moment, order_tied};
-use super::gate::{Comparison, compare_with_entity, is_deletion};
+use super::gate::{Comparison, compare_with_entity};
 use super::inherit::inherit;
-use super::prepare::Prepared;
+use super::prepare::{Prepared, is_first_attempt};
+use super::untimed::{is_restored, remap};
 use crate::sources::effect::Effect;
 use crate::store::{
-    EntityState, EventSummary, has_message, read_attempts, read_entity, recent_until,
+    EntityState, EventSummary, RECENT_EVENTS, has_message, history, read_attempts, read_entity,
+    recent_events, recent_until,
 };
 
 /// An event's entity before the event is applied, and how the two compare.
@@ -125,12 +127,11 @@ impl Placing<'_> {
             .entity()
             .filter(|_| !self.compared.comparison.precedes_reset);
         let others = match &key {
-            Some(key) if mapping.links_events() || mapping.rules.have_untimed() => {
-                self.others(conn, key).await?
-            }
+            Some(key) if mapping.orders_by_history() => self.others(conn, key).await?,
             _ => Vec::new(),
         };
-        let mut own = self.own_key(&others);
+        let floor = self.floor(conn, others.clone()).await?;
+        let mut own = self.own_key(floor);
         let mut raised = Vec::new();
         if let Some(key) = key.filter(|_| mapping.links_events() && event.position.is_placed()) {
             for at in self.ties_to_revise(&others) {
@@ -167,13 +168,25 @@ impl Placing<'_> {
     ///
     /// The entity's stored position is not enough. Events that matched no effect did not move it, but a replay can send them.
     async fn others(&self, conn: &mut Conn<'_>, key: &EntityKey) -> Result<Vec<EventSummary>> {
-        let event = &self.prepared.event;
-        let unbounded = Position {
-            version: None,
-            occurred_at: None,
-            ..event.position.clone()
+        let Prepared {
+            event,
+            remapped,
+            source,
+            ..
+        } = self.prepared;
+        let mut recent = recent_events(conn, key).await?;
+        // After a long delay, an even older event without a time may have arrived after this one's date.
+        let arrived_later = |other: &EventSummary| {
+            Some(other.received_at.saturating_mul(1_000_000)) >= event.position.occurred_at
         };
-        let mut recent = recent_until(conn, key, &unbounded).await?;
+        if source.mapping.rules.have_untimed()
+            && !(remapped.is_untimed || self.compared.comparison.is_late())
+            && recent.len() == RECENT_EVENTS
+            && recent.iter().all(arrived_later)
+        {
+            recent = history(conn, key).await?;
+            recent.reverse();
+        }
         recent.retain(|other| other.seq != event.seq && self.has_key(other));
         Ok(recent)
     }
@@ -188,97 +201,148 @@ impl Placing<'_> {
             && (matches!(self.occasion, Occasion::Forward) || self.occasion.has_finished(other))
     }
 
-    /// Returns the position that the event must pass if the gate finds it newer.
+    /// Returns the key of the last event without a time that this one follows, which may be itself.
     ///
-    /// The key of an event without a time has its arrival, so that it depends on nothing that a restore or a request in
-    /// flight could hide. Say a deletion arrives at 12:00, and then a restore that is dated 11:59. Both get 12:00.
-    fn floor(&self, others: &[EventSummary]) -> Option<Position> {
-        let Prepared {
-            event, remapped, ..
-        } = self.prepared;
-        let last = self
-            .compared
-            .last
-            .as_ref()
-            .filter(|last| last.is_placed() && !self.compared.comparison.precedes_reset);
-        let is_passed = |other: &&EventSummary| {
-            // The gate knows nothing of an event that matched no effect.
-            let stays_deleted = other.status == Some(Status::IgnoredUnmatched)
-                && is_deletion(&other.event_type)
-                && !remapped.restores;
-            !other.position.is_placed()
-                && other.seq < event.seq
-                && self.occasion.has_finished(other)
-                && !stays_deleted
-        };
-        let arrivals = others
-            .iter()
-            .filter(is_passed)
-            .map(|other| other.received_at);
-        let Some(untimed_at) = arrivals
-            .chain(remapped.is_untimed.then_some(event.received_at))
-            .max()
-        else {
-            return last.cloned();
-        };
-        let base = last.unwrap_or(&event.position);
-        Some(Position {
-            occurred_at: last
-                .and_then(|last| last.occurred_at)
-                .max(Some(untimed_at.saturating_mul(1_000_000))),
-            rank: i64::MAX,
-            ..base.clone()
-        })
+    /// Such a key has the event's arrival, so that it depends on nothing that a restore or a request in flight could hide.
+    /// Say a deletion arrives at 12:00, and then a restore that is dated 11:59. The restore's key starts with the deletion's.
+    async fn floor(
+        &self,
+        conn: &mut Conn<'_>,
+        mut earlier: Vec<EventSummary>,
+    ) -> Result<Option<SortKey>> {
+        let (event, last) = (&self.prepared.event, self.last());
+        if self.compared.comparison.is_late() {
+            return Ok(None);
+        }
+        // A replay to a destination retells the story in the order of arrival. So do forwards that are still on their way.
+        let is_replay = matches!(self.occasion, Occasion::Replay(_));
+        earlier.retain(|other| {
+            other.seq < event.seq || !is_replay && self.occasion.has_finished(other)
+        });
+        let mut untimed = self.prepared.remapped.is_untimed.then_some((
+            event.seq,
+            event.received_at,
+            &event.position,
+        ));
+        for other in earlier.iter().filter(|other| !other.position.is_placed()) {
+            if untimed.is_none_or(|(seq, ..)| seq < other.seq)
+                && self.follows_untimed(conn, other, &earlier).await?
+            {
+                untimed = Some((other.seq, other.received_at, &other.position));
+            }
+        }
+        Ok(untimed.map(|(seq, received_at, position)| {
+            // The sender's clock may be ahead.
+            let passed = earlier
+                .iter()
+                .filter(|other| other.seq < seq)
+                .map(|other| &other.position)
+                .chain(last.filter(|last| seq == event.seq || last.event_id == position.event_id));
+            let position = Position {
+                version: last.unwrap_or(&event.position).version,
+                occurred_at: passed
+                    .filter_map(|passed| passed.occurred_at)
+                    .chain([received_at.saturating_mul(1_000_000)])
+                    .max(),
+                rank: i64::MAX,
+                event_id: position.event_id.clone(),
+            };
+            self.key(position, None, TiePlace::Arrival { received_at, seq })
+        }))
     }
 
-    /// Returns the key that agrees with the gate's decision, before any tie is revised.
-    fn own_key(&self, others: &[EventSummary]) -> SortKey {
-        let Compared {
-            last,
-            last_reset,
-            comparison,
-        } = self.compared;
+    /// Returns whether the event, which the gate finds newer, follows one without a time.
+    ///
+    /// The gate knows nothing of an event that is on its way or matched no effect, so this decides as the gate would have.
+    async fn follows_untimed(
+        &self,
+        conn: &mut Conn<'_>,
+        untimed: &EventSummary,
+        earlier: &[EventSummary],
+    ) -> Result<bool> {
         let Prepared {
             event,
             remapped,
             source,
             ..
         } = self.prepared;
-        let (own, arrival) = (&event.position, arrival(event));
-        let is_overruled = |last: &&Position| {
-            let is_higher = comparison.is_late() && moment(own) > moment(last);
-            last.is_placed()
-                && !comparison.precedes_reset
-                && (is_higher || comparison.standing == Standing::Stale(Reason::EqualVersion))
-        };
-        let floor = self
-            .floor(others)
-            .filter(|floor| !comparison.is_late() && moment(own) < moment(floor));
-        let (position, sequence, tie) = match (floor, last.as_ref().filter(is_overruled)) {
-            (Some(floor), _) => (own.behind(&floor), None, arrival),
-            (None, Some(last)) => (
-                Position {
-                    event_id: own.event_id.clone(),
-                    ..*last
-                },
-                None,
-                TiePlace::Overruled(own.occurred_at),
-            ),
+        let is_known =
+            self.occasion.has_finished(untimed) && untimed.status != Some(Status::IgnoredUnmatched);
+        if is_known || remapped.restores {
+            return Ok(true);
+        }
+        let is_older = earlier.iter().any(|other| {
+            other.seq < untimed.seq && moment(&other.position) > moment(&event.position)
+        });
+        let is_behind = is_older || remap(conn, source, untimed.seq).await?.deletes;
+        Ok(!is_behind || is_restored(conn, source, untimed.seq, earlier).await?)
+    }
+
+    /// Returns the position of the entity's last event, if this one can be compared with it.
+    fn last(&self) -> Option<&Position> {
+        let Compared {
+            last, comparison, ..
+        } = self.compared;
+        last.as_ref()
+            .filter(|last| last.is_placed() && !comparison.precedes_reset)
+    }
+
+    /// Returns the key that agrees with the gate's decision, before any tie is revised.
+    fn own_key(&self, floor: Option<SortKey>) -> SortKey {
+        let (prepared, comparison) = (self.prepared, &self.compared.comparison);
+        let (own, arrival) = (&prepared.event.position, arrival(&prepared.event));
+        let usual = if !own.is_placed() {
             // Neither a version nor a time: the rank must not decide either.
-            _ if !own.is_placed() => (
+            self.key(
                 Position {
                     rank: 0,
                     ..own.clone()
                 },
-                self.prepared.sequence,
+                prepared.sequence,
                 arrival,
-            ),
-            _ if source.tie == Tie::Id => (own.clone(), self.prepared.sequence, TiePlace::Id),
-            _ => (own.clone(), self.prepared.sequence, arrival),
+            )
+        } else if prepared.source.tie == Tie::Id {
+            self.key(own.clone(), prepared.sequence, TiePlace::Id)
+        } else {
+            self.key(own.clone(), prepared.sequence, arrival)
         };
+        let is_overruled = |last| {
+            comparison.is_late() && moment(own) > moment(last)
+                || comparison.standing == Standing::Stale(Reason::EqualVersion)
+        };
+        match (
+            floor.filter(|floor| moment(own) < moment(&floor.position)),
+            self.last(),
+        ) {
+            (Some(floor), _) if floor.tie == arrival => floor,
+            (Some(floor), _) => SortKey {
+                after: Some(Box::new(floor)),
+                ..usual
+            },
+            (None, Some(last)) if !comparison.is_late() && moment(own) < moment(last) => {
+                self.key(own.behind(last), None, arrival)
+            }
+            (None, Some(last)) if is_overruled(last) => {
+                let position = Position {
+                    event_id: own.event_id.clone(),
+                    ..*last
+                };
+                self.key(position, None, TiePlace::Overruled(own.occurred_at))
+            }
+            (None, _) => usual,
+        }
+    }
+
+    fn key(&self, position: Position, sequence: Option<SequenceValue>, tie: TiePlace) -> SortKey {
+        let Compared {
+            last_reset,
+            comparison,
+            ..
+        } = self.compared;
         SortKey {
+            after: None,
             epoch: last_reset.filter(|_| !comparison.precedes_reset),
-            outranks_versions: remapped.drops_version,
+            outranks_versions: self.prepared.remapped.drops_version,
             position,
             sequence,
             tie,
@@ -378,10 +442,6 @@ fn arrival(event: &ClaimedEvent) -> TiePlace {
         received_at: event.received_at,
         seq: event.seq,
     }
-}
-
-fn is_first_attempt(event: &ClaimedEvent) -> bool {
-    event.attempt == 1 && event.waited_for.is_none()
 }
 
 /// Returns the time of the forced replay that makes an event's handlers run again. `to` is `None` for a forward.

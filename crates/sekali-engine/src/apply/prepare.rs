@@ -164,6 +164,11 @@ fn prepare_for(
     })
 }
 
+/// Returns whether nothing has tried to apply the event before.
+pub(super) fn is_first_attempt(event: &ClaimedEvent) -> bool {
+    event.attempt == 1 && event.waited_for.is_none()
+}
+
 fn is_temporary_failure(plan: &Result<Plan, Failure>) -> bool {
     plan.as_ref().is_err_and(|failure| !failure.is_permanent)
 }

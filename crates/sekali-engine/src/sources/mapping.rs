@@ -169,6 +169,11 @@ impl Mapping {
         matches!(self.sequence, Some(Sequence::Follows(_)))
     }
 
+    /// Returns whether an event's sort key can depend on more of its entity's events than the last.
+    pub(crate) fn orders_by_history(&self) -> bool {
+        self.links_events() || self.rules.have_untimed()
+    }
+
     /// Reads the value that increases with each event, if the sender has one.
     pub(crate) fn sequence_value(
         &self,

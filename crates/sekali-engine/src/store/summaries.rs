@@ -39,16 +39,33 @@ pub async fn history(conn: &mut Conn<'_>, key: &EntityKey) -> Result<Vec<EventSu
     select(conn, "order by i.seq", &columns(key)).await
 }
 
-/// Reads up to 32 of an entity's events at or before `position`, highest version and latest arrival first.
+/// How many events count as recent.
+pub const RECENT_EVENTS: usize = 32;
+
+/// Reads an entity's recent events, highest version and latest arrival first.
+pub async fn recent_events(conn: &mut Conn<'_>, key: &EntityKey) -> Result<Vec<EventSummary>> {
+    select_recent(conn, key, [None, None]).await
+}
+
+/// Reads the same, but only events at or before `position`.
 pub async fn recent_until(
     conn: &mut Conn<'_>,
     key: &EntityKey,
     position: &Position,
 ) -> Result<Vec<EventSummary>> {
-    const RECENT: &str = "and p.source_version <= ? and coalesce(i.occurred_at, 0) <= ? order by p.source_version desc, p.seq desc limit 32";
-    let bounds =
-        [position.version, position.occurred_at].map(|bound| Value::Int(bound.unwrap_or(i64::MAX)));
-    select(conn, RECENT, &[&columns(key)[..], &bounds].concat()).await
+    select_recent(conn, key, [position.version, position.occurred_at]).await
+}
+
+async fn select_recent(
+    conn: &mut Conn<'_>,
+    key: &EntityKey,
+    bounds: [Option<i64>; 2],
+) -> Result<Vec<EventSummary>> {
+    let rest = format!(
+        "and p.source_version <= ? and coalesce(i.occurred_at, 0) <= ? order by p.source_version desc, p.seq desc limit {RECENT_EVENTS}"
+    );
+    let bounds = bounds.map(|bound| Value::Int(bound.unwrap_or(i64::MAX)));
+    select(conn, &rest, &[&columns(key)[..], &bounds].concat()).await
 }
 
 async fn select(

@@ -11,6 +11,8 @@ use super::tick::SequenceValue;
 /// An event's place among the events of its entity. Earlier fields take precedence.
 #[derive(Clone, Debug)]
 pub struct SortKey {
+    /// A key that this one directly follows. The other fields then only order it among those that do the same.
+    pub after: Option<Box<SortKey>>,
     /// When an operator last reset the entity before this event, in milliseconds UTC.
     pub epoch: Option<i64>,
     /// Whether earlier events of the entity have versions that no longer count.
@@ -109,6 +111,9 @@ impl fmt::Display for SortKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let positive = |number: i64| u64::try_from(number).unwrap_or(0);
         let position = &self.position;
+        if let Some(earlier) = &self.after {
+            earlier.fmt(f)?;
+        }
         write_number(f, self.epoch.map_or(0, positive))?;
         match position.version {
             _ if self.outranks_versions => write_number(f, 1_u128 << 64),
@@ -163,6 +168,7 @@ mod tests {
 
     fn key(position: Position, tie: TiePlace) -> SortKey {
         SortKey {
+            after: None,
             epoch: None,
             outranks_versions: false,
             position,
@@ -231,6 +237,10 @@ mod tests {
             sequence: Some(SequenceValue::Number(number)),
             ..key(at(1), TiePlace::Id)
         };
+        let following = |time| SortKey {
+            after: Some(Box::new(key(at(1), arrival(16, 1)))),
+            ..key(at(time), TiePlace::Id)
+        };
         let rising = [
             key(at(1), TiePlace::Overruled(Some(2))),
             key(at(1), TiePlace::Overruled(Some(3))),
@@ -239,6 +249,8 @@ mod tests {
             key(at(1), TiePlace::Id),
             key(at(1), arrival(15, 900)),
             key(at(1), arrival(16, 1)),
+            following(0),
+            following(9),
             key(at(1), arrival(16, 900)),
             key(at(1), revised(2, 1)),
             key(at(1), revised(3, 0)),

@@ -1,13 +1,15 @@
 //! Corrects a row when a new event shows that two others with the same timestamp were applied in the wrong order.
 
+use std::collections::BTreeMap;
+
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::EntityKey;
 use sekali_model::order::Standing;
-use sekali_model::reason::Status;
+use sekali_model::reason::{Reason, Status};
 
 use super::Batch;
-use crate::apply::chain::chain;
+use crate::apply::chain::{chain, moment};
 use crate::apply::decide::decide;
 use crate::apply::gate::Comparison;
 use crate::apply::order::{EventOrder, targets};
@@ -16,31 +18,45 @@ use crate::apply::ready::{NotReady, Readying};
 use crate::apply::steps::Step;
 use crate::apply::writes::EventEffect;
 use crate::sources::effect::Effect;
-use crate::store::EventSummary;
 
 impl Batch<'_> {
-    /// Writes the rows of the finished events that now turn out to follow the entity's last one. Their other effects are not
-    /// repeated. Returns a note for the attempt of the event at `index`.
+    /// Writes the rows of the finished events that now turn out to follow one that gave a row its values. Their other effects
+    /// are not repeated. Returns a note for the attempt of the event at `index`.
     pub(super) async fn write_successors(
         &mut self,
         conn: &mut Conn<'_>,
         index: usize,
         key: &EntityKey,
     ) -> Result<Option<String>> {
-        let source = &self.events[index].source;
-        let Some(last) = self.ledger.entities[key].position.clone() else {
+        let Prepared { source, event, .. } = &self.events[index];
+        let origins = self.ledger.entities[key].origins();
+        let Some(last) = origins.events().first() else {
             return Ok(None);
         };
-        let chain = chain(conn, source, key, &last).await?;
-        let after = chain
+        // The entity's last event need not have written every row, so each origin may be in a tie of its own.
+        let ties: BTreeMap<_, _> = origins
+            .events()
             .iter()
-            .position(|event| event.position == last)
-            .map_or(chain.len(), |last| last + 1);
-        let reset = self.ledger.entities[key].origins().epoch;
-        let follows_reset =
-            |event: &&EventSummary| reset.is_none_or(|reset| event.received_at > reset);
+            .map(|origin| (moment(origin), origin))
+            .collect();
+        let mut successors = Vec::new();
+        for (_, at) in ties.range(moment(&event.position).min(moment(last))..) {
+            let (mut follows_origin, mut standing) =
+                (false, Standing::Stale(Reason::EarlierInSequence));
+            for tied in chain(conn, source, key, at).await? {
+                let is_origin = origins.events().contains(&tied.position);
+                if tied.position == *last {
+                    standing = Standing::Newer;
+                } else if follows_origin
+                    && origins.epoch.is_none_or(|reset| tied.received_at > reset)
+                {
+                    successors.push((tied, standing));
+                }
+                follows_origin |= is_origin;
+            }
+        }
         let mut note = None;
-        for event in chain[after..].iter().filter(follows_reset) {
+        for (event, standing) in successors {
             let in_this_batch = self
                 .done
                 .iter()
@@ -57,7 +73,7 @@ impl Batch<'_> {
             else {
                 continue;
             };
-            if !self.write_again(conn, index, key, &later).await? {
+            if !self.write_again(conn, index, key, &later, standing).await? {
                 continue;
             }
             note = Some(format!(
@@ -68,13 +84,14 @@ impl Batch<'_> {
         Ok(note)
     }
 
-    /// Writes the rows of a stored event as the entity's newest. Returns `false` if one of its values is refused.
+    /// Writes the rows of a stored event as far as it is newer than their origins. Returns whether it wrote any.
     async fn write_again(
         &mut self,
         conn: &mut Conn<'_>,
         index: usize,
         key: &EntityKey,
         later: &Prepared,
+        standing: Standing,
     ) -> Result<bool> {
         self.writes.flush(conn).await?;
         let targets = [targets(conn, later, self.ledger.sources.tables()).await?];
@@ -86,10 +103,15 @@ impl Batch<'_> {
                 &targets,
             )
             .await?;
-        let mut decisions = decide(later, &Comparison::NEWER);
+        let mut decisions = decide(
+            later,
+            &Comparison {
+                standing,
+                ..Comparison::NEWER
+            },
+        );
         let entity = Some((key, self.ledger.entities[key].origins()));
-        let mut order =
-            EventOrder::begin(conn, &self.ledger, later, entity, Standing::Newer).await?;
+        let mut order = EventOrder::begin(conn, &self.ledger, later, entity, standing).await?;
         let steps = match Readying::new(later, &mut order, &mut self.ledger, true)
             .all(conn, &targets[0], &mut decisions)
             .await
@@ -98,6 +120,10 @@ impl Batch<'_> {
             Err(NotReady::Refused(_)) => return Ok(false),
             Err(NotReady::Store(error)) => return Err(error),
         };
+        let has_rows = steps
+            .iter()
+            .flatten()
+            .any(|step| matches!(step, Step::Row(_)));
         let mut writes = self.writes.empty_copy();
         for (place, ((effect, _), steps)) in later.plans.iter().zip(steps).enumerate() {
             let owner = EventEffect {
@@ -114,6 +140,6 @@ impl Batch<'_> {
         }
         writes.flush(conn).await?;
         order.finish(&mut self.ledger, true, None);
-        Ok(true)
+        Ok(has_rows)
     }
 }

@@ -28,7 +28,7 @@ impl Worker {
     ) -> Result<Forwarded, Failure> {
         let (source, store) = (&prepared.source, &self.claims.store);
         let place = PlaceForward(prepared.clone());
-        let placed = if source.mapping.links_events() {
+        let placed = if source.mapping.orders_by_history() {
             store.write(place).await
         } else {
             store.read(place).await
@@ -128,7 +128,7 @@ struct Raised {
     is_finished: bool,
 }
 
-/// Places an event before it is forwarded. Writes only if the source links its events, so that tied ones find each other.
+/// Places an event before it is forwarded. Writes only if its key depends on other events, so that those in flight find each other.
 struct PlaceForward(Arc<Prepared>);
 
 impl Transaction for PlaceForward {
@@ -139,7 +139,10 @@ impl Transaction for PlaceForward {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let Self(prepared) = self;
         let (event, source) = (&prepared.event, &prepared.source);
-        if let Some(key) = event.entity().filter(|_| source.mapping.links_events()) {
+        if let Some(key) = event
+            .entity()
+            .filter(|_| source.mapping.orders_by_history())
+        {
             let now = conn.now_ms().await.step(Self::STEP)?;
             lock_entities(conn, std::iter::once(key.clone()), now).await?;
             record_positions(

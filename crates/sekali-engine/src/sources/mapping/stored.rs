@@ -1,7 +1,8 @@
 //! Reads a stored event with today's rules. It may have been stored under another revision, or by an earlier release.
 
+use bytes::Bytes;
 use sekali_model::event::{ClaimedEvent, EntityKey};
-use sekali_model::headers::is_credential;
+use sekali_model::headers::{self, is_credential};
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_verify::{Piece, Revision, ValueSource};
 
@@ -17,6 +18,7 @@ pub(crate) struct RemappedEvent {
     pub(crate) new_entity: Option<EntityKey>,
     /// Whether the event has no position of its own and is ordered after its entity's last event.
     pub(crate) is_untimed: bool,
+    pub(crate) deletes: bool,
     pub(crate) restores: bool,
     /// Whether earlier events of its entity have versions that no longer count.
     pub(crate) drops_version: bool,
@@ -65,11 +67,20 @@ impl Mapping {
                 .filter(|entity| *entity != stored)
                 .collect(),
             is_untimed: !event.position.is_placed() && fitting.iter().any(|rule| rule.untimed),
+            deletes: fitting.iter().any(|rule| rule.deletes),
             restores: own.iter().any(|rule| rule.restores),
             drops_version: !self.version.is_empty()
                 && own.places(|rule| &rule.version, &self.version).is_empty(),
             new_entity,
         }
+    }
+
+    /// Applies the rules to what is left of an event. If its body is erased, its type still decides.
+    pub(crate) fn remap(&self, event: &ClaimedEvent) -> RemappedEvent {
+        let body = Bytes::from(event.body.clone().unwrap_or_default());
+        self.look(&headers::read(&event.headers), &body, |lookup| {
+            self.read_stored(event, &lookup)
+        })
     }
 
     /// Returns the type that the event would get today.

@@ -23,6 +23,8 @@ struct State {
     latest: BTreeMap<String, (String, String)>,
     /// The answers that replace the handlers, by event id.
     scripted: BTreeMap<String, Value>,
+    /// The type of the events that are handled, but not answered yet.
+    held: Option<String>,
     heads: Vec<Value>,
 }
 
@@ -79,6 +81,14 @@ impl Model {
             let line = asked["body"].lines().next().unwrap();
             let head: Value = serde_json::from_str(line).unwrap();
             let mut answer = shared.lock().unwrap().answer(&head);
+            eventually("the answer may be sent", || {
+                shared
+                    .lock()
+                    .unwrap()
+                    .held
+                    .as_deref()
+                    .is_none_or(|held| head["type"] != held)
+            });
             (answer["sekali"], answer["key"]) = (1.into(), head["key"].clone());
             (200, answer.to_string())
         });
@@ -113,8 +123,14 @@ impl Model {
             .insert(id.to_owned(), answer);
     }
 
+    pub(super) fn hold_answers_for(&self, event_type: &str) {
+        self.state.lock().unwrap().held = Some(event_type.to_owned());
+    }
+
     pub(crate) fn mend(&self) {
-        self.state.lock().unwrap().scripted.clear();
+        let mut state = self.state.lock().unwrap();
+        state.scripted.clear();
+        state.held = None;
     }
 
     /// Lists the events for which `each` has run, sorted.
@@ -125,7 +141,7 @@ impl Model {
     }
 
     /// Returns the id of the event for which `latest` ran last, by entity.
-    pub(super) fn latest(&self) -> BTreeMap<String, String> {
+    pub(crate) fn latest(&self) -> BTreeMap<String, String> {
         let state = self.state.lock().unwrap();
         state
             .latest

@@ -10,12 +10,15 @@ use crate::support::{
 };
 
 pub(crate) const SOURCE: &str = "unsigned = true\nmap = { event_id = '/id', event_type = '/type', entity_id = '/entity', version = '/version' }";
+const UPSERT: &str =
+    "[[source.effect]]\nkind = 'upsert'\ntable = 'kept'\nkey.id = '/entity'\ncolumns.event = '/id'";
 
 on_each_store! {
     only_a_forced_replay_repeats_a_message;
     only_a_forced_replay_repeats_a_forward;
     a_wait_ends_as_a_dead_letter_that_can_be_redriven;
     a_message_does_not_outlive_a_change_of_kind;
+    a_forward_catches_up_through_a_destination_of_its_name;
 }
 
 pub(crate) fn event(id: &str, version: i64) -> Value {
@@ -121,6 +124,65 @@ fn a_message_does_not_outlive_a_change_of_kind(store: &TestStore) {
     );
     settle(store);
     assert_eq!(model.counted(), ["waiting"]);
+}
+
+fn a_forward_catches_up_through_a_destination_of_its_name(store: &TestStore) {
+    let model = Model::start();
+    let without = format!("edition = 2\n[[source]]\nid = 'shop'\n{SOURCE}");
+    let forward = model.config(Route::Forward, SOURCE);
+    for (config, event) in [
+        (&without, event("missed", 1)),
+        (&forward, event("handled", 2)),
+    ] {
+        let sekali = store.receiver(config, "").serve();
+        post(&sekali, "shop", &event);
+        settle(store);
+    }
+    let message = model
+        .config(Route::Message, "")
+        .replace("to = 'app'", "to = 'forward'")
+        .replace("id = 'app'", "id = 'forward'");
+    let both = forward + &message[message.find("[[source.effect]]").unwrap()..];
+    let sekali = store.receiver(&both, "").serve();
+    run(
+        &sekali,
+        "events replay --source shop --to forward --because test --wait",
+    );
+    post(&sekali, "shop", &event("meanwhile", 3));
+    settle(store);
+    assert_eq!(model.counted(), ["handled", "meanwhile", "missed"]);
+    assert_eq!(model.latest()["order"], "meanwhile");
+}
+
+#[test]
+fn imported_keys_and_a_rebuild_run_no_handler() {
+    let tables = "create table if not exists kept (id text primary key, event text); \
+        create table if not exists seen (event_id text); insert into seen values ('imported');";
+    let source = format!("{SOURCE}\n{UPSERT}");
+    for route in [Route::Message, Route::Forward] {
+        let (store, model) = (TestStore::sqlite(), Model::start());
+        let sekali = store
+            .receiver(&model.config(route, &source), tables)
+            .serve();
+        run(&sekali, "import-keys shop --table seen");
+        for event in [event("imported", 1), event("new", 3), event("old", 2)] {
+            post(&sekali, "shop", &event);
+            settle(&store);
+        }
+        store.run("update kept set event = 'damaged'");
+        run(&sekali, "rebuild kept");
+        settle(&store);
+        assert_eq!(store.query("select event from kept"), "new");
+        assert_eq!(model.heads().len(), 2);
+        if route == Route::Message {
+            run(
+                &sekali,
+                "events replay --source shop --to app --because test --wait",
+            );
+            settle(&store);
+        }
+        assert_eq!(model.counted(), ["new", "old"]);
+    }
 }
 
 #[test]
@@ -247,7 +309,7 @@ fn a_destination_can_be_tested() {
 fn sekali_test_stands_in_for_the_handlers() {
     let model = Model::start();
     for route in [Route::Message, Route::Forward] {
-        let config = model.config(route, &format!("{SOURCE}\n[[source.effect]]\nkind = 'upsert'\ntable = 'kept'\nkey.id = '/entity'\ncolumns.event = '/id'"));
+        let config = model.config(route, &format!("{SOURCE}\n{UPSERT}"));
         let start = Start::new(&config).file(
             "schema.sql",
             "create table kept (id text primary key, event text);",

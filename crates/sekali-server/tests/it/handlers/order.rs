@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use super::model::{Model, Route, settle};
 use super::{permutations, post};
 use crate::support::{
-    Connection, ORDERS_SECRET, Server, TestStore, asked, at_once, now, on_each_store, sign,
+    Connection, ORDERS_SECRET, Server, TestStore, asked, assert_has, at_once, eventually, now,
+    on_each_store, sign,
 };
 
 const ROUTES: [Route; 2] = [Route::Message, Route::Forward];
@@ -28,6 +29,7 @@ on_each_store! {
     a_replay_to_new_handlers_follows_ties;
     random_ties_end_where_a_table_ends;
     untimed_deletions_end_where_a_table_ends;
+    a_forced_replay_keeps_a_restored_entity;
 }
 
 fn messages_end_where_a_table_ends(store: &TestStore) {
@@ -303,7 +305,7 @@ const WOOCOMMERCE: &str = "preset = 'woocommerce'\nsecrets = ['env:ORDERS_SECRET
 fn order(entity: &str, step: usize, action: &str) -> Value {
     let mut body = json!({ "id": entity });
     if action != "deleted" {
-        body["date_modified_gmt"] = format!("2026-01-01T00:00:0{step}").into();
+        body["date_modified_gmt"] = format!("2026-01-01T00:00:{step:02}").into();
     }
     json!({ "id": format!("{entity}-{step}"), "topic": format!("order.{action}"), "body": body })
 }
@@ -340,6 +342,115 @@ fn untimed_deletions_end_where_a_table_ends(store: &TestStore) {
     agrees_with_a_table(store, WOOCOMMERCE, story, send_as_woocommerce);
 }
 
+/// The update is the newest, but arrived between the deletion and the restore, and was ignored.
+fn a_forced_replay_keeps_a_restored_entity(store: &TestStore) {
+    for route in ROUTES {
+        let (model, entity) = (Model::start(), format!("{route:?}"));
+        let config = model.config(route, &format!("{WOOCOMMERCE}\n{KEEPS}"));
+        let sekali = store.receiver(&config, KEPT).serve();
+        let ends_at = |step: usize| {
+            settle(store);
+            let row = store.query(&format!("select event from kept where entity = '{entity}'"));
+            assert_has(&row, &format!("{entity}-{step}"));
+            assert_eq!(model.latest()[&entity], row);
+        };
+        for (step, action, last) in [
+            (3, "updated", 3),
+            (1, "deleted", 1),
+            (4, "updated", 1),
+            (2, "restored", 2),
+        ] {
+            send_as_woocommerce(&sekali, &order(&entity, step, action));
+            ends_at(last);
+        }
+        for action in ["updated", "deleted", "restored"] {
+            let command = format!(
+                "events replay --source shop --entity {entity} --type order.{action} --force --because test --wait"
+            );
+            sekali.start.succeeds(&Vec::from_iter(command.split(' ')));
+            ends_at(4);
+        }
+    }
+}
+
+#[test]
+fn any_number_of_delayed_updates_may_follow_a_restore() {
+    let (store, model) = (TestStore::sqlite(), Model::start());
+    let sekali = store
+        .receiver(&model.config(Route::Message, WOOCOMMERCE), "")
+        .serve();
+    for (step, action) in ["deleted", "restored"]
+        .into_iter()
+        .chain(["updated"; 40])
+        .enumerate()
+    {
+        send_as_woocommerce(&sekali, &order("a", step, action));
+    }
+    settle(&store);
+    assert_has(&model.latest()["a"], "a-41");
+}
+
+#[test]
+fn a_restore_wins_while_its_deletion_is_still_being_forwarded() {
+    let (store, model) = (TestStore::sqlite(), Model::start());
+    let sekali = store
+        .receiver(&model.config(Route::Forward, WOOCOMMERCE), "")
+        .serve();
+    model.hold_answers_for("order.deleted");
+    std::thread::scope(|threads| {
+        threads.spawn(|| send_as_woocommerce(&sekali, &order("a", 0, "deleted")));
+        eventually("the deletion is handled", || model.counted().len() == 1);
+        send_as_woocommerce(&sekali, &order("a", 1, "restored"));
+        model.mend();
+    });
+    settle(&store);
+    assert_has(&model.latest()["a"], "a-1");
+}
+
+/// The preset says which events delete. Their names do not.
+#[test]
+fn only_a_deletion_outdates_what_is_dated_before_its_arrival() {
+    let (store, model) = (TestStore::sqlite(), Model::start());
+    let source = "preset = 'webflow'\nsecrets = ['env:ORDERS_SECRET']";
+    let sekali = store
+        .receiver(&model.config(Route::Message, source), "")
+        .serve();
+    for (entity, untimed) in [
+        ("gone", "collection_item_unpublished"),
+        ("kept", "ecomm_inventory_changed"),
+    ] {
+        let changed = |at: &str| {
+            (
+                "collection_item_changed",
+                json!({ "id": entity, "lastUpdated": at }),
+            )
+        };
+        for (kind, payload) in [
+            changed("2026-01-01T00:00:00Z"),
+            (untimed, json!({ "id": entity })),
+            changed("2026-01-02T00:00:00Z"),
+        ] {
+            let body = json!({ "triggerType": kind, "payload": payload }).to_string();
+            let time = (now() * 1000).to_string();
+            let key = hmac::Key::new(hmac::HMAC_SHA256, ORDERS_SECRET.as_bytes());
+            let signature = hex::encode(hmac::sign(&key, format!("{time}:{body}").as_bytes()));
+            let headers = [
+                ("X-Webflow-Timestamp", &*time),
+                ("X-Webflow-Signature", &signature),
+            ];
+            Connection::open(sekali.address()).ask("POST /hooks/shop", &headers, &body);
+            settle(&store);
+        }
+    }
+    let late = Vec::from_iter(
+        store
+            .query("select error_message from webhook_outbox order by inbox_seq")
+            .lines()
+            .map(|summary| summary != "ran count, keep"),
+    );
+    assert_eq!(late, [false, false, true, false, false, false]);
+}
+
 #[test]
 fn a_replay_to_new_handlers_follows_untimed_deletions() {
     let (store, model) = (TestStore::sqlite(), Model::start());
@@ -349,11 +460,12 @@ fn a_replay_to_new_handlers_follows_untimed_deletions() {
             "",
         )
         .serve();
-    for (entity, actions) in [
-        ("a", ["updated", "deleted", "restored"]),
-        ("b", ["created", "deleted", "updated"]),
+    for (entity, story) in [
+        ("a", "updated deleted restored"),
+        ("b", "created deleted updated"),
+        ("c", "deleted restored updated"),
     ] {
-        for (step, action) in actions.into_iter().enumerate() {
+        for (step, action) in story.split(' ').enumerate() {
             send_as_woocommerce(&earlier, &order(entity, step, action));
         }
     }
@@ -366,7 +478,7 @@ fn a_replay_to_new_handlers_follows_untimed_deletions() {
     settle(&store);
     assert_eq!(
         Vec::from_iter(model.latest().values().map(|id| &id[..3])),
-        ["a-2", "b-1"]
+        ["a-2", "b-1", "c-2"]
     );
 }
 
@@ -466,5 +578,29 @@ fn ties_survive_resets_erasing_and_dead_letters() {
             &["b 1 2 0", "c 2 3 0", "a 0 1 0"]
         ),
         "c"
+    );
+}
+
+/// The entity's last event is of a type that writes no row. The row's own tie is revised all the same.
+#[test]
+fn a_row_follows_a_revised_tie_behind_an_event_that_it_does_not_take() {
+    let (store, model) = (TestStore::sqlite(), Model::start());
+    let source = format!("{STRIPE}\n{KEEPS}\nwhen = ['customer.subscription.updated']");
+    let sekali = store
+        .receiver(&model.config(Route::Message, &source), KEPT)
+        .serve();
+    for (entity, at) in [("later", AT + 1), ("tied", AT)] {
+        let mut notice = change(entity, "notice", ("3", "4"), at);
+        notice["type"] = "customer.subscription.trial_will_end".into();
+        let changes = [("c", ("2", "3")), ("a", ("0", "1")), ("b", ("1", "2"))];
+        let [c, a, b] = changes.map(|(id, statuses)| change(entity, id, statuses, AT));
+        for event in [c, a, notice, b] {
+            send_as_stripe(&sekali, &event);
+            settle(&store);
+        }
+    }
+    assert_eq!(
+        store.query("select event from kept order by 1"),
+        "evt_later_c\nevt_tied_c"
     );
 }

@@ -2,6 +2,9 @@
 
 use serde_json::{Value, json};
 
+use crate::handlers::model::{Model, Route, settle};
+use crate::handlers::operations::{SOURCE, event};
+use crate::handlers::post;
 use crate::support::{Kind, Server, TestStore, hook};
 
 const CONFIG: &str = r#"
@@ -47,10 +50,14 @@ fn send(node: &Server, (kind, entity, at): (&str, &str, i64), mut body: Value) {
     clippy::disallowed_methods,
     reason = "the binary is named in the environment"
 )]
-fn rows_stay_right(store: &TestStore) {
-    let mut old = store.receiver(CONFIG, TABLE);
+fn old_node(store: &TestStore, config: &str) -> Server {
+    let mut old = store.receiver(config, TABLE);
     old.program = std::env::var_os("SEKALI_RELEASED").expect("SEKALI_RELEASED names the binary");
-    let mut old = old.serve();
+    old.serve()
+}
+
+fn rows_stay_right(store: &TestStore) {
+    let mut old = old_node(store, CONFIG);
     let plan = |customer: &str, plan: &str| json!({ "customer": customer, "plan": plan });
     send(&old, ("subscription", "s1", 5), plan("a", "newest"));
     send(&old, ("customer", "b", 5), plan("b", "newest"));
@@ -118,4 +125,32 @@ fn rows_stay_right_on_postgres() {
 #[ignore = "./soak released runs it"]
 fn rows_stay_right_on_mariadb() {
     rows_stay_right(&TestStore::on(Kind::MARIADB));
+}
+
+/// The old node's file cannot name the handlers. It leaves their messages alone, and a replay sends what it applied.
+#[test]
+#[ignore = "./soak released runs it"]
+fn handlers_catch_up_on_what_an_old_node_applied() {
+    let (store, model) = (TestStore::on(Kind::Postgres), Model::start());
+    let mut old = old_node(&store, &format!("[[source]]\nid = 'shop'\n{SOURCE}"));
+    let new = store
+        .receiver(&model.config(Route::Message, SOURCE), "")
+        .serve();
+    let ids = Vec::from_iter((10..50).map(|version| version.to_string()));
+    for (number, id) in ids.iter().enumerate().rev() {
+        post(
+            [&new, &old][number % 2],
+            "shop",
+            &event(id, id.parse().unwrap()),
+        );
+        settle(&store);
+    }
+    assert!(model.counted().len() < ids.len(), "both nodes apply events");
+    old.terminate();
+    old.wait_ended();
+    let replay = "events replay --source shop --to app --because test --per-second 1000 --wait";
+    new.start.succeeds(&Vec::from_iter(replay.split(' ')));
+    settle(&store);
+    assert_eq!(model.counted(), ids);
+    assert_eq!(model.latest()["order"], "49");
 }

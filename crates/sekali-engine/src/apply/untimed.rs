@@ -1,0 +1,88 @@
+//! Orders events around a deletion that has no time. Its position is only a guess, so the gate's comparison may not hold.
+//!
+//! | arrival | event                 | result                                       |
+//! | ------- | --------------------- | -------------------------------------------- |
+//! | 12:00   | deleted               | newer                                        |
+//! | 12:01   | updated, dated 11:58  | stale: it must not bring the row back        |
+//! | 12:02   | restored, dated 11:59 | newer, and the deletion is stale from now on |
+
+use sekali_db::Conn;
+use sekali_db::error::Result;
+use sekali_model::event::EntityKey;
+use sekali_model::order::Standing;
+use sekali_model::reason::{Reason, Status};
+
+use super::prepare::{Prepared, is_first_attempt};
+use crate::sources::mapping::RemappedEvent;
+use crate::sources::source::Source;
+use crate::store::{EntityState, EventSummary, find_event, find_event_seq, recent_events};
+
+/// Returns the standing that replaces `standing`, if an event without a time changes it.
+pub(super) async fn compare_with_untimed(
+    conn: &mut Conn<'_>,
+    prepared: &Prepared,
+    key: &EntityKey,
+    state: &EntityState,
+    standing: Standing,
+) -> Result<Option<Standing>> {
+    let Prepared {
+        event,
+        remapped,
+        source,
+        ..
+    } = prepared;
+    if remapped.is_untimed {
+        // A redrive or a replay can have made an event the last that arrived before this one and its restore.
+        if standing != Standing::Newer || is_first_attempt(event) {
+            return Ok(None);
+        }
+        let mut finished = recent_events(conn, key).await?;
+        finished.retain(|other| {
+            other
+                .status
+                .is_some_and(|status| status.is_applied() && status != Status::IgnoredUnmatched)
+        });
+        let is_undone = is_restored(conn, source, event.seq, &finished).await?;
+        return Ok(is_undone.then_some(Standing::Stale(Reason::EarlierArrival)));
+    }
+    let is_about_deletion = state.is_deleted || remapped.restores;
+    if source.mapping.rules.have_untimed()
+        && (is_about_deletion || source.feeds_app())
+        && let (Some(position), Some(at)) = (&state.position, event.position.occurred_at)
+        && let Some(seq) = find_event_seq(conn, key, &position.event_id).await?
+        && let Some(last) = find_event(conn, seq).await?
+        && !last.position.is_placed()
+        && (is_about_deletion || source.mapping.remap(&last).deletes)
+        && at / 1_000_000 <= last.received_at
+    {
+        return Ok(Some(if remapped.restores && event.seq > seq {
+            Standing::Newer
+        } else {
+            Standing::Stale(Reason::OlderTime)
+        }));
+    }
+    Ok(None)
+}
+
+/// Returns whether one of `others` is a restore that arrived after the event `seq`.
+pub(super) async fn is_restored(
+    conn: &mut Conn<'_>,
+    source: &Source,
+    seq: i64,
+    others: &[EventSummary],
+) -> Result<bool> {
+    for other in others.iter().filter(|other| other.seq > seq) {
+        if remap(conn, source, other.seq).await?.restores {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Reads what the preset's rules say about a stored event.
+pub(super) async fn remap(conn: &mut Conn<'_>, source: &Source, seq: i64) -> Result<RemappedEvent> {
+    let event = find_event(conn, seq).await?;
+    Ok(event
+        .map(|event| source.mapping.remap(&event))
+        .unwrap_or_default())
+}
