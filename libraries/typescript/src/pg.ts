@@ -29,9 +29,9 @@ export function withPg(pool: Pool, { prepare = false }: PgOptions = {}): Databas
     const sent = pipelined.get(client);
     if (sent && isLast) writeAtOnce(client);
     const result = client.query(statement, values);
-    if (sent && isLast) sent.commit = client.query("commit");
+    if (sent && isLast) sent.commit = awaitedLater(client.query("commit"));
     // No handler may run before `begin` has succeeded.
-    return (await Promise.all([result, sent?.begin, sent?.commit]))[0];
+    return (await Promise.all([result, sent?.begin]))[0];
   };
   return {
     dialect: "postgresql",
@@ -42,7 +42,7 @@ export function withPg(pool: Pool, { prepare = false }: PgOptions = {}): Databas
       try {
         if (Reflect.get(client, "pipeline")) {
           writeAtOnce(client);
-          pipelined.set(client, { begin: client.query("begin") });
+          pipelined.set(client, { begin: awaitedLater(client.query("begin")) });
         } else {
           await client.query("begin");
         }
@@ -50,7 +50,6 @@ export function withPg(pool: Pool, { prepare = false }: PgOptions = {}): Databas
         await (pipelined.get(client)?.commit ?? client.query("commit"));
         return value;
       } catch (error) {
-        pipelined.get(client)?.begin.catch(ignore);
         broken = await client.query("rollback").then(ignore, (lost) => lost);
         throw error;
       } finally {
@@ -61,6 +60,12 @@ export function withPg(pool: Pool, { prepare = false }: PgOptions = {}): Databas
     execute: async (client, sql, values, isLast) => (await send(client, sql, values, isLast)).rowCount ?? 0,
     query: async (client, sql, values) => (await send(client, sql, values)).rows,
   };
+}
+
+/** Keeps a rejection from ending the process before its promise is awaited. */
+function awaitedLater<T>(promise: Promise<T>): Promise<T> {
+  promise.catch(ignore);
+  return promise;
 }
 
 /** Joins the queries of this tick into one packet, so that the server wakes once. */
