@@ -91,12 +91,11 @@ export function savepoints<Tx extends object>(database: Database<Tx>, outer: Tx)
 async function limited<Tx extends object, T>(database: Database<Tx>, tx: Tx, work: (tx: Transaction<Tx>) => Promise<T>): Promise<T> {
   const [transaction, { timeoutMs }] = [new Transaction(database, tx), database];
   let timer: NodeJS.Timeout | undefined;
-  const timeout = new Promise<never>((_, reject) => {
-    const fail = () => reject(new Error(`the transaction took over ${timeoutMs} ms; move slow calls to prepare, or raise timeoutMs`));
-    if (timeoutMs) timer = setTimeout(fail, timeoutMs);
-  });
+  const timeout = (_: unknown, reject: (error: Error) => void) => {
+    timer = setTimeout(() => reject(new Error(`the transaction took over ${timeoutMs} ms; move slow calls to prepare, or raise timeoutMs`)), timeoutMs);
+  };
   try {
-    return await Promise.race([work(transaction), timeout]);
+    return await (timeoutMs ? Promise.race([work(transaction), new Promise<never>(timeout)]) : work(transaction));
   } finally {
     clearTimeout(timer);
     transaction.hasEnded = true;

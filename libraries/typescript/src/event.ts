@@ -58,8 +58,8 @@ export function readEvent(head: Head, body: Uint8Array): Event {
   } catch (error) {
     if (!(error instanceof SyntaxError)) throw error;
   }
-  const times = { time: head.time === null ? null : new Date(head.time), receivedAt: new Date(head.received_at) };
-  return { source, tenant, id, type, entityType: head.entity_type, entity, version, ...times, attempt, key, headers, payload, body };
+  const [time, receivedAt] = [head.time === null ? null : new Date(head.time), new Date(head.received_at)];
+  return { source, tenant, id, type, entityType: head.entity_type, entity, version, time, receivedAt, attempt, key, headers, payload, body };
 }
 
 /** Parses JSON without rounding a number. */

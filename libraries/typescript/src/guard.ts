@@ -42,7 +42,8 @@ export class Guard {
     const isNesting = /^\$?transaction$/.test(String(name)) && typeof first === "function";
     const result: unknown = Reflect.apply(method, target, isNesting ? [(inner: object) => first(this.watch(inner)), ...values.slice(1)] : values);
     if (result instanceof Promise) {
-      const ended: Promise<unknown> = Promise.allSettled([result]).then(() => this.running.delete(ended));
+      const end = (): boolean => this.running.delete(ended);
+      const ended: Promise<unknown> = result.then(end, end);
       this.running.add(ended);
       return result;
     }

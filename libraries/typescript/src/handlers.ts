@@ -100,7 +100,8 @@ export class Handlers<Tx extends object> {
     const [{ key, id, source }, run] = [verified[0], this.start(...verified)];
     try {
       const sources = this.handlers.some((handler) => handler.source === source) ? [] : [...new Set(this.handlers.map((handler) => handler.source))];
-      return [200, { sekali: PROTOCOL, key, result: "done", ...(await run.finish()), sources }];
+      const { ran, late, missed, duplicate, response } = await run.finish();
+      return [200, { sekali: PROTOCOL, key, result: "done", ran, late, missed, duplicate, response, sources }];
     } catch (error) {
       const failure = run.running || run.hasReachedTables ? "failed" : "unavailable";
       const result = error instanceof Wait ? "wait" : error instanceof Reject ? "reject" : failure;

@@ -145,7 +145,7 @@ export class Run<Tx extends object> {
     await tx.guard.close();
     // In ASCII, so that the column's character set does not matter.
     const asAscii = (unit: string) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
-    const stored = JSON.stringify(outcome, ["ran", "late", "response", "status", "content_type", "body"]).replace(/[^ -~]/g, asAscii);
+    const stored = JSON.stringify({ ran: outcome.ran, late: outcome.late, response: outcome.response }).replace(/[^ -~]/g, asAscii);
     const problem = "the transaction ended before the commit, so nothing is stored. A handler may have caught a database error without a savepoint";
     if (await closeReceipt(tx, key, token, stored).catch((cause) => Promise.reject(new Error(problem, { cause })))) return outcome;
     if (tx.dialect === "mysql") throw new Error(problem);

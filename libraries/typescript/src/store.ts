@@ -31,13 +31,14 @@ export async function openReceipt(tx: Tx, id: string, token: string, outcome = "
   return (await tx.execute(sql, [id, token, nowSeconds(), outcome])) === 1;
 }
 
+const OPEN_AND_ADVANCE = `with receipt as (insert ${INTO_RECEIPTS} on conflict do nothing returning id),
+  moved as (${INSERT_POSITION} select ?, ?, ?, ?, ? from receipt on conflict (id) do update set ${MOVE} where ${isNewer("postgresql")} returning id)
+  select exists (select from moved) as is_newest from receipt`;
+
 /** Does the work of `openReceipt` and `advance` in one statement, on PostgreSQL. A known key moves no position. */
 export async function openAndAdvance(tx: Tx, key: string, id: string, token: string, order: Head["order"]): Promise<{ isNew: boolean; isNewest: boolean }> {
-  const sql = `with receipt as (insert ${INTO_RECEIPTS} on conflict do nothing returning id),
-    moved as (${INSERT_POSITION} select ?, ?, ?, ?, ? from receipt on conflict (id) do update set ${MOVE} where ${isNewer("postgresql")} returning id)
-    select exists (select from moved) as is_newest from receipt`;
   const values = [token, order.entity, order.position, order.time];
-  const [row] = await tx.query(sql, [key, token, nowSeconds(), "", id, ...values, ...values, ...values.slice(1)]);
+  const [row] = await tx.query(OPEN_AND_ADVANCE, [key, token, nowSeconds(), "", id, ...values, ...values, ...values.slice(1)]);
   return { isNew: row !== undefined, isNewest: Object.values(row ?? {})[0] === true };
 }
 

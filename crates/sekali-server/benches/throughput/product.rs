@@ -48,9 +48,8 @@ pub(crate) enum Destination {
 impl Destination {
     fn config(self) -> String {
         let there = match self {
-            // The application gets as many requests at once as the peers do.
             Self::App(port) => format!(
-                "kind = \"app\"\nconcurrency = 64\nurl = \"http://127.0.0.1:{port}/hooks/research\"\nsecret = \"env:RESEARCH_WEBHOOK_SECRET\""
+                "kind = \"app\"\nurl = \"http://127.0.0.1:{port}/hooks/research\"\nsecret = \"env:RESEARCH_WEBHOOK_SECRET\""
             ),
             Self::Http(port) => format!(
                 "kind = \"http\"\nurl = \"http://127.0.0.1:{port}/events\"\nsecret = \"env:APPLICATION_SECRET\""
