@@ -32,7 +32,7 @@ pub(super) async fn compare_with_untimed(
         ..
     } = prepared;
     if remapped.is_untimed {
-        // A redrive or a replay can have made an event the last that arrived before this one and its restore.
+        // After a redrive or a replay, the entity's last event may have arrived before this one. A later restore still wins.
         if standing != Standing::Newer || is_first_attempt(event) {
             return Ok(None);
         }

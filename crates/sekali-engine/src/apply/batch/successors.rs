@@ -20,7 +20,7 @@ use crate::apply::writes::EventEffect;
 use crate::sources::effect::Effect;
 
 impl Batch<'_> {
-    /// Writes the rows of the finished events that now turn out to follow one that gave a row its values. Their other effects
+    /// Writes the rows of finished events again, if they turn out to be newer than a row's origin. Their other effects
     /// are not repeated. Returns a note for the attempt of the event at `index`.
     pub(super) async fn write_successors(
         &mut self,
