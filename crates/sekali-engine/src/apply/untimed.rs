@@ -12,10 +12,12 @@ use sekali_model::event::EntityKey;
 use sekali_model::order::Standing;
 use sekali_model::reason::{Reason, Status};
 
-use super::prepare::{Prepared, is_first_attempt};
+use super::prepare::Prepared;
 use crate::sources::mapping::RemappedEvent;
 use crate::sources::source::Source;
-use crate::store::{EntityState, EventSummary, find_event, find_event_seq, recent_events};
+use crate::store::{
+    EntityState, EventSummary, RECENT_EVENTS, find_event, find_event_seq, history, recent_events,
+};
 
 /// Returns the standing that replaces `standing`, if an event without a time changes it.
 pub(super) async fn compare_with_untimed(
@@ -32,23 +34,12 @@ pub(super) async fn compare_with_untimed(
         ..
     } = prepared;
     if remapped.is_untimed {
-        // After a redrive or a replay, the entity's last event may have arrived before this one. A later restore still wins.
-        if standing != Standing::Newer || is_first_attempt(event) {
-            return Ok(None);
-        }
-        let mut finished = recent_events(conn, key).await?;
-        finished.retain(|other| {
-            other
-                .status
-                .is_some_and(|status| status.is_applied() && status != Status::IgnoredUnmatched)
-        });
-        let is_undone = is_restored(conn, source, event.seq, &finished).await?;
-        return Ok(is_undone.then_some(Standing::Stale(Reason::EarlierArrival)));
+        return compare_with_overtakers(conn, prepared, (key, state), standing).await;
     }
     let is_about_deletion = state.is_deleted || remapped.restores;
     if source.mapping.rules.have_untimed()
-        && (is_about_deletion || source.feeds_app())
         && let (Some(position), Some(at)) = (&state.position, event.position.occurred_at)
+        && (is_about_deletion || source.mapping.may_be_deletion(position))
         && let Some(seq) = find_event_seq(conn, key, &position.event_id).await?
         && let Some(last) = find_event(conn, seq).await?
         && !last.position.is_placed()
@@ -62,6 +53,44 @@ pub(super) async fn compare_with_untimed(
         }));
     }
     Ok(None)
+}
+
+/// Judges an event without a time as if those that arrived after it had waited for it. A retry or a forward lets them overtake it.
+async fn compare_with_overtakers(
+    conn: &mut Conn<'_>,
+    prepared: &Prepared,
+    (key, state): (&EntityKey, &EntityState),
+    standing: Standing,
+) -> Result<Option<Standing>> {
+    const OVERTAKEN: Standing = Standing::Stale(Reason::EarlierArrival);
+    let event = &prepared.event;
+    if standing != Standing::Newer && standing != OVERTAKEN {
+        return Ok(None);
+    }
+    let mut later = recent_events(conn, key).await?;
+    if later.len() == RECENT_EVENTS && later.iter().all(|other| other.seq > event.seq) {
+        later = history(conn, key).await?;
+    }
+    later.retain(|other| {
+        other.seq > event.seq
+            && other
+                .status
+                .is_some_and(|status| status.is_applied() && status != Status::IgnoredUnmatched)
+    });
+    if is_restored(conn, &prepared.source, event.seq, &later).await? {
+        return Ok(Some(OVERTAKEN));
+    }
+    let was_delayed = |other: &EventSummary| {
+        let at = other.position.occurred_at;
+        at.is_some_and(|at| at / 1_000_000 <= event.received_at)
+    };
+    // What this transaction has applied is not in the list yet.
+    let last = state.position.as_ref().map(|last| &last.event_id);
+    let has_last = later
+        .iter()
+        .any(|other| Some(&other.position.event_id) == last);
+    let outdates_all = prepared.remapped.deletes && has_last && later.iter().all(was_delayed);
+    Ok(outdates_all.then_some(Standing::Newer))
 }
 
 /// Returns whether one of `others` is a restore that arrived after the event `seq`.

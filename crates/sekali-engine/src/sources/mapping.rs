@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
 use sekali_model::event::Provenance;
 use sekali_model::limits::{MAX_KEY_BYTES, MAX_TEXT_BYTES, MAX_URL_BYTES};
+use sekali_model::order::Position;
 use sekali_model::order::tick::SequenceValue;
 use sekali_model::pattern::matches_pattern;
 use sekali_model::reason::Reason;
@@ -172,6 +173,15 @@ impl Mapping {
     /// Returns whether an event's sort key can depend on more of its entity's events than the last.
     pub(crate) fn orders_by_history(&self) -> bool {
         self.links_events() || self.rules.have_untimed()
+    }
+
+    /// Returns whether an entity's position may be that of a deletion without a time. Its rank mostly rules that out, which saves a query.
+    pub(crate) fn may_be_deletion(&self, position: &Position) -> bool {
+        let deleting = self.rules.all.iter().filter(|rule| rule.deletes);
+        let mut types = deleting.flat_map(|rule| &rule.types);
+        let has_one_rank = |pattern: &String| !pattern.contains('*') || self.rank.contains(pattern);
+        position.is_placed()
+            && types.any(|pattern| !has_one_rank(pattern) || self.rank_of(pattern) <= position.rank)
     }
 
     /// Reads the value that increases with each event, if the sender has one.

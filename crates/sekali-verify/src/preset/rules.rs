@@ -123,8 +123,8 @@ pub struct MapRule {
     pub occurred_at: Option<ValueSources>,
     /// Whether an event without version and time is ordered directly after its entity's latest event.
     pub untimed: bool,
-    /// Whether an untimed event removes its entity, so that events dated before its arrival are stale. Handlers need this
-    /// mark, because they leave no tombstone.
+    /// Whether an untimed event removes its entity, so that events dated before its arrival are stale. Handlers and
+    /// soft deletes need this mark, because they leave no tombstone.
     pub deletes: bool,
     /// Whether the event undoes an untimed event, such as a deletion, even if it is dated before that event's arrival.
     pub restores: bool,

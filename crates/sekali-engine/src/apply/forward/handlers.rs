@@ -16,7 +16,7 @@ use crate::apply::worker::Worker;
 use crate::sources::app::{App, AppAnswer, AppRequest, FORWARD};
 use crate::sources::forward::{Forwarder, forward_failed, idempotency_key, stored_part};
 use crate::sources::outbox::Message;
-use crate::store::{lock_entities, record_positions};
+use crate::store::{lock_entities, recent_events, record_positions};
 
 impl Worker {
     /// Calls the handlers for an event, and then for each event that it shows to be newer than they were told.
@@ -38,14 +38,14 @@ impl Worker {
         for Raised {
             prepared,
             placed,
-            is_finished,
+            is_in_flight,
         } in &raised
         {
             let Err(failure) = self.call_once(prepared, placed, app, forwarder).await else {
                 continue;
             };
-            // A finished event waits only if the handlers have never had it.
-            let was_never_handled = *is_finished && failure.reason == Reason::WaitingForRow;
+            // It waits if the handlers have never had it. Unless it is on its way, its next attempt places it again.
+            let was_never_handled = !is_in_flight && failure.reason == Reason::WaitingForRow;
             if !failure.is_permanent && !was_never_handled {
                 let id = &prepared.event.position.event_id;
                 let message = format!(
@@ -125,7 +125,22 @@ impl Worker {
 struct Raised {
     prepared: Prepared,
     placed: Placed,
-    is_finished: bool,
+    is_in_flight: bool,
+}
+
+impl Raised {
+    /// Returns `None` if the event cannot be sent, because its body is gone.
+    fn new(prepared: Prepared, status: Option<Status>, placed: Placed) -> Option<Self> {
+        let is_in_flight = match status {
+            Some(Status::Received) => prepared.event.waited_for.is_none(),
+            status => status == Some(Status::Processing),
+        };
+        prepared.payload.is_some().then_some(Self {
+            prepared,
+            placed,
+            is_in_flight,
+        })
+    }
 }
 
 /// Places an event before it is forwarded. Writes only if its key depends on other events, so that those in flight find each other.
@@ -159,24 +174,10 @@ impl Transaction for PlaceForward {
         }
         .place(conn)
         .await?;
-        let mut raised = Vec::new();
+        let mut raised = raise_overtakers(conn, prepared).await?;
         for (other, placed) in placement.raised {
-            let is_finished = other.status.is_some_and(Status::is_applied);
-            let Some(prepared) = prepare_stored(conn, source, other.seq, |_| false).await? else {
-                continue;
-            };
-            // Its own next attempt places it again.
-            let is_retried = match other.status {
-                Some(Status::Received) => prepared.event.waited_for.is_some(),
-                status => matches!(status, Some(Status::Failed | Status::DeadLetter)),
-            };
-            if !is_retried && prepared.payload.is_some() {
-                raised.push(Raised {
-                    prepared,
-                    placed,
-                    is_finished,
-                });
-            }
+            let stored = prepare_stored(conn, source, other.seq, |_| false).await?;
+            raised.extend(stored.and_then(|stored| Raised::new(stored, other.status, placed)));
         }
         let own = Placed {
             sort_key: placement.sort_key,
@@ -185,4 +186,36 @@ impl Transaction for PlaceForward {
         };
         Ok((own, raised))
     }
+}
+
+/// Places the events again that have overtaken one without a time. Their keys must start with its key, and may not have known it.
+async fn raise_overtakers(conn: &mut Conn<'_>, untimed: &Prepared) -> Result<Vec<Raised>> {
+    let (event, source) = (&untimed.event, &untimed.source);
+    let Some(key) = event.entity().filter(|_| untimed.remapped.is_untimed) else {
+        return Ok(Vec::new());
+    };
+    let mut raised = Vec::new();
+    for other in recent_events(conn, &key).await? {
+        if other.seq > event.seq
+            && other.status != Some(Status::IgnoredUnmatched)
+            && let Some(prepared) = prepare_stored(conn, source, other.seq, |_| false).await?
+        {
+            let compared = Compared::read(conn, &prepared).await?;
+            if compared.comparison.is_late() {
+                continue;
+            }
+            let placing = Placing {
+                prepared: &prepared,
+                compared: &compared,
+                occasion: Occasion::Forward,
+            };
+            let placed = Placed {
+                sort_key: placing.place(conn).await?.sort_key,
+                replayed_at: None,
+                is_latest_only: true,
+            };
+            raised.extend(Raised::new(prepared, other.status, placed));
+        }
+    }
+    Ok(raised)
 }

@@ -40,7 +40,7 @@ impl State {
         let (id, position) = (text("/id"), text("/order/position"));
         if let Some(answer) = self
             .scripted
-            .get(&id)
+            .get(id.split('@').next().unwrap())
             .filter(|_| head["latest_only"] == false)
         {
             return answer.clone();

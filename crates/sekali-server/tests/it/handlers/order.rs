@@ -407,6 +407,97 @@ fn a_restore_wins_while_its_deletion_is_still_being_forwarded() {
     assert_has(&model.latest()["a"], "a-1");
 }
 
+/// The restore is placed before Sekali has recorded the deletion, as if both had arrived within a millisecond.
+#[test]
+fn a_restore_wins_if_it_is_forwarded_before_its_deletion() {
+    for is_in_flight in [true, false] {
+        let (store, model) = (TestStore::sqlite(), Model::start());
+        let config = model.config(Route::Forward, &format!("{WOOCOMMERCE}\n{KEEPS}"));
+        let sekali = store.receiver(&config, KEPT).serve();
+        model.script("a-0", "reject", "not now");
+        send_as_woocommerce(&sekali, &order("a", 0, "deleted"));
+        store.query("delete from webhook_positions");
+        model.mend();
+        if is_in_flight {
+            model.hold_answers_for("order.restored");
+        }
+        std::thread::scope(|threads| {
+            let restore =
+                threads.spawn(|| send_as_woocommerce(&sekali, &order("a", 1, "restored")));
+            eventually("the restore is handled", || {
+                model.counted().len() == 1 && (is_in_flight || restore.is_finished())
+            });
+            sekali.start.succeeds(&["events", "redrive", "#1"]);
+            eventually("the deletion is handled", || model.counted().len() == 2);
+            model.mend();
+        });
+        settle(&store);
+        assert_has(&model.latest()["a"], "a-1");
+        assert_has(&store.query("select event from kept"), "a-1");
+        assert_eq!(model.counted().len(), 2);
+    }
+}
+
+/// The row only marks the deletion, so it has no tombstone. Pruning leaves the types and times that decide.
+#[test]
+fn a_delayed_update_does_not_undo_a_deletion() {
+    for (story, last) in [
+        ("created deleted updated", "a-1"),
+        ("created deleted prune updated", "a-1"),
+        ("created deleted restored prune updated", "a-4"),
+        ("created deleted prune restored", "a-3"),
+        ("created failing updated redrive", "a-1"),
+        ("created failing updated prune redrive", "a-1"),
+        ("created failing restored updated prune redrive", "a-3"),
+    ] {
+        for route in [None, Some(Route::Message), Some(Route::Forward)] {
+            let (store, model) = (TestStore::sqlite(), Model::start());
+            let source = format!("{WOOCOMMERCE}\n{KEEPS}");
+            let config = route.map_or_else(
+                || format!("edition = 2\n[[source]]\nid = 'shop'\n{source}"),
+                |route| model.config(route, &source),
+            );
+            let config = format!("{config}\n[retention]\npayloads = '1ms'\naudit = '1ms'");
+            let sekali = store.receiver(&config, KEPT).serve();
+            for (step, action) in story.split(' ').enumerate() {
+                match action {
+                    "prune" => drop(sekali.start.succeeds(&["prune"])),
+                    "redrive" => drop(sekali.start.succeeds(&["events", "redrive", "#2"])),
+                    "failing" => {
+                        store.query("create trigger refuse before update on kept begin select raise(abort, 'not now'); end");
+                        send_as_woocommerce(&sekali, &order("a", step, "deleted"));
+                        settle(&store);
+                        store.query("drop trigger refuse");
+                    }
+                    action => send_as_woocommerce(&sekali, &order("a", step, action)),
+                }
+                settle(&store);
+            }
+            let row = store.query("select event from kept");
+            assert!(row.starts_with(last), "{route:?}, {story}: {row}");
+            if route.is_some() {
+                assert_eq!(model.latest()["a"], row, "{route:?}, {story}");
+            }
+        }
+    }
+}
+
+/// The handlers have committed `c`, but Sekali has not heard of it. Its next attempt is only a duplicate.
+#[test]
+fn a_forward_whose_answer_was_lost_follows_a_revised_tie() {
+    let (store, model) = (TestStore::sqlite(), Model::start());
+    let sekali = store
+        .receiver(&model.config(Route::Forward, STRIPE), "")
+        .serve();
+    send_as_stripe(&sekali, &change("sub", "c", ("2", "3"), AT));
+    store.query("update webhook_inbox set processing_status = 'dead_letter'");
+    for (id, statuses) in [("a", ("0", "1")), ("b", ("1", "2"))] {
+        send_as_stripe(&sekali, &change("sub", id, statuses, AT));
+    }
+    settle(&store);
+    assert_eq!(model.latest()["sub"], "evt_sub_c");
+}
+
 /// The preset says which events delete. Their names do not.
 #[test]
 fn only_a_deletion_outdates_what_is_dated_before_its_arrival() {
