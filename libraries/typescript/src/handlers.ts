@@ -83,9 +83,8 @@ export class Handlers<Tx extends object> {
   readonly express = async (request: IncomingMessage & { body?: unknown }, response: ServerResponse): Promise<void> => {
     const body = request.body instanceof Uint8Array ? request.body : await collectEvents(request);
     const [status, answer] = await this.answer(String(request.headers["sekali-signature"]), body);
-    // Without `writeHead`, the answer gets a length and takes one write.
-    response.statusCode = status;
-    response.setHeader("content-type", "application/json").end(JSON.stringify(answer));
+    const text = JSON.stringify(answer);
+    response.writeHead(status, { "content-type": "application/json", "content-length": Buffer.byteLength(text) }).end(text);
   };
 
   /** Handles a request, given its `Sekali-Signature`. Returns the status and the answer, which is to be sent as JSON. */

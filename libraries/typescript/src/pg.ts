@@ -1,5 +1,6 @@
 import { createHash } from "node:crypto";
 import type { Duplex } from "node:stream";
+import { setImmediate } from "node:timers";
 import type { Pool, PoolClient, QueryConfig } from "pg";
 import { type Database, ignore, numbered } from "./database.js";
 
@@ -68,9 +69,9 @@ function awaitedLater<T>(promise: Promise<T>): Promise<T> {
   return promise;
 }
 
-/** Joins the queries of this tick into one packet, so that the server wakes once. */
+/** Joins the next queries into one packet, so that the server wakes once. It leaves when the other events that are ready have had their turn. */
 function writeAtOnce(client: PoolClient): void {
   const stream: Duplex | undefined = Reflect.get(client, "connection")?.stream;
   stream?.cork?.();
-  process.nextTick(() => stream?.uncork?.());
+  setImmediate(() => stream?.uncork?.());
 }

@@ -7,14 +7,19 @@ type Tx = Pick<Transaction<object>, "dialect" | "execute" | "query">;
 
 const INTO_RECEIPTS = "into sekali_receipts (id, token, created_at, outcome) values (?, ?, ?, ?)";
 const INSERT_POSITION = "insert into sekali_positions (id, token, entity, entity_order, time_order)";
-const MOVE = "token = ?, entity = ?, entity_order = ?, time_order = ?";
 
 const nowSeconds = (): number => Math.floor(Date.now() / 1000);
 
-function isNewer(dialect: Dialect): string {
-  const asBytes = (column: string) => ({ postgresql: `${column} collate "C"`, mysql: `cast(${column} as binary)`, sqlite: column })[dialect];
-  return `case when sekali_positions.entity = ? then ${asBytes("sekali_positions.entity_order")} <= ? else ${asBytes("sekali_positions.time_order")} < ? end`;
+/** Ends an insert into `sekali_positions`, on PostgreSQL and SQLite. */
+function orMove(collation: string): string {
+  return `on conflict (id) do update set token = excluded.token, entity = excluded.entity, entity_order = excluded.entity_order, time_order = excluded.time_order
+    where case when sekali_positions.entity = excluded.entity then sekali_positions.entity_order ${collation} <= excluded.entity_order
+    else sekali_positions.time_order ${collation} < excluded.time_order end`;
 }
+
+const OR_MOVE = { postgresql: orMove('collate "C"'), sqlite: orMove("") };
+const MOVE_ON_MYSQL = `update sekali_positions set token = ?, entity = ?, entity_order = ?, time_order = ?
+  where id = ? and case when entity = ? then cast(entity_order as binary) <= ? else cast(time_order as binary) < ? end`;
 
 export function schema(dialect: Dialect): string[] {
   const key = "id varchar(64) primary key, token varchar(32) not null";
@@ -31,15 +36,14 @@ export async function openReceipt(tx: Tx, id: string, token: string, outcome = "
   return (await tx.execute(sql, [id, token, nowSeconds(), outcome])) === 1;
 }
 
-const OPEN_AND_ADVANCE = `with receipt as (insert ${INTO_RECEIPTS} on conflict do nothing returning id),
-  moved as (${INSERT_POSITION} select ?, ?, ?, ?, ? from receipt on conflict (id) do update set ${MOVE} where ${isNewer("postgresql")} returning id)
-  select exists (select from moved) as is_newest from receipt`;
+const OPEN_AND_ADVANCE = `with receipt as (insert ${INTO_RECEIPTS} on conflict do nothing returning 1),
+  moved as (${INSERT_POSITION} select ?, ?, ?, ?, ? from receipt ${OR_MOVE.postgresql} returning 1)
+  select true as written from receipt union all select true from moved`;
 
 /** Does the work of `openReceipt` and `advance` in one statement, on PostgreSQL. A known key moves no position. */
 export async function openAndAdvance(tx: Tx, key: string, id: string, token: string, order: Head["order"]): Promise<{ isNew: boolean; isNewest: boolean }> {
-  const values = [token, order.entity, order.position, order.time];
-  const [row] = await tx.query(OPEN_AND_ADVANCE, [key, token, nowSeconds(), "", id, ...values, ...values, ...values.slice(1)]);
-  return { isNew: row !== undefined, isNewest: Object.values(row ?? {})[0] === true };
+  const written = await tx.query(OPEN_AND_ADVANCE, [key, token, nowSeconds(), "", id, token, order.entity, order.position, order.time]);
+  return { isNew: written.length > 0, isNewest: written.length > 1 };
 }
 
 /** Stores the outcome, as the transaction's last statement. Returns false if the receipt is gone, because its transaction was rolled back. */
@@ -56,13 +60,10 @@ export async function readReceipt(tx: Tx, id: string): Promise<string | undefine
 export async function advance(tx: Tx, id: string, token: string, { entity, position, time }: Head["order"]): Promise<boolean> {
   const insert = `${INSERT_POSITION} values (?, ?, ?, ?, ?)`;
   const values = [token, entity, position, time];
-  if (tx.dialect !== "mysql") {
-    const sql = `${insert} on conflict (id) do update set ${MOVE} where ${isNewer(tx.dialect)}`;
-    return (await tx.execute(sql, [id, ...values, ...values, entity, position, time])) === 1;
-  }
+  if (tx.dialect !== "mysql") return (await tx.execute(`${insert} ${OR_MOVE[tx.dialect]}`, [id, ...values])) === 1;
   // MySQL's row count cannot tell an insert from a refused update. `insert ignore` would only share the lock.
   await tx.execute(`${insert} on duplicate key update id = id`, [id, "", "", "", ""]);
-  return (await tx.execute(`update sekali_positions set ${MOVE} where id = ? and ${isNewer(tx.dialect)}`, [...values, id, entity, position, time])) === 1;
+  return (await tx.execute(MOVE_ON_MYSQL, [...values, id, entity, position, time])) === 1;
 }
 
 export function pruneSome(tx: Tx, beforeSeconds: number): Promise<number> {
