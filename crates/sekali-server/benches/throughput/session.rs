@@ -53,7 +53,8 @@ impl Session {
 
     /// Polls a count of unfinished work until it is zero.
     pub(crate) async fn wait_for_zero(&mut self, pending: &str) -> Result<()> {
-        let (mut moved, mut last) = (Instant::now(), 0);
+        let began = Instant::now();
+        let (mut moved, mut last) = (began, 0);
         loop {
             let asked = Instant::now();
             let left = self.number(pending)?;
@@ -66,8 +67,9 @@ impl Session {
             if moved.elapsed() > STALL_TIMEOUT {
                 return Err("events were still waiting".into());
             }
-            // Polling competes with the measurement, so limit it to a twentieth of one processor.
-            tokio::time::sleep(Duration::from_millis(2) + asked.elapsed() * 20).await;
+            // Polling competes with the measurement, so it takes at most a twentieth of one processor, and less in a long wait.
+            let pause = (asked.elapsed() * 20).max(began.elapsed() / 200);
+            tokio::time::sleep(Duration::from_millis(2) + pause).await;
         }
     }
 }
