@@ -1,6 +1,7 @@
 /** Registers handlers, and answers Sekali's requests with them. */
 
 import type { IncomingMessage, ServerResponse } from "node:http";
+import { setImmediate } from "node:timers";
 import { type Begin, type Database, savepoints, transactions } from "./database.js";
 import { type Event, type Head, Reject, Wait } from "./event.js";
 import { MAX_BODY_BYTES, PROTOCOL, Refused, verify, writeError } from "./protocol.js";
@@ -81,7 +82,7 @@ export class Handlers<Tx extends object> {
 
   /** The route for Express or `node:http`: `app.post("/sekali", webhooks.express)`. */
   readonly express = async (request: IncomingMessage & { body?: unknown }, response: ServerResponse): Promise<void> => {
-    const body = request.body instanceof Uint8Array ? request.body : await collectEvents(request);
+    const body = request.body instanceof Uint8Array ? request.body : await readBody(request);
     const [status, answer] = await this.answer(String(request.headers["sekali-signature"]), body);
     const text = JSON.stringify(answer);
     response.writeHead(status, { "content-type": "application/json", "content-length": Buffer.byteLength(text) }).end(text);
@@ -176,7 +177,14 @@ async function collect(chunks: AsyncIterable<Uint8Array>): Promise<Uint8Array> {
   return Buffer.concat(parts);
 }
 
-/** Does the same without an iterator, which is slow on Node's streams. A body that breaks off fails its verification. */
+/** Reads the body of a request of Node. A small one has arrived after one turn of the event loop, and needs no listeners. */
+async function readBody(request: IncomingMessage): Promise<Uint8Array> {
+  if (request.readableFlowing !== null) return collectEvents(request);
+  await new Promise((resolve) => setImmediate(resolve));
+  return (request.readableLength === Number(request.headers["content-length"]) && request.read()) || collectEvents(request);
+}
+
+/** Works like `collect` without an iterator, which is slow on Node's streams. A body that breaks off fails its verification. */
 function collectEvents(request: IncomingMessage): Promise<Uint8Array> {
   const parts: Uint8Array[] = [];
   let size = 0;

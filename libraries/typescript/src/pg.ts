@@ -28,7 +28,6 @@ export function withPg(pool: Pool, { prepare = false }: PgOptions = {}): Databas
     const statement = statements.get(sql) ?? { text: numbered(sql), name: prepare ? `sekali_${createHash("sha256").update(sql).digest("hex").slice(0, 32)}` : undefined };
     statements.set(sql, statement);
     const sent = pipelined.get(client);
-    if (sent && isLast) writeAtOnce(client);
     const result = client.query(statement, values);
     if (sent && isLast) sent.commit = awaitedLater(client.query("commit"));
     // No handler may run before `begin` has succeeded.
@@ -39,10 +38,12 @@ export function withPg(pool: Pool, { prepare = false }: PgOptions = {}): Databas
     async transaction(work) {
       // A client that loses its connection emits an error, which would end the process. Its next query fails anyway.
       const client = (await pool.connect()).on("error", ignore);
+      const holdWrites = () => writeAtOnce(client);
       let broken: Error | undefined;
       try {
         if (Reflect.get(client, "pipeline")) {
-          writeAtOnce(client);
+          client.on("drain", holdWrites);
+          holdWrites();
           pipelined.set(client, { begin: awaitedLater(client.query("begin")) });
         } else {
           await client.query("begin");
@@ -55,7 +56,7 @@ export function withPg(pool: Pool, { prepare = false }: PgOptions = {}): Databas
         throw error;
       } finally {
         pipelined.delete(client);
-        client.off("error", ignore).release(broken);
+        client.off("drain", holdWrites).off("error", ignore).release(broken);
       }
     },
     execute: async (client, sql, values, isLast) => (await send(client, sql, values, isLast)).rowCount ?? 0,

@@ -1,6 +1,8 @@
 import { execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
+import { once } from "node:events";
 import { writeFileSync } from "node:fs";
+import { createServer, request } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import { sql } from "drizzle-orm";
 import { drizzle } from "drizzle-orm/libsql";
@@ -133,4 +135,24 @@ test("the command migrates and prunes", async () => {
   for (const days of [399, 401]) await drizzle("file:command.db").run(sql`insert into sekali_receipts values (${days}, '', unixepoch() - ${days * 86400}, '')`);
   expect(command("prune", "hooks.mjs")).toBe("receipts deleted: 1\n");
   expect(command("prune", "hooks.mjs", "--days", "1")).toBe("receipts deleted: 1\n");
+});
+
+test.each(["at once", "in two parts", "in chunks", "watched"])("Node's route reads a body that comes %s", async (way) => {
+  const { webhooks } = await setUp();
+  const bodies = [];
+  webhooks.answer = async (_, body) => [200, bodies.push(Buffer.from(body).toString())];
+  const server = createServer((request, response) => webhooks.express(way === "watched" ? request.on("data", count) : request, response));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const texts = ["", "small", "large".repeat(100_000)];
+  for (const text of texts) {
+    const headers = way === "in chunks" ? {} : { "content-length": text.length };
+    const sent = request({ host: "127.0.0.1", port: server.address().port, method: "POST", headers, agent: false });
+    const answered = once(sent, "response");
+    sent.write(text.slice(0, 2));
+    if (way === "in two parts") await sleep(20);
+    sent.end(text.slice(2));
+    (await answered)[0].resume();
+  }
+  server.close();
+  expect(bodies).toEqual(texts);
 });
