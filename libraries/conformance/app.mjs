@@ -51,7 +51,8 @@ const ignore = () => {};
 
 async function pause(point, event) {
   const hold = `hold-${point}-${event.id}`;
-  if (existsSync(hold)) writeFileSync(`at-${point}-${event.id}`, "");
+  if (!existsSync(hold) || existsSync(`at-${point}-${event.id}`)) return;
+  writeFileSync(`at-${point}-${event.id}`, "");
   while (existsSync(hold)) await sleep(10);
 }
 

@@ -148,9 +148,10 @@ async def sql(text, rest):
 
 
 async def pause(point, event):
-    hold = Path(f"hold-{point}-{event.id}")
-    if hold.exists():
-        Path(f"at-{point}-{event.id}").touch()
+    hold, reached = Path(f"hold-{point}-{event.id}"), Path(f"at-{point}-{event.id}")
+    if not hold.exists() or reached.exists():
+        return
+    reached.touch()
     while hold.exists():
         await asyncio.sleep(0.01) if IS_ASYNC else time.sleep(0.01)
 

@@ -21,9 +21,10 @@ $quietly = function (callable $work): bool {
 
 $pause = function (string $point, Event $event): void {
     $hold = "hold-$point-$event->id";
-    if (file_exists($hold)) {
-        touch("at-$point-$event->id");
+    if (!file_exists($hold) || file_exists("at-$point-$event->id")) {
+        return;
     }
+    touch("at-$point-$event->id");
     while (file_exists($hold)) {
         usleep(10_000);
     }
