@@ -27,24 +27,32 @@ def start():
 
 
 def log_in(browser, token):
-    browser.get(URL + "/login")
+    visit(browser, "/login")
     browser.find_element(By.ID, "token").send_keys(token)
     press(browser, "Log in")
     assert "Overview" in browser.title, browser.page_source
 
 
 def press(browser, text):
-    """Sends a form, and waits for the page that follows."""
+    navigate(browser, browser.find_element(By.XPATH, f"//button[normalize-space()='{text}']").click)
+
+
+def visit(browser, path):
+    navigate(browser, lambda: browser.get(URL + path))
+
+
+def navigate(browser, action):
+    """Runs an action, and waits for the page that follows."""
     loaded = "return document.readyState === 'complete' && performance.timeOrigin"
     before = browser.execute_script(loaded)
-    browser.find_element(By.XPATH, f"//button[normalize-space()='{text}']").click()
+    action()
     # Between two pages there is none that could be asked.
     wait = WebDriverWait(browser, 10, ignored_exceptions=[WebDriverException])
     wait.until(lambda browser: browser.execute_script(loaded) not in (False, before))
 
 
 def look(browser, path, name):
-    browser.get(URL + path)
+    visit(browser, path)
     assert "run" != browser.title, f"{path} ran what was sent"
     assert not browser.find_elements(By.CSS_SELECTOR, "main img"), f"{path} has markup that was sent"
     browser.save_screenshot(str(FOLDER / f"{name}.png"))
@@ -60,8 +68,8 @@ def main():
     browser = start()
     try:
         log_in(browser, VIEWER)
-        browser.get(URL + "/events?status=dead_letter")
-        assert "fails" in browser.page_source
+        visit(browser, "/events?status=dead_letter")
+        assert "fails" in browser.page_source, (browser.current_url, browser.page_source)
         assert not browser.find_elements(By.XPATH, "//button[normalize-space()='Retry 1']"), "a viewer may redrive"
         press(browser, "Log out")
         log_in(browser, OPERATOR)
@@ -70,13 +78,13 @@ def main():
         browser.set_window_size(390, 800)
         for number, path in enumerate(PAGES):
             look(browser, path, f"{number}-narrow")
-        browser.get(URL + "/events?status=dead_letter")
+        visit(browser, "/events?status=dead_letter")
         browser.find_element(By.ID, "why").send_keys("the table is back")
         press(browser, "Retry 1")
         WebDriverWait(browser, 10).until(lambda browser: "1 applied, 0 failed" in browser.page_source)
-        browser.get(URL + "/events/1?body")
+        visit(browser, "/events/1?body")
         press(browser, "Accept as a separate event")
-        browser.get(URL + "/audit")
+        visit(browser, "/audit")
         for word in ["events.redrive", "the table is back", "variant.accept"]:
             assert word in browser.page_source, f"{word} is not in the record"
         said = [line for line in browser.get_log("browser") if line["level"] in ("SEVERE", "WARNING")]
