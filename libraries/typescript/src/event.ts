@@ -66,8 +66,8 @@ export function readEvent(head: Head, body: Uint8Array): Event {
 export function parseJson(bytes: Uint8Array): unknown {
   const text = UTF8.decode(bytes);
   const parsed = JSON.parse(text);
-  // A double holds any 15 digits. The quote keeps a text such as "sha256:00…" off the slow way.
-  if (!/(?:"\s*:|[,[])\s*-?(?:[\d.]{16}|[\d.]+[eE][+-]?\d{3})/.test(text)) return parsed;
+  // A double holds any 15 digits. A colon counts only after a quote, so a text such as "sha256:00…" does not cause a second parse.
+  if (!/(?:^|"\s*:|[,[])\s*-?(?:[\d.]{16}|[\d.]+[eE][+-]?\d{3})/.test(text)) return parsed;
   const mark = randomUUID();
   let isInString = false;
   const quoted = text.replace(/\\.|"|-?\d[\d.eE+-]*/g, (token) => {

@@ -23,5 +23,6 @@ test("a number is rounded nowhere", () => {
   const text = '[9007199254740991, -9007199254740993, 0.1, 1.50000000000000000, 0.12345678901234567891, 1e400, "\\\\", 7]';
   expect(parseJson(Buffer.from(text))).toEqual([9007199254740991, -9007199254740993n, 0.1, 1.5, "0.12345678901234567891", "1e400", "\\", 7]);
   expect(parseJson(Buffer.from('{"id" :\n9007199254740993}'))).toEqual({ id: 9007199254740993n });
+  expect(parseJson(Buffer.from("9007199254740993"))).toBe(9007199254740993n);
   expect(parseJson(Buffer.from('{"ids": "1,9007199254740993"}'))).toEqual({ ids: "1,9007199254740993" });
 });
