@@ -175,7 +175,7 @@ impl Placing<'_> {
             ..
         } = self.prepared;
         let mut recent = recent_events(conn, key).await?;
-        // If all of these arrived after this event's date, an earlier one without a time may have too. The key must pass that one.
+        // This event's key must pass every event without a time that arrived after its date. The recent ones may not reach back that far.
         let arrived_later = |other: &EventSummary| {
             Some(other.received_at.saturating_mul(1_000_000)) >= event.position.occurred_at
         };

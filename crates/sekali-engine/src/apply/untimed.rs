@@ -55,7 +55,9 @@ pub(super) async fn compare_with_untimed(
     Ok(None)
 }
 
-/// Judges an event without a time as if those that arrived after it had waited for it. A retry or a forward lets them overtake it.
+/// Compares an event without a time with its overtakers, and returns the standing that the order of arrival would have given.
+///
+/// A deletion is stale if a restore overtook it. It is newer if only delayed updates did.
 async fn compare_with_overtakers(
     conn: &mut Conn<'_>,
     prepared: &Prepared,
@@ -67,16 +69,8 @@ async fn compare_with_overtakers(
     if standing != Standing::Newer && standing != OVERTAKEN {
         return Ok(None);
     }
-    let mut later = recent_events(conn, key).await?;
-    if later.len() == RECENT_EVENTS && later.iter().all(|other| other.seq > event.seq) {
-        later = history(conn, key).await?;
-    }
-    later.retain(|other| {
-        other.seq > event.seq
-            && other
-                .status
-                .is_some_and(|status| status.is_applied() && status != Status::IgnoredUnmatched)
-    });
+    let mut later = overtakers(conn, key, event.seq).await?;
+    later.retain(|other| other.status.is_some_and(Status::is_applied));
     if is_restored(conn, &prepared.source, event.seq, &later).await? {
         return Ok(Some(OVERTAKEN));
     }
@@ -91,6 +85,20 @@ async fn compare_with_overtakers(
         .any(|other| Some(&other.position.event_id) == last);
     let outdates_all = prepared.remapped.deletes && has_last && later.iter().all(was_delayed);
     Ok(outdates_all.then_some(Standing::Newer))
+}
+
+/// Reads the events that arrived after the event `seq`, but were taken up first because it was retried or slow to forward.
+pub(super) async fn overtakers(
+    conn: &mut Conn<'_>,
+    key: &EntityKey,
+    seq: i64,
+) -> Result<Vec<EventSummary>> {
+    let mut events = recent_events(conn, key).await?;
+    if events.len() == RECENT_EVENTS && events.iter().all(|other| other.seq > seq) {
+        events = history(conn, key).await?;
+    }
+    events.retain(|other| other.seq > seq && other.status != Some(Status::IgnoredUnmatched));
+    Ok(events)
 }
 
 /// Returns whether one of `others` is a restore that arrived after the event `seq`.

@@ -12,11 +12,12 @@ use sekali_model::reason::{Reason, Status};
 use super::Forwarded;
 use crate::apply::placement::{Compared, Occasion, Placing, forced_replay};
 use crate::apply::prepare::{Prepared, prepare_stored};
+use crate::apply::untimed::overtakers;
 use crate::apply::worker::Worker;
 use crate::sources::app::{App, AppAnswer, AppRequest, FORWARD};
 use crate::sources::forward::{Forwarder, forward_failed, idempotency_key, stored_part};
 use crate::sources::outbox::Message;
-use crate::store::{lock_entities, recent_events, record_positions};
+use crate::store::{lock_entities, record_positions};
 
 impl Worker {
     /// Calls the handlers for an event, and then for each event that it shows to be newer than they were told.
@@ -44,7 +45,8 @@ impl Worker {
             let Err(failure) = self.call_once(prepared, placed, app, forwarder).await else {
                 continue;
             };
-            // It waits if the handlers have never had it. Unless it is on its way, its next attempt places it again.
+            // The application answers "wait" for an event that it has no receipt for. Such an event gets the higher key
+            // at its own next attempt, unless that attempt has already begun.
             let was_never_handled = !is_in_flight && failure.reason == Reason::WaitingForRow;
             if !failure.is_permanent && !was_never_handled {
                 let id = &prepared.event.position.event_id;
@@ -188,18 +190,17 @@ impl Transaction for PlaceForward {
     }
 }
 
-/// Places the events again that have overtaken one without a time. Their keys must start with its key, and may not have known it.
+/// Gives new keys to the events that overtook one without a time.
+///
+/// Say a restore was forwarded before the deletion that it undoes. Its key is then lower than the deletion's, and must be raised.
 async fn raise_overtakers(conn: &mut Conn<'_>, untimed: &Prepared) -> Result<Vec<Raised>> {
     let (event, source) = (&untimed.event, &untimed.source);
     let Some(key) = event.entity().filter(|_| untimed.remapped.is_untimed) else {
         return Ok(Vec::new());
     };
     let mut raised = Vec::new();
-    for other in recent_events(conn, &key).await? {
-        if other.seq > event.seq
-            && other.status != Some(Status::IgnoredUnmatched)
-            && let Some(prepared) = prepare_stored(conn, source, other.seq, |_| false).await?
-        {
+    for other in overtakers(conn, &key, event.seq).await? {
+        if let Some(prepared) = prepare_stored(conn, source, other.seq, |_| false).await? {
             let compared = Compared::read(conn, &prepared).await?;
             if compared.comparison.is_late() {
                 continue;

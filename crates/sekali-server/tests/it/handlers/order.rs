@@ -30,6 +30,7 @@ on_each_store! {
     random_ties_end_where_a_table_ends;
     untimed_deletions_end_where_a_table_ends;
     a_forced_replay_keeps_a_restored_entity;
+    a_restore_wins_if_it_is_forwarded_before_its_deletion;
 }
 
 fn messages_end_where_a_table_ends(store: &TestStore) {
@@ -408,14 +409,14 @@ fn a_restore_wins_while_its_deletion_is_still_being_forwarded() {
 }
 
 /// The restore is placed before Sekali has recorded the deletion, as if both had arrived within a millisecond.
-#[test]
-fn a_restore_wins_if_it_is_forwarded_before_its_deletion() {
-    for is_in_flight in [true, false] {
-        let (store, model) = (TestStore::sqlite(), Model::start());
+fn a_restore_wins_if_it_is_forwarded_before_its_deletion(store: &TestStore) {
+    for (entity, is_in_flight, late_updates) in [("a", true, 0), ("b", false, 0), ("c", false, 40)]
+    {
+        let model = Model::start();
         let config = model.config(Route::Forward, &format!("{WOOCOMMERCE}\n{KEEPS}"));
         let sekali = store.receiver(&config, KEPT).serve();
-        model.script("a-0", "reject", "not now");
-        send_as_woocommerce(&sekali, &order("a", 0, "deleted"));
+        model.script(&format!("{entity}-0"), "reject", "not now");
+        send_as_woocommerce(&sekali, &order(entity, 0, "deleted"));
         store.query("delete from webhook_positions");
         model.mend();
         if is_in_flight {
@@ -423,18 +424,28 @@ fn a_restore_wins_if_it_is_forwarded_before_its_deletion() {
         }
         std::thread::scope(|threads| {
             let restore =
-                threads.spawn(|| send_as_woocommerce(&sekali, &order("a", 1, "restored")));
+                threads.spawn(|| send_as_woocommerce(&sekali, &order(entity, 59, "restored")));
             eventually("the restore is handled", || {
                 model.counted().len() == 1 && (is_in_flight || restore.is_finished())
             });
-            sekali.start.succeeds(&["events", "redrive", "#1"]);
-            eventually("the deletion is handled", || model.counted().len() == 2);
+            for step in 1..=late_updates {
+                send_as_woocommerce(&sekali, &order(entity, step, "updated"));
+            }
+            let seq = store
+                .query("select seq from webhook_inbox where processing_status = 'dead_letter'");
+            sekali
+                .start
+                .succeeds(&["events", "redrive", &format!("#{seq}")]);
+            eventually("the deletion is handled", || {
+                model.counted().len() == 2 + late_updates
+            });
             model.mend();
         });
-        settle(&store);
-        assert_has(&model.latest()["a"], "a-1");
-        assert_has(&store.query("select event from kept"), "a-1");
-        assert_eq!(model.counted().len(), 2);
+        settle(store);
+        let row = store.query(&format!("select event from kept where entity = '{entity}'"));
+        assert_has(&row, &format!("{entity}-59"));
+        assert_eq!(model.latest()[entity], row);
+        assert_eq!(model.counted().len(), 2 + late_updates);
     }
 }
 
