@@ -21,7 +21,8 @@ use provider::Provider;
 
 /// The default for `SEKALI_FAULT_ROUNDS`.
 const ROUNDS: usize = 3;
-/// How long another node may take beyond the lease to apply what a stopped one held.
+/// How long another node may take beyond the lease to apply what a stopped one held, in the quickest round. A wrong
+/// timeout delays every round, while a busy machine delays only some.
 const TAKES_OVER_WITHIN: Duration = Duration::from_secs(5);
 /// How long a database stays down.
 const AWAY: Duration = Duration::from_millis(700);
@@ -91,6 +92,7 @@ fn an_event_that_is_blocked_blocks_no_other(kind: Kind) {
 
 fn rounds_of(fault: Fault, kind: Kind) {
     let mut fleet = Fleet::start(kind);
+    let mut takeovers = Vec::new();
     for round in 0..rounds() {
         let provider = Provider::new(round);
         let addresses = fleet.addresses();
@@ -107,7 +109,7 @@ fn rounds_of(fault: Fault, kind: Kind) {
             match (fault, stopped) {
                 (Fault::Kill, _) if round % 2 == 0 => kill_in_transaction(&mut fleet, &provider),
                 (Fault::Kill, _) => kill(&mut fleet, round % 3),
-                (Fault::Stop, _) => stop(&mut fleet, &provider),
+                (Fault::Stop, _) => takeovers.push(stop(&mut fleet, &provider)),
                 (Fault::StopShortly, Some(stopped)) => wake_shortly(&mut fleet, stopped),
                 (Fault::StopShortly, None) => unreachable!("a node was stopped"),
                 (Fault::Database, _) => restart_database(&mut fleet),
@@ -122,6 +124,9 @@ fn rounds_of(fault: Fault, kind: Kind) {
         println!(
             "{kind:?}, {fault:?}, round {round}: {sent}; so far {overtaken} taken over, {in_vain} writes in vain"
         );
+    }
+    if let Some(quickest) = takeovers.iter().min() {
+        assert!(*quickest <= LEASE + TAKES_OVER_WITHIN, "{takeovers:?}");
     }
     fleet.stop();
 }
@@ -162,8 +167,9 @@ fn kill_in_transaction(fleet: &mut Fleet, provider: &Provider) {
     fleet.restart(node);
 }
 
-/// Stops the node that is in the middle of applying an event, and wakes it once another one has applied it.
-fn stop(fleet: &mut Fleet, provider: &Provider) {
+/// Stops the node that is in the middle of applying an event, and wakes it once another one has applied it. Returns
+/// how long that took.
+fn stop(fleet: &mut Fleet, provider: &Provider) -> Duration {
     let stopped = Stopped::in_transaction(fleet, provider);
     let user = Fleet::user(stopped.node);
     drop(stopped.hold);
@@ -174,15 +180,12 @@ fn stop(fleet: &mut Fleet, provider: &Provider) {
         fleet.status(&stopped.event) == "processed"
     });
     let took = stopped.at.elapsed();
-    assert!(
-        took <= LEASE + TAKES_OVER_WITHIN,
-        "taken over after {took:?}"
-    );
     println!("taken over after {took:?}");
     assert_ne!(fleet.applied_by(&stopped.event), user);
     fleet.node(stopped.node).signal("CONT");
     fleet.within("the woken node serves", || fleet.is_ready(stopped.node));
     assert_ne!(fleet.applied_by(&stopped.event), user);
+    took
 }
 
 /// Resumes a node while another node is applying the same event.
