@@ -21,8 +21,8 @@ use provider::Provider;
 
 /// The default for `SEKALI_FAULT_ROUNDS`.
 const ROUNDS: usize = 3;
-/// How long another node may take beyond the lease to apply what a stopped one held, in the quickest round. A wrong
-/// timeout delays every round, while a busy machine delays only some.
+/// How long another node may take beyond the lease to apply what a stopped one held. The limit applies to the median
+/// of the rounds, because a busy machine can delay a single one.
 const TAKES_OVER_WITHIN: Duration = Duration::from_secs(5);
 /// How long a database stays down.
 const AWAY: Duration = Duration::from_millis(700);
@@ -125,8 +125,12 @@ fn rounds_of(fault: Fault, kind: Kind) {
             "{kind:?}, {fault:?}, round {round}: {sent}; so far {overtaken} taken over, {in_vain} writes in vain"
         );
     }
-    if let Some(quickest) = takeovers.iter().min() {
-        assert!(*quickest <= LEASE + TAKES_OVER_WITHIN, "{takeovers:?}");
+    takeovers.sort();
+    if let Some(median) = takeovers.get(takeovers.len() / 2) {
+        assert!(
+            *median <= LEASE + TAKES_OVER_WITHIN,
+            "the takeovers were too slow: {takeovers:?}"
+        );
     }
     fleet.stop();
 }
@@ -168,7 +172,7 @@ fn kill_in_transaction(fleet: &mut Fleet, provider: &Provider) {
 }
 
 /// Stops the node that is in the middle of applying an event, and wakes it once another one has applied it. Returns
-/// how long that took.
+/// the time from the stop until the event was applied.
 fn stop(fleet: &mut Fleet, provider: &Provider) -> Duration {
     let stopped = Stopped::in_transaction(fleet, provider);
     let user = Fleet::user(stopped.node);
