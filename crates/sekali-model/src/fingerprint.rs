@@ -6,12 +6,23 @@
 //! It includes a revision of the volatile paths. A stored fingerprint with another revision is recomputed from the
 //! payload.
 
+use ring::digest::{Context, Digest, SHA256, digest};
 use sekali_verify::{Json, Pointer};
 use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
 
 /// A SHA-256 digest.
 pub type Hash = [u8; 32];
+
+/// Computes the SHA-256 of a body. On processors without SHA instructions, `ring` does that faster than `sha2`.
+pub fn payload_hash(body: &[u8]) -> Hash {
+    to_hash(digest(&SHA256, body))
+}
+
+fn to_hash(digest: Digest) -> Hash {
+    let mut hash = [0; 32];
+    hash.copy_from_slice(digest.as_ref());
+    hash
+}
 
 /// A digest of an event's content, used to compare deliveries with the same event id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +90,7 @@ impl Fingerprinter {
             (FingerprintRule::Canonical, Some(json)) => {
                 let volatile: Vec<&[String]> = self.volatile.iter().map(Pointer::tokens).collect();
                 let mut hasher = CanonicalHasher {
-                    sha: Sha256::new(),
+                    sha: Context::new(&SHA256),
                     buffer: Vec::with_capacity(1024),
                 };
                 hasher.write(json, &volatile);
@@ -102,17 +113,17 @@ impl Fingerprinter {
 
 /// Returns the revision of a list of volatile paths: the first four bytes of its digest.
 fn volatile_revision(paths: &[Pointer]) -> [u8; 4] {
-    let mut digest = Sha256::new();
+    let mut digest = Context::new(&SHA256);
     for path in paths {
         digest.update(path.to_string().as_bytes());
-        digest.update([0]);
+        digest.update(&[0]);
     }
-    let digest: [u8; 32] = digest.finalize().into();
+    let digest = to_hash(digest.finish());
     [digest[0], digest[1], digest[2], digest[3]]
 }
 
 struct CanonicalHasher {
-    sha: Sha256,
+    sha: Context,
     buffer: Vec<u8>,
 }
 
@@ -167,7 +178,7 @@ impl CanonicalHasher {
 
     fn finish(mut self) -> Hash {
         self.sha.update(&self.buffer);
-        self.sha.finalize().into()
+        to_hash(self.sha.finish())
     }
 }
 
@@ -196,6 +207,21 @@ mod tests {
         fingerprinter
             .of(Some(&Json::parse(body.as_bytes()).unwrap()), [0; 32])
             .digest
+    }
+
+    #[test]
+    fn stored_fingerprints_and_hashes_stay_valid() {
+        use sha2::{Digest as _, Sha256};
+
+        let body = br#"{"sent":2,"a":1}"#;
+        let hash = payload_hash(body);
+        assert_eq!(hash[..], Sha256::digest(body)[..]);
+        let volatile = vec!["/sent".parse().unwrap()];
+        let fingerprint = Fingerprinter::new(FingerprintRule::Canonical, volatile)
+            .of(Some(&Json::parse(body).unwrap()), hash);
+        let canonical = b"o\0\0\0\0k\x01\0\0\0an\x01\0\0\x001e\0\0\0\0";
+        assert_eq!(fingerprint.digest[..], Sha256::digest(canonical)[..]);
+        assert_eq!(fingerprint.revision[..3], Sha256::digest(b"/sent\0")[..3]);
     }
 
     #[test]

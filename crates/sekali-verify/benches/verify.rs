@@ -137,7 +137,7 @@ fn message() -> Case {
 /// is as long as the body.
 fn every_preset(calls: usize) -> f64 {
     let body = body();
-    let bare = bare::<Hmac<Sha256>>(std::slice::from_ref(&body), calls);
+    let bare = bare_sha256(std::slice::from_ref(&body), calls);
     let secrets = [
         SECRET,
         "whsec_ZmFrZS1zZWNyZXQtb2YtdGhlLWJlbmNo",
@@ -265,9 +265,9 @@ impl Case {
         let (mut hashes, mut proofs) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
             hashes.push(if self.is_sha1 {
-                bare::<Hmac<Sha1>>(&self.text, calls)
+                bare_sha1(&self.text, calls)
             } else {
-                bare::<Hmac<Sha256>>(&self.text, calls)
+                bare_sha256(&self.text, calls)
             });
             proofs.push(self.once(calls));
         }
@@ -285,9 +285,19 @@ impl Case {
     }
 }
 
-/// Measures the bare hash over a text.
-fn bare<M: Mac + KeyInit + Clone>(text: &[Bytes], calls: usize) -> f64 {
-    let keyed = <M as KeyInit>::new_from_slice(SECRET.as_bytes()).unwrap();
+/// Measures the bare HMAC-SHA256 over a text, with the library that the verifier uses.
+fn bare_sha256(text: &[Bytes], calls: usize) -> f64 {
+    let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, SECRET.as_bytes());
+    nanoseconds(calls, || {
+        let mut mac = ring::hmac::Context::with_key(&key);
+        black_box(text).iter().for_each(|piece| mac.update(piece));
+        black_box(mac.sign());
+    })
+}
+
+/// The same for HMAC-SHA1.
+fn bare_sha1(text: &[Bytes], calls: usize) -> f64 {
+    let keyed = Hmac::<Sha1>::new_from_slice(SECRET.as_bytes()).unwrap();
     nanoseconds(calls, || {
         let mut mac = keyed.clone();
         for piece in black_box(text) {

@@ -6,6 +6,7 @@
 use base64::Engine as _;
 use hmac::{Hmac, KeyInit, Mac};
 use md5::Md5;
+use ring::hmac::HMAC_SHA256;
 use ring::signature::{self as asymmetric, UnparsedPublicKey, VerificationAlgorithm};
 use rustls_pki_types::SubjectPublicKeyInfoDer;
 use rustls_pki_types::pem::PemObject as _;
@@ -24,7 +25,8 @@ pub(crate) enum Key {
     // These states are already keyed. Hashing the key for each request would cost more than hashing a small body.
     HmacMd5(Hmac<Md5>),
     HmacSha1(Hmac<Sha1>),
-    HmacSha256(Hmac<Sha256>),
+    /// Most providers sign with it, and `ring` is faster on processors without SHA instructions.
+    HmacSha256(ring::hmac::Key),
     HmacSha384(Hmac<Sha384>),
     HmacSha512(Hmac<Sha512>),
     Plain(Bytes),
@@ -64,7 +66,7 @@ impl Key {
         Some(match scheme.algorithm {
             Algorithm::HmacMd5 => Self::HmacMd5(keyed(&bytes)),
             Algorithm::HmacSha1 => Self::HmacSha1(keyed(&bytes)),
-            Algorithm::HmacSha256 => Self::HmacSha256(keyed(&bytes)),
+            Algorithm::HmacSha256 => Self::hmac_sha256(&bytes)?,
             Algorithm::HmacSha384 => Self::HmacSha384(keyed(&bytes)),
             Algorithm::HmacSha512 => Self::HmacSha512(keyed(&bytes)),
             Algorithm::Equals | Algorithm::Jwt => Self::Plain(bytes.into()),
@@ -81,7 +83,7 @@ impl Key {
 
     /// Creates an HMAC-SHA256 key.
     pub(crate) fn hmac_sha256(secret: &[u8]) -> Option<Self> {
-        (!secret.is_empty()).then(|| Self::HmacSha256(keyed(secret)))
+        (!secret.is_empty()).then(|| Self::HmacSha256(ring::hmac::Key::new(HMAC_SHA256, secret)))
     }
 
     /// Returns the raw secret of a plain hash, token or JWT scheme.
@@ -97,7 +99,11 @@ impl Key {
         Some(match (self, algorithm) {
             (Self::HmacMd5(mac), _) => authenticate(mac, text),
             (Self::HmacSha1(mac), _) => authenticate(mac, text),
-            (Self::HmacSha256(mac), _) => authenticate(mac, text),
+            (Self::HmacSha256(key), _) => {
+                let mut mac = ring::hmac::Context::with_key(key);
+                text.iter().for_each(|piece| mac.update(piece));
+                mac.sign().as_ref().to_vec()
+            }
             (Self::HmacSha384(mac), _) => authenticate(mac, text),
             (Self::HmacSha512(mac), _) => authenticate(mac, text),
             (Self::Plain(_), Algorithm::Md5) => hash::<Md5>(text),

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, Method};
-use sha2::{Digest, Sha256};
+use ring::digest::{SHA256, digest};
 use thiserror::Error;
 
 use crate::batch::elements;
@@ -109,7 +109,10 @@ impl Verifier {
 
     fn sign_with(&self, keyed: &KeyedScheme, request: Outgoing, at_ms: i64) -> Option<Outgoing> {
         let scheme = &keyed.scheme;
-        let id = format!("id_{}", hex::encode(&Sha256::digest(&request.body)[..12]));
+        let id = format!(
+            "id_{}",
+            hex::encode(&digest(&SHA256, &request.body).as_ref()[..12])
+        );
         if let Some(rules) = &scheme.message {
             return message::sign(keyed, rules, &self.settings, request, &id, at_ms);
         }

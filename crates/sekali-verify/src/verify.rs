@@ -7,7 +7,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 
 use crate::documents::KeyDocuments;
 use crate::rejection::Rejection;
@@ -121,12 +121,14 @@ impl Verified {
 
     /// Computes the SHA-256 of the signed bytes, or of the body if the source is unsigned.
     pub fn signed_digest(&self) -> [u8; 32] {
-        let mut digest = Sha256::new();
+        let mut digest = Context::new(&SHA256);
         match &self.proof {
             Some(proof) => proof.signed.iter().for_each(|piece| digest.update(piece)),
             None => digest.update(&self.body),
         }
-        digest.finalize().into()
+        let mut hash = [0; 32];
+        hash.copy_from_slice(digest.finish().as_ref());
+        hash
     }
 
     /// Returns whether a signature covers every byte of the body.
@@ -159,6 +161,8 @@ impl fmt::Debug for Verified {
 
 #[cfg(test)]
 mod tests {
+    use sha2::{Digest, Sha256};
+
     use super::*;
     use crate::documents::NoDocuments;
     use crate::scheme::Scheme;

@@ -12,13 +12,13 @@ use sekali_db::error::{Error, Result};
 use sekali_model::clock::Clock;
 use sekali_model::event::{Delivery, Hash, InitialState, NewEvent, variant_id, with_suffix};
 use sekali_model::facts::{AllowedEffects, EventOrigin};
+use sekali_model::fingerprint::payload_hash;
 use sekali_model::order::Position;
 use sekali_model::reason::Reason;
 use sekali_verify::{
     Element, EventIds, Json, JsonError, Opening, Repeats, Request, Revision, Stale, ValueSource,
     Verified, View, all_hold, elements,
 };
-use sha2::{Digest as _, Sha256};
 
 use crate::sources::mapping::{IdGenerator, Lookup, MappedFields, Mapping, Matched, traceparent};
 use crate::sources::source::Source;
@@ -249,7 +249,7 @@ fn map_event(
         .event_type
         .take()
         .unwrap_or_else(|| "unknown".to_owned());
-    let payload_hash: Hash = Sha256::digest(body).into();
+    let payload_hash = payload_hash(body);
     let position = Position {
         version: found.version,
         occurred_at: found.occurred_at,

@@ -9,13 +9,13 @@ use sekali_db::Conn;
 use sekali_model::error::Failure;
 use sekali_model::event::{ClaimedEvent, StoredAnswer};
 use sekali_model::facts::AllowedEffects;
+use sekali_model::fingerprint::payload_hash;
 use sekali_model::headers;
 use sekali_model::order::EffectOrder;
 use sekali_model::order::tick::SequenceValue;
 use sekali_model::private::Private;
 use sekali_model::reason::Reason;
 use sekali_verify::Revision;
-use sha2::{Digest as _, Sha256};
 
 use crate::sources::effect::{Effect, Plan};
 use crate::sources::mapping::RemappedEvent;
@@ -129,7 +129,7 @@ fn prepare_for(
     let Some(body) = event.body.take() else {
         return fail(event, Reason::PayloadUnseen);
     };
-    if Sha256::digest(&body)[..] != event.payload_hash[..] {
+    if payload_hash(&body)[..] != event.payload_hash[..] {
         return fail(event, Reason::PayloadDamaged);
     }
     if event.was_taken_over && event.attempt > i64::from(source.retry.max_attempts) {

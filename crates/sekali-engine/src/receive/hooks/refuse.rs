@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use sekali_model::event::Rejected;
+use sekali_model::fingerprint::payload_hash;
 use sekali_model::observer;
 use sekali_model::reason::{Outcome, Reason};
 use sekali_verify::{Rejection, SignatureProblem, StaleReason, TimestampProblem};
-use sha2::{Digest as _, Sha256};
 
 use super::HookRequest;
 use crate::admit::identify::{Refusal, identify_late};
@@ -102,7 +102,7 @@ impl HookRequest<'_> {
 
     pub(super) fn refusal_details(&self, body: &Bytes, drift_ms: Option<i64>) -> RefusedDelivery {
         RefusedDelivery {
-            payload_hash: Some(Sha256::digest(body).into()),
+            payload_hash: Some(payload_hash(body)),
             signature_valid: self.source.is_signed().then_some(true),
             drift_ms,
             ..RefusedDelivery::default()
