@@ -25,7 +25,7 @@ pub(crate) enum Key {
     // These states are already keyed. Hashing the key for each request would cost more than hashing a small body.
     HmacMd5(Hmac<Md5>),
     HmacSha1(Hmac<Sha1>),
-    /// Most providers sign with it, and `ring` is faster on processors without SHA instructions.
+    /// The most common algorithm. It uses `ring`, which is faster than `sha2` on processors without SHA instructions.
     HmacSha256(ring::hmac::Key),
     HmacSha384(Hmac<Sha384>),
     HmacSha512(Hmac<Sha512>),
