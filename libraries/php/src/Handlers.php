@@ -131,6 +131,9 @@ final class Handlers
             $answer = ['result' => 'done'] + get_object_vars($run->finish());
             $sources = array_values(array_unique(array_column($this->handlers, 'source')));
             $answer['sources'] = in_array($run->event->source, $sources, true) ? [] : $sources;
+            if ($answer['ran'] === []) {
+                $answer['types'] = array_merge(...array_column($this->ofSource($run->event->source), 'types'));
+            }
         } catch (Throwable $error) {
             $failure = $run->running !== null || $run->hasReachedTables ? 'failed' : 'unavailable';
             $result = [Wait::class => 'wait', Reject::class => 'reject'][$error::class] ?? $failure;
@@ -180,10 +183,15 @@ final class Handlers
         return new Run($store, $this->onceTable, $matching, $head, new Event($head, $body));
     }
 
+    /** @return array<Handler> */
+    private function ofSource(string $source): array
+    {
+        return array_filter($this->handlers, static fn (Handler $one): bool => $one->source === $source);
+    }
+
     private function add(Handler $handler): void
     {
-        $others = array_filter($this->handlers, static fn (Handler $one): bool => $one->source === $handler->source);
-        foreach ($others as $other) {
+        foreach ($this->ofSource($handler->source) as $other) {
             if ($handler->isSame($other)) {
                 $handler->name = $other->name;
                 continue;

@@ -124,6 +124,9 @@ class BaseHandlers(ABC):
             answer = {"result": "done", **asdict(await run.finish())}
             sources = sorted({handler.source for handler in self._handlers})
             answer["sources"] = [] if run.event.source in sources else sources
+            if not answer["ran"]:
+                of_source = (handler for handler in self._handlers if handler.source == run.event.source)
+                answer["types"] = [text for handler in of_source for text in handler.types]
         except Exception as error:
             if isinstance(error, Wait | Reject):
                 result = "wait" if isinstance(error, Wait) else "reject"

@@ -99,9 +99,11 @@ export class Handlers<Tx extends object> {
     }
     const [{ key, id, source }, run] = [verified[0], this.start(...verified)];
     try {
-      const sources = this.handlers.some((handler) => handler.source === source) ? [] : [...new Set(this.handlers.map((handler) => handler.source))];
+      const ofSource = this.handlers.filter((handler) => handler.source === source);
+      const sources = ofSource.length > 0 ? [] : [...new Set(this.handlers.map((handler) => handler.source))];
       const { ran, late, missed, duplicate, response } = await run.finish();
-      return [200, { sekali: PROTOCOL, key, result: "done", ran, late, missed, duplicate, response, sources }];
+      const types = ran.length > 0 ? [] : ofSource.flatMap((handler) => handler.patterns);
+      return [200, { sekali: PROTOCOL, key, result: "done", ran, late, missed, duplicate, response, sources, types }];
     } catch (error) {
       const failure = run.running || run.hasReachedTables ? "failed" : "unavailable";
       const result = error instanceof Wait ? "wait" : error instanceof Reject ? "reject" : failure;
@@ -145,7 +147,7 @@ export class Handlers<Tx extends object> {
     // A shorter name is a minifier's, and changes with every build.
     const name = options.name ?? (run.name.length > 2 ? run.name : `${kind} ${patterns.join(" ")}`);
     const escaped = patterns.map((type) => type.replace(/[\\^$.+?()[\]{}|]/g, "\\$&").replaceAll("*", ".*"));
-    const added = { ...options, kind, name, source, types: new RegExp(`^(?:${escaped.join("|")})$`), run };
+    const added = { ...options, kind, name, source, patterns, types: new RegExp(`^(?:${escaped.join("|")})$`), run };
     // One function may be registered for further types.
     const isSame = (other: Registered<Tx>) => (["kind", "run", "prepare", "group", "by"] as const).every((part) => other[part] === added[part]);
     const others = this.handlers.filter((other) => other.source === source);

@@ -14,6 +14,8 @@ export interface Registered<Tx> {
   kind: "each" | "latest" | "after";
   name: string;
   source: string;
+  /** The types as they were written. */
+  patterns: readonly string[];
   types: RegExp;
   run(event: Event, tx?: Tx, prepared?: unknown): unknown;
   prepare?(event: Event): unknown;

@@ -227,7 +227,7 @@ impl App {
             Ok(call) => forwarder.call(call).await,
             Err(problem) => Err(problem),
         };
-        AppAnswer::read(answer, &key, clock.now_ms())
+        AppAnswer::read(answer, &key, &request.message.event_type, clock.now_ms())
     }
 
     /// Builds the signed HTTP request.
@@ -344,12 +344,17 @@ mod tests {
     fn the_answers_of_the_vectors_are_understood() {
         let vectors = vectors();
         let key = vectors["requests"][0]["event"]["key"].as_str().unwrap();
+        let event_type = vectors["requests"][0]["event"]["type"].as_str().unwrap();
         for vector in vectors["answers"].as_array().unwrap() {
-            let (reason, shown) =
-                match AppAnswer::read(Ok(StoredAnswer::json(&vector["answer"])), key, 0) {
-                    Ok(answer) => (answer.reason, answer.summary),
-                    Err(failure) => (Some(failure.reason), failure.message),
-                };
+            let (reason, shown) = match AppAnswer::read(
+                Ok(StoredAnswer::json(&vector["answer"])),
+                key,
+                event_type,
+                0,
+            ) {
+                Ok(answer) => (answer.reason, answer.summary),
+                Err(failure) => (Some(failure.reason), failure.message),
+            };
             assert_eq!(reason.map(Reason::code), vector["reason"].as_str());
             assert_eq!(shown, vector["shown"]);
         }

@@ -21,7 +21,7 @@ final class Handler
     public function __construct(
         public readonly string $kind,
         public readonly string $source,
-        private readonly array $types,
+        public readonly array $types,
         public readonly Closure $run,
         ?string $name,
         public readonly ?Closure $prepare = null,

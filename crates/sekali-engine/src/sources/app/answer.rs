@@ -9,6 +9,9 @@ use serde::Deserialize;
 use super::PROTOCOL;
 use crate::sources::forward::retry_after;
 
+/// Real types differ in more, such as `customer.created` and `customer.updated` in three letters.
+const MAX_TYPOS: usize = 2;
+
 /// What the handlers did with an event that they have finished.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct AppAnswer {
@@ -37,6 +40,9 @@ struct Written {
     /// The sources that have handlers, if the event's has none.
     #[serde(default)]
     sources: Vec<String>,
+    /// The types that the source's handlers name, if none of them ran.
+    #[serde(default)]
+    types: Vec<String>,
     error: Option<WrittenError>,
     response: Option<WrittenResponse>,
 }
@@ -74,6 +80,7 @@ impl AppAnswer {
     pub(crate) fn read(
         answer: Result<StoredAnswer, String>,
         key: &str,
+        event_type: &str,
         now_ms: i64,
     ) -> Result<Self, Failure> {
         let answer = answer.map_err(|problem| failure(Reason::DestinationUnavailable, problem))?;
@@ -85,7 +92,7 @@ impl AppAnswer {
             .ok()
             .filter(is_for_request)
         {
-            Some(written) => written.into_result(),
+            Some(written) => written.into_result(event_type),
             None => Err(Failure {
                 retry_after: retry_after(&answer, now_ms),
                 ..foreign(answer.status)
@@ -128,7 +135,7 @@ fn foreign(status: u16) -> Failure {
 }
 
 impl Written {
-    fn into_result(mut self) -> Result<AppAnswer, Failure> {
+    fn into_result(mut self, event_type: &str) -> Result<AppAnswer, Failure> {
         let WrittenError {
             handler,
             kind,
@@ -139,7 +146,7 @@ impl Written {
         let kind = kind.map_or_else(String::new, |kind| format!("{kind}: "));
         let place = place.map_or_else(String::new, |place| format!(" (at {place})"));
         let (reason, problem) = match self.result {
-            WrittenResult::Done => return self.into_answer(),
+            WrittenResult::Done => return self.into_answer(event_type),
             WrittenResult::Wait => (Reason::WaitingForRow, format!("{handler} waits: {message}")),
             WrittenResult::Reject => (
                 Reason::MessageRefused,
@@ -165,7 +172,7 @@ impl Written {
         })
     }
 
-    fn into_answer(self) -> Result<AppAnswer, Failure> {
+    fn into_answer(self, event_type: &str) -> Result<AppAnswer, Failure> {
         let parts: Vec<String> = [
             self.duplicate.then(|| "handled before".to_owned()),
             names("ran", &self.ran),
@@ -177,7 +184,10 @@ impl Written {
         .collect();
         let (reason, summary) = match (&self.ran[..], &self.late[..]) {
             _ if parts.is_empty() => {
-                let hint = names("; the application has handlers only for", &self.sources);
+                let typo = similar(&self.types, event_type).map(|similar| {
+                    format!("; a handler names {similar}, which may be a typo of {event_type}")
+                });
+                let hint = names("; the application has handlers only for", &self.sources).or(typo);
                 (
                     Some(Reason::NoEffect),
                     format!("no handler matched{}", hint.unwrap_or_default()),
@@ -217,6 +227,28 @@ impl WrittenResponse {
     }
 }
 
+/// Finds the pattern that misses an event's type most narrowly, by at most [`MAX_TYPOS`].
+///
+/// Of a pattern with `*`, the part before it counts: `checkout.sesion.*` is compared with `checkout.session.`.
+fn similar<'p>(patterns: &'p [String], event_type: &str) -> Option<&'p String> {
+    let typos = |pattern: &'p String| {
+        let (written, meant) = match pattern.split_once('*') {
+            Some((start, _)) => {
+                let separator = start.chars().last()?;
+                let parts = event_type.split_inclusive(separator);
+                (
+                    start,
+                    parts.take(start.matches(separator).count()).collect(),
+                )
+            }
+            None => (pattern.as_str(), event_type.to_owned()),
+        };
+        let typos = strsim::damerau_levenshtein(&written.to_lowercase(), &meant.to_lowercase());
+        (written != meant && typos <= MAX_TYPOS).then_some((typos, pattern))
+    };
+    Some(patterns.iter().filter_map(typos).min()?.1)
+}
+
 /// Lists handlers after some words, if there are any.
 fn names(words: &str, handlers: &[String]) -> Option<String> {
     (!handlers.is_empty()).then(|| format!("{words} {}", handlers.join(", ")))
@@ -232,7 +264,26 @@ mod tests {
             headers: Vec::new(),
             body: body.into(),
         };
-        AppAnswer::read(Ok(answer), "k", 0)
+        AppAnswer::read(Ok(answer), "k", "invoice.paid", 0)
+    }
+
+    #[test]
+    fn only_a_narrow_miss_is_a_typo() {
+        for (pattern, is_typo) in [
+            ("invoice.payed", true),
+            ("invoice_paid", true),
+            ("INVOICE.PAID", true),
+            ("invoices.*", true),
+            ("invoice.paid", false),
+            ("invoice.sent", false),
+            ("invoice.*", false),
+            ("invoiceitem.*", false),
+            ("*.created", false),
+        ] {
+            let patterns = [pattern.to_owned()];
+            let found = similar(&patterns, "invoice.paid");
+            assert_eq!(found.is_some(), is_typo, "{pattern}");
+        }
     }
 
     #[test]

@@ -65,6 +65,7 @@ fn conforms(stack: Stack, database: &TestStore) {
     setup.every_order();
     setup.entities_that_share_a_key();
     setup.a_mistyped_source();
+    setup.a_mistyped_type();
     setup.a_caught_error();
     setup.a_wait();
     setup.a_failure_and_a_rejection();
@@ -262,6 +263,16 @@ impl Setup<'_> {
         assert_has(
             &message(&sekali, "mistyped", "processed"),
             "no handler matched; the application has handlers only for shop, sync",
+        );
+    }
+
+    fn a_mistyped_type(&self) {
+        let mut event = state("mistyped", 0);
+        event["type"] = "states.changed".into();
+        self.send(&event);
+        assert_has(
+            &message(&self.sekali, "mistyped-0", "processed"),
+            "no handler matched; a handler names state.*, which may be a typo of states.changed",
         );
     }
 
