@@ -197,6 +197,46 @@ impl Transaction for ListMessages {
     }
 }
 
+/// Lists the messages of a source's events, newest first.
+#[derive(Clone, Debug)]
+pub struct NewestMessages {
+    source: String,
+    after: i64,
+    limit: i64,
+}
+
+impl NewestMessages {
+    /// Lists at most `limit` messages above the sequence number `after`.
+    pub fn new(source: &str, after: i64, limit: i64) -> Self {
+        Self {
+            source: source.to_owned(),
+            after,
+            limit,
+        }
+    }
+}
+
+impl Transaction for NewestMessages {
+    type Output = Vec<MessageRow>;
+    const STEP: &'static str = "list the newest messages";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<MessageRow>> {
+        const NEWEST: &str = concat!(
+            "select ",
+            message_columns!(),
+            " where seq > ? and (select i.source from webhook_inbox i where i.seq = inbox_seq) = ? order by seq desc limit ?"
+        );
+        let values = [
+            self.after.into(),
+            Value::Text(&self.source),
+            self.limit.into(),
+        ];
+        conn.query(NEWEST, &values, message_row)
+            .await
+            .step(Self::STEP)
+    }
+}
+
 /// An operator action on failed messages or dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageAction {

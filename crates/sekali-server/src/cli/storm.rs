@@ -2,6 +2,7 @@
 //!
 //! A calm round shows the right result. Every other [case](cases) starts from a reset, and has to end with that result too. The endpoint is
 //! a black box: [`endpoint`] reaches it, [`probe`] resets and reads its data, and [`round`] plays one case.
+//! Only [`handlers`] looks inside, if the endpoint is Sekali.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -23,6 +24,7 @@ mod attacks;
 mod calm;
 mod cases;
 mod endpoint;
+mod handlers;
 mod html;
 mod load;
 mod probe;
@@ -36,8 +38,9 @@ mod verdict;
 use calm::Calm;
 use cases::StormCase;
 use endpoint::Endpoint;
+use handlers::HandlerWatch;
 use probe::Probe;
-use round::{Played, Player};
+use round::{Baseline, Played, Player};
 
 /// Every case sends every event, so more would take long and show nothing new.
 const MAX_EVENTS: usize = 100;
@@ -128,7 +131,8 @@ impl Storm {
         self.report.finish("storm", &report, ended, began.elapsed())
     }
 
-    /// Runs the cases. `failed` gets the round of each case that the report lists as a fault.
+    /// Runs the cases. `failed` gets the round of each case that the report lists as a fault. A fault of
+    /// the handlers has no round, and is the last case.
     async fn storm(&self, report: &mut Report, failed: &mut Vec<Played>) -> anyhow::Result<()> {
         let within: Span = self
             .within
@@ -195,20 +199,15 @@ impl Storm {
     ) -> anyhow::Result<()> {
         let mut progress = Progress::new(cases.len() * usize::from(self.times) + 1);
         progress.step("calm");
-        let baseline = match calm::play(player).await? {
-            Calm::Applied(baseline) => baseline,
-            Calm::Unchanged(played) => {
-                let repeat = Some(repeat::command(self, &player.probe, None));
-                report.cases.push(Case {
-                    repeat,
-                    ..verdict::unchanged(&played, &self.within)
-                });
-                failed.push(played);
-                return Ok(());
-            }
+        let handlers = self.watch_handlers().await?;
+        let baseline = self.play_calm(player, report, failed).await;
+        // A failing handler may be why the calm rounds failed.
+        if let Some(handlers) = handlers {
+            handlers.report(report).await;
+        }
+        let Some(baseline) = baseline?.filter(|_| report.count(CaseResult::Fault) == 0) else {
+            return Ok(());
         };
-        report.cases.push(verdict::calm(&baseline));
-        report.notes.extend(baseline.note());
         let (mut faulty, mut load) = (Vec::new(), load::Load::default());
         for of_kind in cases.chunk_by(|one, other| one.kind == other.kind) {
             let kind = of_kind[0].kind;
@@ -253,6 +252,40 @@ impl Storm {
                 .filter(|_| !faulty.iter().any(|kind| kind.is_race())),
         );
         Ok(())
+    }
+
+    /// Plays and reports the calm rounds. Returns `None` if they changed nothing.
+    async fn play_calm(
+        &self,
+        player: &mut Player<'_>,
+        report: &mut Report,
+        failed: &mut Vec<Played>,
+    ) -> anyhow::Result<Option<Baseline>> {
+        match calm::play(player).await? {
+            Calm::Applied(baseline) => {
+                report.cases.push(verdict::calm(&baseline));
+                report.notes.extend(baseline.note());
+                Ok(Some(baseline))
+            }
+            Calm::Unchanged(played) => {
+                let repeat = Some(repeat::command(self, &player.probe, None));
+                report.cases.push(Case {
+                    repeat,
+                    ..verdict::unchanged(&played, &self.within)
+                });
+                failed.push(played);
+                Ok(None)
+            }
+        }
+    }
+
+    async fn watch_handlers(&self) -> anyhow::Result<Option<HandlerWatch>> {
+        if self.preset.is_some() {
+            return Ok(None);
+        }
+        let config = self.config.load()?;
+        let source = config.source_or_only(self.source.as_deref())?.id.clone();
+        Ok(HandlerWatch::start(config, &source).await)
     }
 
     /// Builds the source that signs and identifies the events. Its effects and its application play no part.

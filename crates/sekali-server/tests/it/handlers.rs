@@ -12,6 +12,7 @@ pub(crate) mod operations;
 mod order;
 mod stack;
 mod starters;
+mod storm;
 mod under_kills;
 
 const SECRET: &str = "fake-app-secret-for-tests";

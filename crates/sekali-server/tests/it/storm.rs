@@ -39,7 +39,7 @@ fn folder() -> Start {
     )
 }
 
-fn with_cache(start: Start) -> Start {
+pub(crate) fn with_cache(start: Start) -> Start {
     let cache = start.folder.path().display().to_string();
     start.env("XDG_CACHE_HOME", &cache)
 }

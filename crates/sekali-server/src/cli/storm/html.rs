@@ -19,13 +19,13 @@ pre { white-space: pre-wrap; padding: .75rem; background: #8881 }
 .bar { height: .7rem; min-width: 2px; background: currentColor }
 ";
 
-/// `failed` has the round of each of the report's faults. `error` says why the storm could not be completed.
+/// `failed` has the round of each fault that has one. `error` says why the storm could not be completed.
 pub(super) fn page(report: &Report, failed: &[Played], error: Option<&str>) -> String {
     let faults = report
         .cases
         .iter()
         .filter(|case| case.result == CaseResult::Fault);
-    let title = match (error, failed.is_empty()) {
+    let title = match (error, report.count(CaseResult::Fault) == 0) {
         (Some(_), _) => "The storm could not be completed",
         (None, true) => "The endpoint passed the storm",
         (None, false) => "The endpoint failed the storm",
