@@ -17,6 +17,7 @@ use crate::admit::admission::{Admission, AdmissionTasks};
 use crate::apply::{Applier, Owners, Watchdog, Worker, longest_lease, source_queues};
 use crate::deliver::{self, Pull, Relay};
 use crate::queue::claims::{FairScheduler, IdleWorkers, QueueConsumer, SourceQueue};
+use crate::queue::congestion::Congestion;
 use crate::queue::poller::Poller;
 use crate::queue::wake::Wake;
 use crate::sources::forward::Forwarder;
@@ -394,6 +395,7 @@ fn worker(
             count: Arc::new(AtomicU64::new(0)),
             store_error: Arc::default(),
             idle: IdleWorkers::default(),
+            congestion: Congestion::default(),
         },
         sources: sources.clone(),
         clock: options.clock.clone(),

@@ -1,6 +1,7 @@
 //! Decides which worker takes which event or message, and when. `docs/scheduler.md` lists the rules.
 
 pub(crate) mod claims;
+pub(crate) mod congestion;
 #[cfg(feature = "redis-lock")]
 pub mod lock;
 pub(crate) mod poller;

@@ -114,12 +114,13 @@ impl<'a> InFlightSends<'a> {
         }
     }
 
-    /// Sends a message once the concurrency and rate limits allow it. Skips it if by then the destination is paused,
-    /// the engine is stopping or the lease has expired.
+    /// Sends a message once admission and the concurrency and rate limits allow it. Skips it if by then the destination
+    /// is paused, the engine is stopping or the lease has expired.
     fn spawn_send(&mut self, message: LeasedMessage) {
         let state = self.state.clone();
         let deadline = self.deadline.clone();
         let scheduler = self.relay.claims.scheduler.clone();
+        let congestion = self.relay.claims.congestion.clone();
         let source = self.relay.sources.get(&message.source).cloned();
         let mut stop = self.relay.claims.stop.clone();
         self.tasks.spawn(async move {
@@ -127,8 +128,12 @@ impl<'a> InFlightSends<'a> {
             let is_paused =
                 || state.health.is_paused() || scheduler.is_paused(&state.destination.id);
             if !*stop.borrow() && !is_paused() {
+                let turn = async {
+                    congestion.give_way().await;
+                    state.rate_limiter.wait().await;
+                };
                 tokio::select! {
-                    () = state.rate_limiter.wait() => {}
+                    () = turn => {}
                     _ = stop.changed() => {}
                 }
             }

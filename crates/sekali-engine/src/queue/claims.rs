@@ -15,6 +15,7 @@ use sekali_model::limits::Limits;
 use sekali_model::observer::Observer;
 use tokio::sync::watch;
 
+use crate::queue::congestion::Congestion;
 use crate::queue::wake::Wake;
 use crate::store::{
     Claim, FairShare, LeasedRows, Leases, Queue, ReadQueueBounds, ReleaseLeases, Renew,
@@ -59,6 +60,7 @@ pub(crate) struct QueueConsumer {
     pub(crate) stop: watch::Receiver<bool>,
     pub(crate) scheduler: FairScheduler,
     pub(crate) idle: IdleWorkers,
+    pub(crate) congestion: Congestion,
     /// A random number that keeps this process's lease tokens distinct from those of other processes.
     pub(crate) node: u64,
     pub(crate) count: Arc<AtomicU64>,

@@ -7,6 +7,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Instant;
 
 use sekali_db::error::{DbErrorKind, Error, Result};
 use sekali_model::error::chain;
@@ -118,7 +119,10 @@ impl BatchWriter {
             let events = batch.iter().map(|pending| pending.deliveries.len()).sum();
             let _guard = self.in_flight.enter(events);
             drop(turn);
+            let (requests, began) = (batch.len(), Instant::now());
             self.commit(batch).await;
+            let congestion = &self.claims.congestion;
+            congestion.record(requests, began.elapsed(), Instant::now());
         }
     }
 
