@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::PROTOCOL;
 use crate::sources::forward::retry_after;
 
-/// Real types differ in more, such as `customer.created` and `customer.updated` in three letters.
+/// Most real types differ in more letters: `customer.created` and `customer.updated` differ in three.
 const MAX_TYPOS: usize = 2;
 
 /// What the handlers did with an event that they have finished.

@@ -69,7 +69,7 @@ fn judge(messages: &[MessageRow], report: &mut Report) {
             continue;
         };
         let lines = match Reason::from_code(reason) {
-            // The application may mean these.
+            // These may be intended, so they are only notes.
             Some(Reason::NoEffect | Reason::WaitingForRow | Reason::MessageRefused) => &mut odd,
             _ if message.status == Status::Processed.code() => continue,
             _ => &mut failures,
