@@ -25,7 +25,7 @@ part_of() {
     unit::*on_postgres*) part=postgres ;;
     unit::*) part=sqlite ;;
 
-    it::handlers::conformance::* | it::handlers::under_kills::*) part=libraries ;;
+    it::handlers::conformance::* | it::handlers::under_kills::* | it::handlers::storm::*) part=libraries ;;
     it::handlers::libraries::* | it::handlers::starters::* | it::handlers::examples::*) part=libraries ;;
     *::poolers::*) part=poolers ;;
     *browser*) part=browser ;;

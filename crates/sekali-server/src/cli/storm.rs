@@ -201,11 +201,15 @@ impl Storm {
         progress.step("calm");
         let handlers = self.watch_handlers().await?;
         let baseline = self.play_calm(player, report, failed).await;
-        // A failing handler may be why the calm rounds failed.
-        if let Some(handlers) = handlers {
-            handlers.report(report).await;
+        if let Some(handlers) = &handlers {
+            // A failing handler may be why the calm rounds failed.
+            let findings = handlers.findings(player.within).await;
+            if findings.is_fault() || !matches!(baseline, Ok(Some(_))) {
+                findings.add_to(report);
+                return baseline.map(drop);
+            }
         }
-        let Some(baseline) = baseline?.filter(|_| report.count(CaseResult::Fault) == 0) else {
+        let Some(baseline) = baseline? else {
             return Ok(());
         };
         let (mut faulty, mut load) = (Vec::new(), load::Load::default());
@@ -251,6 +255,9 @@ impl Storm {
             load.note()
                 .filter(|_| !faulty.iter().any(|kind| kind.is_race())),
         );
+        if let Some(handlers) = handlers {
+            handlers.findings(player.within).await.add_to(report);
+        }
         Ok(())
     }
 

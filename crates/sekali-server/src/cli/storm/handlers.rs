@@ -1,18 +1,24 @@
-//! Reports what an application's handlers answered in the calm rounds, if the endpoint is Sekali itself.
+//! Reports what an application's handlers answered during the storm, if the endpoint is Sekali itself.
 //!
 //! The check cannot show an `after` handler that fails, or an event that no handler matches. Sekali's store can.
+//! A forward needs no such help, because its failure is the answer that the storm gets.
 
+use std::time::Duration;
+
+use anyhow::anyhow;
 use sekali_db::Store;
 use sekali_model::reason::{Reason, Status};
 use sekali_ops::messages::{MessageRow, NewestMessages};
+use tokio::time::{Instant, sleep};
 
-use crate::cli::trial::{Case, CaseResult, Report};
+use crate::cli::trial::{Case, CaseResult, Report, counted};
 use crate::config::Config;
 use crate::run;
 
 const NAME: &str = "handlers";
-/// More than the calm rounds send, unless their requests are large batches.
+/// Only this many of the newest messages are read. A usual storm writes a few hundred.
 const MAX_MESSAGES: i64 = 10_000;
+const POLL: Duration = Duration::from_millis(100);
 
 /// Watches the messages from one source to the applications of a configuration.
 pub(super) struct HandlerWatch {
@@ -38,23 +44,31 @@ impl HandlerWatch {
         })
     }
 
-    /// Adds a case to the report, unless no message went to an application.
-    pub(super) async fn report(self, report: &mut Report) {
-        match self.messages().await {
-            Ok(messages) if messages.is_empty() => {}
-            Ok(messages) => judge(&messages, report),
-            Err(error) => report.cases.push(Case::new(
-                NAME,
-                CaseResult::Skipped,
-                format!("could not read their answers from Sekali's store: {error:#}"),
-            )),
+    /// Judges the messages so far. Pending ones get the time `within` to finish.
+    pub(super) async fn findings(&self, within: Duration) -> Findings {
+        let deadline = Instant::now() + within;
+        loop {
+            match self.messages().await {
+                Ok(messages) if messages.iter().any(is_pending) && Instant::now() < deadline => {
+                    sleep(POLL).await;
+                }
+                Ok(messages) => return judge(&messages),
+                Err(error) => {
+                    let why =
+                        format!("could not read their answers from Sekali's store: {error:#}");
+                    return Findings {
+                        case: Some(Case::new(NAME, CaseResult::Skipped, why)),
+                        notes: Vec::new(),
+                    };
+                }
+            }
         }
     }
 
     /// Reads the messages since the start, oldest first.
-    async fn messages(self) -> anyhow::Result<Vec<MessageRow>> {
-        let (store, after) = self.start?;
-        let since = NewestMessages::new(&self.source, after, MAX_MESSAGES);
+    async fn messages(&self) -> anyhow::Result<Vec<MessageRow>> {
+        let (store, after) = self.start.as_ref().map_err(|error| anyhow!("{error:#}"))?;
+        let since = NewestMessages::new(&self.source, *after, MAX_MESSAGES);
         let mut messages = store.read(since).await?;
         messages.retain(|message| self.config.is_app(&message.destination));
         messages.reverse();
@@ -62,15 +76,39 @@ impl HandlerWatch {
     }
 }
 
-fn judge(messages: &[MessageRow], report: &mut Report) {
-    let (mut failures, mut odd) = (Vec::new(), Vec::new());
+/// What the report says about the handlers.
+pub(super) struct Findings {
+    /// `None` if no message went to an application.
+    case: Option<Case>,
+    notes: Vec<String>,
+}
+
+impl Findings {
+    pub(super) fn is_fault(&self) -> bool {
+        self.case.as_ref().map(|case| case.result) == Some(CaseResult::Fault)
+    }
+
+    pub(super) fn add_to(self, report: &mut Report) {
+        let notes = self.notes.iter().map(|said| format!("{NAME}: {said}"));
+        report.notes.extend(notes);
+        report.cases.extend(self.case);
+    }
+}
+
+fn is_pending(message: &MessageRow) -> bool {
+    Status::from_code(&message.status).is_some_and(Status::is_pending)
+}
+
+fn judge(messages: &[MessageRow]) -> Findings {
+    let (mut failures, mut notes, mut unanswered) = (Vec::new(), Vec::new(), 0);
     for message in messages {
         let (Some(reason), Some(said)) = (&message.reason, &message.message) else {
+            unanswered += usize::from(is_pending(message));
             continue;
         };
         let lines = match Reason::from_code(reason) {
             // These may be intended, so they are only notes.
-            Some(Reason::NoEffect | Reason::WaitingForRow | Reason::MessageRefused) => &mut odd,
+            Some(Reason::NoEffect | Reason::WaitingForRow | Reason::MessageRefused) => &mut notes,
             _ if message.status == Status::Processed.code() => continue,
             _ => &mut failures,
         };
@@ -78,11 +116,7 @@ fn judge(messages: &[MessageRow], report: &mut Report) {
             lines.push(said.clone());
         }
     }
-    report
-        .notes
-        .extend(odd.iter().map(|said| format!("{NAME}: {said}")));
-    report.cases.push(match failures.split_first() {
-        None => Case::new(NAME, CaseResult::Ok, "none failed in the calm rounds"),
+    let case = match failures.split_first() {
         Some((first, others)) => Case {
             details: others.to_vec(),
             remedy: Some(
@@ -91,5 +125,15 @@ fn judge(messages: &[MessageRow], report: &mut Report) {
             ),
             ..Case::new(NAME, CaseResult::Fault, first)
         },
-    });
+        None if unanswered > 0 => {
+            let count = counted(unanswered, "message");
+            let why = format!("{count} had no answer yet, and may still fail; raise --within");
+            Case::new(NAME, CaseResult::Skipped, why)
+        }
+        None => Case::new(NAME, CaseResult::Ok, "none failed"),
+    };
+    Findings {
+        case: (!messages.is_empty()).then_some(case),
+        notes,
+    }
 }

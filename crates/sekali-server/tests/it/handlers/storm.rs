@@ -1,9 +1,13 @@
 //! `sekali storm` reports what its check cannot see of the handlers.
 
+use std::process::Command;
+
+use sekali_testkit::run;
+
 use super::SECRET;
 use super::stack::{App, SCHEMA, Stack, config};
 use crate::storm::with_cache;
-use crate::support::{Language, Start, TestStore, assert_has, on_each_store};
+use crate::support::{Language, Server, Start, TestStore, assert_has, installed, on_each_store};
 use crate::test_command::Ended;
 
 on_each_store! {
@@ -14,37 +18,110 @@ const EVENTS: &str = r#"
 {"id": "evt_1", "type": "pay", "entity": "a", "at": "2026-01-01T00:00:00Z", "amount": 10, "then": ""}
 {"id": "evt_2", "type": "plans", "entity": "a", "at": "2026-01-01T00:00:01Z"}
 "#;
+const RESET: &str = "delete from balances; insert into balances values ('a', 0)";
+
+/// Sekali in front of an application, which has a database of its own.
+struct Setup {
+    sekali: Server,
+    app: App,
+    database: TestStore,
+    config: String,
+}
+
+impl Setup {
+    fn start(store: &TestStore) -> Self {
+        let database = TestStore::sqlite();
+        database.run(SCHEMA);
+        let app = App::start(Stack(Language::Python, "dbapi"), &database.url);
+        // No retry of one storm may reach the next.
+        let config = config(app.port).replace(r#""100ms", cap = "300ms""#, r#""1h", cap = "1h""#)
+            + "timeout = \"2m\"\n";
+        let sekali = with_events(store.receiver(&config, ""))
+            .env("SEKALI_APP_SECRET", SECRET)
+            .serve();
+        Self {
+            sekali,
+            app,
+            database,
+            config,
+        }
+    }
+
+    fn storm(&self, source: &str) -> Ended {
+        self.storm_from(&self.sekali.start, source, ["--reset", RESET])
+    }
+
+    fn storm_from(&self, start: &Start, source: &str, reset: [&str; 2]) -> Ended {
+        let (url, database) = (
+            self.sekali.url(&format!("/hooks/{source}")),
+            &self.database.url,
+        );
+        let mut arguments = vec!["storm", &url, "events.jsonl", "--database", database];
+        arguments.extend(reset);
+        arguments.extend(["--check", "select amount from balances", "--source", source]);
+        arguments.extend(["--destroy", database.rsplit('/').next().unwrap()]);
+        arguments.extend("--only duplicates-1 --html storm.html".split(' '));
+        Ended::of(start, &arguments)
+    }
+}
+
+fn with_events(start: Start) -> Start {
+    with_cache(start).file("events.jsonl", EVENTS)
+}
 
 fn a_failing_after_is_a_fault_and_a_mistyped_type_a_note(store: &TestStore) {
-    let database = TestStore::sqlite();
-    database.run(SCHEMA);
-    let app = App::start(Stack(Language::Python, "dbapi"), &database.url);
-    // No retry of the first storm may reach the second.
-    let config = config(app.port).replace(r#""100ms", cap = "300ms""#, r#""1h", cap = "1h""#);
-    let prepared = |start: Start| with_cache(start).file("events.jsonl", EVENTS);
-    let sekali = prepared(store.receiver(&config, ""))
-        .env("SEKALI_APP_SECRET", SECRET)
-        .serve();
-    let url = sekali.url("/hooks/shop");
-    let name = database.url.rsplit('/').next().unwrap();
-    let storm = |start: &Start| {
-        let reset = "delete from balances; insert into balances values ('a', 0)";
-        let mut arguments = vec!["storm", &url, "events.jsonl", "--database", &database.url];
-        arguments.extend(["--reset", reset, "--check", "select amount from balances"]);
-        arguments.extend(["--destroy", name]);
-        arguments.extend("--source shop --only duplicates-1 --html storm.html".split(' '));
-        Ended::of(start, &arguments)
-    };
-
-    let broken = app.set("broken-after");
-    storm(&sekali.start).expect(1, &["ok    calm", "FAULT handlers", "notify failed: "]);
-    assert_has(&sekali.start.read("storm.html"), "failed the storm");
+    let setup = Setup::start(store);
+    let broken = setup.app.set("broken-after");
+    let failed = setup.storm("shop");
+    failed.expect(1, &["ok    calm", "FAULT handlers", "notify failed: "]);
+    assert!(!failed.text.contains("duplicates"), "{}", failed.text);
+    assert_has(&setup.sekali.start.read("storm.html"), "failed the storm");
     drop(broken);
 
     // The failed messages of the first storm are still there.
     let typo = "a handler names plan, which may be a typo of plans";
-    storm(&sekali.start).expect(0, &["ok    handlers", "ok    duplicates", typo]);
+    let passed = setup.storm("shop");
+    passed.expect(0, &["ok    handlers", "ok    duplicates", typo]);
 
-    let elsewhere = prepared(Start::new(&config));
-    storm(&elsewhere).expect(0, &["skip  handlers", "could not read their answers"]);
+    let elsewhere = with_events(Start::new(&setup.config));
+    let blind = setup.storm_from(&elsewhere, "shop", ["--reset", RESET]);
+    blind.expect(0, &["skip  handlers", "could not read their answers"]);
+}
+
+#[test]
+fn a_failing_after_behind_a_forward_stops_the_storm() {
+    let store = TestStore::sqlite();
+    let setup = Setup::start(&store);
+    let _broken = setup.app.set("broken-after");
+    let failed = setup.storm("sync");
+    failed.expect(2, &["to evt_1 (pay), although it was sent calmly"]);
+}
+
+#[test]
+fn an_after_that_fails_only_later_in_the_storm_is_a_fault() {
+    let store = TestStore::sqlite();
+    let setup = Setup::start(&store);
+    // Each of the two calm rounds notifies once.
+    let reset = format!(
+        r#"cd {folder}; [ "$(cat notified | wc -l)" -lt 2 ] || touch broken-after
+           {python} -c "import sqlite3; sqlite3.connect('{file}').executescript('''{RESET} ''')""#,
+        folder = setup.app.file("").display(),
+        python = installed("python/bin/python").display(),
+        file = setup.database.url.trim_start_matches("sqlite:"),
+    );
+    let failed = setup.storm_from(&setup.sekali.start, "shop", ["--reset-command", &reset]);
+    failed.expect(
+        1,
+        &["ok    duplicates", "FAULT handlers", "notify failed: "],
+    );
+}
+
+#[test]
+fn an_after_that_has_not_answered_is_not_called_ok() {
+    let store = TestStore::sqlite();
+    let setup = Setup::start(&store);
+    // The handler blocks when it opens this file.
+    run(Command::new("mkfifo").arg(setup.app.file("notified")));
+    let unsure = setup.storm("shop");
+    unsure.expect(0, &["skip  handlers", "3 messages had no answer yet"]);
 }
