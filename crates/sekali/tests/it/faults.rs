@@ -210,7 +210,8 @@ fn limited(effect_timeout: Duration, apply_budget: Duration) -> Options {
 
 #[tokio::test]
 async fn a_slow_effect_times_out_and_becomes_a_dead_letter() {
-    let options = limited(Duration::from_millis(100), Duration::from_millis(20));
+    // The quick event has the same limit, and must keep it on a busy machine: its retry would wait for the clock.
+    let options = limited(Duration::from_secs(2), Duration::from_millis(20));
     let rig = Rig::with(sources(&docs("retry = { max_attempts = 2 }")), options).await;
     rig.script(SLOW).await.unwrap();
     rig.accept("docs", update("quick", "q", 1)).await;
