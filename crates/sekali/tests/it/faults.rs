@@ -210,7 +210,7 @@ fn limited(effect_timeout: Duration, apply_budget: Duration) -> Options {
 
 #[tokio::test]
 async fn a_slow_effect_times_out_and_becomes_a_dead_letter() {
-    // The quick event has the same limit, and must keep it on a busy machine: its retry would wait for the clock.
+    // The timeout also applies to the quick event, so it must be long enough for a busy machine.
     let options = limited(Duration::from_secs(2), Duration::from_millis(20));
     let rig = Rig::with(sources(&docs("retry = { max_attempts = 2 }")), options).await;
     rig.script(SLOW).await.unwrap();
