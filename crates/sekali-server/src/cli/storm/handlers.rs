@@ -16,8 +16,6 @@ use crate::config::Config;
 use crate::run;
 
 const NAME: &str = "handlers";
-/// Only this many of the newest messages are read. A usual storm writes a few hundred.
-const MAX_MESSAGES: i64 = 10_000;
 const POLL: Duration = Duration::from_millis(100);
 
 /// Watches the messages from one source to the applications of a configuration.
@@ -65,10 +63,10 @@ impl HandlerWatch {
         }
     }
 
-    /// Reads the messages since the start, oldest first.
+    /// Reads all messages since the start, oldest first.
     async fn messages(&self) -> anyhow::Result<Vec<MessageRow>> {
         let (store, after) = self.start.as_ref().map_err(|error| anyhow!("{error:#}"))?;
-        let since = NewestMessages::new(&self.source, *after, MAX_MESSAGES);
+        let since = NewestMessages::new(&self.source, *after, i64::MAX);
         let mut messages = store.read(since).await?;
         messages.retain(|message| self.config.is_app(&message.destination));
         messages.reverse();

@@ -51,6 +51,17 @@ impl Setup {
         self.storm_from(&self.sekali.start, source, ["--reset", RESET])
     }
 
+    /// Runs a storm that calls the shell command `prepare` before each round.
+    fn storm_after(&self, prepare: &str) -> Ended {
+        let reset = format!(
+            r#"{prepare}
+               {python} -c "import sqlite3; sqlite3.connect('{file}').executescript('''{RESET} ''')""#,
+            python = installed("python/bin/python").display(),
+            file = self.database.url.trim_start_matches("sqlite:"),
+        );
+        self.storm_from(&self.sekali.start, "shop", ["--reset-command", &reset])
+    }
+
     fn storm_from(&self, start: &Start, source: &str, reset: [&str; 2]) -> Ended {
         let (url, database) = (
             self.sekali.url(&format!("/hooks/{source}")),
@@ -102,18 +113,50 @@ fn an_after_that_fails_only_later_in_the_storm_is_a_fault() {
     let store = TestStore::sqlite();
     let setup = Setup::start(&store);
     // Each of the two calm rounds notifies once.
-    let reset = format!(
-        r#"cd {folder}; [ "$(cat notified | wc -l)" -lt 2 ] || touch broken-after
-           {python} -c "import sqlite3; sqlite3.connect('{file}').executescript('''{RESET} ''')""#,
-        folder = setup.app.file("").display(),
-        python = installed("python/bin/python").display(),
-        file = setup.database.url.trim_start_matches("sqlite:"),
-    );
-    let failed = setup.storm_from(&setup.sekali.start, "shop", ["--reset-command", &reset]);
+    let failed = setup.storm_after(&format!(
+        r#"cd {}; [ "$(cat notified | wc -l)" -lt 2 ] || touch broken-after"#,
+        setup.app.file("").display(),
+    ));
     failed.expect(
         1,
         &["ok    duplicates", "FAULT handlers", "notify failed: "],
     );
+}
+
+/// Once a message has failed, mends the handler and adds 10,000 delivered messages to Sekali's store.
+const BURY_THE_FAILURE: &str = r#"
+import os, sqlite3, sys, time
+store, flag = sqlite3.connect(sys.argv[1], timeout=30), sys.argv[2]
+def count(where):
+    return store.execute(f"select count(*) from webhook_outbox where {where}").fetchone()[0]
+if os.path.exists(flag) and count("true"):
+    while not count("processing_status = 'failed'"):
+        time.sleep(0.05)
+    os.remove(flag)
+    store.executescript("""
+        with recursive n(i) as (select 1 union all select i + 1 from n where i < 10000)
+        insert into webhook_outbox (nonce, destination, inbox_seq, effect, bytes, created_at, processing_status)
+        select i, destination, inbox_seq, effect, 0, created_at, 'processed'
+        from n, (select * from webhook_outbox limit 1)""")
+"#;
+
+#[test]
+fn a_failure_behind_many_newer_messages_is_a_fault() {
+    let store = TestStore::sqlite();
+    let setup = Setup::start(&store);
+    let (flag, script) = (setup.app.file("broken-after"), setup.app.file("bury.py"));
+    std::fs::write(&flag, "").unwrap();
+    std::fs::write(&script, BURY_THE_FAILURE).unwrap();
+    let bury = format!(
+        "{} {} {} {}",
+        installed("python/bin/python").display(),
+        script.display(),
+        store.url.trim_start_matches("sqlite:"),
+        flag.display(),
+    );
+    let failed = setup.storm_after(&bury);
+    assert!(!flag.exists(), "{}", failed.text);
+    failed.expect(1, &["FAULT handlers", "notify failed: "]);
 }
 
 #[test]
