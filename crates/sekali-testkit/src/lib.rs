@@ -5,8 +5,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a panic is how a helper fails the test")]
 
-use std::hash::{BuildHasher as _, Hasher as _, RandomState};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -15,6 +14,7 @@ pub mod galera;
 pub mod mysql;
 pub mod nats;
 pub mod pgbouncer;
+mod ports;
 pub mod postgres;
 mod process;
 pub mod proxy;
@@ -24,6 +24,7 @@ pub mod redis;
 mod server;
 pub mod sqs;
 
+pub use ports::free_port;
 pub use process::{Process, signal};
 pub use server::Server;
 
@@ -71,19 +72,6 @@ pub fn program(name: &str, package: &str, folders: &[&Path]) -> PathBuf {
             file.is_file().then_some(file)
         })
         .unwrap_or_else(|| panic!("{name} is missing: install it with `apt-get install {package}`"))
-}
-
-/// Finds a free port below the ephemeral range, so that no outgoing connection takes it while a server starts.
-///
-/// # Panics
-///
-/// Panics if no port is free.
-pub fn free_port() -> u16 {
-    const TRIES: usize = 1000;
-    let random = || RandomState::new().build_hasher().finish();
-    let mut ports = (0..TRIES).map(|_| 12_000 + (random() % 20_000) as u16);
-    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    ports.find(is_free).expect("a free port")
 }
 
 /// Returns whether a local port accepts connections. That is far cheaper to ask than a server's own client.

@@ -1,0 +1,81 @@
+//! Ports for the servers of tests.
+//!
+//! A port looks free until its server has started, and again while that server restarts. So each test process reserves
+//! blocks of ports, and hands out every port once.
+
+use std::hash::{BuildHasher as _, Hasher as _, RandomState};
+use std::net::TcpListener;
+use std::ops::Range;
+use std::sync::Mutex;
+
+/// These are below the ephemeral range, so no outgoing connection takes one.
+const PORTS: Range<u16> = 12_000..32_000;
+const BLOCK_LEN: u16 = 50;
+
+/// The ports of one process.
+struct Reserved {
+    /// A listener on the first port of a block keeps other processes out of that block.
+    locks: Vec<TcpListener>,
+    unused: Range<u16>,
+}
+
+/// Returns a free port that no other test has been given, in this process or in another one that still runs.
+///
+/// # Panics
+///
+/// Panics if no port is free.
+pub fn free_port() -> u16 {
+    static RESERVED: Mutex<Reserved> = Mutex::new(Reserved::new());
+    RESERVED.lock().unwrap().next_port()
+}
+
+impl Reserved {
+    const fn new() -> Self {
+        Self {
+            locks: Vec::new(),
+            unused: 0..0,
+        }
+    }
+
+    fn next_port(&mut self) -> u16 {
+        loop {
+            match self.unused.find(|port| bind(*port).is_some()) {
+                Some(port) => return port,
+                None => self.reserve_block(),
+            }
+        }
+    }
+
+    fn reserve_block(&mut self) {
+        let mut firsts: Vec<u16> = PORTS.step_by(BLOCK_LEN.into()).collect();
+        // The servers of a process that just ended may still be stopping, so avoid reusing its block at once.
+        let start = RandomState::new().build_hasher().finish() as usize % firsts.len();
+        firsts.rotate_left(start);
+        let (first, lock) = firsts
+            .into_iter()
+            .find_map(|first| Some((first, bind(first)?)))
+            .expect("a free block of ports");
+        self.locks.push(lock);
+        self.unused = first + 1..first + BLOCK_LEN;
+    }
+}
+
+fn bind(port: u16) -> Option<TcpListener> {
+    TcpListener::bind(("127.0.0.1", port)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn two_processes_never_get_the_same_port() {
+        let (mut one, mut other) = (Reserved::new(), Reserved::new());
+        let ports: HashSet<u16> = (0..500)
+            .flat_map(|_| [one.next_port(), other.next_port()])
+            .collect();
+        assert_eq!(ports.len(), 1000);
+    }
+}
