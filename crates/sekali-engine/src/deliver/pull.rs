@@ -125,7 +125,7 @@ impl Pull {
                 if !pulled.is_empty() {
                     return Ok(pulled);
                 }
-                // Every claimed message waits for a predecessor or cannot be sent.
+                // Every claimed message waits for a predecessor, cannot be sent, or was taken over.
                 continue;
             }
             let now = Instant::now();
@@ -322,7 +322,12 @@ async fn hand_out(
         left,
         lease_ms: ms(lease),
     };
-    let written = claims.store.write(leasing).await?;
+    let written = match claims.store.write(leasing).await {
+        Ok(written) => written,
+        // The claim expired, and another fetch took over. This worker has no lease yet, so it has lost nothing.
+        Err(Error::Conflict { .. }) => return Ok(Vec::new()),
+        Err(error) => return Err(error),
+    };
     held(taken).finish(is_pulled);
     let pulled = ready
         .into_iter()

@@ -24,7 +24,7 @@ pub(crate) struct MessageToLease {
     pub(crate) is_scheduled: bool,
 }
 
-/// Leases messages individually, under the token of their claim.
+/// Leases messages individually, under the token of their claim. Fails with a conflict if any of them was taken over.
 pub(crate) struct LeaseToPuller {
     pub(crate) leases: Vec<MessageToLease>,
     pub(crate) token: String,
@@ -94,7 +94,7 @@ impl Transaction for LeaseToPuller {
         let changed = conn.change_all(&changes).await.step(Self::STEP)?;
         let held = (self.leases.len() + self.left.len()) as u64;
         if changed[..4].iter().sum::<u64>() != held {
-            let problem = "another worker took over the messages; request a new lease".into();
+            let problem = "another worker took over the messages".into();
             return Err(Error::Conflict { problem });
         }
         let seqs: Rows<'_> = self.leases.iter().map(|message| message.seq).collect();

@@ -2,13 +2,17 @@
 //! worker never answers.
 
 use std::collections::{BTreeMap, HashSet};
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::sync::Mutex;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use sekali::outbox::Answer;
 use sekali::retry::Retry;
 use sekali::store::{PauseDestination, ResumeDestination};
 use sekali::{Ask, Destination, Error, Lent, Pull};
+use tokio::time::timeout;
 
 use super::support::{Options, Rig, docs, sources, update};
 
@@ -248,6 +252,58 @@ async fn a_long_poll_gets_new_messages_and_a_paused_destination_has_none() {
         matches!(unknown, Err(Error::NotFound { .. })),
         "{unknown:?}"
     );
+}
+
+/// Polls a future `times` times, and waits until it is ready for the next poll. Returns its output if it ends before.
+async fn poll_at_most<F: Future>(mut future: Pin<&mut F>, mut times: usize) -> Option<F::Output> {
+    poll_fn(|cx| {
+        let Some(left) = times.checked_sub(1) else {
+            return Poll::Ready(None);
+        };
+        times = left;
+        future.as_mut().poll(cx).map(Some)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_fetch_that_stalls_until_another_takes_over_is_no_error() {
+    let rig = rig(true, 100).await;
+    // Each round stalls the fetch one step later, until it has no step left.
+    for steps in 1.. {
+        let ids = [1, 2].map(|version| format!("e-{steps}-{version}"));
+        for (id, version) in ids.iter().zip(1..) {
+            let body = update(id, &format!("d{steps}"), version);
+            rig.accept("docs", body).await;
+            rig.drain().await;
+        }
+        let mut stalling = pin!(pull(&rig).fetch("workers", ask(2)));
+        if let Some(lent) = poll_at_most(stalling.as_mut(), steps).await {
+            assert_eq!(lent.unwrap().len(), 1);
+            break;
+        }
+        rig.advance(3_600_000);
+        let mut overtaking = pin!(pull(&rig).fetch("workers", ask(2)));
+        // A fetch that stalls inside a transaction may block the other one.
+        let (late, early) = match timeout(Duration::from_millis(500), &mut overtaking).await {
+            Ok(early) => (stalling.await, early),
+            Err(_) => tokio::join!(stalling, overtaking),
+        };
+        let mut lent: Vec<_> = [late, early].into_iter().flat_map(Result::unwrap).collect();
+        let mut finished = Vec::new();
+        rig.until("both messages are done", async || {
+            for lent in lent.drain(..) {
+                if done(&rig, &lent).await.is_ok() {
+                    finished.push(lent.message.event_id);
+                }
+            }
+            rig.advance(1000);
+            lent = pull(&rig).fetch("workers", ask(2)).await.unwrap();
+            lent.is_empty() && finished.len() >= ids.len()
+        })
+        .await;
+        assert_eq!(finished, ids);
+    }
 }
 
 #[tokio::test]
