@@ -209,7 +209,7 @@ codes! {
         FieldMissing = "field_missing", "A field that an effect needs is missing.";
         RowMissing = "row_missing", "The row that holds the state does not exist.";
         WriteGuard = "write_guard", "The row already has a higher version than the event.";
-        Constraint = "constraint", "The database rejected the row.";
+        Constraint = "constraint", "The database rejected the row, or the event waited too long for a row.";
         ValueOutOfRange = "value_out_of_range", "A number does not fit its column, or would be rounded.";
         EffectTimeout = "effect_timeout", "The effect ran longer than allowed.";
         Preempted = "preempted", "The effect was interrupted so that incoming webhooks could be stored.";
