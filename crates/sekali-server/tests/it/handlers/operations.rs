@@ -6,7 +6,8 @@ use super::model::{Model, Route, settle};
 use super::post;
 use crate::forwarded::APPLICATION_SECRET;
 use crate::support::{
-    Application, Connection, Server, Start, TestStore, assert_has, eventually, on_each_store,
+    Application, Connection, Server, Start, TestStore, assert_has, at_once, eventually,
+    on_each_store,
 };
 
 pub(crate) const SOURCE: &str = "unsigned = true\nmap = { event_id = '/id', event_type = '/type', entity_id = '/entity', version = '/version' }";
@@ -258,15 +259,38 @@ fn an_accepted_variant_runs_and_an_erased_event_does_not() {
     assert_eq!(model.counted().len(), 2);
 }
 
+/// The trigger slows admission down until senders queue for it, which makes the relay give way.
+#[test]
+fn a_reload_and_a_redrive_after_congestion_run_each_handler_once() {
+    const SENDERS: usize = 64;
+    let (store, model) = (TestStore::sqlite(), Model::start());
+    let sekali = store
+        .receiver(&model.config(Route::Message, SOURCE), "")
+        .serve();
+    model.script("0", "reject", "not now");
+    post(&sekali, "shop", &event("0", 0));
+    settle(&store);
+    model.mend();
+    store.run("create trigger slow before insert on webhook_inbox begin select hex(randomblob(1000000)); end");
+    at_once(SENDERS, |sender| {
+        let version = 100 + sender as i64;
+        post(&sekali, "shop", &event(&version.to_string(), version))
+    });
+    sekali.reload();
+    run(&sekali, "messages redrive --all --to app");
+    settle(&store);
+    let versions = std::iter::once(0).chain(100..100 + SENDERS);
+    let ids = Vec::from_iter(versions.map(|version| version.to_string()));
+    assert_eq!(model.counted(), ids);
+    assert_eq!(model.latest()["order"], ids[SENDERS]);
+}
+
 #[test]
 fn a_reload_can_add_handlers() {
     let model = Model::start();
     let sekali = Start::new(&format!("edition = 2\n[[source]]\nid = 'shop'\n{SOURCE}")).serve();
     sekali.reconfigure(&model.config(Route::Message, SOURCE));
-    sekali.signal("HUP");
-    eventually("it has reloaded", || {
-        sekali.log().contains("configuration reloaded")
-    });
+    sekali.reload();
     post(&sekali, "shop", &event("new", 2));
     post(&sekali, "shop", &event("old", 1));
     eventually("both are handled", || model.counted() == ["new", "old"]);

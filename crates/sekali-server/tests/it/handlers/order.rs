@@ -431,6 +431,9 @@ fn a_restore_wins_if_it_is_forwarded_before_its_deletion(store: &TestStore) {
             for step in 1..=late_updates {
                 send_as_woocommerce(&sekali, &order(entity, step, "updated"));
             }
+            if late_updates > 0 {
+                sekali.reload();
+            }
             let seq = store
                 .query("select seq from webhook_inbox where processing_status = 'dead_letter'");
             sekali
@@ -442,8 +445,13 @@ fn a_restore_wins_if_it_is_forwarded_before_its_deletion(store: &TestStore) {
             model.mend();
         });
         settle(store);
-        let row = store.query(&format!("select event from kept where entity = '{entity}'"));
+        let kept = || store.query(&format!("select event from kept where entity = '{entity}'"));
+        let row = kept();
         assert_has(&row, &format!("{entity}-59"));
+        store.query("update kept set event = 'damaged'");
+        sekali.start.succeeds(&["rebuild", "kept"]);
+        settle(store);
+        assert_eq!(kept(), row);
         assert_eq!(model.latest()[entity], row);
         assert_eq!(model.counted().len(), 2 + late_updates);
     }

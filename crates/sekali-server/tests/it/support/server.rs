@@ -200,6 +200,14 @@ impl Server {
         self.writer().execute_batch(sql).unwrap();
     }
 
+    /// Reloads the config file, and waits until the server has loaded it.
+    pub(crate) fn reload(&self) {
+        let reloads = || self.log().matches("configuration reloaded").count();
+        let before = reloads();
+        self.signal("HUP");
+        eventually("it has reloaded", || reloads() > before);
+    }
+
     /// Takes the database's write lock, so that nothing can be stored until the result is dropped.
     pub(crate) fn lock(&self) -> rusqlite::Connection {
         let db = self.writer();
