@@ -88,11 +88,9 @@ async fn a_holder_whose_lease_was_taken_over_commits_nothing() {
             .await,
         "0"
     );
-    assert_eq!(
-        rig.column("select last_event_id from webhook_entities where entity_id = 'stolen'")
-            .await,
-        ""
-    );
+    // An earlier batch may have created the entity's row to lock it, and then used up its time before this event.
+    let positions = "select count(last_event_id) from webhook_entities where entity_id = 'stolen'";
+    assert_eq!(rig.column(positions).await, "0");
     rig.script("drop trigger steals").await.unwrap();
     rig.advance(31_000);
     assert_eq!(rig.settled("s", "processed").await.attempts, 2);

@@ -80,10 +80,12 @@ pub(super) fn delivering_source(more: &str) -> String {
 }
 
 pub(super) async fn rig(text: &str, destinations: Vec<Destination>) -> Rig {
-    let options = Options {
+    let mut options = Options {
         destinations,
         ..Options::default()
     };
+    // `sent` moves the clock much faster than leases are renewed, and a message whose lease expires is sent twice.
+    options.limits.lease = Duration::from_secs(24 * 3600);
     Rig::with(sources(text), options).await
 }
 
