@@ -48,7 +48,7 @@ impl Reserved {
 
     fn reserve_block(&mut self) {
         let mut firsts: Vec<u16> = PORTS.step_by(BLOCK_LEN.into()).collect();
-        // The servers of a process that just ended may still be stopping, so avoid reusing its block at once.
+        // Start at a random block. The first free one may belong to a process whose servers are still stopping.
         let start = RandomState::new().build_hasher().finish() as usize % firsts.len();
         firsts.rotate_left(start);
         let (first, lock) = firsts

@@ -324,7 +324,7 @@ async fn hand_out(
     };
     let written = match claims.store.write(leasing).await {
         Ok(written) => written,
-        // The claim expired, and another fetch took over. This worker has no lease yet, so it has lost nothing.
+        // The claim expired, and another fetch took over. The caller holds no lease yet, so this is no error.
         Err(Error::Conflict { .. }) => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };

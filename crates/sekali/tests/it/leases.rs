@@ -88,7 +88,7 @@ async fn a_holder_whose_lease_was_taken_over_commits_nothing() {
             .await,
         "0"
     );
-    // An earlier batch may have created the entity's row to lock it, and then used up its time before this event.
+    // The entity may have an empty row: a batch creates rows to lock them, even for events that it has no time left for.
     let positions = "select count(last_event_id) from webhook_entities where entity_id = 'stolen'";
     assert_eq!(rig.column(positions).await, "0");
     rig.script("drop trigger steals").await.unwrap();

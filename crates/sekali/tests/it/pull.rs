@@ -254,7 +254,9 @@ async fn a_long_poll_gets_new_messages_and_a_paused_destination_has_none() {
     );
 }
 
-/// Polls a future `times` times, and waits until it is ready for the next poll. Returns its output if it ends before.
+/// Polls a future up to `times` times, and returns its output if it finishes.
+///
+/// Otherwise returns `None` when the future is next woken. Its last step has then ended, but it has not seen the result.
 async fn poll_at_most<F: Future>(mut future: Pin<&mut F>, mut times: usize) -> Option<F::Output> {
     poll_fn(|cx| {
         let Some(left) = times.checked_sub(1) else {
