@@ -13,7 +13,7 @@ part_of() {
     # Each fills an inbox for a minute or more.
     *_in_a_full_inbox) part=soak ;;
     # On MySQL these scenarios would add minutes. They run on the other two servers.
-    it::alerts::on_mysql::* | it::queue::on_mysql::* | it::outages::*on_mysql::*) part=soak ;;
+    it::alerts::on_mysql::* | it::queue::on_mysql::* | it::outages::*on_mysql::* | it::incidents::on_mysql::*) part=soak ;;
     *::shared_database::on_mysql::* | *::mixed::on_mysql::*) part=soak ;;
     it::nodes::on_mysql::kills_*) part=mysql ;;
     it::nodes::on_mysql::*) part=soak ;;

@@ -21,6 +21,14 @@ grant select, insert, update on webhook_origins to sekali_receiver@'%';
 grant select, insert, update on webhook_row_owners to sekali_receiver@'%';
 grant select, insert, update on webhook_positions to sekali_receiver@'%';
 grant select, insert, update on webhook_rejections to sekali_receiver@'%';
+grant select, insert, update on webhook_row_keys to sekali_receiver@'%';
+-- The evidence behind the verdict.
+grant select, insert, update, delete on webhook_nodes to sekali_receiver@'%';
+grant select, insert, update, delete on webhook_outages to sekali_receiver@'%';
+grant select, insert, update, delete on webhook_fitted_effects to sekali_receiver@'%';
+-- Late events of erased entities keep no body.
+grant select on webhook_erasure_key to sekali_receiver@'%';
+grant select on webhook_erasures to sekali_receiver@'%';
 -- The queue: finished work is deleted.
 grant select, insert, update, delete on webhook_parcels to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_outbox_parcels to sekali_receiver@'%';
@@ -73,6 +81,20 @@ grant select, delete, update (headers, body) on webhook_variants to sekali_keepe
 grant select, delete,
       update (processing_status, status_reason, response, error_message, next_attempt_at, lease_until, lease_token)
     on webhook_inbox to sekali_keeper@'%';
+grant select, delete on webhook_row_keys to sekali_keeper@'%';
+grant select, delete on webhook_missing to sekali_keeper@'%';
+-- Erasing an entity replaces its id everywhere.
+grant select, insert on webhook_erasure_key to sekali_keeper@'%';
+grant select, insert, update on webhook_erasures to sekali_keeper@'%';
+grant insert, update, delete on webhook_entities to sekali_keeper@'%';
+grant select on webhook_parcels to sekali_keeper@'%';
+grant update (event_id, entity_id, source_url, content_hash, producer, delivered_at) on webhook_inbox to sekali_keeper@'%';
+grant update (entity_id) on webhook_positions to sekali_keeper@'%';
+grant update (decisions) on webhook_attempts to sekali_keeper@'%';
+grant update (sort_key) on webhook_outbox to sekali_keeper@'%';
+grant select, update (origins) on webhook_origins to sekali_keeper@'%';
+grant select, update (subject, why) on webhook_audit to sekali_keeper@'%';
+grant select, update (reason, filter, payload_filter) on webhook_replays to sekali_keeper@'%';
 
 -- The reader sees no bodies.
 grant select on sekali_events to sekali_reader@'%';

@@ -46,6 +46,11 @@ grant update (version, occurred_at, type_rank, last_event_id, deleted, reset_at,
 -- The order of your rows.
 grant select, insert, update on webhook_origins to sekali_receiver;
 grant select, insert on webhook_row_owners to sekali_receiver;
+grant select, insert on webhook_row_keys to sekali_receiver;
+-- The evidence behind the verdict.
+grant select, insert, update, delete on webhook_nodes, webhook_outages, webhook_fitted_effects to sekali_receiver;
+-- Late events of erased entities keep no body.
+grant select on webhook_erasure_key, webhook_erasures to sekali_receiver;
 grant update (count) on webhook_rejections to sekali_receiver;
 -- Only for sources with mode = "sync", whose deliveries are answered after their rows are written:
 -- grant update (outcome, reason, http_status) on webhook_deliveries to sekali_receiver;
@@ -64,6 +69,19 @@ grant update (body, topic, error_message, processing_status, status_reason, next
 grant update (processing_status, status_reason, response, error_message, next_attempt_at, lease_until, lease_token)
     on webhook_inbox to sekali_keeper;
 grant update (headers, body) on webhook_variants to sekali_keeper;
+grant select, delete on webhook_row_keys, webhook_missing to sekali_keeper;
+-- Erasing an entity replaces its id everywhere.
+grant select, insert on webhook_erasure_key to sekali_keeper;
+grant select, insert, update on webhook_erasures to sekali_keeper;
+grant insert, update, delete on webhook_entities to sekali_keeper;
+grant select on webhook_parcels to sekali_keeper;
+grant update (event_id, entity_id, source_url, content_hash, producer, delivered_at) on webhook_inbox to sekali_keeper;
+grant update (entity_id) on webhook_positions to sekali_keeper;
+grant update (decisions) on webhook_attempts to sekali_keeper;
+grant update (sort_key) on webhook_outbox to sekali_keeper;
+grant select, update (origins) on webhook_origins to sekali_keeper;
+grant select, update (subject, why) on webhook_audit to sekali_keeper;
+grant select, update (reason, filter, payload_filter) on webhook_replays to sekali_keeper;
 
 -- The reader sees no bodies.
 grant select on sekali_events, sekali_deliveries to sekali_reader;

@@ -1,18 +1,20 @@
 //! The actions of console and API users. Each change commits together with its audit log entry.
 
+use std::borrow::Cow;
 use std::sync::PoisonError;
 
 use sekali_db::error::Error;
 use sekali_engine::sources::outbox::Destination;
 use sekali_engine::store::{EventFilter, VariantRow};
-use sekali_ops::actions;
+use sekali_model::private::without_secrets;
 use sekali_ops::actor::Actor;
 use sekali_ops::corrections::DismissVariant;
-use sekali_ops::display::body::without_private;
+use sekali_ops::display::body::{pretty, without_private};
 use sekali_ops::display::redact::redact_story;
 use sekali_ops::idempotency::{Finished, IdempotentChange, RequestKey};
 use sekali_ops::reports::{ColumnChange, EntityHistory, EventHistory, ShowEvent};
 use sekali_ops::test_delivery::TestDelivery;
+use sekali_ops::{actions, refusals};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -85,6 +87,21 @@ impl Admin {
         Ok(history)
     }
 
+    /// Returns a body without a secret that its sender put into it. Every body that is shown or searched passes here.
+    pub(super) fn without_secrets<'b>(&self, source: &str, body: &'b [u8]) -> Cow<'b, [u8]> {
+        without_secrets(
+            body,
+            self.sources
+                .get(source)
+                .map_or(&[], |source| &source.body_secrets),
+        )
+    }
+
+    /// Formats a body for a viewer.
+    pub(super) fn shown_body(&self, source: &str, body: &[u8]) -> String {
+        pretty(&self.without_secrets(source, body), &self.settings.private)
+    }
+
     /// Records in the audit log that a user viewed an event's body.
     pub(super) async fn audit_body_view(
         &self,
@@ -122,7 +139,13 @@ impl Admin {
         );
         actor.record(&self.store, "entity.look", &subject).await?;
         let seqs = entity.events.iter().rev().map(|event| event.seq).collect();
-        let open = |body: &[u8]| without_private(body, &self.settings.private).into_owned();
+        let open = |body: &[u8]| {
+            without_private(
+                &self.without_secrets(&source.id, body),
+                &self.settings.private,
+            )
+            .into_owned()
+        };
         Ok(sekali_ops::reports::changes(&self.store, source, seqs, open).await?)
     }
 
@@ -135,6 +158,20 @@ impl Admin {
     ) -> Result<(), Problem> {
         let note = actor.note(if force { "replayed" } else { "redriven" });
         Ok(actions::redrive_event(&self.store, actor, seq, force, note).await?)
+    }
+
+    /// Dismisses a dead letter.
+    pub(super) async fn dismiss_event(&self, actor: &Actor, seq: i64) -> Result<(), Problem> {
+        if actor.why.as_deref().is_none_or(|why| why.trim().is_empty()) {
+            return Err(Problem::invalid("why: a reason is needed"));
+        }
+        Ok(actions::dismiss_event(&self.store, actor, seq).await?)
+    }
+
+    /// Admits a kept request, and returns the numbers of its events.
+    pub(super) async fn admit_kept(&self, actor: &Actor, id: i64) -> Result<Vec<i64>, Problem> {
+        let public_url = self.settings.public_url.as_deref();
+        Ok(refusals::admit(&self.store, actor, &self.sources, public_url, id).await?)
     }
 
     /// Stores a variant as a separate event, and returns its sequence number.

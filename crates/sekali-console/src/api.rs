@@ -13,6 +13,7 @@ use sekali_engine::store::ReplayRow;
 use sekali_ops::access::{AuditRow, ListAudit};
 use sekali_ops::actions;
 use sekali_ops::health::{Health, Verdict};
+use sekali_ops::nodes::Node;
 use sekali_ops::replays::ListReplaysAfter;
 use sekali_ops::reports::{ListVariants, OpenVariant};
 use sekali_ops::test_delivery::TestDelivery;
@@ -31,6 +32,7 @@ mod examples;
 mod numbers;
 mod openapi;
 mod output;
+mod refusals;
 
 use endpoint::{ApiCall, ApiResult, Changed, Endpoints};
 use output::Page;
@@ -50,8 +52,14 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
             "Get a summary of health and traffic",
             overview,
         )
+        .get(
+            "/nodes",
+            "listNodes",
+            "List the servers, with their versions and configurations",
+            nodes,
+        )
         .get("/sources", "listSources", "List sources", sources);
-    entities::add(events::add(api))
+    refusals::add(entities::add(events::add(api)))
         .get(
             "/destinations",
             "listDestinations",
@@ -164,6 +172,11 @@ impl ConfiguredQuery {
             vec![("after", id(last).clone())]
         }))
     }
+}
+
+async fn nodes(call: ApiCall<ConfiguredQuery>) -> ApiResult<Page<Vec<Node>>> {
+    let health = Health::read_all(&call.admin.store, &call.admin.settings.health).await?;
+    call.input.page(health.nodes.all, |node| &node.report.id)
 }
 
 async fn sources(call: ApiCall<ConfiguredQuery>) -> ApiResult<Page<Vec<SourceView>>> {

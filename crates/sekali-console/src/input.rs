@@ -1,17 +1,20 @@
 //! Reads the bodies, and parses the query, path and form fields, that the console and the API share.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::Query;
 use http::Uri;
+use percent_encoding::percent_decode;
 use schemars::JsonSchema;
 use sekali_engine::store::EventFilter;
 use sekali_model::reason::{Reason, Status};
 use sekali_ops::display::format::parse_time;
-use sekali_ops::reports::ListEvents;
+use sekali_ops::reports::{FindEvents, ListEvents};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use super::problem::Problem;
 
@@ -49,6 +52,47 @@ pub(super) fn fields(text: &[u8]) -> Vec<(String, String)> {
     form_urlencoded::parse(text).into_owned().collect()
 }
 
+/// Fails if a query string or a form has a value that is not text. No id or reason has a NUL, and PostgreSQL cannot even look for one.
+pub(super) fn expect_text(encoded: &[u8]) -> Result<(), Problem> {
+    for pair in encoded.split(|byte| *byte == b'&') {
+        let name = fields(pair).pop().map(|(name, _)| name).unwrap_or_default();
+        let decoded = percent_decode(pair)
+            .decode_utf8()
+            .map_err(|_| odd(&name, "must be UTF-8"))?;
+        expect_no_nul(&name, &decoded)?;
+    }
+    Ok(())
+}
+
+/// Fails if a parameter has a NUL.
+pub(super) fn expect_no_nul(name: &str, value: &str) -> Result<(), Problem> {
+    if value.contains('\0') {
+        Err(odd(name, "must not contain a NUL"))
+    } else {
+        Ok(())
+    }
+}
+
+fn odd(name: &str, problem: &str) -> Problem {
+    Problem::invalid(format!("{}: {problem}", name.escape_debug()))
+}
+
+/// Deserializes the members of a JSON body. The error names the member.
+pub(super) fn read_json<T: DeserializeOwned>(members: Value) -> Result<T, Problem> {
+    fn check(name: &str, value: &Value) -> Result<(), Problem> {
+        match value {
+            Value::String(text) => expect_no_nul(name, text),
+            Value::Array(items) => items.iter().try_for_each(|item| check(name, item)),
+            Value::Object(members) => members
+                .iter()
+                .try_for_each(|(name, value)| check(name, value)),
+            Value::Null | Value::Bool(_) | Value::Number(_) => Ok(()),
+        }
+    }
+    check("", &members)?;
+    serde_path_to_error::deserialize(members).map_err(|error| Problem::invalid(error.to_string()))
+}
+
 /// A filter for events.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -63,7 +107,12 @@ pub(super) struct EventQuery {
     pub(super) id: Option<String>,
     /// Only events of the entity with this id.
     pub(super) entity: Option<String>,
-    /// Only events of this type.
+    /// Only events of this tenant. Only lists have this filter.
+    #[serde(alias = "scope")]
+    pub(super) tenant: Option<String>,
+    /// Only events that name one of your rows by this key, or whose entity has this id. Only lists have this filter.
+    pub(super) key: Option<String>,
+    /// Only events of this type. One `*` matches any text, as in `order.*`.
     #[serde(rename = "type")]
     pub(super) event_type: Option<String>,
     /// Only events received since this time: a timestamp with an offset, or an age such as `2h`.
@@ -82,41 +131,67 @@ pub(super) struct EventQuery {
 }
 
 impl EventQuery {
-    /// Converts the query to the store's filter.
+    /// Names the first filter that is set and that only lists have.
+    pub(super) fn list_only(&self) -> Option<&'static str> {
+        let filters = [
+            ("text", &self.text),
+            ("tenant", &self.tenant),
+            ("key", &self.key),
+        ];
+        filters
+            .into_iter()
+            .find_map(|(name, value)| value.as_ref().map(|_| name))
+    }
+
+    /// Converts the query to the filter of a bulk action.
     pub(super) fn filter(&self) -> Result<EventFilter, Problem> {
-        if self.text.is_some() {
-            return Err(Problem::invalid("text: only supported when listing events"));
+        match self.list_only() {
+            Some(name) => Err(Problem::invalid(format!(
+                "{name}: only supported when listing events"
+            ))),
+            None => self.common_filter(),
         }
-        let time = |text: &Option<String>| text.as_deref().map(parse_time).transpose();
-        let invalid = |problem: String| Problem::invalid(problem);
-        let status = self.status.as_deref().map(|code| {
-            Status::from_code(code)
-                .ok_or_else(|| Problem::invalid(format!("unknown status {code}")))
-        });
-        let reason = self.reason.as_deref().map(|code| {
-            Reason::from_code(code)
-                .ok_or_else(|| Problem::invalid(format!("unknown reason {code}")))
-        });
+    }
+
+    fn common_filter(&self) -> Result<EventFilter, Problem> {
         Ok(EventFilter {
             source: self.source.clone(),
-            status: status.transpose()?,
-            reason: reason.transpose()?,
+            status: parsed("status", &self.status, |code| {
+                Status::from_code(code).ok_or(format!("unknown status {code}"))
+            })?,
+            reason: parsed("reason", &self.reason, |code| {
+                Reason::from_code(code).ok_or(format!("unknown reason {code}"))
+            })?,
             id_prefix: self.id.clone(),
             entity_id: self.entity.clone(),
-            event_type: self.event_type.clone(),
-            since_ms: time(&self.since).map_err(invalid)?,
-            until_ms: time(&self.until).map_err(invalid)?,
+            event_type: parsed("type", &self.event_type, EventFilter::parse_type)?,
+            since_ms: parsed("since", &self.since, parse_time)?,
+            until_ms: parsed("until", &self.until, parse_time)?,
         })
     }
 
-    /// Builds the store's query for one page.
-    pub(super) fn page(&self) -> Result<ListEvents, Problem> {
-        Ok(ListEvents {
-            filter: self.filter()?,
-            before_seq: self.before,
-            limit: rows(self.limit)?,
+    /// Builds the store's query for one page. It ignores `text`.
+    pub(super) fn page(&self) -> Result<FindEvents, Problem> {
+        Ok(FindEvents {
+            list: ListEvents {
+                filter: self.common_filter()?,
+                before_seq: self.before,
+                limit: rows(self.limit)?,
+            },
+            tenant: self.tenant.clone(),
+            row_key: self.key.clone(),
         })
     }
+}
+
+/// Parses an optional parameter. The error names it.
+fn parsed<T, E: Display>(
+    name: &str,
+    text: &Option<String>,
+    parse: impl Fn(&str) -> Result<T, E>,
+) -> Result<Option<T>, Problem> {
+    let value = text.as_deref().map(parse).transpose();
+    value.map_err(|problem| Problem::invalid(format!("{name}: {problem}")))
 }
 
 /// Validates the requested page size, or returns the default.

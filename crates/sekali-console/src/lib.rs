@@ -11,8 +11,10 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::middleware::map_response;
-use axum::response::Response;
+use axum::extract::rejection::RawPathParamsRejection;
+use axum::extract::{RawPathParams, Request};
+use axum::middleware::{Next, from_fn, map_response};
+use axum::response::{IntoResponse as _, Response};
 use http::{HeaderName, HeaderValue, header};
 use sekali_engine::engine::Engine;
 use sekali_engine::sources::outbox::Destination;
@@ -29,6 +31,7 @@ mod retries;
 mod search;
 mod state;
 
+use problem::Problem;
 use state::Admin;
 pub use state::ConsoleSettings;
 
@@ -44,8 +47,29 @@ pub fn router(
     let admin = Admin::new(engine, destinations, last_hour, settings);
     pages::routes()
         .merge(api::routes())
+        .route_layer(from_fn(refuse_odd_url))
         .layer(map_response(add_security_headers))
         .with_state(Arc::new(admin))
+}
+
+/// Answers 400 if a parameter in the path or the query is not text.
+async fn refuse_odd_url(
+    path: Result<RawPathParams, RawPathParamsRejection>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let checked = path
+        .map_err(|rejection| Problem::invalid(rejection.body_text()))
+        .and_then(|path| {
+            path.iter()
+                .try_for_each(|(name, value)| input::expect_no_nul(name, value))
+        })
+        .and_then(|()| input::expect_text(request.uri().query().unwrap_or_default().as_bytes()));
+    match checked {
+        Ok(()) => next.run(request).await,
+        Err(problem) if request.uri().path().starts_with("/api/") => problem.into_response(),
+        Err(problem) => pages::problem_page(problem),
+    }
 }
 
 /// Adds headers that forbid resources from other origins, framing and, by default, caching.

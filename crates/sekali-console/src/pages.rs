@@ -26,6 +26,7 @@ mod handler;
 mod layout;
 mod login;
 mod overview;
+mod refusals;
 mod replays;
 mod retry;
 mod search;
@@ -64,6 +65,9 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
         .route("/retry", get(retry::show))
         .route("/sources", get(sources::list))
         .route("/variants", get(variants::list))
+        .route("/refusals", get(refusals::list))
+        .route("/refusals/settle", post(refusals::settle))
+        .route("/refusals/{id}/admit", post(refusals::admit))
         .route("/audit", get(audit::audit))
         .route("/login", get(login::ask_for_token).post(login::log_in))
         .route("/logout", post(login::log_out))
@@ -82,6 +86,11 @@ pub(super) fn routes() -> Router<Arc<Admin>> {
         .fallback(async || {
             Problem::new(StatusCode::NOT_FOUND, "not_found", "page not found").into_response()
         })
+}
+
+/// Renders a problem that was found before any handler ran.
+pub(super) fn problem_page(problem: Problem) -> Response {
+    handler::PageError::Problem(problem).into_response()
 }
 
 fn file(kind: &'static str, text: &'static str) -> Response {

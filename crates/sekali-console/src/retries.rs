@@ -28,11 +28,11 @@ impl Admin {
         actor: &Actor,
         which: &EventQuery,
     ) -> Result<(usize, usize), Problem> {
-        let mut page = which.page()?;
-        expect_unfinished(&mut page.filter).map_err(Problem::invalid)?;
+        let mut filter = which.filter()?;
+        expect_unfinished(&mut filter).map_err(Problem::invalid)?;
         let selection = Selection::Events {
-            filter: page.filter,
-            before: page.before_seq,
+            filter,
+            before: which.page()?.list.before_seq,
         };
         self.redrive(actor, selection, Some(&actor.note("redriven")))
             .await

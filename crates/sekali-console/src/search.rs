@@ -5,7 +5,6 @@
 //! values.
 
 use sekali_ops::actor::Actor;
-use sekali_ops::display::body::pretty;
 use sekali_ops::display::redact::redact_rows;
 use sekali_ops::reports::{EventPage, ReadEvents, StoredEvent};
 
@@ -32,22 +31,18 @@ impl Admin {
             redact_rows(&mut page.events, &self.store, private).await?;
             return Ok(page);
         };
-        let others = EventQuery {
-            text: None,
-            ..query.clone()
-        };
-        let mut list = others.page()?;
+        let mut find = query.page()?;
         if text.len() > MAX_TEXT_BYTES {
             return Err(Problem::invalid(format!(
                 "text: must be at most {MAX_TEXT_BYTES} bytes"
             )));
         }
-        self.audit_search(actor, &list.filter).await?;
-        let (wanted, text) = (list.limit as usize, text.to_lowercase());
+        self.audit_search(actor, &find.list.filter).await?;
+        let (wanted, text) = (find.list.limit as usize, text.to_lowercase());
         let (mut found, mut scanned) = (EventPage::default(), 0);
-        list.limit = BATCH_LEN;
+        find.list.limit = BATCH_LEN;
         while scanned < MAX_SCANNED {
-            let batch = self.store.read(list.clone()).await?;
+            let batch = self.store.read(find.clone()).await?;
             let seqs = batch.events.iter().map(|event| event.seq).collect();
             let (events, read) = self.store.read(ReadEvents { seqs }).await?;
             scanned += BATCH_LEN as usize;
@@ -59,7 +54,7 @@ impl Admin {
             };
             let matches = |event: &StoredEvent| {
                 let body = event.body.as_deref().unwrap_or_default();
-                let body = pretty(body, private);
+                let body = self.shown_body(&event.row.source, body);
                 body.to_lowercase().contains(&text)
             };
             // Searching large bodies is slow, and must not block deliveries on this thread.
@@ -79,7 +74,7 @@ impl Admin {
             if found.next.is_none() {
                 break;
             }
-            list.before_seq = found.next;
+            find.list.before_seq = found.next;
         }
         redact_rows(&mut found.events, &self.store, private).await?;
         Ok(found)

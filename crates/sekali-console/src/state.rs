@@ -24,6 +24,8 @@ pub struct ConsoleSettings {
     pub health: HealthSettings,
     /// The paths of the body values to hide.
     pub private: Vec<Pointer>,
+    /// The base URL that senders call, if it is fixed.
+    pub public_url: Option<String>,
     /// Whether browsers reach the console over HTTPS. If so, cookies are marked `Secure`.
     pub is_https: bool,
 }

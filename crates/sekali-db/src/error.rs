@@ -85,12 +85,26 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns whether the database role lacks a privilege.
+    #[doc(hidden)]
+    pub fn is_forbidden(&self) -> bool {
+        matches!(self, Self::Store { source, .. } if source.kind() == DbErrorKind::Forbidden)
+    }
+
     /// Creates a configuration error.
     pub fn config(field: impl Into<String>, problem: impl Into<String>) -> Self {
         Self::Config {
             field: field.into(),
             problem: problem.into(),
         }
+    }
+}
+
+/// Returns `None` if the database role lacks a privilege. Roles from an earlier release have none on newer tables.
+pub fn if_granted<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.is_forbidden() => Ok(None),
+        result => result.map(Some),
     }
 }
 

@@ -60,12 +60,14 @@ pub use rows::Kind;
 pub use sandbox::{Sandbox, TableName};
 pub use settings::{Pooler, Safeguard, Schema, StoreSettings};
 pub use sql::{ChangeKind, Loss, ParameterKind, Sql, TableChange};
+pub use sqlite::backup::{BackupSummary, back_up, restore};
+pub use sqlite::inspect::inspect;
 pub use statement_batch::StatementBatch;
 pub use tables::{Check, CheckAll, ListTables, ReadTable, Setup, Table, TableColumn, UniqueIndex};
 pub use tables::{
     Checked, Columns, ConvertedRow, CopyRows, ExpectedValue, ForeignKey, KeySpeller, ReadRow,
-    RowFinder, StateColumn, TableCopy, Write, WriteKind, WriteOutcome, is_same_table, quoted,
-    read_referrers,
+    RowFinder, StateColumn, TableCopy, TableWatch, Write, WriteKind, WriteOutcome, is_same_table,
+    quoted, read_referrers,
 };
 
 /// One unit of work against the database; it commits or rolls back as a whole.
@@ -132,6 +134,25 @@ impl Database {
                 "write it like sqlite:sekali.db, postgres://user@host/name or mysql://user@host/name"
                     .to_owned(),
             ),
+        }
+    }
+
+    /// Returns whether a process serves this SQLite file. Returns `None` if that is unknown, as it is for a server.
+    #[doc(hidden)]
+    pub fn is_served(&self) -> Option<bool> {
+        sqlite::file::is_served(self.file()?)
+    }
+
+    /// Returns the free bytes on the disk of a SQLite file.
+    #[doc(hidden)]
+    pub fn free_bytes(&self) -> Option<std::io::Result<u64>> {
+        self.file().map(sqlite::file::free_bytes)
+    }
+
+    fn file(&self) -> Option<&std::path::Path> {
+        match self {
+            Self::Sqlite(path) => Some(path),
+            Self::Postgres(_) | Self::MySql(_) => None,
         }
     }
 }
@@ -201,6 +222,8 @@ enum Backend {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Priority {
     Admission,
+    /// Admission's pool, but the normal queue. On SQLite, admission's queue interrupts a slow effect.
+    Report,
     Normal,
 }
 
@@ -264,6 +287,20 @@ impl Store {
     #[doc(hidden)]
     pub async fn write_autocommit<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
         self.run(transaction, Priority::Admission, CommitMode::Autocommit)
+            .await
+    }
+
+    /// Runs a node's report. It does not wait for a worker's connection, and interrupts no effect.
+    #[doc(hidden)]
+    pub async fn report<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
+        self.run(transaction, Priority::Report, CommitMode::Atomic)
+            .await
+    }
+
+    /// Runs a report that is a single statement, in autocommit mode.
+    #[doc(hidden)]
+    pub async fn report_autocommit<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
+        self.run(transaction, Priority::Report, CommitMode::Autocommit)
             .await
     }
 

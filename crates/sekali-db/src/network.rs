@@ -11,7 +11,9 @@
 use std::time::{Duration, Instant};
 
 use sekali_model::clock::Clock;
+use sekali_model::reason::Reason;
 use sekali_model::warning::Warning;
+use sqlx::Connection as _;
 
 use crate::conn::ConnectionState;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
@@ -73,7 +75,7 @@ impl<DB: Driver> NetworkStore<DB> {
         mode: CommitMode,
     ) -> Result<T::Output> {
         let pool = match priority {
-            Priority::Admission => &self.admission,
+            Priority::Admission | Priority::Report => &self.admission,
             Priority::Normal => &self.normal,
         };
         let mut tries = Tries::default();
@@ -161,6 +163,10 @@ impl<DB: Driver> NetworkStore<DB> {
         if result.as_ref().is_err_and(leaves_usable) && DB::roll_back(db, session).await.is_err() {
             pooled.is_dirty = true;
         }
+        if result.as_ref().is_err_and(may_be_outdated_statement) {
+            let (db, _) = pooled.session();
+            pooled.is_dirty |= db.clear_cached_statements().await.is_err();
+        }
         Ok(result)
     }
 }
@@ -195,6 +201,11 @@ fn leaves_usable(error: &Error) -> bool {
     }
 }
 
+/// Returns whether a prepared statement may have failed because its table was altered. It would then fail each time.
+fn may_be_outdated_statement(error: &Error) -> bool {
+    matches!(error, Error::Effect { failure, .. } | Error::Together { failure, .. } if failure.reason == Reason::EffectFailed)
+}
+
 /// Returns whether the client timed out, so that a statement may still be running on the server.
 fn is_timeout(error: &Error) -> bool {
     let (Error::Effect { failure, .. } | Error::Together { failure, .. }) = error else {
@@ -206,5 +217,5 @@ fn is_timeout(error: &Error) -> bool {
             }
         );
     };
-    failure.reason == sekali_model::reason::Reason::EffectTimeout
+    failure.reason == Reason::EffectTimeout
 }

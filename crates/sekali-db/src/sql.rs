@@ -91,6 +91,8 @@ pub struct Sql {
     decimals: Vec<usize>,
     /// The numbers that are compared with a column, which on MySQL may hold text.
     comparisons: Vec<Comparison>,
+    /// See [`Self::finds_rows_by`].
+    compared: Vec<String>,
     /// `None` if they are unknown.
     changes: Option<Vec<TableChange>>,
     /// Whether the parser knows its syntax.
@@ -162,6 +164,7 @@ impl Sql {
                 .iter()
                 .flat_map(|reading| comparisons(text, reading, parameters))
                 .collect(),
+            compared: compared_parameters(text),
             changes: readings
                 .iter()
                 .flatten()
@@ -178,9 +181,19 @@ impl Sql {
         })
     }
 
+    /// Returns the statement as the user wrote it.
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
+
     /// Returns what the statement writes, or `None` if that is unknown, as for a `call` or for syntax that the parser lacks.
     pub fn changes(&self) -> Option<&[TableChange]> {
         self.changes.as_deref()
+    }
+
+    /// Returns whether it has `= :parameter` after a `where`. That is a good guess at the key of its rows.
+    pub fn finds_rows_by(&self, parameter: &str) -> bool {
+        self.compared.iter().any(|name| name == parameter)
     }
 
     /// Returns whether it is an update or a delete.
@@ -347,6 +360,23 @@ impl Sql {
         }
         Ok(())
     }
+}
+
+fn compared_parameters(text: &str) -> Vec<String> {
+    let condition = text
+        .to_ascii_lowercase()
+        .find("where")
+        .map_or("", |at| &text[at..]);
+    let operands = condition.split('=').zip(condition.split('=').skip(1));
+    let equal = operands.filter(|(left, _)| !left.ends_with(['<', '>', '!']));
+    let names = equal.filter_map(|(_, right)| {
+        right
+            .trim_start()
+            .strip_prefix(':')?
+            .split(|c: char| !c.is_alphanumeric() && c != '_')
+            .next()
+    });
+    names.map(str::to_owned).collect()
 }
 
 /// Finds the number parameters that MySQL compares with a column.

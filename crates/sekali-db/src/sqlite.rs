@@ -22,8 +22,11 @@ use crate::guard::StatementGuard;
 use crate::migrations::{SCHEMA_VERSION, SQLITE};
 use crate::{Priority, StoreSettings, Transaction};
 
+pub(crate) mod backup;
 mod checkpoint;
-mod file;
+pub(crate) mod file;
+pub(crate) mod inspect;
+mod log;
 
 use checkpoint::Progress;
 use file::{OpenFiles, lock, refuse_other_link};
@@ -55,12 +58,25 @@ pub(crate) struct SqliteStore {
     path: PathBuf,
     clock: Clock,
     // Held as long as the store: the operating system frees it when the process ends, however it ends.
-    _lock: Option<File>,
+    _lock: Option<ServeLock>,
+}
+
+/// The lock of the serving process.
+struct ServeLock(File);
+
+impl Drop for ServeLock {
+    /// Notes when the file was last served, so that the next start can tell whether it has changed since.
+    fn drop(&mut self) {
+        let _ = self.0.set_len(0);
+    }
 }
 
 impl SqliteStore {
     pub(crate) fn open(path: &Path, options: &StoreSettings) -> Result<Self> {
-        let lock = options.exclusive.then(|| lock(path)).transpose()?;
+        let lock = options
+            .exclusive
+            .then(|| lock(path).map(ServeLock))
+            .transpose()?;
         refuse_other_link(path, options.exclusive)?;
         Ok(Self {
             writer: WriterThread::start(path, options)?,

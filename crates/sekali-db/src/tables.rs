@@ -10,9 +10,10 @@
 //! only if it is absent.
 
 use sekali_model::warning::{Warning, WarningCode};
+use sqlx::Connection as _;
 
 use crate::convert::Vendor;
-use crate::error::{DbError, Error, Result, StepContext as _};
+use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
 use crate::{Conn, Sql, Transaction, Value};
 
 mod copy;
@@ -29,6 +30,7 @@ mod single;
 mod sqlite;
 mod state;
 mod targets;
+mod watch;
 
 pub use copy::{CopyRows, TableCopy};
 pub(crate) use describe::read_columns;
@@ -39,6 +41,8 @@ pub use references::{ForeignKey, is_same_table, read_referrers};
 pub use setup::{CheckAll, Setup};
 pub use state::StateColumn;
 pub use targets::{ConvertedRow, ExpectedValue, KeySpeller};
+pub use watch::TableWatch;
+pub(crate) use watch::epoch;
 
 /// The operation of a [`Write`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -340,6 +344,7 @@ pub enum Checked {
 }
 
 /// Checks the statements of an effect against the schema, without running them.
+#[derive(Clone, Debug)]
 pub struct Check {
     field: String,
     checked: Checked,
@@ -350,6 +355,38 @@ impl Check {
     #[doc(hidden)]
     pub fn new(field: String, checked: Checked) -> Self {
         Self { field, checked }
+    }
+
+    /// Returns the table whose column types the checked part uses. A user's statement uses none.
+    #[doc(hidden)]
+    pub fn table(&self) -> Option<&str> {
+        self.any_write().map(Write::table)
+    }
+
+    /// Describes what the checked part needs from the schema. Digests of this text are stored, so it must not change.
+    #[doc(hidden)]
+    pub fn needs(&self) -> String {
+        let columns = self.any_write().map(|write| {
+            let (keys, others) = (&write.columns.keys, &write.columns.others);
+            format!("{}({};{})", write.table(), keys.join(","), others.join(","))
+        });
+        let more = match &self.checked {
+            Checked::Sql(sql) => sql.text(),
+            Checked::Find(finder) => finder.take().unwrap_or_default(),
+            Checked::Write(write, _) if write.kind.inserts() => "insert",
+            Checked::Write(..) | Checked::State(_) | Checked::List(..) => "",
+        };
+        columns.unwrap_or_default() + more
+    }
+
+    fn any_write(&self) -> Option<&Write> {
+        match &self.checked {
+            Checked::Write(write, _) => Some(write),
+            Checked::List(writes, _) => Some(&writes[1]),
+            Checked::State(column) => Some(column.write()),
+            Checked::Find(finder) => Some(finder.key()),
+            Checked::Sql(_) => None,
+        }
     }
 
     /// Returns the write that a list uses on this table, or else the check's own.
@@ -379,6 +416,7 @@ impl Check {
         {
             return Err(Error::config(&self.field, problem));
         }
+        forget_schema(conn).await.step(Self::STEP)?;
         // First, because a refusal aborts the transaction on PostgreSQL.
         let warnings = self.risks(conn).await.step(Self::STEP)?;
         let write = self.write(conn).await.step(Self::STEP)?;
@@ -398,6 +436,15 @@ impl Check {
         };
         match checked {
             Ok(()) => Ok(warnings),
+            // These say nothing about the statement. A migration may hold the table's lock, for example.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    DbErrorKind::Unavailable | DbErrorKind::Contended | DbErrorKind::Interrupted
+                ) =>
+            {
+                Err(error).step(Self::STEP)
+            }
             Err(error) => {
                 let hints = warnings
                     .iter()
@@ -447,6 +494,18 @@ impl Transaction for Check {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<String>> {
         Ok(texts(&self.warnings(conn).await?))
+    }
+}
+
+/// Drops what a connection remembers about the schema. Otherwise it would accept a statement that it has prepared before.
+async fn forget_schema(conn: &mut Conn<'_>) -> Result<(), DbError> {
+    match conn {
+        Conn::Sqlite { .. } => watch::reload_sqlite_schema(conn).await,
+        Conn::Postgres { db, types, .. } => {
+            types.forget();
+            Ok(db.clear_cached_statements().await?)
+        }
+        Conn::MySql { db, .. } => Ok(db.clear_cached_statements().await?),
     }
 }
 

@@ -28,6 +28,7 @@ mod chain;
 mod decide;
 mod fail;
 mod filtering;
+mod fit;
 mod forward;
 mod gate;
 mod inherit;
@@ -55,6 +56,7 @@ mod worker;
 mod writes;
 
 use filtering::{Filtering, PreparedEvents, WorkerTurn};
+pub(crate) use fit::Fits;
 pub(crate) use order::Owners;
 use prepare::{Prepared, source_of};
 pub use synchronous::Applier;
@@ -198,10 +200,17 @@ impl Worker {
         for (event, failure) in &planned.unusable {
             self.fail(event, leases, failure, planned.took).await;
         }
+        let mut usable = Vec::with_capacity(planned.usable.len());
+        for prepared in planned.usable {
+            match self.fits.refusal(&prepared) {
+                Some(hold) => self.hold(&prepared, leases, hold, Duration::ZERO).await,
+                None => usable.push(prepared),
+            }
+        }
         let is_forwarded = |prepared: &Prepared| {
             prepared.source.forward.is_some() || prepared.event.stored_answer.is_some()
         };
-        let (forwarded, others) = planned.usable.into_iter().partition(is_forwarded);
+        let (forwarded, others) = usable.into_iter().partition(is_forwarded);
         // Events without a forward go first, so that they do not wait for another source's application.
         self.apply_usable(others, leases).await;
         let answered = self.forward_all(forwarded, leases).await;

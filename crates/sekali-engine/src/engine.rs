@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::admit::admission::{Admission, AdmissionTasks};
-use crate::apply::{Applier, Owners, Watchdog, Worker, longest_lease, source_queues};
+use crate::apply::{Applier, Fits, Owners, Watchdog, Worker, longest_lease, source_queues};
 use crate::deliver::{self, Pull, Relay};
 use crate::queue::claims::{FairScheduler, IdleWorkers, QueueConsumer, SourceQueue};
 use crate::queue::congestion::Congestion;
@@ -24,7 +24,8 @@ use crate::sources::forward::Forwarder;
 use crate::sources::outbox::Destination;
 use crate::sources::source::{Entrance, Sources};
 use crate::store::{
-    EVENTS, MESSAGES, PendingDestinations, PendingSources, WorkKind, expire_all_leases,
+    EVENTS, Grants, MESSAGES, PendingDestinations, PendingSources, ReadGrants, WorkKind,
+    expire_all_leases,
 };
 
 mod emitter;
@@ -84,6 +85,7 @@ pub struct Engine {
     applier_tasks: Vec<JoinHandle<()>>,
     workers: Vec<JoinHandle<()>>,
     pull: Option<Pull>,
+    fits: Arc<Fits>,
     /// Stops the tasks that claim work.
     pause: StopSignal,
     /// Stops the tasks that serve synchronous requests.
@@ -105,7 +107,8 @@ impl Engine {
                 "{warning}"
             );
         }
-        check(&store, &options).await?;
+        let fits = Arc::new(check(&store, &options).await?);
+        let grants = store.write(ReadGrants).await?;
         if store.mark_used() && store.is_alone() {
             store.write(TakeOver).await?;
         }
@@ -117,10 +120,14 @@ impl Engine {
         let message_wakes = delivery.wakes().into_iter().filter(|_| options.relays);
         let wakes = event_wake.into_iter().chain(message_wakes);
         let notification_tasks = wake.start_notifications(&store, wakes.collect());
-        let worker = worker(&store, &options, &wake, &delivery, stopped);
+        let worker = Worker {
+            fits: fits.clone(),
+            grants,
+            ..worker(&store, &options, &wake, &delivery, stopped)
+        };
         let (applier, applier_tasks) = Applier::start(&worker);
         let worker = worker.until(paused);
-        let (admission, admission_tasks) = Admission::start(worker.claims.clone());
+        let (admission, admission_tasks) = Admission::start(worker.claims.clone(), grants);
         let (workers, pull) = start_tasks(&worker, delivery, &options);
         let EngineOptions {
             sources,
@@ -139,6 +146,7 @@ impl Engine {
             applier_tasks,
             workers,
             pull,
+            fits,
             pause,
             stop,
             wake,
@@ -217,6 +225,8 @@ impl Engine {
         for worker in self.workers.into_iter().chain(self.applier_tasks) {
             let _ = tokio::time::timeout_at(end, worker).await;
         }
+        // If this fails, each held event is still tried again within minutes.
+        let _ = tokio::time::timeout_at(end, self.fits.release(&self.store)).await;
         self.notification_tasks.iter().for_each(JoinHandle::abort);
         // Idle nodes take over the events that were just admitted or released.
         let _ = tokio::time::timeout_at(end, self.wake.notify_nodes(&self.store)).await;
@@ -333,6 +343,20 @@ fn start_tasks(
     );
     let watchdog = Watchdog::new(worker.claims.clone(), options.clock.clone(), pending);
     let mut tasks = vec![supervisor.spawn("watchdog", watchdog, Watchdog::run)];
+    tasks.push(
+        supervisor.spawn("table checks", worker.clone(), |worker| async move {
+            let QueueConsumer {
+                store,
+                wake,
+                mut stop,
+                ..
+            } = worker.claims;
+            tokio::select! {
+                () = worker.fits.watch(&store, &wake) => {}
+                _ = stop.wait_for(|stop| *stop) => {}
+            }
+        }),
+    );
     if options.workers > 0 {
         poller.subscribe(WorkKind::Events, wake.clone(), Duration::ZERO);
         tasks.extend(
@@ -378,6 +402,8 @@ fn worker(
         .filter(|destination| destination.in_order);
     Worker {
         owners: Owners::default(),
+        fits: Arc::default(),
+        grants: Grants::default(),
         claims: QueueConsumer {
             queue: &EVENTS,
             scheduler: FairScheduler::new(
@@ -406,32 +432,38 @@ fn worker(
 }
 
 /// Checks the configuration against the store.
-async fn check(store: &Store, options: &EngineOptions) -> Result<()> {
-    // A process that only receives may lack access to the effects' tables. It runs effects only for synchronous
-    // sources.
-    let has_synchronous = options.sources.iter().any(|source| source.is_synchronous());
-    if options.workers > 0 || has_synchronous {
-        check_effects(store, &options.sources).await?;
-    }
-    options.sources.check_destinations(&options.destinations)?;
-    check_retired(
-        store,
-        &options.sources,
-        &options.destinations,
-        &options.retired,
-    )
-    .await
+async fn check(store: &Store, options: &EngineOptions) -> Result<Fits> {
+    let EngineOptions {
+        sources,
+        destinations,
+        retired,
+        workers,
+        ..
+    } = options;
+    let fits = if runs_effects(sources, *workers) {
+        Fits::check(store, sources).await?
+    } else {
+        Fits::default()
+    };
+    sources.check_destinations(destinations)?;
+    check_retired(store, sources, destinations, retired).await?;
+    Ok(fits)
 }
 
-async fn check_effects(store: &Store, sources: &Sources) -> Result<()> {
-    for check in sources.iter().flat_map(|source| source.checks()) {
-        for warning in store.write(check).await? {
-            tracing::warn!(
-                target: "sekali::engine",
-                event = "effect.warning",
-                "{warning}"
-            );
-        }
+/// Returns whether an engine runs effects. One that only receives may lack access to their tables.
+fn runs_effects(sources: &Sources, workers: usize) -> bool {
+    workers > 0 || sources.iter().any(|source| source.is_synchronous())
+}
+
+/// Fails if the effects that `next` adds to the running sources, or changes, do not fit their tables.
+pub async fn check_new_effects(
+    store: &Store,
+    next: &Sources,
+    running: &Sources,
+    workers: usize,
+) -> Result<()> {
+    if runs_effects(next, workers) {
+        Fits::check_replacement(store, next, running).await?;
     }
     Ok(())
 }

@@ -13,7 +13,9 @@ mod claim;
 mod deliveries;
 mod destinations;
 pub mod entities;
+pub mod erasures;
 mod handshakes;
+mod held;
 mod inbox;
 mod leases;
 pub mod markers;
@@ -29,6 +31,7 @@ mod redrive;
 mod rejected;
 pub mod replays;
 pub mod results;
+pub mod row_keys;
 pub mod scan;
 mod scheduled;
 mod settle;
@@ -49,6 +52,7 @@ pub use destinations::{PausedDestinations, PausedRow};
 pub(crate) use destinations::{PendingDestinations, ReadRecentRedrive};
 pub use entities::{EntityState, lock_entities, read_entity, save_entities};
 pub use handshakes::{HandshakeOutcome, NoteHandshake};
+pub(crate) use held::{Fitted, ReadFitted, RecordFitted, wake_held};
 pub use inbox::{Admit, Admitted, FastAdmit, WorkerLease};
 pub(crate) use leases::{LeaseDeadline, LeasedRows, Leases, ReadLeasedEvents, WaitingDelivery};
 pub(crate) use next_due::{ReadNextDue, WorkKind};
@@ -61,12 +65,12 @@ pub use past::{
     find_event, find_event_seq,
 };
 pub(crate) use positions::{
-    PositionRow, conflicting, is_any_waiting, missing_versions, record_positions, waiting_since,
-    wake_followers, wake_steps,
+    PositionRow, conflicting, is_any_waiting, is_other_held, missing_versions, record_positions,
+    waiting_since, wake_followers, wake_steps,
 };
 pub(crate) use pull::{ExtendLease, LeaseToPuller, MessageToLease, ReadAttemptStatus};
 pub(crate) use queue::{EVENTS, MESSAGES, Queue};
-pub use readiness::{PendingSources, Ping};
+pub use readiness::{Grants, PendingSources, Ping, ReadGrants};
 pub use redrive::{
     FindRedrivable, Redrive, StoredState, WithoutOvertaken, operator_attempt, read_state,
 };
@@ -75,8 +79,10 @@ pub use replays::{ChangeReplay, ListReplays, ReplayRow};
 pub(crate) use replays::{ReplayProgress, advance_replay, count_replayed, deliver_again};
 pub use scan::{EventFilter, FindSpan, NextEvents, WhereClause};
 pub(crate) use settle::{AttemptResults, EncodedAnswer, RecordFailure, Settlement, settle};
-pub use signatures::{ReadWrongSignatures, WrongSignatures};
-pub(crate) use stalls::{ReadDue, RecordStall, is_idle};
+pub use signatures::{
+    ReadRefusedSources, ReadWrongSignatures, RefusedSources, RejectedDeliveries, WrongSignatures,
+};
+pub(crate) use stalls::{ReadDue, RecordStall, STALL_PREFIX, is_idle};
 pub use stalls::{Stall, read_stalls};
 pub use summaries::{
     EventSummary, RECENT_EVENTS, history, read_event, recent_events, recent_until,

@@ -328,12 +328,12 @@ impl ClaimedEvent {
         }
     }
 
-    /// Creates the first attempt at a delivery's event, if admission has stored it as a new one.
+    /// Creates the first attempt at a delivery's event, if admission has stored it as a new one and not erased it.
     #[doc(hidden)]
     pub fn accepted(delivery: &Delivery, receipt: &Receipt) -> Option<Self> {
-        let seq = receipt
-            .seq
-            .filter(|_| receipt.outcome == Outcome::Accepted)?;
+        let seq = receipt.seq.filter(|_| {
+            receipt.outcome == Outcome::Accepted && receipt.reason != Some(Reason::ErasedByOperator)
+        })?;
         Some(Self::new(
             &delivery.event,
             &delivery.source.id,

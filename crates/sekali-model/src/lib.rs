@@ -7,6 +7,7 @@ pub mod answers;
 pub mod backoff;
 pub mod clock;
 pub mod edition;
+pub mod erased;
 pub mod error;
 pub mod event;
 pub mod facts;

@@ -120,6 +120,8 @@ pub trait Observer: Send + Sync {
     fn rolled_back(&self, _len: usize) {}
     /// A store operation failed.
     fn store_failed(&self, _step: &'static str) {}
+    /// An admission transaction failed. Its deliveries are answered 503.
+    fn admission_failed(&self, _error: &dyn std::error::Error) {}
 }
 
 /// Passes every call to both observers.
@@ -171,6 +173,11 @@ impl<A: Observer, B: Observer> Observer for (Arc<A>, Arc<B>) {
     fn store_failed(&self, step: &'static str) {
         self.0.store_failed(step);
         self.1.store_failed(step);
+    }
+
+    fn admission_failed(&self, error: &dyn std::error::Error) {
+        self.0.admission_failed(error);
+        self.1.admission_failed(error);
     }
 }
 

@@ -1,5 +1,6 @@
-//! Finds the private values in a body and redacts them from messages.
+//! Finds the private values and the secret in a body, hides them there, and redacts them from messages.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -24,6 +25,144 @@ const MAX_VALUES: usize = 1_000;
 pub fn at_each<'j>(json: &mut Json<'j>, paths: &[Pointer], mut change: impl FnMut(&mut Json<'j>)) {
     for path in paths {
         at(json, path.tokens(), &mut change);
+    }
+}
+
+/// Like [`at_each`], but also calls `change` where a provider repeats the former values of a changed object.
+///
+/// For the path `/data/object/email`, those are `/data/previous_attributes/email` and `/data/object/old_email`, among others.
+#[doc(hidden)]
+pub fn at_each_and_former<'j>(
+    json: &mut Json<'j>,
+    paths: &[Pointer],
+    mut change: impl FnMut(&mut Json<'j>),
+) {
+    for path in paths {
+        let tokens = path.tokens();
+        for (depth, name) in tokens.iter().enumerate() {
+            at(json, &tokens[..depth], &mut |parent: &mut Json<'j>| {
+                former(parent, name, &tokens[depth..], &mut change)
+            });
+        }
+        at(json, tokens, &mut change);
+    }
+}
+
+/// Looks into the members of `parent` that hold former values. `rest` is the path from `parent` on, and starts with `name`.
+fn former<'j>(
+    parent: &mut Json<'j>,
+    name: &str,
+    rest: &[String],
+    change: &mut impl FnMut(&mut Json<'j>),
+) {
+    let Json::Object(members) = parent else {
+        return;
+    };
+    let is_object = members
+        .iter()
+        .any(|(own, value)| own.as_str() == Some(name) && matches!(value, Json::Object(_)));
+    for (own, value) in members {
+        let Some(own) = own.as_str().filter(|own| holds_former_values(own)) else {
+            continue;
+        };
+        // It may stand for `parent`, or for its member `name`.
+        at(value, rest, change);
+        if rest.len() > 1 || is_object || own.to_lowercase().ends_with(&name.to_lowercase()) {
+            at(value, &rest[1..], change);
+        }
+    }
+}
+
+/// Returns whether providers use a member of this name for the values before a change.
+#[doc(hidden)]
+pub fn holds_former_values(name: &str) -> bool {
+    matches!(name, "changes" | "updatedFrom" | "before" | "old" | "prev")
+        || ["previous", "prev_", "old_"]
+            .iter()
+            .any(|start| name.starts_with(start))
+}
+
+/// Replaces the values at private paths, their former values, and each longer text that repeats one of them.
+#[doc(hidden)]
+pub fn hide(json: &mut Json<'_>, paths: &[Pointer]) {
+    let hidden = || Json::String(Text::Borrowed(HIDDEN));
+    let mut texts = BTreeSet::new();
+    at_each_and_former(json, paths, |value| {
+        // The parts of a private object, such as its country, say nothing by themselves.
+        if let Json::String(text) = std::mem::replace(value, hidden())
+            && text.as_bytes().len() >= DISTINCTIVE_BYTES
+        {
+            texts.insert(text.as_bytes().to_vec());
+        }
+    });
+    if !texts.is_empty() {
+        walk(json, &mut |_, value| {
+            if matches!(value, Json::String(text) if texts.contains(text.as_bytes())) {
+                *value = hidden();
+            }
+        });
+    }
+}
+
+/// Calls `visit` on every member and item below a value, with the member's name.
+fn walk<'j>(json: &mut Json<'j>, visit: &mut impl FnMut(Option<&str>, &mut Json<'j>)) {
+    match json {
+        Json::Object(members) => {
+            for (name, value) in members {
+                visit(name.as_str(), value);
+                walk(value, visit);
+            }
+        }
+        Json::Array(items) => {
+            for item in items {
+                visit(None, item);
+                walk(item, visit);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Returns a body without the secret that its sender put into a JSON member or a form field with one of these names.
+#[doc(hidden)]
+pub fn without_secrets<'b>(body: &'b [u8], names: &[String]) -> Cow<'b, [u8]> {
+    if names.is_empty() {
+        return Cow::Borrowed(body);
+    }
+    Cow::Owned(take_secrets(body, names, &mut BTreeSet::new()))
+}
+
+fn take_secrets(body: &[u8], names: &[String], found: &mut BTreeSet<String>) -> Vec<u8> {
+    let is_secret = |name: &str| names.iter().any(|secret| secret == name);
+    if let Ok(mut json) = Json::parse(body) {
+        walk(&mut json, &mut |name, value| {
+            if name.is_some_and(is_secret) {
+                collect(
+                    found,
+                    &std::mem::replace(value, Json::String(Text::Borrowed(HIDDEN))),
+                );
+            }
+        });
+        return json.to_string().into_bytes();
+    }
+    let pairs: Vec<Vec<u8>> = body
+        .split(|byte| *byte == b'&')
+        .map(|pair| match form_urlencoded::parse(pair).next() {
+            Some((name, value)) if is_secret(&name) => {
+                found.extend([
+                    value.into_owned(),
+                    String::from_utf8_lossy(pair).into_owned(),
+                ]);
+                format!("{name}={HIDDEN}").into_bytes()
+            }
+            _ => pair.to_vec(),
+        })
+        .collect();
+    // It is neither JSON nor a plain form, so the secret may be anywhere.
+    if found.is_empty() {
+        HIDDEN.into()
+    } else {
+        pairs.join(&b'&')
     }
 }
 
@@ -66,7 +205,7 @@ impl Private {
         let mut values = BTreeSet::new();
         let json = Json::parse(body);
         let parsed = json.map(|mut json| {
-            at_each(&mut json, paths, |value| collect(&mut values, value));
+            at_each_and_former(&mut json, paths, |value| collect(&mut values, value));
         });
         values.remove("");
         Self {
@@ -74,6 +213,17 @@ impl Private {
             hides_all: parsed.is_err() || values.len() > MAX_VALUES,
             values,
         }
+    }
+
+    /// Adds the secret that the sender put into the body. See [`without_secrets`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_secrets(mut self, body: &[u8], names: &[String]) -> Self {
+        if !names.is_empty() {
+            take_secrets(body, names, &mut self.values);
+            self.values.remove("");
+        }
+        self
     }
 
     /// Returns a message with the private values redacted.
@@ -145,6 +295,72 @@ fn quotes<'s>(message: &'s str, value: &'s str) -> impl Iterator<Item = Range<us
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_private_value_is_hidden_where_providers_repeat_it() {
+        for (path, body) in [
+            (
+                "/data/object/email",
+                r#"{"data":{"object":{"email":"X"},"previous_attributes":{"email":"X","plan":"kept"}}}"#,
+            ),
+            (
+                "/data/object/address/city",
+                r#"{"data":{"object":{},"previous_attributes":{"address":{"city":"X","zip":"kept"}}}}"#,
+            ),
+            (
+                "/data/object",
+                r#"{"id":"kept","data":{"object":{"a":"X"},"previous_attributes":{"a":"X"}}}"#,
+            ),
+            (
+                "/data/items/*/name",
+                r#"{"data":{"items":[],"previous_attributes":{"items":[{"name":"X","id":"kept"}]}}}"#,
+            ),
+            (
+                "/issue/title",
+                r#"{"issue":{"title":"X"},"changes":{"title":{"from":"X"},"body":"kept"}}"#,
+            ),
+            (
+                "/email",
+                r#"{"email":"X","old_email":"X","previous_state":"kept"}"#,
+            ),
+            (
+                "/email",
+                r#"{"email":"X@example.test","receipt":{"to":["X@example.test","kept"]}}"#,
+            ),
+        ] {
+            let mut json = Json::parse(body.as_bytes()).unwrap();
+            hide(&mut json, &[path.to_owned().try_into().unwrap()]);
+            let shown = json.to_string();
+            assert!(!shown.contains('X') && shown.contains("kept"), "{shown}");
+        }
+    }
+
+    #[test]
+    fn a_secret_is_hidden_in_json_in_a_form_and_in_errors() {
+        let names = ["token".to_owned()];
+        for (body, shown) in [
+            (
+                r#"{"a":[{"token":"fake+secret"}],"n":1.10}"#,
+                r#"{"a":[{"token":"•••"}],"n":1.10}"#,
+            ),
+            (
+                "data=%7B%7D&tok%65n=fake%2Bsecret&b=1",
+                "data=%7B%7D&token=•••&b=1",
+            ),
+        ] {
+            assert_eq!(without_secrets(body.as_bytes(), &names), shown.as_bytes());
+            let private = Private::default().with_secrets(body.as_bytes(), &names);
+            assert!(
+                !private
+                    .left_out_of(&format!("cannot read fake+secret in {body}"))
+                    .contains("secret")
+            );
+        }
+        assert_eq!(
+            without_secrets(b"--part token fake", &names),
+            HIDDEN.as_bytes()
+        );
+    }
 
     #[test]
     fn messages_quote_no_private_value() {

@@ -98,7 +98,7 @@ codes! {
         IgnoredUnmatched = "ignored_unmatched", "No effect is configured for it.";
         Failed = "failed", "The last attempt failed; it will be retried.";
         DeadLetter = "dead_letter", "No longer retried; an operator can redrive it.";
-        Discarded = "discarded", "An operator discarded it, so it will not be sent.";
+        Discarded = "discarded", "An operator discarded it, so it will not be applied or sent.";
         Erased = "erased", "Its content was erased; its key and hashes remain.";
     }
 }
@@ -109,10 +109,16 @@ impl Status {
         matches!(self, Self::Received | Self::Processing | Self::Failed)
     }
 
+    /// Returns whether the last try failed and another follows. That includes an event that is held until its table fits.
+    #[doc(hidden)]
+    pub fn awaits_retry(self, reason: Option<Reason>) -> bool {
+        self == Self::Failed || (self == Self::Received && reason == Some(Reason::EffectFailed))
+    }
+
     /// Returns whether a worker has finished the event, even if it changed nothing.
     #[doc(hidden)]
     pub fn is_applied(self) -> bool {
-        !self.is_pending() && self != Self::DeadLetter
+        !self.is_pending() && !matches!(self, Self::DeadLetter | Self::Discarded)
     }
 }
 
@@ -234,7 +240,7 @@ codes! {
         Redriven = "redriven", "An operator requested a retry.";
         Replayed = "replayed", "An operator asked to apply the event again.";
         GivenBack = "given_back", "The worker stopped and released its lease.";
-        DiscardedByOperator = "discarded_by_operator", "An operator discarded the message.";
+        DiscardedByOperator = "discarded_by_operator", "An operator discarded the message, or dismissed the dead letter.";
         ErasedByOperator = "erased_by_operator", "An operator erased the content.";
         EntityReset = "entity_reset", "An operator cleared the entity's position.";
         VariantAccepted = "variant_accepted", "An operator accepted the conflicting content as a separate event.";

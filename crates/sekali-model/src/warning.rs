@@ -136,12 +136,14 @@ pub enum WarningCode {
     UnknownParent,
     /// A path can never have a value.
     UnreadablePath,
-    /// The role may not use the tables that hold the order of rows.
+    /// The role may not use the tables that this release adds.
     MissingGrant,
     /// The provider cut a list short, so rows that left it were not deleted.
     ListCutShort,
     /// A source sends events to handlers under a revision whose entities will change.
     HandlersOnOldRevision,
+    /// A private value is part of an id, and ids are not hidden.
+    PrivateInId,
 }
 
 impl WarningCode {
@@ -191,7 +193,8 @@ impl WarningCode {
             | Self::UnreadablePath
             | Self::MissingGrant
             | Self::ListCutShort
-            | Self::HandlersOnOldRevision => edition >= Edition::Second,
+            | Self::HandlersOnOldRevision
+            | Self::PrivateInId => edition >= Edition::Second,
         }
     }
 }

@@ -14,7 +14,8 @@ use sekali_model::clock::Clock;
 use sekali_model::reason::ReplayStatus;
 
 use crate::actor::Actor;
-use crate::corrections::AcceptVariant;
+use crate::corrections::{AcceptVariant, DismissEvent};
+use crate::outages::SettleLost;
 use crate::pauses::{PauseDestination, ResumeDestination};
 use crate::reports::EventRow;
 
@@ -40,6 +41,17 @@ pub async fn redrive_event(
         .commit(store, action, &format!("#{seq}"), change)
         .await?;
     Ok(())
+}
+
+/// Dismisses a dead letter. The actor must give a reason.
+pub async fn dismiss_event(store: &Store, actor: &Actor, seq: i64) -> Result<()> {
+    let change = DismissEvent {
+        seq,
+        note: actor.note("dismissed"),
+    };
+    actor
+        .commit(store, "event.dismiss", &format!("#{seq}"), change)
+        .await
 }
 
 /// The event that a variant has become.
@@ -70,6 +82,14 @@ pub async fn accept_variant(
         .commit(store, "variant.accept", &subject, change)
         .await?;
     Ok(AcceptedVariant { seq, event_id })
+}
+
+/// Takes a source's lost deliveries out of the verdict, and returns how many there were.
+pub async fn settle_lost(store: &Store, actor: &Actor, source: &str) -> Result<i64> {
+    let change = SettleLost {
+        source: source.into(),
+    };
+    actor.commit(store, "refusals.settle", source, change).await
 }
 
 /// Pauses delivery to a destination.

@@ -1,10 +1,10 @@
-//! Erases events, resets entities and decides about variants. They are recorded as attempt rows, which appear in the event's history.
+//! Erases and dismisses events, resets entities and decides about variants. They are recorded as attempt rows, which appear in the event's history.
 
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 use sekali_engine::store::attempts::insert_attempts;
 use sekali_engine::store::outbox::wake;
-use sekali_engine::store::{operator_attempt, read_state};
+use sekali_engine::store::{operator_attempt, read_state, row_keys};
 use sekali_model::event::{Delivery, EntityKey};
 use sekali_model::reason::{Reason, Status};
 
@@ -34,6 +34,7 @@ impl Transaction for Erase {
         conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         let event_id = read_state(conn, self.seq).await?.event_id;
+        overwrite_deleted(conn).await?;
         if conn
             .execute(ERASE_EVENT, &[self.seq.into()])
             .await
@@ -66,6 +67,7 @@ impl Transaction for Erase {
                 .await
                 .step(Self::STEP)?;
         }
+        row_keys::forget(conn, self.seq, self.seq).await?;
         // Discarded messages no longer block their successors.
         wake(conn, &messages, now).await?;
         insert_attempts(
@@ -78,6 +80,54 @@ impl Transaction for Erase {
             )],
         )
         .await
+    }
+}
+
+/// Makes SQLite overwrite what this connection deletes from now on. Otherwise that stays in the file until its pages are reused.
+pub(crate) async fn overwrite_deleted(conn: &mut Conn<'_>) -> Result<()> {
+    if conn.is_local() {
+        conn.query_value::<i64>("pragma secure_delete = on", &[])
+            .await
+            .step(Erase::STEP)?;
+    }
+    Ok(())
+}
+
+/// Gives up on a dead letter. It keeps its body and its error, and a forced replay still applies it.
+#[derive(Clone, Debug)]
+pub struct DismissEvent {
+    /// The event's sequence number.
+    pub seq: i64,
+    /// Who dismissed it and why, for its history.
+    pub note: String,
+}
+
+impl Transaction for DismissEvent {
+    type Output = ();
+    const STEP: &'static str = "dismiss a dead letter";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        const DISMISS: &str = "update webhook_inbox set processing_status = 'discarded', status_reason = 'discarded_by_operator', \
+            next_attempt_at = null where seq = ? and processing_status = 'dead_letter'";
+        let event_id = read_state(conn, self.seq).await?.event_id;
+        if conn
+            .execute(DISMISS, &[self.seq.into()])
+            .await
+            .step(Self::STEP)?
+            != 1
+        {
+            return Err(Error::Conflict {
+                problem: format!("{event_id} is not a dead letter"),
+            });
+        }
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let attempt = operator_attempt(
+            self.seq,
+            now,
+            Status::Discarded,
+            Reason::DiscardedByOperator,
+        );
+        insert_attempts(conn, &[attempt.with_note(&self.note)]).await
     }
 }
 

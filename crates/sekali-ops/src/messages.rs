@@ -4,7 +4,8 @@ use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
 use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
 use sekali_engine::store::markers::{IS_RETRY_NOTE, RETRY_NOTE_ATTEMPT};
-use sekali_engine::store::outbox::wake;
+use sekali_engine::store::outbox::{message_id, wake};
+use sekali_engine::store::scan::ids::prefix_upper_bound;
 use sekali_model::error::storable;
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Reason, Status};
@@ -48,7 +49,7 @@ pub struct MessageRow {
 
 macro_rules! message_columns {
     () => {
-        "seq, nonce, destination, inbox_seq, effect, topic, processing_status, status_reason, http_status, error_message, \
+        "seq, message_id, nonce, destination, inbox_seq, effect, topic, processing_status, status_reason, http_status, error_message, \
          attempts, created_at, processed_at, next_attempt_at, \
          (select i.event_id from webhook_inbox i where i.seq = inbox_seq) as event_id from webhook_outbox"
     };
@@ -58,7 +59,7 @@ fn message_row(row: &NamedRow<'_>) -> Result<MessageRow, DbError> {
     let seq = row.get("seq")?;
     Ok(MessageRow {
         seq,
-        id: format!("msg_{seq}_{}", row.get::<String>("nonce")?),
+        id: message_id(row, seq)?,
         destination: row.get("destination")?,
         event_seq: row.get("inbox_seq")?,
         event_id: row.get("event_id")?,
@@ -102,6 +103,36 @@ pub(super) async fn read_messages(
         message_columns!()
     );
     conn.query(&sql, &values, message_row).await
+}
+
+/// Finds messages by the start of their id, in either of its forms. The form with a number needs all of that number.
+#[derive(Clone, Debug)]
+pub struct FindMessages(pub String);
+
+impl Transaction for FindMessages {
+    type Output = Vec<MessageRow>;
+    const STEP: &'static str = "find a message";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<MessageRow>> {
+        const DERIVED: &str = "select seq from webhook_outbox where message_id >= ? and message_id <= ? order by message_id limit 10";
+        let Self(start) = self;
+        let Some(rest) = start.strip_prefix("msg_").filter(|rest| !rest.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let last = prefix_upper_bound(start);
+        let mut seqs = conn
+            .query_column(DERIVED, &[Value::Text(start), Value::Text(&last)])
+            .await
+            .step(Self::STEP)?;
+        seqs.extend(
+            rest.split('_')
+                .next()
+                .and_then(|number| number.parse::<i64>().ok()),
+        );
+        let mut messages = read_messages(conn, &seqs).await.step(Self::STEP)?;
+        messages.retain(|message| message.id.starts_with(start));
+        Ok(messages)
+    }
 }
 
 /// An attempt to send a message.

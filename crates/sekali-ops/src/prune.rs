@@ -234,6 +234,9 @@ impl Transaction for Prune {
         // An erased event has no payload row, so the payload scan missed its variants.
         pruned.variants += delete(conn, &DELETE_VARIANTS, &expired).await?;
         pruned.keys = delete(conn, &DELETE_KEY, &expired).await?;
+        if let Some((first, last)) = expired.first().zip(expired.last()) {
+            sekali_engine::store::row_keys::forget(conn, *first, *last).await?;
+        }
         let audit: RetentionPeriod = |retention| retention.audit_ms;
         let scans = [
             (DELIVERIES, &DELETE_DELIVERY, &mut next.deliveries, audit),

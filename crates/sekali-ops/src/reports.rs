@@ -6,6 +6,7 @@ mod current;
 mod database_warnings;
 mod depth;
 mod destination;
+mod failing;
 mod handovers;
 mod handshakes;
 mod history;
@@ -23,15 +24,17 @@ pub use current::{CurrentEntity, CurrentRow, CurrentValue, RowLookup, current_en
 pub use database_warnings::{DatabaseWarning, ReadDatabaseWarnings};
 pub use depth::{Depth, QueueDepth, ReadClock, ReadDepth};
 pub use destination::{DestinationAttempts, PageMessages, ReadDestinationAttempts};
+pub(crate) use failing::{Failing, ReadFailing};
 pub use handovers::{Handover, ReadHandovers};
 pub use handshakes::{HandshakeRow, ListHandshakes};
 pub(crate) use history::ReadOrigins;
 pub use history::{
     AttemptRow, CountRetryable, CountStatuses, DeliveryRow, EntityHistory, EntityPage, EntityRow,
-    EntityTypes, EventHistory, EventPage, EventRow, FailedEvent, FailureGroup, FindEntity, GapRow,
-    GroupFailures, IdMatches, Latest, ListEntities, ListEvents, ListGaps, ListGapsAfter,
-    ListVariants, NextRetryable, OpenVariant, ReadEntityPage, ReadEvents, ReadLatest, RetryBounds,
-    Retryable, SearchIds, ShowEntity, ShowEvent, StatusCounts, StoredEvent, WaitingEntity,
+    EntityTypes, EventHistory, EventPage, EventRow, FailedEvent, FailureGroup, FindEntity,
+    FindEvents, GapRow, GroupFailures, IdMatches, Latest, ListEntities, ListEvents, ListGaps,
+    ListGapsAfter, ListVariants, NextRetryable, OpenVariant, ReadEntityPage, ReadEvents,
+    ReadLatest, RetryBounds, Retryable, SearchIds, ShowEntity, ShowEvent, StatusCounts,
+    StoredEvent, WaitingEntity,
 };
 pub use latency::{AnswerLatency, ReadLatency};
 pub use missing::{Completeness, read_completeness};

@@ -112,3 +112,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.subject }} no longer sends a mapped field. `sekali status` has the details."
+
+      - alert: SekaliHasAProblem
+        expr: max by (kind, subject) (sekali_problem{kind=~"no_server|store_unavailable|config_not_loaded|wrong_signatures|deliveries_.*|.*_failing"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }} has the problem {{ $labels.kind }}. `sekali status` says why, and what to do."

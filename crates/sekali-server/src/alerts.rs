@@ -6,7 +6,8 @@
 //! in `[[alerts.effect]]`, and delivered with retries.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -16,11 +17,12 @@ use sekali_engine::engine::AlertEmitter;
 use sekali_model::clock::millis;
 use sekali_model::error::chain;
 use sekali_model::reason::Outcome;
-use sekali_ops::health::{ALERTS, Health, HealthProblem, ProblemKind};
+use sekali_ops::health::{ALERTS, Health, HealthProblem, HealthSettings, ProblemKind};
 use sekali_ops::reports::{Latest, ReadLatest};
 use serde::{Deserialize, Serialize};
 
-use crate::config::{AlertsConfig, Config};
+use crate::config::AlertsConfig;
+use crate::node::Node;
 
 /// The change in a condition that an alert reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +59,12 @@ struct Alert {
     event_type: String,
     timestamp: Timestamp,
     text: String,
+    /// The cause and the next step.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    detail: Option<String>,
+    /// See [`entity_type`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    entity: Option<String>,
     data: AlertData,
 }
 
@@ -69,63 +77,109 @@ type ActiveConditions = BTreeMap<(ProblemKind, String), HealthProblem>;
 /// The number and content of the latest alert, by kind and subject.
 type SentAlerts = BTreeMap<(ProblemKind, String), (i64, Option<Alert>)>;
 
-/// Checks the conditions periodically and emits alerts, until the future is dropped.
-pub(crate) async fn watch(
-    store: Store,
-    emitter: AlertEmitter,
-    config: Config,
-    settings: AlertsConfig,
-) {
-    loop {
-        tokio::time::sleep(settings.every.into()).await;
-        if let Err(error) = check(&store, &emitter, &config, &settings).await {
-            let error = chain(&error);
-            tracing::warn!(
-                event = "alert.check_failed",
-                error,
-                "could not check alert conditions"
-            );
+/// The time between two checks while the node is active, unless `alerts.every` is shorter.
+const ACTIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// Those checks pause for this many times as long as the last one took, since counting a long queue is expensive.
+const PAUSE_FACTOR: u32 = 10;
+
+/// The task that emits alerts.
+#[derive(Clone)]
+pub(crate) struct Alerts {
+    pub(crate) store: Store,
+    pub(crate) node: Arc<Node>,
+    pub(crate) emitter: AlertEmitter,
+    pub(crate) health: HealthSettings,
+    pub(crate) settings: AlertsConfig,
+}
+
+impl Alerts {
+    /// Checks the conditions periodically and emits alerts, until the future is dropped.
+    pub(crate) async fn watch(self) {
+        let every = self.settings.every.0;
+        let (mut checked_at, mut took) = (Instant::now(), Duration::ZERO);
+        loop {
+            tokio::time::sleep(ACTIVE_INTERVAL.max(took * PAUSE_FACTOR).min(every)).await;
+            if checked_at.elapsed() < every && !self.node.is_active() {
+                continue;
+            }
+            checked_at = Instant::now();
+            took = match self.check().await {
+                Ok(()) => checked_at.elapsed(),
+                Err(error) => {
+                    tracing::warn!(
+                        event = "alert.check_failed",
+                        error = chain(&error),
+                        "could not check alert conditions"
+                    );
+                    Duration::ZERO
+                }
+            };
         }
+    }
+
+    async fn check(&self) -> Result<()> {
+        let source = ALERTS.to_owned();
+        let sent = parse_sent(self.store.read(ReadLatest { source }).await?);
+        let is_alerted = |kind, subject: &str| is_active(&sent, &(kind, subject.to_owned()));
+        let health = Health::read(&self.store, &self.health, &is_alerted).await?;
+        let unreported = health
+            .ended_outages()
+            .filter(|outage| is_unreported(outage, &sent));
+        let active = unreported
+            .chain(health.problems.iter().cloned())
+            .map(|problem| ((problem.kind, problem.subject.clone()), problem))
+            .collect();
+        for alert in due(
+            &active,
+            &sent,
+            health.traffic.now_ms,
+            millis(self.settings.again),
+        ) {
+            // Serializing an alert cannot fail.
+            let body = Bytes::from(serde_json::to_vec(&alert).unwrap_or_default());
+            // Another node may have emitted it first.
+            if self.emitter.emit(&body).await?.outcome == Outcome::Accepted {
+                tracing::info!(
+                    event = "alert.sent",
+                    alert = alert.id,
+                    text = alert.text,
+                    "alert sent"
+                );
+            }
+        }
+        Ok(())
     }
 }
 
-async fn check(
-    store: &Store,
-    emitter: &AlertEmitter,
-    config: &Config,
-    settings: &AlertsConfig,
-) -> Result<()> {
-    let source = ALERTS.to_owned();
-    let sent = parse_sent(store.read(ReadLatest { source }).await?);
-    let is_alerted = |kind, subject: &str| is_active(&sent, &(kind, subject.to_owned()));
-    let health = Health::read(store, &config.health(), &is_alerted).await?;
-    let now_ms = health.traffic.now_ms;
-    let active = health
-        .problems
-        .into_iter()
-        .map(|problem| ((problem.kind, problem.subject.clone()), problem))
-        .collect();
-    let again_ms = millis(settings.again);
-    for alert in due(&active, &sent, now_ms, again_ms) {
-        // Serializing an alert cannot fail.
-        let body = Bytes::from(serde_json::to_vec(&alert).unwrap_or_default());
-        // Another node may have emitted it first.
-        if emitter.emit(&body).await?.outcome == Outcome::Accepted {
-            tracing::info!(
-                event = "alert.sent",
-                alert = alert.id,
-                text = alert.text,
-                "alert sent"
-            );
+/// Returns whether an outage ended after the last alert of its kind. It is then raised, and resolved by the next check.
+fn is_unreported(outage: &HealthProblem, sent: &SentAlerts) -> bool {
+    match sent.get(&(outage.kind, outage.subject.clone())) {
+        Some((_, Some(last))) => {
+            last.data.state == AlertState::Resolved && last.timestamp < time(outage.at)
         }
+        Some((_, None)) | None => true,
     }
-    Ok(())
+}
+
+/// Returns the entity type of a kind's alerts, if it is not the kind's name.
+///
+/// Nodes of 0.1.1 know these two kinds without checking for them, and would resolve their alerts.
+fn entity_type(kind: ProblemKind) -> Option<&'static str> {
+    match kind {
+        ProblemKind::Stalled => Some("source_stalled"),
+        ProblemKind::WrongSignatures => Some("source_wrong_signatures"),
+        _ => None,
+    }
 }
 
 /// Parses the latest alerts. If an alert's body was pruned, only its number is known.
 fn parse_sent(latest: BTreeMap<(String, String), Latest>) -> SentAlerts {
     let read = |((kind, subject), latest): ((String, String), Latest)| {
-        let kind = serde_json::from_value(kind.into()).ok()?;
+        let renamed = [ProblemKind::Stalled, ProblemKind::WrongSignatures];
+        let renamed = renamed
+            .into_iter()
+            .find(|other| entity_type(*other) == Some(&kind));
+        let kind = renamed.or_else(|| serde_json::from_value(kind.into()).ok())?;
         let alert = latest
             .body
             .and_then(|body| serde_json::from_slice(&body).ok());
@@ -172,12 +226,15 @@ fn due(active: &ActiveConditions, sent: &SentAlerts, now_ms: i64, again_ms: i64)
 
 /// Returns whether a condition has grown since its latest alert.
 fn has_grown(kind: ProblemKind, now: &HealthProblem, then: &AlertData) -> bool {
-    // A backlog's time is that of its oldest item, which also advances when the backlog shrinks.
-    let is_backlog = matches!(
+    use ProblemKind::{
+        EventBacklog, EventFailing, MessageBacklog, MessageFailing, Stalled, StoreUnavailable,
+    };
+    // The time of these also advances while they shrink, or stay as they are.
+    let only_counts = matches!(
         kind,
-        ProblemKind::EventBacklog | ProblemKind::MessageBacklog
+        EventBacklog | MessageBacklog | EventFailing | MessageFailing | Stalled | StoreUnavailable
     );
-    now.count > then.count || (!is_backlog && time(now.at) > then.at)
+    now.count > then.count || (!only_counts && time(now.at) > then.at)
 }
 
 fn alert(
@@ -202,6 +259,8 @@ fn alert(
         event_type: format!("{name}.{becomes}"),
         timestamp: time(now_ms),
         text,
+        detail: condition.detail.clone(),
+        entity: entity_type(kind).map(str::to_owned),
         data: AlertData {
             kind,
             subject,

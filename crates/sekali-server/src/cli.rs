@@ -11,6 +11,7 @@ use crate::role::Role;
 use crate::run;
 
 mod audit;
+mod backup;
 mod capture;
 mod check;
 mod completions;
@@ -31,6 +32,8 @@ mod rebuild;
 mod reconcile;
 #[cfg(test)]
 mod reference;
+mod refusals;
+mod reload;
 mod replays;
 mod samples;
 mod send;
@@ -126,6 +129,10 @@ enum Command {
     ///
     /// It reads the database, and so covers all nodes. To test whether one process is up, ask its /readyz.
     Status(status::StatusArgs),
+    /// Make the running nodes load their config files, and say whether they did
+    ///
+    /// Each node reads the file that it was started with. Exits with 1 unless all then run the settings of this file.
+    Reload(reload::ReloadArgs),
     /// Diagnose problems with secrets, the database, destinations and public URLs
     Doctor {
         /// Print JSON
@@ -164,6 +171,9 @@ enum Command {
     /// Reads raw HTTP, `curl -v` output, a HAR file, or JSON with url, headers and body. With --rejected, uses a
     /// request that the source stored (`keep_rejected`). Never prints the correct signature.
     Verify(Box<verify::Verify>),
+    /// List refused requests, admit a kept one, and settle lost deliveries
+    #[command(subcommand)]
+    Refusals(refusals::Refusals),
     /// List handshakes, such as providers' URL verification requests
     Handshakes(handshakes::Handshakes),
     /// List supported providers, or show the details of one
@@ -194,6 +204,10 @@ enum Command {
     Token(token::TokenCommand),
     /// Delete data that is older than its retention period
     Prune(store::PruneArgs),
+    /// Copy the SQLite database into one file, also while it is served
+    Backup(backup::BackupArgs),
+    /// Replace the SQLite database with a backup, and keep the replaced files
+    Restore(backup::RestoreArgs),
     /// Generate shell completions
     ///
     /// If there is a config file, bash, zsh and fish also complete its source and destination ids. Regenerate the
@@ -249,6 +263,8 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
         Command::Init(init) => init.run().await,
         Command::Check(check) => check.run().await,
         Command::Status(status) => status.run().await,
+        Command::Reload(reload) => reload.run().await,
+        Command::Refusals(refusals) => refusals.run().await,
         Command::Doctor { config, json } => doctor::doctor(&config, json).await,
         Command::Migrate { config } => store::migrate(config.load()?).await,
         Command::ImportKeys(import) => import.run().await,
@@ -268,6 +284,8 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
         Command::Messages(messages) => messages.run().await,
         Command::Token(token) => token.run().await,
         Command::Prune(prune) => prune.run().await,
+        Command::Backup(backup) => backup.run(),
+        Command::Restore(restore) => restore.run(),
         Command::Completions(completions) => completions.run(Cli::command()),
     }
 }
@@ -296,7 +314,10 @@ async fn serve(file: ConfigArgs, role: Role) -> anyhow::Result<u8> {
 /// Prints an error with its causes and returns its exit code.
 fn report_error(error: &anyhow::Error) -> ExitCode {
     output::error(error);
-    if error.downcast_ref().is_some_and(run::is_forbidden) {
+    if error
+        .downcast_ref()
+        .is_some_and(sekali_db::error::Error::is_forbidden)
+    {
         output::note(
             "  hint: the database role in store.url lacks a privilege; use the role that owns the tables",
         );

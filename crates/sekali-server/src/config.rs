@@ -17,6 +17,8 @@ use sekali_engine::sources::source::{
 };
 use sekali_model::edition::Edition;
 use sekali_model::limits::Limits;
+use sekali_model::private::without_secrets;
+use sekali_ops::display::body::without_private;
 use sekali_ops::health::ALERTS;
 use sekali_verify::Pointer;
 use serde::Deserialize;
@@ -51,6 +53,7 @@ pub(crate) use keys::KeysConfig;
 use location::line_of;
 pub(crate) use lock::LockConfig;
 use metrics::MetricsConfig;
+pub(crate) use reload::digest_of;
 pub(crate) use retention::RetentionConfig;
 pub(crate) use store::{StoreConfig, parse_database};
 pub(crate) use tls::TlsConfig;
@@ -218,6 +221,9 @@ pub(crate) struct Config {
     /// The file's name and text, for line numbers in errors.
     #[serde(skip)]
     file: (String, String),
+    /// The digest of the file's settings.
+    #[serde(skip)]
+    digest: String,
     /// After a reload, the text that the process started with.
     #[serde(skip)]
     startup_text: Option<String>,
@@ -254,6 +260,7 @@ impl Config {
         let mut config: Self =
             toml::from_str(text).map_err(|error| anyhow::anyhow!(explain(&error, text, name)))?;
         config.file = (name.to_owned(), text.to_owned());
+        config.digest = digest_of(text);
         config.source.iter_mut().for_each(variables::read_urls);
         if let Some(trace) = &mut config.trace {
             variables::read_url(&mut trace.endpoint);
@@ -266,6 +273,21 @@ impl Config {
     /// Returns whether the file had no bytes at all.
     pub(crate) fn is_empty(&self) -> bool {
         self.file.1.is_empty()
+    }
+
+    /// Returns the path of the file.
+    pub(crate) fn path(&self) -> &Path {
+        Path::new(&self.file.0)
+    }
+
+    /// Returns a digest of the file's settings.
+    pub(crate) fn digest(&self) -> &str {
+        &self.digest
+    }
+
+    /// Returns a digest of the settings that all nodes usually share.
+    pub(crate) fn shared_digest(&self) -> String {
+        reload::shared_digest_of(&self.file.1)
     }
 
     /// Prepares this configuration to replace `former` in a reload. Also returns the changed settings that need a
@@ -395,6 +417,18 @@ impl Config {
     /// Returns the paths of the body values that must be hidden.
     pub(crate) fn private(&self) -> &[Pointer] {
         self.admin.as_ref().map_or(&[], |admin| &admin.private)
+    }
+
+    /// Returns a body of a source without its private values, and without a secret that the sender put into it.
+    pub(crate) fn redacted(&self, source: &str, body: &[u8]) -> Vec<u8> {
+        let source = self
+            .source
+            .iter()
+            .find(|definition| definition.id == source);
+        let secrets = source
+            .map(SourceDefinition::body_secrets)
+            .unwrap_or_default();
+        without_private(&without_secrets(body, &secrets), self.private()).into_owned()
     }
 
     /// Returns the largest body of a source that has no limit of its own.

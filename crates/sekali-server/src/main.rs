@@ -8,6 +8,7 @@ mod cli;
 mod config;
 mod destination;
 mod http;
+mod node;
 mod role;
 mod run;
 mod telemetry;

@@ -18,9 +18,11 @@ use tokio::task::JoinSet;
 
 use crate::config::Config;
 use crate::http::{ConnectionLimits, Listener, Routes};
+use crate::node::Node;
 use crate::role::Role;
 use crate::telemetry;
 
+mod config_file;
 mod history;
 mod prune;
 mod reload;
@@ -28,7 +30,7 @@ mod serving;
 
 pub(crate) use prune::prune_all;
 pub(crate) use reload::Reload;
-use reload::next;
+use reload::Reloader;
 use serving::{ProcessState, Serving};
 
 /// How long a shutdown keeps accepting connections and answering 503, so that a load balancer notices it.
@@ -86,6 +88,14 @@ impl Listeners {
         Ok(in_use)
     }
 
+    /// Returns the port by which operators know this node.
+    fn port(&self) -> u16 {
+        let listener = self.public.as_ref().or(self.internal.as_ref());
+        listener
+            .and_then(|listener| listener.local_addr().ok())
+            .map_or(0, |address| address.port())
+    }
+
     /// Returns the bound addresses. They differ from the configured ones for port 0.
     fn addresses(&self) -> [String; 3] {
         let text = |listener: &TcpListener| {
@@ -101,8 +111,9 @@ impl Listeners {
 
 /// Opens the store for a command. Does not create a missing database.
 pub(crate) async fn open_store(config: &Config) -> anyhow::Result<Store> {
-    let database = config.database()?;
-    if let Database::Sqlite(path) = &database
+    // First, because an interrupted restore explains a missing file.
+    let settings = config.store_settings(StoreSettings::beside)?;
+    if let Database::Sqlite(path) = &settings.database
         && !path.exists()
     {
         let (what, name) = ("database", path.display().to_string());
@@ -111,7 +122,7 @@ pub(crate) async fn open_store(config: &Config) -> anyhow::Result<Store> {
             missing.context("run `sekali serve` or `sekali migrate` to create the database")
         );
     }
-    Ok(Store::open(config.store_settings(StoreSettings::beside)?).await?)
+    Ok(Store::open(settings).await?)
 }
 
 /// Opens the store without requiring or changing its schema, to check a configuration.
@@ -132,7 +143,7 @@ pub(crate) async fn migrate_store(config: &Config, exclusive: bool) -> anyhow::R
     if let Some(sql) = config.setup()? {
         match store.write(Setup { sql }).await {
             // The serving database role may lack this privilege. The check of the effects reports any missing table.
-            Err(error) if exclusive && is_forbidden(&error) => tracing::warn!(
+            Err(error) if exclusive && error.is_forbidden() => tracing::warn!(
                 event = "store.setup_skipped",
                 error = chain(&error),
                 "this database role may not run store.setup; run `sekali migrate` with a role that may"
@@ -141,11 +152,6 @@ pub(crate) async fn migrate_store(config: &Config, exclusive: bool) -> anyhow::R
         }
     }
     Ok(store)
-}
-
-/// Returns whether the database role lacks a privilege.
-pub(crate) fn is_forbidden(error: &Error) -> bool {
-    matches!(error, Error::Store { source, .. } if source.kind() == DbErrorKind::Forbidden)
 }
 
 /// Returns whether a statement was interrupted at its time limit.
@@ -163,16 +169,19 @@ pub(crate) struct Signals<S> {
 
 /// Serves until asked to stop, then finishes the work in flight.
 pub(crate) async fn run(
-    mut config: Config,
+    config: Config,
     role: Role,
     store: Store,
     listeners: Listeners,
     orders: Signals<impl Future<Output = ()>>,
 ) -> anyhow::Result<()> {
     let tls = config.tls()?.map(Arc::new);
-    let process = ProcessState::new(&config, role, store)?;
+    let process = ProcessState::new(&config, role, store, Node::new(role, listeners.port()))?;
     let [public, internal, admin] = process.routes.clone();
-    let mut serving = Serving::start(&process, &config).await?;
+    let mut serving = Serving::start(&process, &config, config.sources()?).await?;
+    let Signals { stop, reload } = orders;
+    let mut reloader = Reloader::new(reload, config.clone(), &process).await;
+    process.node.join(&process.store).await;
     let (close, closing) = watch::channel(false);
     let (end, ended) = watch::channel(false);
     let limits = ConnectionLimits::of_process(config.server.max_connections);
@@ -209,17 +218,17 @@ pub(crate) async fn run(
         process.last_hour.clone(),
         async |last_hour| last_hour.sample_every_minute().await,
     );
-    let Signals { stop, mut reload } = orders;
+    let heartbeat = supervisor.spawn(
+        "heartbeat",
+        (process.node.clone(), process.store.clone()),
+        async |(node, store)| node.run(&store).await,
+    );
     tokio::pin!(stop);
     let mut former = JoinSet::new();
     loop {
-        let change = async {
-            let read = next(&mut reload).await;
-            serving.change(&process, &mut config, read).await
-        };
         tokio::select! {
             () = &mut stop => break,
-            ending = change => former.extend(ending),
+            ending = reloader.next_change(&process, &mut serving) => drop(former.spawn(ending)),
         }
     }
     tracing::info!(
@@ -244,6 +253,7 @@ pub(crate) async fn run(
     process.routes.iter().for_each(Routes::clear);
     former.spawn(serving.end());
     former.join_all().await;
+    heartbeat.abort();
     process.end().await;
     Ok(())
 }

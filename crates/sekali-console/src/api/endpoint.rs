@@ -20,7 +20,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::openapi::OpenApi;
 use super::output::{ENVELOPE, Output};
-use crate::input::{fields, read, read_body};
+use crate::input::{fields, read, read_body, read_json};
 use crate::problem::Problem;
 use crate::state::Admin;
 
@@ -170,7 +170,7 @@ async fn parse_call<Q: EndpointInput>(
         let mut members = serde_json::from_slice::<Map<String, Value>>(text)
             .map_err(|error| invalid(error.to_string()))?;
         members.extend(path.map(|(name, value)| (name, Value::String(value))));
-        serde_json::from_value(members.into()).map_err(|error| invalid(error.to_string()))?
+        read_json(members.into())?
     } else {
         let mut query = fields(parts.uri.query().unwrap_or_default().as_bytes());
         if is_list {

@@ -2,7 +2,6 @@
 
 use schemars::JsonSchema;
 use sekali_ops::bulk::overtaken_note;
-use sekali_ops::display::body;
 use sekali_ops::reports::{EventHistory, EventRow};
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +33,12 @@ pub(super) fn add(api: Endpoints) -> Endpoints {
             "redriveEvent",
             "Retry one event, or apply it again",
             redrive_one,
+        )
+        .post(
+            "/events/{id}/dismiss",
+            "dismissEvent",
+            "Dismiss a dead letter, and keep its body",
+            dismiss_event,
         )
         .post(
             ACCEPT,
@@ -106,11 +111,10 @@ async fn event(call: ApiCall<EventLookup>) -> ApiResult<EventDetails> {
     let mut shown = None;
     if input.body {
         admin.audit_body_view(&actor, &history).await?;
-        let private = &admin.settings.private;
         shown = history
             .body
             .as_deref()
-            .map(|body| body::pretty(body, private));
+            .map(|body| admin.shown_body(&history.event.source, body));
     }
     Ok(EventDetails {
         history,
@@ -176,6 +180,27 @@ async fn redrive_one(call: ApiCall<RedriveOne>) -> ApiResult<Changed> {
     let actor = call.actor.with_reason(input.why);
     admin
         .redrive_one(&actor, history.event.seq, input.force)
+        .await?;
+    Ok(Changed { count: 1 })
+}
+
+/// A request to dismiss a dead letter.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct DismissOne {
+    /// The event's id, or `#` and its number.
+    id: String,
+    /// The source, if the id is ambiguous.
+    source: Option<String>,
+    /// The reason, for the event's history and the audit log.
+    why: String,
+}
+
+async fn dismiss_event(call: ApiCall<DismissOne>) -> ApiResult<Changed> {
+    let DismissOne { id, source, why } = call.input;
+    let history = call.admin.event_history(&id, source.as_deref()).await?;
+    call.admin
+        .dismiss_event(&call.actor.with_reason(Some(why)), history.event.seq)
         .await?;
     Ok(Changed { count: 1 })
 }

@@ -28,7 +28,7 @@ use timeline::{is_pending, micros, timeline};
 /// The most differences that are shown between two bodies.
 const MAX_DIFFERENCES: usize = 200;
 
-/// Redrives or replays an event, or accepts or dismisses one of its variants.
+/// Redrives, replays or dismisses an event, or accepts or dismisses one of its variants.
 pub(super) async fn act(
     State(admin): State<Arc<Admin>>,
     Path((seq, act)): Path<(i64, String)>,
@@ -45,6 +45,7 @@ pub(super) async fn act(
                 let accepted = admin.accept(&actor, &history, variant).await?;
                 return Ok(format!("/events/{accepted}"));
             }
+            ("dismiss", None) => admin.dismiss_event(&actor, seq).await?,
             ("dismiss", Some(variant)) => admin.dismiss(&actor, &history, variant).await?,
             _ => return Err(Problem::not_found("action", &act)),
         }
@@ -142,13 +143,12 @@ fn deliveries(history: &EventHistory) -> Vec<Vec<Markup>> {
 
 /// Renders the body if the user asked for it, and a link to it otherwise.
 fn body_section(admin: &Admin, history: &EventHistory, is_open: bool) -> Markup {
-    let private = &admin.settings.private;
     html! {
         h2 { "Body" }
         @match (&history.body, is_open) {
             (None, _) => p { "The body is no longer stored." },
             (Some(_), false) => p { a href="?body#body" { "Show body" } " (access is recorded in the audit log)" },
-            (Some(body), true) => pre tabindex="0" data-copy="" { (body::pretty(body, private)) },
+            (Some(body), true) => pre tabindex="0" data-copy="" { (admin.shown_body(&history.event.source, body)) },
         }
     }
 }
@@ -161,7 +161,9 @@ fn variants(admin: &Admin, visitor: &Visitor, history: &EventHistory, is_open: b
         };
         // Comparing large bodies is slow, and must not block deliveries on this thread.
         tokio::task::block_in_place(|| {
-            body::differences(one, other, &admin.settings.private, MAX_DIFFERENCES)
+            let [one, other] =
+                [one, other].map(|body| admin.without_secrets(&history.event.source, body));
+            body::differences(&one, &other, &admin.settings.private, MAX_DIFFERENCES)
         })
         .into_iter()
         .map(|row| row.map(text).to_vec())
@@ -214,6 +216,13 @@ fn retry_form(visitor: &Visitor, history: &EventHistory) -> Markup {
             (form_key(visitor))
             (why("why", act == "replay"))
             button.primary[act == "redrive"] { (verb) }
+        }
+        @if status == Some(Status::DeadLetter) {
+            form.inline method="post" action={ "/events/" (history.event.seq) "/dismiss" } {
+                (form_key(visitor))
+                (why("why-dismiss", true))
+                button { "Dismiss" }
+            }
         }
     }
 }

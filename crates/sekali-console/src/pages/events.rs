@@ -50,7 +50,9 @@ fn filters(admin: &Admin, which: &EventQuery) -> Markup {
     let fields = [
         ("id", "Id starts with", &which.id),
         ("entity", "Entity", &which.entity),
-        ("type", "Type", &which.event_type),
+        ("key", "Key of your row", &which.key),
+        ("tenant", "Tenant", &which.tenant),
+        ("type", "Type (order.*)", &which.event_type),
         ("reason", "Reason", &which.reason),
         ("since", "Since (2h, or a time)", &which.since),
         ("until", "Until", &which.until),

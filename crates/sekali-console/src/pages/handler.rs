@@ -18,7 +18,7 @@ use subtle::ConstantTimeEq as _;
 use super::components::url;
 use super::layout::{bare_page, console_page};
 use crate::auth::Visitor;
-use crate::input::{fields, read_body};
+use crate::input::{expect_text, fields, read_body};
 use crate::problem::Problem;
 use crate::state::Admin;
 
@@ -268,5 +268,6 @@ pub(super) async fn read_form(request: Request) -> Result<Vec<(String, String)>,
     let body = read_body(request.into_body(), MAX_FORM_BYTES)
         .await
         .map_err(Problem::invalid)?;
+    expect_text(&body)?;
     Ok(fields(&body))
 }

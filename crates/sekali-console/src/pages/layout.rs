@@ -8,10 +8,11 @@ use sekali_ops::health::{Health, HealthProblem, ProblemKind};
 use super::components::{url, url_encode};
 use crate::auth::Visitor;
 
-const PAGES: [(&str, &str); 9] = [
+const PAGES: [(&str, &str); 10] = [
     ("/", "Overview"),
     ("/events", "Events"),
     ("/failures", "Failures"),
+    ("/refusals", "Refused"),
     ("/entities", "Entities"),
     ("/destinations", "Destinations"),
     ("/replays", "Replays"),
@@ -35,7 +36,7 @@ pub(super) fn console_page(
             div.bar {
                 a.brand href="/" { "Sekali" }
                 form.search role="search" action="/search" {
-                    input #search type="search" name="q" aria-label="Search" aria-keyshortcuts="/" placeholder="Search any id  ( / )" maxlength="255" required;
+                    input #search type="search" name="q" aria-label="Search" aria-keyshortcuts="/" placeholder="Search any id or key  ( / )" maxlength="255" required;
                 }
                 form method="post" action="/logout" {
                     input type="hidden" name="origin_key" value=(visitor.form_key());
@@ -107,17 +108,22 @@ pub(super) fn problem_page(problem: &HealthProblem) -> String {
     use ProblemKind as Kind;
     let source = ("source", &*problem.subject);
     match problem.kind {
-        Kind::DestinationUnavailable | Kind::MessageBacklog | Kind::MessageDeadLetter => {
+        Kind::DestinationUnavailable
+        | Kind::MessageBacklog
+        | Kind::MessageFailing
+        | Kind::MessageDeadLetter => {
             format!("/destinations/{}", url_encode(&problem.subject))
         }
-        Kind::EventDeadLetter => url("/failures", [source]),
+        Kind::NoServer | Kind::StoreUnavailable | Kind::ConfigNotLoaded => "/#nodes".to_owned(),
+        Kind::WrongSignatures | Kind::DeliveriesRejected | Kind::DeliveriesLost => {
+            url("/refusals", [source])
+        }
+        Kind::EventDeadLetter | Kind::EventFailing => url("/failures", [source]),
         Kind::EventBacklog | Kind::FieldMissing => url("/events", [source]),
         Kind::InconsistentDuplicate => "/variants".to_owned(),
         Kind::SecretEnded | Kind::SecretEnding => "/sources".to_owned(),
-        Kind::SourceSilent
-        | Kind::Stalled
-        | Kind::WrongSignatures
-        | Kind::EventsMissing
-        | Kind::ReconcileFailed => url("/", [source]),
+        Kind::SourceSilent | Kind::Stalled | Kind::EventsMissing | Kind::ReconcileFailed => {
+            url("/", [source])
+        }
     }
 }

@@ -8,6 +8,7 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_ops::health::{Health, ProblemKind};
+use sekali_ops::nodes::{Node, NodeState};
 use sekali_ops::reports::{AnswerLatency, ReadLatency};
 use sekali_ops::traffic::Series;
 use serde::Deserialize;
@@ -37,6 +38,7 @@ pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Res
         Ok(html! {
             h1 { "Overview" }
             div data-refresh="5" {
+                (problems(health))
                 (table("Sources", &head, &rows))
                 @for (source, state) in &health.completeness {
                     @if let Some(compared_at) = state.compared_at {
@@ -44,7 +46,7 @@ pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Res
                     }
                 }
                 (deliveries(health, &sources, &chosen))
-                (problems(health))
+                div #nodes { (nodes(health)) }
             }
         })
     })
@@ -67,12 +69,63 @@ fn problems(health: &Health) -> Markup {
                         li {
                             a href=(problem_page(problem)) { (problem.text) }
                             @if let Some(detail) = &problem.detail { span.about { " – " (detail) } }
+                            @if let Some(error) = &problem.error { pre tabindex="0" { (error) } }
                         }
                     }
                 }
             }
         }
+        @for note in &verdict.notes { p.card.about { "Note: " (note) } }
     }
+}
+
+fn nodes(health: &Health) -> Markup {
+    let row = |Node {
+                   report,
+                   state,
+                   seen_at,
+               }: &Node| {
+        let config = &report.config;
+        let code = match state {
+            NodeState::Running if report.store_failure.is_some() => "cannot_store",
+            NodeState::Running if config.lag.is_some() => "needs_attention",
+            NodeState::Running => "running",
+            NodeState::Stopped => "stopped",
+            NodeState::Gone => "not_reporting",
+        };
+        let work = [(report.receives, "receives"), (report.applies, "applies")];
+        vec![
+            status(code),
+            html! { strong { (report.name) } },
+            text(&report.version),
+            text(
+                Vec::from_iter(work.iter().filter(|(does, _)| *does).map(|(_, work)| *work))
+                    .join(", "),
+            ),
+            html! {
+                (config.path) " " code { (config.digest) }
+                @if let Some(lag) = &config.lag { div.problem { (lag.text()) } }
+            },
+            config.reloaded_at.map_or_else(|| text("never"), at),
+            at(report.started_at),
+            at(*seen_at),
+        ]
+    };
+    let head = [
+        "Status",
+        "Node",
+        "Version",
+        "Work",
+        "Configuration",
+        "Last reload",
+        "Started",
+        "Last report",
+    ];
+    table(
+        "Nodes",
+        &head,
+        &Vec::from_iter(health.nodes.all.iter().map(row)),
+    )
 }
 
 fn source_row(health: &Health, latency: &BTreeMap<String, AnswerLatency>, id: &str) -> Vec<Markup> {

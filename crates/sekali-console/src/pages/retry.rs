@@ -33,9 +33,9 @@ pub(super) async fn form_for_list(
     if !visitor.is_operator() || !matches!(status, Some(Status::DeadLetter | Status::Failed)) {
         return Ok(html! {});
     }
-    if which.text.is_some() {
+    if which.list_only().is_some() {
         return Ok(
-            html! { p.about { "To retry many events at once, clear the search in the body." } },
+            html! { p.about { "To retry many events at once, clear the search in the body, the tenant and the row key." } },
         );
     }
     let filter = which.filter()?;

@@ -11,10 +11,13 @@ use sekali_ops::reports::{IdMatches, SearchIds};
 use super::components::{entity_page, table, text, url, url_encode};
 use super::event_rows::{EVENT_HEAD, event_rows};
 use super::handler::{PageError, query, render_page};
+use crate::input::EventQuery;
 use crate::state::Admin;
 
 /// No id is longer.
 const MAX_CHARS: usize = 255;
+/// The most events that are shown for the key of a row.
+const MAX_BY_KEY: i64 = 10;
 
 pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
     render_page(&admin, &request, "Search", async |_| {
@@ -23,22 +26,31 @@ pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Res
         let top = html! {
             h1 { "Search" }
             form.filters action="/search" {
-                span { label for="q" { "Id, #number or name" } input #q name="q" value=(wanted) maxlength=(MAX_CHARS) required; }
+                span { label for="q" { "Id, row key, #number or name" } input #q name="q" value=(wanted) maxlength=(MAX_CHARS) required; }
                 button.primary { "Search" }
             }
         };
         if wanted.is_empty() {
             return Ok(html! { (top) (hint()) });
         }
-        if wanted.contains('\0') || wanted.chars().count() > MAX_CHARS {
+        if wanted.chars().count() > MAX_CHARS {
             return Err(PageError::Input(html! {
                 (top)
-                p.problem role="alert" { "An id has at most " (MAX_CHARS) " characters, and no NUL." }
+                p.problem role="alert" { "An id has at most " (MAX_CHARS) " characters." }
             }));
         }
-        let found = admin.store.read(SearchIds::new(wanted)).await?;
+        let by_key = EventQuery { key: Some(wanted.to_owned()), limit: Some(MAX_BY_KEY), ..EventQuery::default() };
+        let (found, by_key) = tokio::try_join!(admin.store.read(SearchIds::new(wanted)), admin.store.read(by_key.page()?))?;
         let events = event_rows(&admin, &found.events).await?;
-        Ok(html! { (top) (results(&admin, wanted, &found, &events)) (hint()) })
+        let of_row = event_rows(&admin, &by_key.events).await?;
+        Ok(html! {
+            (top)
+            @if !of_row.is_empty() { (table("Events about a row or an entity with this key", &EVENT_HEAD, &of_row)) }
+            @if by_key.next.is_some() { p { a href=(url("/events", [("key", wanted)])) { "List all events with this key" } } }
+            (results(&admin, wanted, &found, &events, of_row.is_empty()))
+            p { a.button href=(url("/events", [("text", wanted)])) { "Search in bodies" } " " span.about { "This is recorded in the audit log." } }
+            (hint())
+        })
     })
     .await
 }
@@ -48,12 +60,18 @@ fn hint() -> Markup {
         p.about {
             "The start of an id is found however old it is, if upper and lower case match. "
             "Among the newest " (SearchIds::RECENT_EVENTS) " events, any part of an event id or entity id is found, ignoring case. "
-            "A message id needs its whole number, as in " code { "msg_42" } "."
+            "The key of one of your rows must match exactly. A message id is found by its start, as in " code { "msg_42" } "."
         }
     }
 }
 
-fn results(admin: &Admin, wanted: &str, found: &IdMatches, events: &[Vec<Markup>]) -> Markup {
+fn results(
+    admin: &Admin,
+    wanted: &str,
+    found: &IdMatches,
+    events: &[Vec<Markup>],
+    has_no_key: bool,
+) -> Markup {
     let entities: Vec<_> = found
         .entities
         .iter()
@@ -76,8 +94,11 @@ fn results(admin: &Admin, wanted: &str, found: &IdMatches, events: &[Vec<Markup>
         @if !entities.is_empty() { (table("Entities", &["Entity", "Type", "Source"], &entities)) }
         @if !others.is_empty() { (table("Sources, destinations, messages and replays", &["Name", "Kind"], &others)) }
         @if !events.is_empty() { (table("Events", &EVENT_HEAD, events)) }
-        @if entities.is_empty() && events.is_empty() && others.is_empty() {
-            p.card { "Nothing matches " code { (wanted) } "." }
+        @if entities.is_empty() && events.is_empty() && others.is_empty() && has_no_key {
+            p.card {
+                "Nothing matches " code { (wanted) } ". An event may have it only in its body, or its request may have been "
+                a href="/refusals" { "refused" } "."
+            }
         }
         @if found.has_more { p { "These are the first matches. Type more of the id to find others." } }
         @if found.skipped_tenants { p { "There are too many tenants to search all of their older event ids here." } }

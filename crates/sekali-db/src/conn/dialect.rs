@@ -1,7 +1,7 @@
 //! Differences between the databases that callers need to know about.
 
 use super::Conn;
-use crate::error::DbError;
+use crate::error::{DbError, DbErrorKind};
 
 impl Conn<'_> {
     /// Returns the type name for a cast to an integer.
@@ -29,6 +29,36 @@ impl Conn<'_> {
     #[doc(hidden)]
     pub fn is_local(&self) -> bool {
         matches!(self, Self::Sqlite { .. })
+    }
+
+    /// Returns whether the role has a privilege, `select`, `insert` or `delete`, on one of Sekali's tables. Asking first
+    /// matters on PostgreSQL, where a refused statement aborts the transaction.
+    #[doc(hidden)]
+    pub async fn may(&mut self, privilege: &str, table: &str) -> Result<bool, DbError> {
+        const ON_POSTGRES: &str = "select has_table_privilege(?, ?)";
+        let nothing = match (&*self, privilege) {
+            (Self::Sqlite { .. }, _) => return Ok(true),
+            (Self::Postgres { .. }, _) => {
+                let may = self
+                    .query_value(ON_POSTGRES, &[table.into(), privilege.into()])
+                    .await?;
+                return Ok(may == Some(true));
+            }
+            (Self::MySql { .. }, "insert") => {
+                format!("insert into {table} select * from {table} where false")
+            }
+            (Self::MySql { .. }, "delete") => format!("delete from {table} where false"),
+            (Self::MySql { .. }, _) => format!("select 1 from {table} where false"),
+        };
+        match self.script(&nothing).await {
+            Err(error) if error.kind() == DbErrorKind::Forbidden => Ok(false),
+            result => result.map(|()| true),
+        }
+    }
+
+    /// Returns whether a failed statement ends the transaction, so that it cannot be tried to see whether it works.
+    pub fn aborts_on_errors(&self) -> bool {
+        matches!(self, Self::Postgres { .. })
     }
 
     /// Returns whether the role may update a column of a table that it inserts into and updates. Only PostgreSQL is

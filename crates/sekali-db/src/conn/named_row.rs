@@ -9,7 +9,7 @@
 use std::cell::Cell;
 
 use sekali_model::facts::{AllowedEffects, EventOrigin, KeyForm};
-use sekali_model::reason::{Reason, Status};
+use sekali_model::reason::{Outcome, Reason, Status};
 use sqlx::error::UnexpectedNullError;
 use sqlx::{Column as _, Row as _};
 
@@ -156,6 +156,7 @@ macro_rules! codes {
 }
 
 codes!(
+    Outcome::from_code,
     Status::from_code,
     Reason::from_code,
     EventOrigin::from_column,

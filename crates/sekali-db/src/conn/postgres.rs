@@ -12,6 +12,7 @@ use super::{NamedRow, Row, Value};
 use crate::error::DbError;
 use crate::quoted;
 use crate::rows::{Binding, BulkWrite, Insert, Kind, PostgresText, Rows, combine_writes};
+use crate::tables::epoch;
 
 /// Selects the server's time in milliseconds UTC.
 pub(super) const NOW: &str = "select (extract(epoch from clock_timestamp()) * 1000)::bigint";
@@ -209,8 +210,11 @@ pub(super) async fn check(db: &mut PgConnection, sql: &str) -> Result<(), DbErro
 /// A cache of the column types of the user's tables. Values are bound as text and cast to these types.
 #[derive(Debug, Default)]
 pub struct ColumnTypes {
-    cached: Mutex<HashMap<String, Arc<HashMap<String, String>>>>,
+    cached: Mutex<HashMap<String, CachedTypes>>,
 }
+
+/// The [`epoch`] in which a table's types were read, and the type of each column.
+type CachedTypes = (u64, Arc<HashMap<String, String>>);
 
 const COLUMNS: &str = "select a.attname::text as column_name, format('%I.%I', n.nspname, t.typname) as type_name \
     from pg_attribute a join pg_type t on t.oid = a.atttypid join pg_namespace n on n.oid = t.typnamespace \
@@ -223,7 +227,10 @@ impl ColumnTypes {
         db: &mut PgConnection,
         table: &str,
     ) -> Result<Arc<HashMap<String, String>>, DbError> {
-        if let Some(cached) = self.lock().get(table) {
+        let epoch = epoch();
+        if let Some((read_in, cached)) = self.lock().get(table)
+            && *read_in == epoch
+        {
             return Ok(cached.clone());
         }
         let rows = fetch(db, COLUMNS, &[Value::Text(&quoted(table, '"'))]).await?;
@@ -235,7 +242,8 @@ impl ColumnTypes {
         let columns: Result<HashMap<_, _>, DbError> = rows.iter().map(pair).collect();
         let columns = Arc::new(columns?);
         if !columns.is_empty() {
-            self.lock().insert(table.to_owned(), columns.clone());
+            self.lock()
+                .insert(table.to_owned(), (epoch, columns.clone()));
         }
         Ok(columns)
     }
@@ -245,7 +253,7 @@ impl ColumnTypes {
         self.lock().clear();
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, Arc<HashMap<String, String>>>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, CachedTypes>> {
         self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

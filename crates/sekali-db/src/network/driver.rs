@@ -30,7 +30,7 @@ pub(crate) struct Session {
 }
 
 /// A networked database.
-pub(crate) trait Driver: sqlx::Database {
+pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
     /// The state that all connections of a store share.
     type Shared: Default + Send + Sync + 'static;
 

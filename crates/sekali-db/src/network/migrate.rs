@@ -38,6 +38,13 @@ pub(super) async fn run<DB: Driver>(db: &mut DB::Connection) -> Result<()> {
     })
 }
 
+/// The schemas whose nodes do not report in `webhook_nodes`. They keep running after a migration.
+const RELEASED_WITHOUT_REPORTS: std::ops::Range<i64> = 1..16;
+
+/// Stands for those nodes, so that the verdict does not take their silence for an outage.
+const NOTE_OLDER_NODES: &str =
+    "insert into webhook_nodes (id, seen_at, report) values ('older', 0, '')";
+
 pub(super) async fn postgres(db: &mut PgConnection) -> Result<()> {
     migrate_postgres(db).await.step(STEP)
 }
@@ -96,6 +103,9 @@ async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbError> {
         transaction.execute(sqlx::raw_sql(*sql)).await?;
         record_version.execute(&mut *transaction).await?;
         transaction.commit().await?;
+    }
+    if RELEASED_WITHOUT_REPORTS.contains(&current) {
+        db.execute(NOTE_OLDER_NODES).await?;
     }
     Ok(())
 }
@@ -231,6 +241,9 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
         let record_version =
             sqlx::query("insert ignore into webhook_schema (version) values (?)").bind(version);
         record_version.execute(&mut *db).await?;
+    }
+    if RELEASED_WITHOUT_REPORTS.contains(&current) {
+        db.execute(NOTE_OLDER_NODES).await?;
     }
     Ok(())
 }

@@ -17,6 +17,8 @@ use rusqlite::Connection;
 const PASS_PAGES: i64 = 1024;
 /// Fewer pages are copied after this long without a write.
 const PAUSE: Duration = Duration::from_secs(30);
+/// A node's heartbeats add up to this many pages in a pause. They neither count as writes nor cause a pass.
+const IDLE_PAGES: i64 = 8;
 /// The minimum time between passes while the writer is busy. Passes every 20 ms cost a tenth of the full rate.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a pass that is due checks whether the writer has become idle.
@@ -87,7 +89,8 @@ impl Progress {
                 .changed
                 .wait_timeout(should_stop, if is_grown { RECHECK } else { PAUSE })
                 .unwrap_or_else(PoisonError::into_inner);
-            if !is_grown && pages > 0 && pages == self.new_pages.load(Relaxed) {
+            if !is_grown && pages > IDLE_PAGES && self.new_pages.load(Relaxed) - pages <= IDLE_PAGES
+            {
                 break;
             }
         }

@@ -9,12 +9,16 @@ use rusqlite::{Connection, ErrorCode, ffi};
 
 use crate::error::{DbError, Error, Result};
 
+/// The suffixes of the write-ahead log, and of the file that the serving process locks.
+pub(super) const LOG: &str = "-wal";
+pub(super) const SERVE_LOCK: &str = "-serve.lock";
+
 /// The database and its log as they were opened: each path with its device and inode.
 pub(super) struct OpenFiles(Vec<(PathBuf, (u64, u64))>);
 
 impl OpenFiles {
     pub(super) fn at(path: &Path) -> Self {
-        let files = [path.to_owned(), beside(path, "-wal")];
+        let files = [path.to_owned(), beside(path, LOG)];
         Self(
             files
                 .iter()
@@ -46,12 +50,12 @@ impl OpenFiles {
     }
 }
 
-fn identity(path: &Path) -> Option<(u64, u64)> {
+pub(super) fn identity(path: &Path) -> Option<(u64, u64)> {
     path.metadata().ok().map(|file| (file.dev(), file.ino()))
 }
 
 /// Names a file beside the database. Like SQLite, it follows symbolic links, also to a file that does not exist yet.
-fn beside(path: &Path, suffix: &str) -> PathBuf {
+pub(super) fn beside(path: &Path, suffix: &str) -> PathBuf {
     const MAX_LINKS: usize = 40;
     let follow = |path: &PathBuf| Some(path.parent()?.join(path.read_link().ok()?));
     let mut name = std::iter::successors(Some(path.to_owned()), follow)
@@ -65,11 +69,21 @@ fn beside(path: &Path, suffix: &str) -> PathBuf {
 
 /// Takes the lock of the serving process.
 pub(super) fn lock(path: &Path) -> Result<File> {
-    let name = beside(path, "-serve.lock");
+    let name = beside(path, SERVE_LOCK);
     let problem = |what: String| Error::Conflict { problem: what };
     let file =
         File::create(&name).map_err(|error| problem(format!("{}: {error}", name.display())))?;
-    match file.try_lock() {
+    // `is_served` holds the lock for a moment.
+    let is_held =
+        |locked: &Result<(), TryLockError>| matches!(locked, Err(TryLockError::WouldBlock));
+    let mut locked = file.try_lock();
+    for _ in 0..10 {
+        if is_held(&locked) {
+            std::thread::sleep(Duration::from_millis(20));
+            locked = file.try_lock();
+        }
+    }
+    match locked {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(problem(format!(
             "{} is already served by another process; SQLite supports only one node, so use PostgreSQL or MySQL to run several",
@@ -79,6 +93,23 @@ pub(super) fn lock(path: &Path) -> Result<File> {
     }
 }
 
+/// Returns whether a process serves the file, or `None` if its lock cannot be read.
+pub(crate) fn is_served(path: &Path) -> Option<bool> {
+    match File::open(beside(path, SERVE_LOCK)).map(|file| file.try_lock_shared()) {
+        Ok(Ok(())) => Some(false),
+        Ok(Err(TryLockError::WouldBlock)) => Some(true),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Some(false),
+        Ok(Err(TryLockError::Error(_))) | Err(_) => None,
+    }
+}
+
+/// Returns the free bytes on the disk that holds the file.
+pub(crate) fn free_bytes(path: &Path) -> std::io::Result<u64> {
+    let file = std::path::absolute(beside(path, ""))?;
+    let disk = rustix::fs::statvfs(file.parent().unwrap_or(&file))?;
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
 /// Refuses a file that another process has open under another hard link. Each name has its own log, so two would corrupt it.
 ///
 /// This probes SQLite's own file lock. A separate lock would need a second descriptor, and closing that would drop
@@ -86,7 +117,7 @@ pub(super) fn lock(path: &Path) -> Result<File> {
 pub(super) fn refuse_other_link(path: &Path, is_serving: bool) -> Result<()> {
     // A command beside a server is fine if it shares that server's log.
     let may_clash = path.metadata().is_ok_and(|file| file.nlink() > 1)
-        && (is_serving || !beside(path, "-wal").exists());
+        && (is_serving || !beside(path, LOG).exists());
     let probe = || {
         let db = Connection::open(path)?;
         db.busy_timeout(Duration::from_millis(500))?;

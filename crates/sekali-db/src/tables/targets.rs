@@ -7,13 +7,34 @@ use std::time::{Duration, Instant};
 use sekali_model::warning::{Warning, WarningCode};
 
 use super::describe::{Table, TableColumn, read_columns, read_table};
-use super::{Write, WriteKind, vendor};
+use super::{Write, WriteKind, epoch, vendor};
 use crate::convert::{Cell, ColumnType, Conversion, Converter, Vendor};
 use crate::error::DbError;
 use crate::{Conn, Value};
 
-/// How long types are used before they are read again, because tables are altered while Sekali runs.
-const TYPE_CACHE_TTL: Duration = Duration::from_secs(10);
+/// How long a description is used. A [`TableWatch`](super::TableWatch) ends it sooner, but commands have none, and it does not
+/// see every new index.
+const CACHE_TTL: Duration = Duration::from_secs(10);
+
+/// When the reading of a description began.
+#[derive(Clone, Copy, Debug)]
+struct ReadAt {
+    instant: Instant,
+    epoch: u64,
+}
+
+impl ReadAt {
+    fn now() -> Self {
+        Self {
+            instant: Instant::now(),
+            epoch: epoch(),
+        }
+    }
+
+    fn is_current(self) -> bool {
+        self.epoch == epoch() && self.instant.elapsed() < CACHE_TTL
+    }
+}
 
 /// A column that a write fills.
 #[derive(Debug, PartialEq, Eq)]
@@ -113,7 +134,7 @@ struct Targets {
     columns: Vec<TargetColumn>,
     /// The other columns that a new row needs a value for.
     unfilled: Vec<String>,
-    read_at: Instant,
+    read_at: ReadAt,
 }
 
 /// What was last read about a write's table.
@@ -124,7 +145,7 @@ pub(super) struct TargetCache {
 }
 
 /// A table's description, and when it was read.
-type DescribedTable = (Arc<Table>, Instant);
+type DescribedTable = (Arc<Table>, ReadAt);
 
 impl TargetCache {
     fn lock(&self) -> MutexGuard<'_, Option<Arc<Targets>>> {
@@ -416,17 +437,18 @@ impl Write {
     /// Returns the description of its table, which is empty if there is no such table.
     pub async fn described_table(&self, conn: &mut Conn<'_>) -> Result<Arc<Table>, DbError> {
         let cached = self.targets.table().clone();
-        if let Some((table, _)) = cached.filter(|(_, read_at)| read_at.elapsed() < TYPE_CACHE_TTL) {
+        if let Some((table, _)) = cached.filter(|(_, read_at)| read_at.is_current()) {
             return Ok(table);
         }
+        let read_at = ReadAt::now();
         let table = Arc::new(read_table(conn, self.table()).await?.unwrap_or_default());
-        *self.targets.table() = Some((table.clone(), Instant::now()));
+        *self.targets.table() = Some((table.clone(), read_at));
         Ok(table)
     }
 
     fn cached(&self) -> Option<Arc<Targets>> {
         let cached = self.targets.lock().clone();
-        cached.filter(|cached| cached.read_at.elapsed() < TYPE_CACHE_TTL)
+        cached.filter(|cached| cached.read_at.is_current())
     }
 
     async fn refresh(&self, conn: &mut Conn<'_>) -> Result<Arc<Targets>, DbError> {
@@ -480,6 +502,7 @@ impl Write {
 
     async fn read_targets(&self, conn: &mut Conn<'_>) -> Result<Targets, DbError> {
         let (written, vendor) = (&self.columns, vendor(conn));
+        let read_at = ReadAt::now();
         let existing = read_columns(conn, &written.table).await?;
         // The database reports a missing column when the row is written.
         let missing = TableColumn::default();
@@ -526,7 +549,7 @@ impl Write {
                 .filter(|column| !written.names().any(|name| column.is_named(name, vendor)))
                 .map(|column| column.name.clone())
                 .collect(),
-            read_at: Instant::now(),
+            read_at,
         })
     }
 }

@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::queue::claims::QueueConsumer;
+use crate::store::Grants;
 
 mod batch;
 mod rejected;
@@ -55,7 +56,7 @@ pub struct AdmissionTasks {
 
 impl Admission {
     /// Starts the tasks that write deliveries and rejections.
-    pub(crate) fn start(claims: QueueConsumer) -> (Self, AdmissionTasks) {
+    pub(crate) fn start(claims: QueueConsumer, grants: Grants) -> (Self, AdmissionTasks) {
         let (store, limits) = (claims.store.clone(), claims.limits);
         let (queue, waiting) = mpsc::channel(limits.admission_queue_len);
         let (rejected, refused) = mpsc::channel(limits.rejected_queue_len);
@@ -69,6 +70,8 @@ impl Admission {
         let releaser = batch::LeaseReleaser(Arc::new(claims.clone()));
         let batches = batch::BatchWriter {
             releaser: releaser.clone(),
+            // Its one statement reads the marks of erasures.
+            has_fast_path: store.has_native_statements() && grants.erasures,
             claims,
             in_flight: InFlight::default(),
         };

@@ -15,7 +15,7 @@ use super::decide::{
 };
 use super::gate::{Comparison, Gate, gate};
 use super::inherit::inherit;
-use super::messages::{Messages, PendingMessage};
+use super::messages::{Messages, PendingMessage, derives_ids};
 use super::order::{EventOrder, Ledger, Target};
 use super::outcome::{EventOutcome, RolledBack};
 use super::placement::{Compared, Occasion, Placing};
@@ -466,6 +466,7 @@ impl<'e> Batch<'e> {
                 effect: owner.effect,
                 planned,
                 is_stale,
+                has_derived_id: derives_ids(conn, prepared).await?,
             }),
             Step::Handler(handler) => {
                 let (headers, body) = prepared.payload.clone().unwrap_or_default();

@@ -322,7 +322,7 @@ pub(super) fn delivery_answer(
     received_at: i64,
 ) -> DeliveryAnswer {
     let outcome = match settlement.status {
-        Status::Failed => Outcome::Failed,
+        status if status.awaits_retry(settlement.reason) => Outcome::Failed,
         status if status.is_pending() => Outcome::Accepted,
         _ => Outcome::Processed,
     };

@@ -1,4 +1,4 @@
-//! Records a failed attempt, and either schedules a retry or makes the event a dead letter.
+//! Records a failed attempt, and schedules a retry, holds the event or makes it a dead letter.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -11,12 +11,19 @@ use sekali_model::reason::{Reason, Status};
 use sekali_model::retry::{Retry, pause_of_wait};
 
 use super::decide::delivery_answer;
+use super::fit::Hold;
+use super::prepare::Prepared;
 use super::worker::{Worker, settled};
 use crate::queue::claims::held;
-use crate::store::{Attempt, Leases, ReadWaitingSince, RecordFailure, Settlement};
+use crate::store::row_keys::RowKeyEntry;
+use crate::store::{Attempt, Leases, ReadWaitingSince, RecordFailure, STALL_PREFIX, Settlement};
 
 /// Up to this age, an event can be preempted by incoming deliveries without using up attempts.
 const PREEMPTION_GRACE: Duration = Duration::from_secs(60);
+
+/// A held event is tried again after its own age, within these bounds. Usually the node that held it wakes it sooner.
+const MIN_HOLD: Duration = Duration::from_secs(10);
+const MAX_HOLD: Duration = Duration::from_secs(300);
 
 /// The event's next state after a failure.
 struct NextState {
@@ -35,10 +42,83 @@ impl Worker {
         failure: &Failure,
         took: Duration,
     ) {
-        let fail = match self.next_state(event, failure).await {
-            Ok(next_state) => self.failure_record(event, leases, failure, took, next_state),
-            Err(error) => return self.claims.store_failed("record a failed attempt", &error),
+        self.fail_with_keys(event, Vec::new(), leases, failure, took)
+            .await;
+    }
+
+    /// Records the failed attempt of an event whose effects are planned, so that a search for their rows finds it.
+    pub(super) async fn fail_planned(
+        &self,
+        prepared: &Prepared,
+        leases: &Mutex<Leases>,
+        failure: &Failure,
+        took: Duration,
+    ) {
+        self.fail_with_keys(
+            &prepared.event,
+            self.row_keys(prepared),
+            leases,
+            failure,
+            took,
+        )
+        .await;
+    }
+
+    fn row_keys(&self, prepared: &Prepared) -> Vec<RowKeyEntry> {
+        if self.grants.row_keys {
+            prepared.row_keys()
+        } else {
+            Vec::new()
+        }
+    }
+
+    async fn fail_with_keys(
+        &self,
+        event: &ClaimedEvent,
+        row_keys: Vec<RowKeyEntry>,
+        leases: &Mutex<Leases>,
+        failure: &Failure,
+        took: Duration,
+    ) {
+        match self.next_state(event, failure).await {
+            Ok(next) => {
+                let record = self.failure_record(event, leases, &failure.message, took, next);
+                self.record(event, leases, RecordFailure { row_keys, ..record }, took)
+                    .await;
+            }
+            Err(error) => self.claims.store_failed("record a failed attempt", &error),
+        }
+    }
+
+    /// Makes an event wait for its effect to fit its table again. That uses up no attempt.
+    pub(super) async fn hold(
+        &self,
+        prepared: &Prepared,
+        leases: &Mutex<Leases>,
+        hold: Hold<'_>,
+        took: Duration,
+    ) {
+        let (event, row_keys) = (&prepared.event, self.row_keys(prepared));
+        let next = NextState {
+            status: Status::Received,
+            reason: Reason::EffectFailed,
+            next_attempt_in: Some(age(event, self.clock.now_ms()).clamp(MIN_HOLD, MAX_HOLD)),
+            refunds_attempt: true,
         };
+        let message = format!("{STALL_PREFIX}{}", hold.cause);
+        let record = self.failure_record(event, leases, &message, took, next);
+        self.record(event, leases, RecordFailure { row_keys, ..record }, took)
+            .await;
+        hold.done();
+    }
+
+    async fn record(
+        &self,
+        event: &ClaimedEvent,
+        leases: &Mutex<Leases>,
+        fail: RecordFailure,
+        took: Duration,
+    ) {
         let (status, reason) = (fail.settlement.status, fail.settlement.reason);
         let message = fail.settlement.message.clone();
         match self.claims.store.write(fail).await {
@@ -81,7 +161,13 @@ impl Worker {
                 now_ms
             };
             let waited = Duration::from_secs(u64::try_from((now_ms - since) / 1000).unwrap_or(0));
-            return Ok(wait_for_row(waited, source.wait_for_row));
+            // The event that creates the row may be held.
+            let limit = if self.fits.is_any_held() {
+                Duration::MAX
+            } else {
+                source.wait_for_row
+            };
+            return Ok(wait_for_row(waited, limit));
         }
         let retry = source.map(|source| source.retry).unwrap_or_default();
         Ok(retry_or_give_up(event, failure, retry, now_ms))
@@ -92,7 +178,7 @@ impl Worker {
         &self,
         event: &ClaimedEvent,
         leases: &Mutex<Leases>,
-        failure: &Failure,
+        message: &str,
         took: Duration,
         next_state: NextState,
     ) -> RecordFailure {
@@ -104,8 +190,10 @@ impl Worker {
             next_attempt_in,
             refunds_attempt,
         } = next_state;
-        let waits_again = reason == Reason::WaitingForRow && event.waited_for == Some(reason);
-        let message = storable(&event.private.left_out_of(&failure.message));
+        let waits_again = matches!(reason, Reason::WaitingForRow | Reason::EffectFailed)
+            && status == Status::Received
+            && event.waited_for == Some(reason);
+        let message = storable(&event.private.left_out_of(message));
         let reason = Some(reason);
         let ms = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
         let settlement = Settlement {
@@ -132,6 +220,7 @@ impl Worker {
                 message: Some(message.clone()),
                 decisions: "[]".into(),
             }),
+            row_keys: Vec::new(),
             entity: event.entity(),
             version: event.position.version,
             has_followers: source.is_some_and(|source| source.ordering.contiguous),
@@ -160,15 +249,18 @@ fn wait_for_row(waited: Duration, limit: Duration) -> NextState {
     }
 }
 
+fn age(event: &ClaimedEvent, now_ms: i64) -> Duration {
+    Duration::from_millis(u64::try_from(now_ms.saturating_sub(event.received_at)).unwrap_or(0))
+}
+
 fn retry_or_give_up(
     event: &ClaimedEvent,
     failure: &Failure,
     retry: Retry,
     now_ms: i64,
 ) -> NextState {
-    let age_ms = u64::try_from(now_ms.saturating_sub(event.received_at)).unwrap_or(0);
     // Preemption is not the event's fault. It only costs attempts if it keeps happening.
-    if failure.reason == Reason::Preempted && Duration::from_millis(age_ms) < PREEMPTION_GRACE {
+    if failure.reason == Reason::Preempted && age(event, now_ms) < PREEMPTION_GRACE {
         return NextState {
             status: Status::Received,
             reason: failure.reason,

@@ -10,9 +10,9 @@ use sekali_model::placed::Placed;
 use sha2::{Digest as _, Sha256};
 
 use super::placement::{Occasion, Placing, forced_replay};
-use super::prepare::{Prepared, prepare_stored};
+use super::prepare::{Prepared, is_first_attempt, prepare_stored};
 use crate::sources::effect::{Effect, PlannedMessage};
-use crate::store::{EventSummary, NewMessage, has_message};
+use crate::store::{EventSummary, NewMessage, PastAttempt, has_message, read_attempts};
 
 /// A message that is not yet in the outbox.
 pub(super) struct PendingMessage<'e> {
@@ -21,6 +21,8 @@ pub(super) struct PendingMessage<'e> {
     pub(super) planned: &'e PlannedMessage,
     /// Whether a newer event of the entity was already applied.
     pub(super) is_stale: bool,
+    /// Whether its id is derived from its event. One that is sent again on purpose needs a new id.
+    pub(super) has_derived_id: bool,
 }
 
 /// The messages of one transaction.
@@ -141,6 +143,7 @@ pub(super) fn planned(prepared: &Prepared) -> impl Iterator<Item = PendingMessag
             effect: &prepared.source.effects[*index],
             planned: plan.as_ref().ok()?.message()?,
             is_stale: false,
+            has_derived_id: false,
         })
     })
 }
@@ -151,6 +154,7 @@ impl<'e> PendingMessage<'e> {
         let entity = event.entity().filter(|_| in_order.contains(&planned.to));
         let len = planned.body.as_ref().map_or(self.prepared.len, Vec::len);
         NewMessage {
+            id: self.has_derived_id.then(|| self.derived_id()),
             destination: &planned.to,
             inbox_seq: event.seq,
             effect: self.effect.name(),
@@ -163,23 +167,61 @@ impl<'e> PendingMessage<'e> {
             placed,
         }
     }
+
+    /// Returns an id that depends on nothing that a restore changes. Applications remember it, so its form must not change.
+    ///
+    /// Effects may share a name. They are then counted among those that this event has, so that an effect for other types
+    /// can be added without changing any id.
+    fn derived_id(&self) -> String {
+        let (event, name, to) = (&self.prepared.event, self.effect.name(), &*self.planned.to);
+        let effects = self
+            .prepared
+            .plans
+            .iter()
+            .map(|(index, _)| &self.prepared.source.effects[*index]);
+        let earlier = effects.take_while(|effect| !std::ptr::eq(*effect, self.effect));
+        let twins = earlier
+            .filter(|effect| effect.name() == name && effect.destination() == Some(to))
+            .count();
+        let hash = hash_parts(&[
+            to,
+            &event.source,
+            &event.scope,
+            &event.position.event_id,
+            name,
+            &twins.to_string(),
+        ]);
+        format!("msg_{}", hex::encode(&hash[..16]))
+    }
+}
+
+/// Returns whether the messages that applying an event writes get derived ids. After a forced replay they do not.
+pub(super) async fn derives_ids(conn: &mut Conn<'_>, prepared: &Prepared) -> Result<bool> {
+    if !prepared.source.derives_message_ids || is_first_attempt(&prepared.event) {
+        return Ok(prepared.source.derives_message_ids);
+    }
+    let attempts = read_attempts(conn, prepared.event.seq).await?;
+    Ok(!attempts.iter().any(PastAttempt::is_forced_replay))
+}
+
+fn hash_parts(parts: &[&str]) -> [u8; 32] {
+    let mut hasher = Sha256::new();
+    for part in parts {
+        hasher.update((part.len() as u64).to_be_bytes());
+        hasher.update(part);
+    }
+    hasher.finalize().into()
 }
 
 /// Hashes a destination and an entity. A collision is harmless: the messages of two entities wait for each other.
 fn order_key(to: &str, entity: &EntityKey) -> i64 {
-    let mut hasher = Sha256::new();
-    let parts = [
+    let hash = hash_parts(&[
         to,
         &entity.source,
         &entity.scope,
         &entity.entity_type,
         &entity.entity_id,
-    ];
-    for part in parts {
-        hasher.update((part.len() as u64).to_be_bytes());
-        hasher.update(part);
-    }
-    let hash = hasher.finalize();
+    ]);
     hash[..8]
         .iter()
         .fold(0_i64, |number, byte| number << 8 | i64::from(*byte))

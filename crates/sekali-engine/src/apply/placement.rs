@@ -19,8 +19,8 @@ use super::prepare::{Prepared, is_first_attempt};
 use super::untimed::{is_restored, remap};
 use crate::sources::effect::Effect;
 use crate::store::{
-    EntityState, EventSummary, RECENT_EVENTS, has_message, history, read_attempts, read_entity,
-    recent_events, recent_until,
+    EntityState, EventSummary, PastAttempt, RECENT_EVENTS, has_message, history, read_attempts,
+    read_entity, recent_events, recent_until,
 };
 
 /// An event's entity before the event is applied, and how the two compare.
@@ -456,10 +456,7 @@ pub(super) async fn forced_replay(
         return Ok(None);
     }
     let attempts = read_attempts(conn, event.seq).await?;
-    let Some(forced) = attempts
-        .iter()
-        .rposition(|attempt| attempt.is_replay && attempt.status == Some(Status::Received))
-    else {
+    let Some(forced) = attempts.iter().rposition(PastAttempt::is_forced_replay) else {
         return Ok(None);
     };
     let earlier = &attempts[..forced];

@@ -21,6 +21,7 @@ use crate::sources::effect::{Effect, Plan};
 use crate::sources::mapping::RemappedEvent;
 use crate::sources::source::{Entrance, Source, Sources};
 use crate::store::find_event;
+use crate::store::row_keys::{self, RowKeyEntry};
 
 /// The index of each effect in the source, and its plan or why there is none.
 type Plans = Vec<(usize, Result<Plan, Failure>)>;
@@ -54,6 +55,31 @@ pub(super) struct Prepared {
     pub(super) handlers_summary: Option<String>,
     /// How long the forward took.
     pub(super) took: Duration,
+}
+
+impl Prepared {
+    /// Returns the entries by which a search for the key of a row finds the event. It could confirm a guess, so a private key has none.
+    pub(super) fn row_keys(&self) -> Vec<RowKeyEntry> {
+        let values = self
+            .plans
+            .iter()
+            .flat_map(|(_, plan)| plan)
+            .flat_map(Plan::key_values);
+        let texts = values
+            .filter(|(value, _)| !value.may_read(&self.source.private))
+            .filter_map(|(_, cell)| cell.to_text());
+        let mut entries: Vec<_> = texts
+            .filter(|text| {
+                *text != self.event.entity_id
+                    && *text != self.event.position.event_id
+                    && *text != self.event.scope
+            })
+            .map(|text| (row_keys::hash(&text), self.event.seq))
+            .collect();
+        entries.sort_unstable();
+        entries.dedup();
+        entries
+    }
 }
 
 /// Returns the id of an event's source.
@@ -137,7 +163,7 @@ fn prepare_for(
     }
     let (headers, body) = (headers::read(&event.headers), Bytes::from(body));
     let len = body.len();
-    event.private = Private::of(&body, &source.private);
+    event.private = source.private_values(&body);
     let (mut plans, remapped) = plans(source, &mut event, &headers, &body, is_wanted);
     if let Some((_, Err(mut failure))) = plans.pop_if(|(_, plan)| is_temporary_failure(plan)) {
         failure.is_permanent = event.attempt >= FILTER_ATTEMPTS;

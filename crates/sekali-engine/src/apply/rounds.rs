@@ -8,13 +8,14 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use sekali_db::Transaction as _;
-use sekali_db::error::Error;
+use sekali_db::error::{DbErrorKind, Error};
 use sekali_model::error::Failure;
 use sekali_model::event::{Answered, ClaimedEvent};
 use sekali_model::observer::Settled;
 use sekali_model::reason::Reason;
 
 use super::batch::BatchOptions;
+use super::fit::RefreshTables;
 use super::forward::MAX_CONCURRENT_FORWARDS;
 use super::outcome::EventOutcome;
 use super::prepare::{Prepared, source_of};
@@ -66,12 +67,7 @@ impl Worker {
         while let Some(round) = schedule.next(&self.claims, leases) {
             let batch = &events[round.range.clone()];
             let began = Instant::now();
-            let result = loop {
-                let transaction = self.transaction(events, &round, held(leases).clone());
-                if let Some(result) = self.claims.store.write(transaction).await.transpose() {
-                    break result;
-                }
-            };
+            let result = self.run_round(events, &round, leases).await;
             let took = began.elapsed();
             match RoundOutcome::of(result, &round) {
                 RoundOutcome::Applied(applied) => {
@@ -99,6 +95,37 @@ impl Worker {
                 RoundOutcome::StoreDown(error) => {
                     return self.back_off(batch, leases, &error).await;
                 }
+            }
+        }
+    }
+
+    /// Runs a round's transaction. If it fails after one of its tables was altered, it runs again with the new types.
+    async fn run_round(
+        &self,
+        events: &Arc<[Prepared]>,
+        round: &Round,
+        leases: &Mutex<Leases>,
+    ) -> Result<Applied, Error> {
+        let store = &self.claims.store;
+        loop {
+            let changes = self.fits.tables.changes();
+            let transaction = self.transaction(events, round, held(leases).clone());
+            let error = match store.write(transaction).await {
+                Ok(Some(applied)) => return Ok(applied),
+                Ok(None) => continue,
+                Err(error) => error,
+            };
+            let tables = self.fits.tables_of(&events[round.range.clone()]);
+            if store.is_alone() || tables.is_empty() || !is_caused_by_statement(&error) {
+                return Err(error);
+            }
+            let (fits, tables) = (
+                self.fits.clone(),
+                tables.into_iter().map(str::to_owned).collect(),
+            );
+            let refreshed = store.read(RefreshTables { fits, tables }).await;
+            if refreshed.is_err() || self.fits.tables.changes() == changes {
+                return Err(error);
             }
         }
     }
@@ -134,7 +161,19 @@ impl Worker {
             self.claims.store_failed(NoteWaiting::STEP, &error);
         }
         self.claims.scheduler.record_failure(source_of(prepared));
-        self.fail(&prepared.event, leases, failure, took).await;
+        match self
+            .fits
+            .after_failure(&self.claims.store, prepared, failure.reason)
+            .await
+        {
+            Ok(None) => self.fail_planned(prepared, leases, failure, took).await,
+            Ok(Some(hold)) => self.hold(prepared, leases, hold, took).await,
+            // Its lease is released, so it runs again without having used up an attempt.
+            Err(error) => {
+                self.claims.store_failed("check a failed effect", &error);
+                tokio::time::sleep(ERROR_BACKOFF).await;
+            }
+        }
     }
 
     /// Drops an event that another worker took over. A chunk is taken over as a whole, so this checks all other leases
@@ -197,6 +236,8 @@ impl Worker {
             range,
             sources: self.sources.clone(),
             owners: self.owners.clone(),
+            fits: self.fits.clone(),
+            indexes_row_keys: self.grants.row_keys,
             leases,
             options,
             budget,
@@ -287,6 +328,15 @@ impl Worker {
                 .fail(&prepared.event, leases, &failure, Duration::ZERO)
                 .await;
         }
+        // Sekali's own reads of a user's table fail in this way. The next claim holds the events whose effects do not fit.
+        for prepared in batch.iter().filter(|_| is_caused_by_statement(error)) {
+            let checked =
+                self.fits
+                    .after_failure(&self.claims.store, prepared, Reason::EffectFailed);
+            if checked.await.is_err() {
+                break;
+            }
+        }
         tokio::time::sleep(ERROR_BACKOFF).await;
     }
 
@@ -309,6 +359,19 @@ impl Worker {
                 ..settled(event)
             });
         }
+    }
+}
+
+/// Returns whether the database refused a statement or a value, which a change to a table can cause.
+fn is_caused_by_statement(error: &Error) -> bool {
+    match error {
+        Error::Effect { failure, .. } | Error::Together { failure, .. } => {
+            !failure.reason.is_interruption()
+        }
+        Error::Store { source, .. } => {
+            source.kind() == DbErrorKind::Other || source.kind().refuses_row()
+        }
+        _ => false,
     }
 }
 

@@ -18,6 +18,7 @@ use sekali_model::reason::Reason;
 
 use super::batch::{Batch, BatchOptions};
 use super::decide::encode_answers;
+use super::fit::Fits;
 use super::order::{Ledger, Owners, targets};
 use super::outcome::{EventOutcome, RolledBack};
 use super::prepare::Prepared;
@@ -35,6 +36,8 @@ pub(super) struct Apply {
     pub(super) range: Range<usize>,
     pub(super) sources: Sources,
     pub(super) owners: Owners,
+    pub(super) fits: Arc<Fits>,
+    pub(super) indexes_row_keys: bool,
     /// All leases of the worker, including those on these events.
     pub(super) leases: Leases,
     pub(super) options: BatchOptions,
@@ -103,6 +106,8 @@ impl Transaction for Apply {
             .iter()
             .map(|prepared| prepared.event.entity())
             .collect();
+        let (watch, tables) = (&self.fits.tables, self.fits.tables_of(events));
+        let begun = watch.begin(conn, &tables).await.step(Self::STEP)?;
         let mut all_targets = Vec::with_capacity(events.len());
         for prepared in events {
             all_targets.push(targets(conn, prepared, self.sources.tables()).await?);
@@ -128,6 +133,7 @@ impl Transaction for Apply {
             batch.process(conn, index).await?;
         }
         batch.flush(conn).await?;
+        watch.confirm(conn, &tables, begun).await.step(Self::STEP)?;
         let done: HashSet<i64> = batch
             .done
             .iter()
@@ -140,7 +146,12 @@ impl Transaction for Apply {
         let messages = write_messages(conn, &messages, now)
             .await
             .map_err(blame_refused_message)?;
+        let indexed = batch.done.iter().filter(|_| self.indexes_row_keys);
+        let row_keys: Vec<_> = indexed
+            .flat_map(|done| events[done.index].row_keys())
+            .collect();
         let results = AttemptResults {
+            row_keys: &row_keys,
             kept: &encoded,
             answers: &delivery_answers,
             messages: &messages,

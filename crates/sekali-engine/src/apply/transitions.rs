@@ -15,7 +15,7 @@ use super::prepare::Prepared;
 use super::steps::StatementsRun;
 use super::writes::{EventEffect, Writes, refused};
 use crate::sources::effect::{Effect, Plan, PlannedTransition};
-use crate::store::EntityState;
+use crate::store::{EntityState, is_other_held};
 
 /// How often a waiting event checks whether another program changed the state column.
 const RECHECK_MS: i64 = 60_000;
@@ -58,9 +58,15 @@ pub(super) async fn check_transitions(
             .event
             .received_at
             .saturating_add(transition.wait_ms);
-        let is_timed_out = now_ms >= deadline;
+        // The event that it waits for may be here, and only wait for its table.
+        let is_timed_out = match prepared.event.entity().filter(|_| now_ms >= deadline) {
+            Some(key) => !is_other_held(conn, &key, prepared.event.seq).await?,
+            None => now_ms >= deadline,
+        };
         // A transition wakes the event, but another program's write to a state column does not.
-        let until = if transition.column.is_some() {
+        let until = if now_ms >= deadline {
+            now_ms + RECHECK_MS
+        } else if transition.column.is_some() {
             deadline.min(now_ms + RECHECK_MS)
         } else {
             deadline

@@ -89,6 +89,7 @@ impl Watchdog {
             let since = self.oldest_since.get(&due.oldest).copied().unwrap_or(now);
             oldest_since.insert(due.oldest, since);
             if let Some(error) = &error
+                && !due.is_held
                 && now - since >= STUCK_AFTER_MS
                 && due.error.as_ref() != Some(error)
             {

@@ -8,11 +8,13 @@ use sekali_model::event::ClaimedEvent;
 use sekali_model::observer::Settled;
 use sekali_model::reason::Status;
 
+use super::fit::Fits;
 use super::order::Owners;
 use crate::queue::claims::QueueConsumer;
 use crate::queue::wake::Wake;
 use crate::sources::forward::Forwarder;
 use crate::sources::source::Sources;
+use crate::store::Grants;
 
 /// The state that all workers of a process share.
 #[derive(Clone)]
@@ -20,6 +22,8 @@ pub(crate) struct Worker {
     pub(crate) claims: QueueConsumer,
     pub(crate) sources: Sources,
     pub(crate) owners: Owners,
+    pub(crate) fits: Arc<Fits>,
+    pub(crate) grants: Grants,
     pub(crate) clock: Clock,
     /// Sends events to applications.
     pub(crate) forwarder: Option<Arc<dyn Forwarder>>,

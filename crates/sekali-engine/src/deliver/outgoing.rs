@@ -18,11 +18,10 @@ pub(super) fn redacted_error(
     message: &LeasedMessage,
     sources: &Sources,
 ) -> String {
-    let paths = sources.get(&message.source).map(|source| &source.private);
-    let private = match (&message.body, paths) {
-        // The paths of private values do not apply to a transformed body.
-        (Some(body), Some(paths)) if !message.is_transformed => Private::of(body, paths),
-        (Some(_), Some(paths)) => Private::of(b"", paths),
+    let private = match (&message.body, sources.get(&message.source)) {
+        (Some(body), Some(source)) if !message.is_transformed => source.private_values(body),
+        // The paths of hidden values do not apply to a transformed body.
+        (Some(_), Some(source)) => Private::of(b"", &source.hidden_paths()),
         _ => Private::default(),
     };
     storable(&private.left_out_of(&failure.message))

@@ -384,6 +384,30 @@ pub(crate) fn retry_after(answer: &StoredAnswer, now_ms: i64) -> Option<Duration
     (!wait.is_zero()).then_some(wait.min(MAX_RETRY_AFTER))
 }
 
+/// Describes an answer that is not a success, with the start of its body if that is text.
+pub(crate) fn describe_refusal(answer: &StoredAnswer) -> String {
+    const MAX_BYTES: usize = 500;
+    let start = &answer.body[..answer.body.len().min(MAX_BYTES)];
+    let mut text = start.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    let is_cut = text.len() < answer.body.len();
+    if is_cut {
+        // Redaction would not recognise a part of a private value.
+        text = text
+            .rsplit_once(['"', '<', '\n'])
+            .or(text.rsplit_once(' '))
+            .map_or("", |(whole, _)| whole);
+    }
+    let (status, words) = (
+        answer.status,
+        Vec::from_iter(text.trim().lines().map(str::trim)).join(" "),
+    );
+    match (words.is_empty(), is_cut) {
+        (true, _) => format!("the application answered {status}"),
+        (false, true) => format!("the application answered {status}: '{words}…'"),
+        (false, false) => format!("the application answered {status}: '{words}'"),
+    }
+}
+
 /// Creates the failure of a forward that may be retried.
 pub(crate) fn forward_failed(message: String) -> Failure {
     Failure {
@@ -402,10 +426,9 @@ pub(crate) fn judge(
 ) -> Result<StoredAnswer, Failure> {
     let answer = answer.map_err(forward_failed)?;
     if !answer.is_success() && !final_answers.contains(answer.status) {
-        let status = answer.status;
         return Err(Failure {
             retry_after: retry_after(&answer, now_ms),
-            ..forward_failed(format!("the application answered {status}"))
+            ..forward_failed(describe_refusal(&answer))
         });
     }
     Ok(stored_part(answer))
@@ -479,7 +502,7 @@ mod tests {
         }
         for status in [301, 401, 404, 409, 429, 500, 503] {
             let failure = judge(Ok(answer(status, 3)), &FinalAnswers::ClientErrors, 0).unwrap_err();
-            assert!(!failure.is_permanent && failure.message.ends_with(&status.to_string()));
+            assert!(!failure.is_permanent && failure.message.contains(&format!(" {status}: ")));
         }
         let large = judge(
             Ok(answer(200, MAX_STORED_BYTES + 1)),

@@ -10,10 +10,12 @@ use std::time::Duration;
 use http::Method;
 use sekali_db::Check;
 use sekali_db::error::{Error, Result};
+use sekali_model::edition::Edition;
 use sekali_model::event::Sender;
 use sekali_model::facts::KeyForm;
 use sekali_model::headers::KeptHeaders;
 use sekali_model::order::{EqualVersion, RULES, Rule, Tie};
+use sekali_model::private::Private;
 use sekali_model::reason::Outcome;
 use sekali_model::retry::{Retry, WAIT_FOR_ROW};
 use sekali_model::warning::{Warning, WarningCode};
@@ -110,6 +112,11 @@ pub struct Source {
     pub keep_rejected: u32,
     /// The body fields whose values are redacted.
     pub private: Vec<Pointer>,
+    /// The names of the body fields in which its sender puts the secret.
+    #[doc(hidden)]
+    pub body_secrets: Vec<String>,
+    /// Whether the ids of its messages are derived from their events.
+    pub(crate) derives_message_ids: bool,
     /// The preset that it was made from.
     pub preset: Option<&'static Preset>,
     /// The application that gets the event and answers it.
@@ -157,7 +164,7 @@ impl Source {
         config.apply_edition();
         config.check_names()?;
         let preset = config.preset()?;
-        let rules = config.rules(preset)?;
+        let (rules, body_secrets) = (config.rules(preset)?, config.body_secrets());
         let config = match preset {
             Some(preset) => config.with_preset(preset),
             None => config,
@@ -205,6 +212,8 @@ impl Source {
             tie: config.tie(preset),
             rules: RULES,
             private: Vec::new(),
+            body_secrets,
+            derives_message_ids: config.edition >= Some(Edition::Second),
             require_version: config.require_version,
             ordering: config.order.clone(),
             work: config.work()?,
@@ -261,6 +270,22 @@ impl Source {
     #[must_use]
     pub fn hiding(self, private: Vec<Pointer>) -> Self {
         Self { private, ..self }
+    }
+
+    /// Returns the values of a body that no error may quote.
+    #[doc(hidden)]
+    pub fn private_values(&self, body: &[u8]) -> Private {
+        Private::of(body, &self.private).with_secrets(body, &self.body_secrets)
+    }
+
+    /// Returns the paths whose values a viewer must not see in a row: the private ones, and those of its secret.
+    #[doc(hidden)]
+    pub fn hidden_paths(&self) -> Vec<Pointer> {
+        let secrets = self
+            .body_secrets
+            .iter()
+            .filter_map(|name| format!("/{name}").try_into().ok());
+        self.private.iter().cloned().chain(secrets).collect()
     }
 
     /// Names the destinations that have `kind = "app"`. Messages to them carry the order of their events.

@@ -42,6 +42,17 @@ static ATTEMPTS: Insert = Insert::new(
     OnConflict::Fail,
 );
 
+impl Attempt {
+    /// Replaces its explanation with an operator's note.
+    #[must_use]
+    pub fn with_note(self, note: &str) -> Self {
+        Self {
+            message: Some(sekali_model::error::storable(note)),
+            ..self
+        }
+    }
+}
+
 /// Records attempts in their events' histories.
 pub async fn insert_attempts(conn: &mut Conn<'_>, attempts: &[Attempt]) -> Result<()> {
     conn.change_all(&[record(attempts)])
@@ -79,6 +90,13 @@ pub struct PastAttempt {
     /// The status in which it left the event.
     pub(crate) status: Option<Status>,
     pub(crate) reason: Option<Reason>,
+}
+
+impl PastAttempt {
+    /// Returns whether it queued the event to be applied again. A replay to one destination leaves the event's status as it is.
+    pub(crate) fn is_forced_replay(&self) -> bool {
+        self.is_replay && self.status == Some(Status::Received)
+    }
 }
 
 /// Reads an event's attempts and replays, oldest first.

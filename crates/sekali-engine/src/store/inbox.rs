@@ -21,6 +21,7 @@ use sekali_model::reason::{Outcome, Reason, Status};
 use super::chunks::{EncodedChunk, Lease, NewChunk};
 use super::{deliveries, markers, positions, queue};
 
+mod erased;
 mod exceptions;
 mod fast_path;
 mod known;
@@ -69,7 +70,9 @@ impl Transaction for Admit {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         // Use the database's clock. A node whose own clock is ahead would delay its events.
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let all = &exceptions::restore_former_ids(conn, &self.deliveries).await?[..];
+        let mut all = exceptions::restore_former_ids(conn, &self.deliveries).await?;
+        erased::screen(conn, &mut all).await?;
+        let all = &all[..];
         let mut order: Vec<usize> = (0..all.len()).collect();
         order.sort_by_key(|index| key(&all[*index]));
         let mut firsts = order.clone();
@@ -399,6 +402,9 @@ static PAYLOADS: Insert = Insert::new(
 fn payloads<'d>(stored: &[(i64, &'d Delivery)], headers: &'d [Cow<'_, str>]) -> BulkWrite<'d> {
     let mut rows = Rows::with_capacity(4, stored.len());
     for ((seq, delivery), headers) in stored.iter().zip(headers) {
+        if erased::is_erased(delivery) {
+            continue;
+        }
         let body = Value::Bytes(&delivery.event.body);
         rows.push([
             (*seq).into(),

@@ -1,7 +1,8 @@
 //! The outbox: messages for destinations, written in the transaction that applies their events.
 //!
 //! Each message has its own id. A destination can use it to detect a duplicate caused by a lost answer. A deliberate
-//! replay creates a new message with a new id. Messages with the same `order_key` are sent one at a time, in order.
+//! replay creates a new message with a new id. In edition 2, the id of an event's first message is derived from the event,
+//! so that a resend after a restore has it too. Messages with the same `order_key` are sent one at a time, in order.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -31,6 +32,8 @@ const MAX_INSERT_BYTES: usize = 4 << 20;
 
 /// A message to insert.
 pub(crate) struct NewMessage<'m> {
+    /// The derived id. Without one, the message gets a random id.
+    pub(crate) id: Option<String>,
     pub(crate) destination: &'m str,
     /// The event that it delivers.
     pub(crate) inbox_seq: i64,
@@ -68,6 +71,7 @@ static NEW: Insert = Insert::new(
         ("sort_key", Kind::Text),
         ("replayed_at", Kind::Int),
         ("latest_only", Kind::Int),
+        ("message_id", Kind::Key),
         ("lease_token", Kind::Key),
     ],
     OnConflict::Fail,
@@ -127,7 +131,7 @@ async fn insert(
         .iter()
         .map(|_| format!("{:016x}", fastrand::u64(..)))
         .collect();
-    let mut rows = Rows::with_capacity(18, messages.len());
+    let mut rows = Rows::with_capacity(19, messages.len());
     for (message, nonce) in messages.iter().zip(&nonces) {
         let status = match message.problem {
             None => Status::Received,
@@ -155,6 +159,7 @@ async fn insert(
                 .placed
                 .and_then(|placed| placed.is_latest_only.then_some(1_i64))
                 .into(),
+            message.id.as_deref().into(),
             mark.as_deref().into(),
         ]);
     }
@@ -236,7 +241,7 @@ pub(crate) struct ReadMessages {
 }
 
 static HELD: Select = Select::new(
-    "o.processing_status, o.lease_token, o.next_attempt_at, o.seq, o.nonce, o.destination, o.order_key, o.topic, o.stale, \
+    "o.processing_status, o.lease_token, o.next_attempt_at, o.seq, o.message_id, o.nonce, o.destination, o.order_key, o.topic, o.stale, \
      o.attempts, i.source, i.scope, i.event_id, i.event_type, i.entity_type, i.entity_id, i.source_version, \
      i.occurred_at, i.received_at, i.traceparent, p.headers, coalesce(o.body, p.body) as body, \
      case when o.body is null then 0 else 1 end as is_transformed, o.sort_key, o.replayed_at, o.latest_only, \
@@ -306,11 +311,19 @@ impl Transaction for ReadMessages {
     }
 }
 
+/// Reads the id that a destination sees from the columns `message_id` and `nonce`.
+pub fn message_id(row: &NamedRow<'_>, seq: i64) -> Result<String, DbError> {
+    match row.get("message_id")? {
+        Some(id) => Ok(id),
+        None => Ok(format!("msg_{seq}_{}", row.get::<String>("nonce")?)),
+    }
+}
+
 fn message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessage, DbError> {
     let seq = row.get("seq")?;
     Ok(LeasedMessage {
         seq,
-        id: format!("msg_{seq}_{}", row.get::<String>("nonce")?),
+        id: message_id(row, seq)?,
         destination: row.get("destination")?,
         order_key: row.get("order_key")?,
         topic: row.get("topic")?,

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use sekali_db::error::{Result, StepContext as _};
+use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select, Update};
 use sekali_db::{Conn, Kind, Value};
 use sekali_model::event::{ClaimedEvent, EntityKey};
@@ -180,6 +180,19 @@ pub(crate) async fn is_any_waiting(
         .map(|found| found.is_some())
 }
 
+const IS_OTHER_HELD: &str = of_entity!(
+    "1",
+    "and i.seq <> ? and i.processing_status in ('received', 'processing') and i.status_reason = 'effect_failed' limit 1"
+);
+
+/// Returns whether another event of the entity is [held](super::held), or has just been released.
+pub(crate) async fn is_other_held(conn: &mut Conn<'_>, key: &EntityKey, seq: i64) -> Result<bool> {
+    let mut values = columns(key).to_vec();
+    values.push(seq.into());
+    let found = conn.fetch_one(IS_OTHER_HELD, &values, |_| Ok(())).await;
+    Ok(found.step("find held events")?.is_some())
+}
+
 const WAITING_FOR_VERSION: &str = of_entity!(
     "i.seq",
     "and p.source_version > ? and i.processing_status = 'received' and i.status_reason = 'waiting_for_version' \
@@ -225,9 +238,20 @@ async fn wake(
 ) -> Result<u64> {
     const STEP: &str = "wake waiting events";
     let waiting = conn.query_column::<i64>(waiting, values).await;
-    let mut rows = Rows::with_capacity(2, 0);
-    for seq in waiting.step(STEP)? {
-        rows.push([seq.into(), now_ms.into()]);
+    wake_seqs(conn, &waiting.step(STEP)?, now_ms)
+        .await
+        .step(STEP)
+}
+
+/// Makes these events due if they are waiting. Returns how many it woke.
+pub(super) async fn wake_seqs(
+    conn: &mut Conn<'_>,
+    seqs: &[i64],
+    now_ms: i64,
+) -> Result<u64, DbError> {
+    let mut rows = Rows::with_capacity(2, seqs.len());
+    for seq in seqs {
+        rows.push([(*seq).into(), now_ms.into()]);
     }
-    conn.change(BulkWrite::update(&WAKE, rows)).await.step(STEP)
+    conn.change(BulkWrite::update(&WAKE, rows)).await
 }

@@ -51,3 +51,45 @@ impl Transaction for Ping {
         done.step(Self::STEP)
     }
 }
+
+/// What the role may do with tables that the grants of 0.1.1 lack. What worked with those grants works without these.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Grants {
+    /// Whether it may index the keys of rows.
+    pub row_keys: bool,
+    /// Whether it may read the marks of erased entities.
+    pub erasures: bool,
+    /// Whether it may report as a node, and record outages and the effects that fit.
+    pub reports: bool,
+}
+
+/// Reads the role's grants.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadGrants;
+
+impl Transaction for ReadGrants {
+    type Output = Grants;
+    const STEP: &'static str = "check the role's grants";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Grants> {
+        Ok(Grants {
+            row_keys: may_all(conn, "insert", &[super::row_keys::TABLE]).await?,
+            erasures: may_all(conn, "select", &["webhook_erasure_key", "webhook_erasures"]).await?,
+            reports: may_all(
+                conn,
+                "insert",
+                &["webhook_nodes", "webhook_outages", "webhook_fitted_effects"],
+            )
+            .await?,
+        })
+    }
+}
+
+async fn may_all(conn: &mut Conn<'_>, privilege: &str, tables: &[&str]) -> Result<bool> {
+    for table in tables {
+        if !conn.may(privilege, table).await.step(ReadGrants::STEP)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

@@ -94,7 +94,7 @@ impl Redrive {
         let (id, why) = (&found.event_id, found.reason.map_or("", Reason::sentence));
         let problem = match found.status {
             // It became a dead letter at admission, so a retry cannot succeed.
-            Some(Status::DeadLetter) if found.attempts == 0 => {
+            Some(Status::DeadLetter | Status::Discarded) if found.attempts == 0 => {
                 format!("{id} can never be applied: {why}")
             }
             Some(status @ (Status::DeadLetter | Status::Failed)) => return Ok(status),

@@ -22,6 +22,7 @@ use super::origins::{self, ChangedOrigins};
 use super::outbox;
 use super::positions::{self, PositionRow, wake_followers};
 use super::queue::EVENTS;
+use super::row_keys::{self, RowKeyEntry};
 
 /// An event's new state after an attempt.
 #[derive(Clone, Debug)]
@@ -148,6 +149,8 @@ pub(crate) struct AttemptResults<'e> {
     pub(crate) origins: &'e [ChangedOrigins],
     /// Events to add to the position index.
     pub(crate) positions: Vec<PositionRow<'e>>,
+    /// The keys of rows that the events name.
+    pub(crate) row_keys: &'e [RowKeyEntry],
     /// The remainders of the events' chunks. Their leases are extended to `until`.
     pub(crate) left: &'e [ChunkRemainder],
     pub(crate) until: i64,
@@ -172,6 +175,7 @@ impl AttemptResults<'_> {
             answers::complete(self.answers),
             outbox::queue(self.messages),
             origins::save(self.origins, now_ms),
+            row_keys::record(self.row_keys),
         ];
         changes.extend(self.entities.map(|states| entities::save(states, now_ms)));
         let changed = conn.change_all(&changes).await.step("settle events")?;
@@ -199,6 +203,7 @@ pub(crate) struct RecordFailure {
     pub(crate) version: Option<i64>,
     /// Whether later versions may wait for this one.
     pub(crate) has_followers: bool,
+    pub(crate) row_keys: Vec<RowKeyEntry>,
     /// The remainder of the event's chunk.
     pub(crate) left: Vec<ChunkRemainder>,
     pub(crate) lease_ms: i64,
@@ -231,6 +236,7 @@ impl Transaction for RecordFailure {
             entities: None,
             origins: &[],
             positions: position.into_iter().collect(),
+            row_keys: &self.row_keys,
             left: &self.left,
             until: now.saturating_add(self.lease_ms),
             kept: &[],

@@ -1,7 +1,8 @@
 //! Stalls: sources whose events are due while none is applied.
 //!
 //! Stalls are detected from the database alone, so `doctor` and all nodes agree. Workers store their error in the
-//! `error_message` of the source's oldest due event. The next attempt at that event overwrites it.
+//! `error_message` of the source's oldest due event. The next attempt at that event overwrites it. A source with
+//! [held](super::held) events is stalled too, although its other events go on.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,9 +18,9 @@ use super::chunks::parse_seqs;
 use super::claim::WORKER_TIMEOUT;
 
 /// How long events may be due without any attempt ending.
-const STALLED_AFTER_MS: i64 = 30_000;
+const STALLED_AFTER_MS: i64 = 20_000;
 /// Prefix of an `error_message` that describes a store failure rather than the event.
-const STALL_PREFIX: &str = "stalled: ";
+pub(crate) const STALL_PREFIX: &str = "stalled: ";
 
 /// A source whose events are due while none is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -32,6 +33,8 @@ pub struct Stall {
     pub events: i64,
     /// The database error that stops the workers, if a worker could record one.
     pub error: Option<String>,
+    /// Whether the events wait because an effect no longer fits its table.
+    pub waits_for_table: bool,
 }
 
 impl fmt::Display for Stall {
@@ -40,6 +43,7 @@ impl fmt::Display for Stall {
             source,
             events,
             error,
+            waits_for_table,
         } = self;
         let are = if *events == 1 {
             "event is"
@@ -49,10 +53,12 @@ impl fmt::Display for Stall {
         let cause = error
             .as_deref()
             .unwrap_or("check that a worker runs, and read its log");
-        write!(
-            f,
-            "source {source}: {events} {are} due and none is being applied: {cause}"
-        )
+        let state = if *waits_for_table {
+            "stored and waiting"
+        } else {
+            "due and none is being applied"
+        };
+        write!(f, "source {source}: {events} {are} {state}: {cause}")
     }
 }
 
@@ -78,6 +84,8 @@ pub(crate) struct DueEvents {
     pub(crate) error: Option<String>,
     count: i64,
     due_for_ms: i64,
+    /// Whether these are only its held events.
+    pub(crate) is_held: bool,
 }
 
 impl DueEvents {
@@ -88,6 +96,7 @@ impl DueEvents {
             source: self.source.clone(),
             events: self.count,
             error: self.error.clone(),
+            waits_for_table: self.is_held,
         })
     }
 }
@@ -103,6 +112,9 @@ const SCHEDULED: &str = "select source, count(*) as due, min(next_attempt_at) as
     from webhook_inbox \
     where next_attempt_at < ? and seq > 0 and processing_status in ('received', 'failed', 'processing') \
     and (next_attempt_at <= ? or processing_status = 'processing') group by source";
+
+const HELD: &str = "select source, count(*) as held, min(seq) as oldest_seq from webhook_inbox \
+    where next_attempt_at < ? and seq > 0 and processing_status = 'received' and status_reason = 'effect_failed' group by source";
 
 const ERROR: &str = "select error_message from webhook_inbox where seq = ?";
 
@@ -150,11 +162,26 @@ impl Transaction for ReadDue {
                 error: None,
                 count: 0,
                 due_for_ms: 0,
+                is_held: false,
             });
             due.count += count;
             due.oldest = due.oldest.min(oldest);
             due.due_for_ms = due.due_for_ms.max(now.saturating_sub(due_at));
         }
+        let held = conn
+            .query(HELD, &[NEVER_MS.into()], |row| {
+                Ok(DueEvents {
+                    source: row.get("source")?,
+                    oldest: row.get("oldest_seq")?,
+                    error: None,
+                    count: row.get("held")?,
+                    due_for_ms: 0,
+                    is_held: true,
+                })
+            })
+            .await
+            .step(Self::STEP)?;
+        sources.extend(held.into_iter().map(|held| (held.source.clone(), held)));
         for due in sources.values_mut() {
             let message = conn
                 .query_value::<Option<String>>(ERROR, &[due.oldest.into()])

@@ -220,6 +220,15 @@ impl Origins {
             })
     }
 
+    /// Returns stored origins with other ids for their events, or `None` if they cannot be read.
+    pub fn rename_events(json: &str, rename: impl Fn(&str) -> String) -> Option<String> {
+        let mut stored: StoredOrigins = serde_json::from_str(json).ok()?;
+        for StoredPosition(.., event_id) in &mut stored.events {
+            *event_id = rename(event_id);
+        }
+        serde_json::to_string(&stored).ok()
+    }
+
     /// Encodes the origins of an entity whose last event is now `last`. Returns `None` if that event set every column.
     ///
     /// `all_tables` names the tables that the source writes in order.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::row::RowOrigins;
 use super::{EqualVersion, Position, RULES, Standing, compare};
+use crate::erased::MASK_PREFIX;
 use crate::event::EntityKey;
 
 /// An event that wrote a row, with all that is needed to order it.
@@ -48,6 +49,21 @@ impl Origin {
 
     /// Returns whether it is newer than an event of another entity: by time, then by source, tenant and entity.
     pub fn is_later_than(&self, other: &Self) -> bool {
+        // A masked entity may be the other one, so its id must not break a tie.
+        if self.time == other.time
+            && [self, other]
+                .iter()
+                .any(|origin| origin.entity.entity_id.starts_with(MASK_PREFIX))
+        {
+            let [own, theirs] = [self, other].map(|origin| {
+                (
+                    origin.position.version,
+                    origin.position.rank,
+                    &origin.position.event_id,
+                )
+            });
+            return own > theirs;
+        }
         (self.time, &self.entity, self.seq) > (other.time, &other.entity, other.seq)
     }
 
@@ -306,4 +322,36 @@ impl SharedList {
         };
         serde_json::to_string(&stored).unwrap_or_default()
     }
+}
+
+/// Replaces origins in the JSON of a row or a list. Returns `None` if `replace` takes none of them.
+///
+/// With `forgets_rows`, a list whose newest event is replaced loses the keys of its rows.
+pub fn replace_origins(
+    json: &str,
+    replace: impl Fn(&Origin) -> Option<Origin>,
+    forgets_rows: bool,
+) -> Option<String> {
+    let replace_all = |origins: &mut [Arc<Origin>]| {
+        let replaced = origins
+            .iter_mut()
+            .filter_map(|origin| replace(origin).map(|new| *origin = Arc::new(new)));
+        replaced.count() > 0
+    };
+    if let Ok(mut row) = serde_json::from_str::<StoredRow>(json) {
+        return replace_all(&mut row.events).then(|| serde_json::to_string(&row).ok())?;
+    }
+    let mut list: StoredList<'_> = serde_json::from_str(json).ok()?;
+    let had_newest = replace_all(list.newest.as_mut_slice());
+    let had_rows = list
+        .alike
+        .as_mut()
+        .is_some_and(|alike| replace_all(&mut alike.events));
+    if had_newest && forgets_rows {
+        list = StoredList {
+            newest: list.newest,
+            ..StoredList::default()
+        };
+    }
+    (had_newest || had_rows).then(|| serde_json::to_string(&list).ok())?
 }

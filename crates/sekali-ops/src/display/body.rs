@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-use sekali_model::private::{HIDDEN, at_each};
-use sekali_verify::{Json, Pointer, Text};
+use sekali_model::private::{HIDDEN, hide};
+use sekali_verify::{Json, Pointer};
 
 /// Pretty-prints a body. A body that is not JSON is shown only if no private paths are configured.
 pub fn pretty(body: &[u8], private: &[Pointer]) -> String {
@@ -70,12 +70,6 @@ pub fn differences(
         .take(limit);
     let row = |(path, [one, other]): (&String, [String; 2])| [path.clone(), one, other];
     differing.map(row).collect()
-}
-
-fn hide(json: &mut Json<'_>, private: &[Pointer]) {
-    at_each(json, private, |value| {
-        *value = Json::String(Text::Borrowed(HIDDEN));
-    });
 }
 
 fn collect(found: &mut Vec<(String, String)>, json: &Json<'_>, path: String) {

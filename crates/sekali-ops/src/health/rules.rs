@@ -66,7 +66,10 @@ pub(super) fn secret_expiry(
         ),
         _ => return None,
     };
-    Some(HealthProblem::new(kind, id, 1, *at, text))
+    Some(
+        HealthProblem::new(kind, id, 1, *at, text)
+            .with_detail("add the sender's next secret to the source, and run `sekali reload`"),
+    )
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use http::StatusCode;
 use jiff::Timestamp;
 use sekali_db::Store;
-use sekali_db::error::{Error, Result};
+use sekali_db::error::{Error, Result, if_granted};
 use sekali_model::clock::millis;
 use sekali_model::event::Delivery;
 use sekali_model::order::EffectOrder;
@@ -17,6 +17,7 @@ use super::client::Client;
 use super::listed::{EntryReader, Listed};
 use super::pages::Pages;
 use super::{Obstacle, OnProgress, Progress, Reconciler, Report, RunOptions};
+use crate::outages::SettleCompared;
 use crate::reconcile::store::{
     EventKey, FindOldest, FindStatuses, HasTenants, IsChangedSince, SaveMissing,
 };
@@ -107,6 +108,11 @@ pub(super) async fn run(
     }
     report.listed = report.applied + report.pending + report.dead_letters + report.missing.len();
     report.missing.sort_by_key(|event| event.listed_at);
+    // An event that is older than the source's first one is missing without counting as such.
+    let is_conclusive = report
+        .missing
+        .iter()
+        .all(|event| event.obstacle != Some(Obstacle::Older));
     let events = report
         .missing
         .iter()
@@ -132,6 +138,14 @@ pub(super) async fn run(
             events,
         })
         .await?;
+    if is_conclusive {
+        let compared = SettleCompared {
+            source: source.id.clone(),
+            since_ms: since,
+            until_ms: until,
+        };
+        if_granted(store.write(compared).await)?;
+    }
     Ok(report)
 }
 

@@ -129,7 +129,7 @@ impl Report {
 
     pub(super) fn count_stored(&mut self, status: Status) {
         match status {
-            Status::DeadLetter => self.dead_letters += 1,
+            Status::DeadLetter | Status::Discarded => self.dead_letters += 1,
             _ if status.is_pending() => self.pending += 1,
             _ => self.applied += 1,
         }

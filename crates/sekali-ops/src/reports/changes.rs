@@ -114,7 +114,7 @@ fn written_rows<'s, 'h>(
 /// Hides the private values that were read beside a batch element. Redacting the element leaves them in.
 fn without_context(source: &Source, row: &RowEffect, mut cells: Vec<Cell>) -> Vec<Cell> {
     for (cell, value) in cells.iter_mut().zip(row.columns()) {
-        if value.reads_context() && value.may_read(&source.private) && cell.is_value() {
+        if value.reads_context() && value.may_read(&source.hidden_paths()) && cell.is_value() {
             *cell = Cell::Text(HIDDEN.to_owned());
         }
     }

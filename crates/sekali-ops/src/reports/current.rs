@@ -213,7 +213,7 @@ impl<'a> RowReader<'a> {
             expected: expected.clone(),
             time_offset: self.source.time_offset().map(str::to_owned),
         };
-        let has_private = !self.source.private.is_empty();
+        let has_private = !self.source.hidden_paths().is_empty();
         let unreadable = |why: &str| (RowLookup::Unreadable(why.to_owned()), Vec::new());
         let (lookup, stored) = match tokio::time::timeout(ROW_TIMEOUT, store.read(read)).await {
             Ok(Ok(Some(stored))) => (RowLookup::Found, stored),
@@ -379,7 +379,7 @@ impl<'a> RowReader<'a> {
     }
 
     fn is_private(&self, column: &str) -> bool {
-        let private = &self.source.private;
+        let private = &self.source.hidden_paths();
         is_all_private(self.source)
             || self
                 .transition(column)

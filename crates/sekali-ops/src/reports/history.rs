@@ -32,7 +32,7 @@ pub use event::{AttemptRow, DeliveryRow, EventHistory, ShowEvent};
 pub use failures::{FailedEvent, FailureGroup, GroupFailures};
 pub use gaps::{ListGaps, ListGapsAfter, WaitingEntity};
 pub use latest::{Latest, ReadLatest};
-pub use list::{EventPage, ListEvents};
+pub use list::{EventPage, FindEvents, ListEvents};
 pub use retryable::{CountRetryable, NextRetryable, RetryBounds, Retryable};
 pub use search::{IdMatches, SearchIds};
 pub use variants::{ListVariants, OpenVariant};

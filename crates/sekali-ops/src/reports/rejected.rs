@@ -6,6 +6,7 @@ use serde::Serialize;
 
 /// A stored rejected request.
 #[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RejectedRow {
     /// The request's id.
     pub id: i64,

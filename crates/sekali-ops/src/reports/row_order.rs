@@ -7,6 +7,7 @@ use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::sources::effect::{Effect, ListEffect, ParentRow};
 use sekali_engine::sources::source::Sources;
 use sekali_engine::store::origins::may_order_rows;
+use sekali_engine::store::{Grants, ReadGrants};
 use sekali_model::warning::{Warning, WarningCode};
 
 /// Warns of a missing grant, and of lists whose rows would outlive their parent.
@@ -26,6 +27,13 @@ pub async fn row_order_warnings(store: &Store, sources: &Sources) -> Vec<Warning
             one entity can overwrite what another wrote, and each fails; run the grants in docs/guide/database-roles.md again";
         warnings.push(Warning::new(WarningCode::MissingGrant, message));
     }
+    warnings.extend(
+        store
+            .write(ReadGrants)
+            .await
+            .into_iter()
+            .flat_map(missing_grants),
+    );
     for (id, effect) in effects() {
         if let Some(list) = effect.list()
             && let Ok(parent) = store.read(ReadParent(list.clone())).await
@@ -40,6 +48,32 @@ pub async fn row_order_warnings(store: &Store, sources: &Sources) -> Vec<Warning
         }
     }
     warnings
+}
+
+fn missing_grants(grants: Grants) -> impl Iterator<Item = Warning> {
+    let needs = [
+        (
+            grants.reports,
+            "webhook_nodes, webhook_outages and webhook_fitted_effects, so `status` and `reload` do not see its nodes, and a dropped column stops `serve` from starting",
+        ),
+        (
+            grants.erasures,
+            "webhook_erasure_key and webhook_erasures, so it stores and applies late events of erased entities",
+        ),
+        (
+            grants.row_keys,
+            "webhook_row_keys, so a search does not find events by the keys of your rows",
+        ),
+    ];
+    needs
+        .into_iter()
+        .filter(|(is_granted, _)| !is_granted)
+        .map(|(_, lack)| {
+            let message = format!(
+                "this role may not use {lack}; run the grants in docs/guide/database-roles.md again"
+            );
+            Warning::new(WarningCode::MissingGrant, message)
+        })
 }
 
 /// Says why a delete of the parent's row would leave the rows of a list behind.

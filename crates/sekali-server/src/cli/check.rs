@@ -242,7 +242,7 @@ async fn check_effects(
     let all = checks(setup.map(|sql| Setup { sql }));
     let mut tries_setup = all.tries_setup();
     let mut checked = store.write(all.with_codes()).await;
-    let is_inconclusive = |error: &Error| run::is_forbidden(error) || run::is_interrupted(error);
+    let is_inconclusive = |error: &Error| error.is_forbidden() || run::is_interrupted(error);
     if tries_setup && checked.as_ref().is_err_and(is_inconclusive) {
         // Neither error stops `serve`: it continues without the privilege, and lets slow setup SQL finish.
         tries_setup = false;

@@ -41,13 +41,13 @@ fn with_possible_values(command: Command, argument: &'static str, values: &[Stri
     if values.is_empty() {
         return command;
     }
-    let has_argument = command.get_arguments().any(|arg| arg.get_id() == argument);
-    let command = if has_argument {
-        command.mut_arg(argument, |arg| {
+    // Unlike `mut_arg`, this keeps the order of positional arguments.
+    let command = command.mut_args(|arg| {
+        if arg.get_id() == argument {
             arg.value_parser(PossibleValuesParser::new(values.to_vec()))
-        })
-    } else {
-        command
-    };
+        } else {
+            arg
+        }
+    });
     command.mut_subcommands(|inner| with_possible_values(inner, argument, values))
 }

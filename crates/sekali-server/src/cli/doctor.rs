@@ -5,17 +5,18 @@
 
 use std::convert::identity;
 use std::net::ToSocketAddrs as _;
-use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};
-use sekali_db::{Database, Store};
+use sekali_db::Store;
 use sekali_engine::sources::source::{Source, Sources};
-use sekali_engine::store::{Ping, ReadWrongSignatures, WrongSignatures, read_stalls};
+use sekali_engine::store::Ping;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::warning::WarningCode;
+use sekali_ops::display::format::counted;
+use sekali_ops::health::{Health, ProblemKind, Verdict};
 use sekali_ops::reports::{
     DatabaseWarning, ReadClock, ReadDatabaseWarnings, event_warnings, row_order_warnings,
 };
@@ -36,26 +37,58 @@ const EXPIRY_WARNING_MS: i64 = 14 * 24 * 3600 * 1000;
 const MIN_FREE_BYTES: u64 = 1 << 30;
 
 /// The result of one check.
-enum DoctorFinding {
-    Passed(String),
-    /// A possible problem and its fix.
-    Warning(String, &'static str),
-    /// A definite problem and its fix. The command exits with 1.
-    Failed(String, &'static str),
+struct DoctorFinding {
+    level: Level,
+    text: String,
+    remedy: Option<String>,
 }
 
-use DoctorFinding::{Failed, Passed, Warning};
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Level {
+    Ok,
+    /// A possible problem.
+    Warning,
+    /// A definite problem. The command exits with 1.
+    Error,
+}
+
+fn passed(text: String) -> DoctorFinding {
+    DoctorFinding {
+        level: Level::Ok,
+        text,
+        remedy: None,
+    }
+}
+
+fn warned(text: String, remedy: &str) -> DoctorFinding {
+    DoctorFinding {
+        level: Level::Warning,
+        text,
+        remedy: Some(remedy.to_owned()),
+    }
+}
+
+fn failed(text: String, remedy: &str) -> DoctorFinding {
+    DoctorFinding {
+        level: Level::Error,
+        ..warned(text, remedy)
+    }
+}
 
 /// Runs all checks and prints each finding as soon as it is known, or all of them as JSON at the end.
 pub(crate) async fn doctor(config: &ConfigArgs, is_json: bool) -> anyhow::Result<u8> {
     let mut findings = Vec::new();
     let mut is_healthy = true;
-    let report = |finding: DoctorFinding| {
-        is_healthy &= !matches!(finding, Failed(..));
-        let (mark, text, remedy) = match finding {
-            Passed(text) => ("ok", text, None),
-            Warning(text, remedy) => ("warning", text, Some(remedy)),
-            Failed(text, remedy) => ("error", text, Some(remedy)),
+    let report = |DoctorFinding {
+                      level,
+                      text,
+                      remedy,
+                  }| {
+        is_healthy &= level != Level::Error;
+        let mark = match level {
+            Level::Ok => "ok",
+            Level::Warning => "warning",
+            Level::Error => "error",
         };
         if is_json {
             findings.push(json!({ "level": mark, "message": text, "remedy": remedy }));
@@ -86,14 +119,14 @@ async fn run_checks(
         report(check_signature(source));
     }
     for warning in config.missing_event_ids().chain(config.writable_secrets()) {
-        report(Warning(warning.to_string(), "see docs/guide/warnings.md"));
+        report(warned(warning.to_string(), "see docs/guide/warnings.md"));
     }
     check_secret_expiry(&config)
         .into_iter()
         .for_each(&mut report);
     match run::open_store(&config).await {
         Ok(store) => {
-            check_database(&store)
+            check_database(&store, &config)
                 .await
                 .into_iter()
                 .for_each(&mut report);
@@ -102,13 +135,13 @@ async fn run_checks(
                 .into_iter()
                 .for_each(&mut report);
         }
-        Err(error) => report(Failed(
+        Err(error) => report(failed(
             format!("the database: {error:#}"),
             "start the database or correct store.url; `sekali migrate` creates missing tables",
         )),
     }
-    if let Database::Sqlite(path) = config.database()? {
-        report(check_disk_space(&path));
+    if let Some(free) = config.database()?.free_bytes() {
+        report(check_disk_space(free));
     }
     if let Some(lock) = &config.lock {
         report(check_redis(lock).await?);
@@ -134,7 +167,7 @@ fn check_signature(source: &Source) -> DoctorFinding {
     let Some(verifier) = source.verifier() else {
         let remedy =
             "set secrets, or restrict the source to the sender's addresses with allow_from";
-        return Warning(
+        return warned(
             format!("source {id} is not signed: anybody can send to it"),
             remedy,
         );
@@ -143,15 +176,15 @@ fn check_signature(source: &Source) -> DoctorFinding {
     let request = sekali_verify::Outgoing::post("https://localhost/", HeaderMap::new(), body);
     let Ok(signed) = verifier.sign_request(request, now_ms) else {
         // Only the sender has the signing key, or the scheme signs fields that this body lacks.
-        return Passed(format!(
+        return passed(format!(
             "source {id}: keys are configured, but only a real request from the sender can test them"
         ));
     };
     match source.verify(&signed.request(), now_ms, &NoDocuments) {
-        Ok(_) => Passed(format!(
+        Ok(_) => passed(format!(
             "source {id} accepts a request signed with its secret"
         )),
-        Err(rejection) => Failed(
+        Err(rejection) => failed(
             format!(
                 "source {id} rejects a request signed with its own secret: {}",
                 rejection.code()
@@ -174,12 +207,12 @@ fn check_secret_expiry(config: &Config) -> Vec<DoctorFinding> {
                 source.id, secret.from
             );
             if left_ms <= 0 {
-                findings.push(Warning(
+                findings.push(warned(
                     text,
                     "it has expired; remove it from the configuration",
                 ));
             } else if left_ms < EXPIRY_WARNING_MS {
-                findings.push(Warning(
+                findings.push(warned(
                     text,
                     "make sure that the sender uses the next secret by then",
                 ));
@@ -189,16 +222,16 @@ fn check_secret_expiry(config: &Config) -> Vec<DoctorFinding> {
     findings
 }
 
-/// Checks that the database accepts writes, then checks its clock, stalled sources, rejected signatures and settings.
-async fn check_database(store: &Store) -> Vec<DoctorFinding> {
+/// Checks that the database accepts writes, then checks its clock, the verdict and its settings.
+async fn check_database(store: &Store, config: &Config) -> Vec<DoctorFinding> {
     if let Err(error) = store.read(Ping).await {
         let remedy = "check the database's log; it may be a standby, or its disk may be full";
-        return vec![Failed(
+        return vec![failed(
             format!("the database does not accept writes: {}", chain(&error)),
             remedy,
         )];
     }
-    let mut findings = vec![Passed(format!(
+    let mut findings = vec![passed(format!(
         "the database {} accepts writes",
         store.database()
     ))];
@@ -206,49 +239,80 @@ async fn check_database(store: &Store) -> Vec<DoctorFinding> {
         store
             .warnings()
             .iter()
-            .map(|warning| Warning(warning.to_string(), "see docs/guide/warnings.md")),
+            .map(|warning| warned(warning.to_string(), "see docs/guide/warnings.md")),
     );
     if let Ok(database_ms) = store.read(ReadClock).await {
         let skew_ms = Clock::System.now_ms() - database_ms;
         findings.push(if skew_ms.abs() < MAX_CLOCK_SKEW_MS {
-            Passed("the database's clock matches the local clock".to_owned())
+            passed("the database's clock matches the local clock".to_owned())
         } else {
-            Warning(
+            warned(
                 format!("the database's clock differs from the local clock by {skew_ms} ms"),
                 "sync both with NTP: signatures use the local clock, leases the database's",
             )
         });
     }
-    match read_stalls(store).await {
-        Ok(stalls) if stalls.is_empty() => findings.push(Passed("no source is stalled".to_owned())),
-        Ok(stalls) => findings.extend(stalls.iter().map(|stall| {
-            // Without an error, `serve` may just be stopped, and `doctor` must not keep a script from starting it.
-            let finding = if stall.error.is_some() {
-                Failed
-            } else {
-                Warning
-            };
-            finding(
-                stall.to_string(),
-                "the events are stored, and will be applied once the cause is removed",
-            )
-        })),
-        Err(error) => findings.push(Failed(
+    match Health::read_all(store, &config.health()).await {
+        Ok(health) => findings.extend(verdict_findings(&health)),
+        Err(error) => findings.push(failed(
             chain(&error),
             "no event is applied while the queue cannot be read; see docs/guide/database-roles.md",
         )),
     }
-    // Only a warning, since anyone can send wrong signatures.
-    for suspect in store.read(ReadWrongSignatures).await.unwrap_or_default() {
-        findings.push(Warning(suspect.to_string(), WrongSignatures::ADVICE));
-    }
     match store.read(ReadDatabaseWarnings).await {
         Ok(warnings) => findings.extend(warnings.into_iter().map(database_finding)),
-        Err(error) => findings.push(Warning(
+        Err(error) => findings.push(warned(
             format!("could not read the database's settings: {}", chain(&error)),
             "allow the database role to read them, or compare them with docs/guide/scale.md yourself",
         )),
     }
+    findings
+}
+
+/// Turns the verdict of `sekali status` into findings.
+///
+/// People start with `doctor && serve`. So a problem is an error only if deliveries or events fail now, and starting a server
+/// would not help.
+fn verdict_findings(health: &Health) -> Vec<DoctorFinding> {
+    let Verdict {
+        problems, notes, ..
+    } = health.verdict();
+    let running = health.nodes.running().count();
+    let mut findings = Vec::from_iter(
+        (running > 0).then(|| passed(format!("{} running", counted(running, "node")))),
+    );
+    findings.extend(
+        health
+            .stalls
+            .is_empty()
+            .then(|| passed("no source is stalled".to_owned())),
+    );
+    for problem in problems {
+        let is_error = match problem.kind {
+            ProblemKind::StoreUnavailable
+            | ProblemKind::EventFailing
+            | ProblemKind::MessageFailing => running > 0,
+            ProblemKind::Stalled => health.stalls.iter().any(|stall| {
+                stall.source == problem.subject
+                    && stall.error.is_some()
+                    && (running > 0 || !stall.waits_for_table)
+            }),
+            // The secrets have their own check, which needs no database.
+            ProblemKind::SecretEnding => continue,
+            _ => false,
+        };
+        let text = problem
+            .error
+            .iter()
+            .fold(problem.text, |text, error| format!("{text}: {error}"));
+        let finding = if is_error { failed } else { warned };
+        findings.push(finding(text, &problem.detail.unwrap_or_default()));
+    }
+    findings.extend(
+        notes
+            .into_iter()
+            .map(|note| warned(note, "see docs/guide/status.md")),
+    );
     findings
 }
 
@@ -257,17 +321,23 @@ async fn check_columns(store: &Store, sources: &Sources, config: &Config) -> Vec
         Ok(found) => found
             .into_iter()
             .chain(row_order_warnings(store, sources).await),
-        Err(error) => return vec![Warning(chain(&error), "see docs/guide/database-roles.md")],
+        Err(error) => return vec![warned(chain(&error), "see docs/guide/database-roles.md")],
     };
     let open = found.filter(|warning| !config.check.accepts(warning));
-    open.map(|warning| {
-let advice = match warning.code {
-WarningCode::AlwaysNull => "if the path is wrong, correct it and run `sekali rebuild TABLE`; `sekali events show ID` prints a payload",
-WarningCode::ListCutShort => "read the whole list from the provider's API, or write the rows from their own events",
-_ => "see docs/guide/warnings.md",
-};
-Warning(warning.to_string(), advice)
-}).collect()
+    open.map(|warning| warned(warning.to_string(), advice(warning.code)))
+        .collect()
+}
+
+fn advice(code: WarningCode) -> &'static str {
+    match code {
+        WarningCode::AlwaysNull => {
+            "if the path is wrong, correct it and run `sekali rebuild TABLE`; `sekali events show ID` prints a payload"
+        }
+        WarningCode::ListCutShort => {
+            "read the whole list from the provider's API, or write the rows from their own events"
+        }
+        _ => "see docs/guide/warnings.md",
+    }
 }
 
 fn database_finding(warning: DatabaseWarning) -> DoctorFinding {
@@ -276,7 +346,7 @@ fn database_finding(warning: DatabaseWarning) -> DoctorFinding {
             setting,
             bytes,
             should_be,
-        } => Warning(
+        } => warned(
             format!(
                 "the database's {setting} is {} MB; a busy inbox slows down below {} MB",
                 bytes >> 20,
@@ -284,7 +354,7 @@ fn database_finding(warning: DatabaseWarning) -> DoctorFinding {
             ),
             "raise it in the database server's configuration, then restart the database",
         ),
-        DatabaseWarning::OldTransaction { seconds } => Warning(
+        DatabaseWarning::OldTransaction { seconds } => warned(
             format!(
                 "a transaction on the database has been open for {} minutes; busy tables get slower until it ends",
                 seconds / 60
@@ -294,25 +364,21 @@ fn database_finding(warning: DatabaseWarning) -> DoctorFinding {
     }
 }
 
-/// Checks the free space on the file system that holds `path`.
-fn check_disk_space(path: &Path) -> DoctorFinding {
-    let folder = path
-        .parent()
-        .filter(|folder| !folder.as_os_str().is_empty());
-    match rustix::fs::statvfs(folder.unwrap_or(Path::new("."))) {
-        Ok(disk) => {
-            let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+/// Checks the free space on the disk of a SQLite file.
+fn check_disk_space(free: std::io::Result<u64>) -> DoctorFinding {
+    match free {
+        Ok(free) => {
             let text = format!("{} MB free on the database's disk", free >> 20);
             if free < MIN_FREE_BYTES {
-                Warning(
+                warned(
                     text,
                     "free up disk space; `sekali prune` deletes data that is older than its retention period",
                 )
             } else {
-                Passed(text)
+                passed(text)
             }
         }
-        Err(error) => Warning(
+        Err(error) => warned(
             format!("could not check the database's disk: {error}"),
             "make sure that the database's folder exists",
         ),
@@ -327,8 +393,8 @@ async fn check_redis(lock: &LockConfig) -> anyhow::Result<DoctorFinding> {
         }
     };
     Ok(match tokio::time::timeout(PROBE_TIMEOUT, is_up).await {
-        Ok(()) => Passed("Redis is reachable".to_owned()),
-        Err(_) => Warning(
+        Ok(()) => passed("Redis is reachable".to_owned()),
+        Err(_) => warned(
             "Redis is unreachable".to_owned(),
             "start Redis or correct lock.url; until then, synchronous sources run without the lock",
         ),
@@ -342,14 +408,14 @@ async fn check_connection(what: &str, address: &str) -> DoctorFinding {
     let found =
         tokio::task::spawn_blocking(move || host.to_socket_addrs().map(Vec::from_iter)).await;
     let Ok(Ok(addresses)) = found else {
-        return Failed(format!("{what}: could not resolve {address}"), remedy);
+        return failed(format!("{what}: could not resolve {address}"), remedy);
     };
     let connected =
         tokio::time::timeout(PROBE_TIMEOUT, tokio::net::TcpStream::connect(&*addresses)).await;
     match connected {
-        Ok(Ok(_)) => Passed(format!("{what} is reachable at {address}")),
-        Ok(Err(error)) => Failed(format!("{what} at {address}: {error}"), remedy),
-        Err(_) => Failed(format!("{what} at {address}: connection timed out"), remedy),
+        Ok(Ok(_)) => passed(format!("{what} is reachable at {address}")),
+        Ok(Err(error)) => failed(format!("{what} at {address}: {error}"), remedy),
+        Err(_) => failed(format!("{what} at {address}: connection timed out"), remedy),
     }
 }
 
@@ -358,7 +424,7 @@ async fn check_public_url(source: &Source, url: &str) -> DoctorFinding {
     const REMEDY: &str = "start `sekali serve`, and make sure that the proxy at this address forwards all requests to it";
     let target = match SendTarget::parse(url) {
         Ok(target) => target,
-        Err(error) => return Failed(format!("{url}: {error:#}"), REMEDY),
+        Err(error) => return failed(format!("{url}: {error:#}"), REMEDY),
     };
     let mut headers = HeaderMap::new();
     if !source.is_signed() {
@@ -381,18 +447,18 @@ async fn check_public_url(source: &Source, url: &str) -> DoctorFinding {
     let _ = tokio::time::timeout(PROBE_TIMEOUT, probe).await;
     match replies.pop() {
         Some(reply) if reply.status.is_some() && reply.outcome != "-" => {
-            Passed(format!("source {} is reachable at {url}", source.id))
+            passed(format!("source {} is reachable at {url}", source.id))
         }
         Some(reply) => {
             let status = reply.status.map_or(reply.outcome, |status| {
                 format!("another server answered with {status}")
             });
-            Failed(
+            failed(
                 format!("source {} is not reachable at {url}: {status}", source.id),
                 REMEDY,
             )
         }
-        None => Failed(
+        None => failed(
             format!(
                 "source {} is not reachable at {url} within {PROBE_TIMEOUT:?}",
                 source.id

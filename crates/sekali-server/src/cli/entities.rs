@@ -1,4 +1,4 @@
-//! `sekali entities`: shows entities with their positions, events and gaps, and resets positions.
+//! `sekali entities`: shows entities with their positions, events and gaps, resets positions, and erases entities.
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
@@ -16,6 +16,8 @@ use super::output::{self, or_dash, time, time_ns};
 use super::{ConfigArgs, DONE, audit};
 use crate::run;
 
+mod erase;
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Entities {
     /// List the entities of a source, by type and id
@@ -26,6 +28,10 @@ pub(crate) enum Entities {
     Gaps(Gaps),
     /// Reset an entity's position, so that a sender restored from backup can restart at a lower version
     Reset(Reset),
+    /// List the entities whose events hold a text, such as a person's email address
+    Search(erase::Search),
+    /// Erase entities or a tenant from all of Sekali's tables
+    Erase(erase::EraseArgs),
 }
 
 impl Entities {
@@ -35,6 +41,8 @@ impl Entities {
             Self::Show(args) => args.run().await,
             Self::Gaps(args) => args.run().await,
             Self::Reset(args) => args.run().await,
+            Self::Search(args) => args.run().await,
+            Self::Erase(args) => args.run().await,
         }
     }
 }

@@ -20,9 +20,9 @@ mod show;
 mod tail;
 mod wait;
 
-use actions::{Accept, EraseArgs, RedriveArgs};
+use actions::{Accept, Dismiss, EraseArgs, RedriveArgs};
 use export::Export;
-use filter::FilterArgs;
+use filter::ListFilterArgs;
 use replay::Replay;
 use show::ShowEventArgs;
 use tail::TailArgs;
@@ -43,6 +43,8 @@ pub(crate) enum EventsCommand {
     Export(Box<Export>),
     /// Accept a variant (different content under a known event id) as a separate event
     Accept(Accept),
+    /// Give up on a dead letter, with a reason. Its body is kept
+    Dismiss(Dismiss),
     /// Erase an event's content, but keep its id so that duplicates are still detected
     Erase(EraseArgs),
 }
@@ -57,6 +59,7 @@ impl EventsCommand {
             Self::Replay(args) => args.run().await,
             Self::Export(args) => args.run().await,
             Self::Accept(args) => args.run().await,
+            Self::Dismiss(args) => args.run().await,
             Self::Erase(args) => args.run().await,
         }
     }
@@ -67,7 +70,7 @@ pub(crate) struct ListEventsArgs {
     #[command(flatten)]
     config: ConfigArgs,
     #[command(flatten)]
-    filter: FilterArgs,
+    filter: ListFilterArgs,
     /// Maximum number of events
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(i64).range(1..=10_000))]
     limit: i64,
@@ -81,7 +84,9 @@ pub(crate) struct ListEventsArgs {
 
 impl ListEventsArgs {
     async fn run(self) -> anyhow::Result<u8> {
-        let config = self.config.load_for_source(self.filter.source.as_deref())?;
+        let config = self
+            .config
+            .load_for_source(self.filter.common.source.as_deref())?;
         let store = run::open_store(&config).await?;
         let list = self.filter.page(self.before, self.limit)?;
         let mut page = store.read(list).await?;

@@ -19,12 +19,17 @@ const GROUPS: [(&str, &[&str]); 7] = [
         ],
     ),
     ("Test", &["test", "storm"]),
-    ("Run", &["serve", "status", "doctor", "prune"]),
+    (
+        "Run",
+        &[
+            "serve", "reload", "status", "doctor", "prune", "backup", "restore",
+        ],
+    ),
     (
         "Try and debug",
         &["demo", "send", "listen", "verify", "handshakes"],
     ),
-    ("Events", &["events", "replays", "reconcile"]),
+    ("Events", &["events", "replays", "reconcile", "refusals"]),
     ("Entities and your tables", &["entities", "rebuild"]),
     ("Destinations and messages", &["destinations", "messages"]),
 ];

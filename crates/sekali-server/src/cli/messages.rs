@@ -8,7 +8,8 @@ use sekali_db::error::Result;
 use sekali_model::reason::Reason;
 use sekali_ops::bulk::{self, Selection};
 use sekali_ops::messages::{
-    ChangeMessages, ListMessages, MessageAction, MessageRow, ReadMessageDestination, SendRow,
+    ChangeMessages, FindMessages, ListMessages, MessageAction, MessageRow, ReadMessageDestination,
+    SendRow,
 };
 use sekali_ops::reports::ReadDepth;
 use serde_json::json;
@@ -187,7 +188,7 @@ pub(super) fn print_sends(sends: &[SendRow]) {
 pub(crate) struct ChangeMessagesArgs {
     #[command(flatten)]
     chosen: MessageSelection,
-    /// Message numbers, from `messages list`
+    /// Message numbers from `messages list`, or message ids
     #[arg(required_unless_present = "all")]
     numbers: Vec<String>,
     /// All dead letters, or with --to, those of one destination
@@ -215,11 +216,13 @@ impl ChangeMessagesArgs {
                 count += self.change_dead(&store, &destination, act).await?;
             }
         } else {
-            let seqs = self
-                .numbers
-                .iter()
-                .map(|text| parse_number(text))
-                .collect::<anyhow::Result<Vec<i64>>>()?;
+            let mut seqs = Vec::new();
+            for text in &self.numbers {
+                // A derived id has no number in it.
+                let found = store.read(FindMessages(text.clone())).await?;
+                let same = found.iter().rfind(|message| message.id == *text);
+                seqs.push(same.map_or_else(|| parse_number(text), |message| Ok(message.seq))?);
+            }
             self.chosen.expect_destination(&store, &seqs).await?;
             count = if self.dry_run {
                 seqs.len()

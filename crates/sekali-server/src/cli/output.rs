@@ -3,7 +3,7 @@
 //! A failed write does not interrupt a command in the middle of a change. It is recorded, and fails the command when it
 //! finishes. Commands that run indefinitely poll [`check`] or [`is_closed`].
 
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::sync::OnceLock;
 
@@ -75,6 +75,13 @@ pub(super) fn json_line(value: &impl Serialize) -> anyhow::Result<()> {
 /// Writes a note to standard error.
 pub(crate) fn note(text: &str) {
     let _ = writeln!(io::stderr(), "{}", escape(text));
+}
+
+/// Overwrites the current line of standard error, if that is a terminal. An empty text clears it.
+pub(crate) fn progress(text: &str) {
+    if io::stderr().is_terminal() {
+        let _ = write!(io::stderr(), "\r\x1b[K{}", escape(text));
+    }
 }
 
 /// Writes an error and its causes to standard error, one per line.

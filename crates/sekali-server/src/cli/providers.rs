@@ -108,6 +108,7 @@ fn to_json(preset: &Preset) -> Value {
         "can_reconcile": preset.rules().api.is_some(),
         "scenarios": Vec::from_iter(scenarios::of(preset).iter().map(|scenario| json!({ "name": scenario.name, "about": scenario.about }))),
         "limits": preset.limits,
+        "personal": preset.payloads().personal,
         "confirmed": preset.confirmed,
         "unconfirmed": preset.unconfirmed,
     })
@@ -302,7 +303,7 @@ fn mapping(preset: &Preset) -> [ProviderLine; 10] {
     ]
 }
 
-fn delivery(preset: &Preset) -> [ProviderLine; 7] {
+fn delivery(preset: &Preset) -> [ProviderLine; 8] {
     let retries = &preset.retries;
     let repeated = format!(
         "{}; window {}; signed time: {}",
@@ -318,6 +319,10 @@ fn delivery(preset: &Preset) -> [ProviderLine; 7] {
         ("answer within".to_owned(), seconds(preset.answer.deadline)),
         ("retries".to_owned(), repeated),
         ("limits".to_owned(), preset.limits.join("; ")),
+        (
+            "personal fields".to_owned(),
+            preset.payloads().personal.join(", "),
+        ),
         ("confirmed by".to_owned(), preset.confirmed.join("; ")),
         (
             "times and types confirmed by".to_owned(),

@@ -1,7 +1,9 @@
 //! `sekali status`: prints the verdict.
 
 use clap::Args;
-use sekali_ops::health::Health;
+use sekali_db::error::Error;
+use sekali_model::clock::Clock;
+use sekali_ops::health::{Health, Verdict};
 
 use super::{ConfigArgs, DONE, FAILED, output};
 use crate::run;
@@ -18,20 +20,35 @@ pub(crate) struct StatusArgs {
 impl StatusArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
-        let verdict = Health::read_all(&run::open_store(&config).await?, &config.health())
-            .await?
-            .verdict();
+        let read = async {
+            anyhow::Ok(Health::read_all(&run::open_store(&config).await?, &config.health()).await?)
+        };
+        let verdict = match read.await {
+            Ok(health) => health.verdict(),
+            Err(error) if is_outage(&error) => {
+                Verdict::unreadable(&format!("{error:#}"), Clock::System.now_ms())
+            }
+            Err(error) => return Err(error),
+        };
         if self.json {
             output::json(&verdict)?;
         } else {
             output::line(&verdict.headline());
             for problem in &verdict.problems {
                 output::line(&format!("- {}", problem.text));
-                if let Some(detail) = &problem.detail {
-                    output::line(&format!("  {detail}"));
+                for line in problem.detail.iter().chain(&problem.error) {
+                    output::line(&format!("  {line}"));
                 }
+            }
+            for note in &verdict.notes {
+                output::line(&format!("note: {note}"));
             }
         }
         Ok(if verdict.ok { DONE } else { FAILED })
     }
+}
+
+/// Returns whether the database failed. Other errors are about this command's own settings or privileges.
+fn is_outage(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(error @ (Error::Store { .. } | Error::Unreachable { .. })) if !error.is_forbidden())
 }

@@ -223,22 +223,7 @@ impl Verify {
             output::json(&rows)?;
             return Ok(DONE);
         }
-        let row = |row: &RejectedRow| {
-            let bytes = row.bytes.to_string();
-            let at = output::time(row.at_ms);
-            vec![
-                row.id.to_string(),
-                at,
-                row.source.clone(),
-                row.method.clone(),
-                bytes,
-                row.reason.clone(),
-            ]
-        };
-        output::table(
-            &["id", "at", "source", "method", "bytes", "reason"],
-            rows.iter().map(row).collect(),
-        );
+        super::refusals::print_kept(&rows);
         Ok(DONE)
     }
 

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use sekali_console::ConsoleSettings;
+use sekali_ops::health::HealthSettings;
 use sekali_verify::Pointer;
 use serde::Deserialize;
 
@@ -40,12 +41,18 @@ impl Config {
     }
 
     /// Returns the settings of the console and the API, if they are enabled.
-    pub(crate) fn console(&self) -> Option<ConsoleSettings> {
+    pub(crate) fn console(&self, health: HealthSettings) -> Option<ConsoleSettings> {
         let admin = self.admin.as_ref()?;
         Some(ConsoleSettings {
             sources: self.source.clone(),
-            health: self.health(),
+            health,
             private: admin.private.clone(),
+            public_url: self
+                .server
+                .public_url()
+                .ok()
+                .flatten()
+                .map(ToString::to_string),
             is_https: admin.https || self.tls.is_some(),
         })
     }

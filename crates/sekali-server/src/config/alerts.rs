@@ -15,7 +15,7 @@ use super::Config;
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct AlertsConfig {
-    /// How often conditions are checked (30s).
+    /// How often an idle node checks the conditions (30s).
     pub(crate) every: Span,
     /// The minimum time between reminders for an active alert that has grown (1h).
     pub(crate) again: Span,
@@ -53,6 +53,7 @@ impl Config {
             backlog: alerts.backlog.into(),
             secret_ends: alerts.secret_ends.into(),
             silence: alerts.silence.into(),
+            own_node: None,
         }
     }
 
@@ -73,11 +74,11 @@ impl Config {
             "id": ALERTS,
             "unsigned": true,
             // Two nodes that emit the same alert may have different times and counts.
-            "volatile": ["/timestamp", "/text", "/data"],
+            "volatile": ["/timestamp", "/text", "/detail", "/data"],
             "map": {
                 "event_id": "/id",
                 "event_type": "/type",
-                "entity_type": "/data/kind",
+                "entity_type": ["/entity", "/data/kind"],
                 "entity_id": "/data/subject",
                 "version": "/data/number",
                 "occurred_at": "/timestamp",

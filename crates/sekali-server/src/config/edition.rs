@@ -110,6 +110,13 @@ fn effect_changes(source: &Source) -> Vec<String> {
         changes.push("an upsert or update that violates a unique index waits before it becomes a dead letter; no key keeps today's behaviour".to_owned());
         changes.push("on SQLite, a datetime column gets a Unix time as text; unix_time = \"number\" on the column keeps the number".to_owned());
     }
+    if source
+        .effects
+        .iter()
+        .any(|effect| effect.destination().is_some())
+    {
+        changes.push("the ids of new messages are derived from their events, so stop all nodes of 0.1.1 first; no key keeps today's behaviour".to_owned());
+    }
     for effect in source
         .effects
         .iter()

@@ -1,5 +1,6 @@
-//! The settings that a reload cannot change.
+//! Compares config files for a reload: whether they differ, and whether in settings that a reload cannot change.
 
+use sha2::{Digest as _, Sha256};
 use toml::{Table, Value};
 
 /// The settings that are read only at startup.
@@ -32,6 +33,37 @@ pub(super) fn needs_restart(new: &str, former: &str) -> Vec<&'static str> {
     STARTUP_ONLY.iter().filter(differs).copied().collect()
 }
 
+/// Returns a digest of a file's settings. Comments and layout do not change it.
+pub(crate) fn digest_of(text: &str) -> String {
+    digest_without(text, &[])
+}
+
+/// Returns a digest of the settings that all nodes of a cluster usually share.
+pub(super) fn shared_digest_of(text: &str) -> String {
+    digest_without(text, &[STARTUP_ONLY, &["worker.count"]].concat())
+}
+
+fn digest_without(text: &str, settings: &[&str]) -> String {
+    let canonical = text.parse::<Table>().map(|mut table| {
+        for setting in settings {
+            match setting.split_once('.') {
+                Some((name, key)) => table
+                    .get_mut(name)
+                    .and_then(Value::as_table_mut)
+                    .and_then(|inner| inner.remove(key)),
+                None => table.remove(*setting),
+            };
+        }
+        table.retain(|_, value| {
+            settings.is_empty() || !value.as_table().is_some_and(Table::is_empty)
+        });
+        let mut json = serde_json::json!(table);
+        json.sort_all_objects();
+        json.to_string()
+    });
+    hex::encode(&Sha256::digest(canonical.as_deref().unwrap_or(text))[..6])
+}
+
 fn find<'t>(table: &'t Table, setting: &str) -> Option<&'t Value> {
     match setting.split_once('.') {
         Some((name, rest)) => table.get(name)?.as_table()?.get(rest),
@@ -42,6 +74,21 @@ fn find<'t>(table: &'t Table, setting: &str) -> Option<&'t Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_digest_ignores_layout_and_the_shared_one_also_addresses() {
+        let one = "[server]\nlisten = \"127.0.0.1:1\"\n[[source]]\nid = \"a\"\nunsigned = true\n";
+        let reordered =
+            "source = [{ unsigned = true, id = 'a' }] # ours\r\nserver.listen = '127.0.0.1:1'\r\n";
+        let other_node = one.replace(":1", ":2");
+        assert_eq!(digest_of(one), digest_of(reordered));
+        assert_ne!(digest_of(one), digest_of(&other_node));
+        assert_eq!(shared_digest_of(one), shared_digest_of(&other_node));
+        assert_ne!(
+            shared_digest_of(one),
+            shared_digest_of(&one.replace("\"a\"", "\"b\""))
+        );
+    }
 
     #[test]
     fn only_startup_settings_need_a_restart() {

@@ -1,6 +1,8 @@
 //! The `[store]` table.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, anyhow};
 use sekali_db::error::Error;
@@ -30,6 +32,9 @@ pub(crate) struct StoreConfig {
     pub(crate) direct_url: Option<String>,
 }
 
+/// The SQLite files that this process may have open. Inspecting one again would drop its locks.
+static INSPECTED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+
 impl Config {
     /// Returns the database that `store.url` names.
     pub(crate) fn database(&self) -> anyhow::Result<Database> {
@@ -52,6 +57,14 @@ impl Config {
         defaults: fn(Database) -> StoreSettings,
     ) -> anyhow::Result<StoreSettings> {
         let mut settings = defaults(self.database()?);
+        if let Database::Sqlite(path) = &settings.database
+            && INSPECTED
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(path.clone())
+        {
+            sekali_db::inspect(path, settings.exclusive)?;
+        }
         settings.lease = self.limits().lease;
         settings.allow_unsafe_durability = self.store.allow_unsafe_durability;
         settings

@@ -1,5 +1,6 @@
 //! Health and metrics.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -7,7 +8,8 @@ use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 use sekali_db::error::{DbErrorKind, Error};
 use sekali_engine::store::read_stalls;
-use sekali_ops::health::Health;
+use sekali_model::error::chain;
+use sekali_ops::health::{Health, Verdict};
 use sekali_ops::reports::ReadDepth;
 
 use super::ServerState;
@@ -28,22 +30,35 @@ pub(crate) async fn ready(State(app): State<Arc<ServerState>>) -> Response {
 /// Renders all metrics.
 pub(crate) async fn metrics(State(app): State<Arc<ServerState>>) -> Response {
     // The depth is read separately, so that it does not depend on every table that health reads.
-    let (depth, health, stalls) = tokio::join!(
+    let (depth, health) = tokio::join!(
         app.store.read(ReadDepth),
-        Health::read(&app.store, &app.health, &|_, _| false),
-        read_stalls(&app.store)
+        Health::read_all(&app.store, &app.health)
     );
     let depth = depth.unwrap_or_default();
-    let (problems, completeness) = health
-        .map(|health| (health.problems, health.completeness))
-        .unwrap_or_default();
-    app.metrics.set_problems(&problems);
-    app.metrics.missing.set(&completeness);
-    app.metrics.set_stalls(&app.sources, |source| match &stalls {
-        Ok(stalls) => stalls.iter().any(|stall| stall.source == source),
-        // After these errors, workers cannot read the queue either. An unavailable or slow database has its own alerts.
-        Err(error) => matches!(error, Error::Store { source, .. } if matches!(source.kind(), DbErrorKind::Forbidden | DbErrorKind::Other)),
-    });
+    let stalls = match health {
+        Ok(health) => {
+            app.metrics.set_problems(&health.problems);
+            app.metrics.missing.set(&health.completeness);
+            Ok(health.stalls)
+        }
+        Err(error) => {
+            app.metrics
+                .set_problems(&Verdict::unreadable(&chain(&error), app.clock.now_ms()).problems);
+            app.metrics.missing.set(&BTreeMap::new());
+            // The table that cannot be read may be the cause of a stall.
+            if is_unreadable(&error) {
+                read_stalls(&app.store).await
+            } else {
+                Err(error)
+            }
+        }
+    };
+    app.metrics
+        .set_stalls(&app.sources, |source| match &stalls {
+            Ok(stalls) => stalls.iter().any(|stall| stall.source == source),
+            // Workers then cannot read the queue either. An unavailable or slow database has its own alerts.
+            Err(error) => is_unreadable(error),
+        });
     let text = app.metrics.render(&app.sources, &depth, app.clock.now_ms());
     (
         [(
@@ -53,4 +68,9 @@ pub(crate) async fn metrics(State(app): State<Arc<ServerState>>) -> Response {
         text,
     )
         .into_response()
+}
+
+/// Returns whether the database answered, but refused to read a table.
+fn is_unreadable(error: &Error) -> bool {
+    matches!(error, Error::Store { source, .. } if matches!(source.kind(), DbErrorKind::Forbidden | DbErrorKind::Other))
 }

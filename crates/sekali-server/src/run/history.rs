@@ -8,7 +8,6 @@ use sekali_model::error::chain;
 use sekali_ops::fields::watch_fields;
 use sekali_ops::traffic::TrafficRecorder;
 
-use super::is_forbidden;
 use crate::config::Config;
 
 /// The time between two rounds. It is half of a chart's bar, so that each bar has a sample of the backlog.
@@ -34,7 +33,7 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config) {
         let pause = match round.await {
             Ok(BUSY_ROWS..) => interval.min(TrafficRecorder::SETTLE_TIME),
             Ok(_) => interval,
-            Err(error) if is_forbidden(&error) => {
+            Err(error) if error.is_forbidden() => {
                 tracing::warn!(
                     event = "history.disabled",
                     error = chain(&error),

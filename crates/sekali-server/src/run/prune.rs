@@ -9,7 +9,6 @@ use sekali_model::error::chain;
 use sekali_ops::prune::{Cursor, Prune, Pruned};
 use tokio::time::Instant;
 
-use super::is_forbidden;
 use crate::config::Config;
 
 /// How often old rows are removed.
@@ -41,7 +40,7 @@ pub(super) async fn prune(store: Store, config: Config, first: Duration) {
                     );
                 }
             }
-            Err(error) if is_forbidden(&error) => {
+            Err(error) if error.is_forbidden() => {
                 tracing::warn!(
                     event = "prune.disabled",
                     error = chain(&error),

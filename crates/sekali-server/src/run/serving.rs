@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use sekali_db::Store;
-use sekali_engine::engine::{Engine, EngineOptions, check_retired};
+use sekali_engine::engine::{Engine, EngineOptions, check_new_effects, check_retired};
 use sekali_engine::queue::lock::Lock;
 use sekali_engine::receive::{Applications, Receiver};
 use sekali_engine::sources::forward::Forwarder;
@@ -18,14 +18,15 @@ use sekali_engine::sources::source::Sources;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::observer::Observer;
-use sekali_ops::health::ALERTS;
+use sekali_ops::health::{ALERTS, HealthSettings};
 use sekali_ops::last_hour::LastHour;
 use tokio::task::JoinHandle;
 
 use super::{history, prune};
-use crate::alerts;
+use crate::alerts::Alerts;
 use crate::config::{Config, LockConfig};
 use crate::http::{self, PullApi, Routes, ServerState};
+use crate::node::Node;
 use crate::role::Role;
 use crate::telemetry::{Metrics, Traces};
 
@@ -36,6 +37,7 @@ const MIN_DRAIN: Duration = Duration::from_secs(5);
 pub(super) struct ProcessState {
     pub(super) role: Role,
     pub(super) store: Store,
+    pub(super) node: Arc<Node>,
     pub(super) lock: Option<Lock>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) last_hour: Arc<LastHour>,
@@ -46,7 +48,12 @@ pub(super) struct ProcessState {
 
 impl ProcessState {
     /// Starts the lock, metrics and traces.
-    pub(super) fn new(config: &Config, role: Role, store: Store) -> anyhow::Result<Self> {
+    pub(super) fn new(
+        config: &Config,
+        role: Role,
+        store: Store,
+        node: Node,
+    ) -> anyhow::Result<Self> {
         let lock = config.lock.as_ref().map(LockConfig::start).transpose()?;
         let metrics = Arc::new(Metrics::new(
             config.metrics.has_negative_buckets(),
@@ -57,6 +64,7 @@ impl ProcessState {
         Ok(Self {
             role,
             store,
+            node: Arc::new(node),
             metrics,
             last_hour: Arc::new(last_hour),
             lock,
@@ -79,8 +87,18 @@ impl ProcessState {
         self.metrics.set_secret_expiries(ends);
     }
 
-    /// Flushes the remaining traces.
+    /// Returns how many workers this process runs.
+    fn workers(&self, config: &Config) -> usize {
+        if self.role.applies() {
+            config.worker.count.unwrap_or(2)
+        } else {
+            0
+        }
+    }
+
+    /// Records the shutdown, and flushes the remaining traces.
     pub(super) async fn end(self) {
+        self.node.leave(&self.store).await;
         if let Some(traces) = self.traces {
             let _ = tokio::task::spawn_blocking(move || traces.finish()).await;
         }
@@ -99,14 +117,17 @@ pub(super) struct Serving {
 
 impl Serving {
     /// Starts an engine, and routes all later requests to it.
-    pub(super) async fn start(process: &ProcessState, config: &Config) -> anyhow::Result<Self> {
+    pub(super) async fn start(
+        process: &ProcessState,
+        config: &Config,
+        sources: Sources,
+    ) -> anyhow::Result<Self> {
         let (receiver, tokens) = (
             config.receiver(process.lock.clone())?,
             config.pull_tokens()?,
         );
         let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
         let destinations = config.destinations(&forwarder)?;
-        let sources = config.sources()?;
         let reconcilers = if process.role.applies() {
             config.scheduled_reconcilers(&sources)?
         } else {
@@ -116,36 +137,51 @@ impl Serving {
         let receiver = Receiver::new(&engine, receiver)?;
         // Nothing below can fail, so shared state may change from here on.
         process.register_metrics(config, &destinations);
+        let at_risk = config.source.iter().filter(|source| source.loses_refused());
+        process
+            .node
+            .set_sources_at_risk(at_risk.map(|source| source.id.clone()).collect());
+        let health = HealthSettings {
+            own_node: Some(process.node.report()),
+            ..config.health()
+        };
         for warning in config.missing_event_ids().chain(config.writable_secrets()) {
             tracing::warn!(event = "config.warning", "{warning}");
         }
         let pull_api = PullApi::new(engine.pull().cloned(), tokens);
         let app = ServerState::new(
             &engine,
-            config.health(),
+            health.clone(),
             process.metrics.clone(),
             receiver.clone(),
             pull_api,
         );
         let app = Arc::new(app);
-        let admin = config.console().map_or_else(Router::new, |settings| {
-            sekali_console::router(
-                &engine,
-                destinations.clone(),
-                process.last_hour.clone(),
-                settings,
-            )
-        });
+        let admin = config
+            .console(health.clone())
+            .map_or_else(Router::new, |settings| {
+                sekali_console::router(
+                    &engine,
+                    destinations.clone(),
+                    process.last_hour.clone(),
+                    settings,
+                )
+            });
         let mut background_tasks = Vec::new();
+        let supervisor = process.store.supervisor();
+        if let Some((settings, emitter)) = config.alerts.clone().zip(engine.emitter(ALERTS)) {
+            let (store, node) = (process.store.clone(), process.node.clone());
+            let alerts = Alerts {
+                store,
+                node,
+                emitter,
+                health,
+                settings,
+            };
+            background_tasks.push(supervisor.spawn("alerts", alerts, Alerts::watch));
+        }
         if process.role.applies() {
-            let (store, config) = (process.store.clone(), config.clone());
-            let alerts = config.alerts.clone().zip(engine.emitter(ALERTS));
-            let (supervisor, state) = (process.store.supervisor(), (store, config));
-            background_tasks.extend(alerts.map(|(settings, emitter)| {
-                supervisor.spawn("alerts", state.clone(), move |(store, config)| {
-                    alerts::watch(store, emitter.clone(), config, settings.clone())
-                })
-            }));
+            let state = (process.store.clone(), config.clone());
             background_tasks.push(supervisor.spawn("pruning", state, |(store, config)| {
                 prune::prune(store, config, prune::FIRST_DELAY)
             }));
@@ -183,6 +219,22 @@ impl Serving {
             background_tasks,
             drain: config.server.drain.into(),
         })
+    }
+
+    /// Fails if another configuration does not fit the database, so that it cannot replace this one yet.
+    pub(super) async fn check_successor(
+        &self,
+        process: &ProcessState,
+        config: &Config,
+        sources: &Sources,
+    ) -> sekali_db::error::Result<()> {
+        check_new_effects(
+            &process.store,
+            sources,
+            self.engine.sources(),
+            process.workers(config),
+        )
+        .await
     }
 
     /// Answers all later deliveries with 503.
@@ -267,9 +319,10 @@ async fn engine(
         traces,
         ..
     } = process;
+    let always = Arc::new((metrics.clone(), process.node.clone()));
     let observer: Arc<dyn Observer> = match traces {
-        Some(traces) => Arc::new((metrics.clone(), traces.clone())),
-        None => metrics.clone(),
+        Some(traces) => Arc::new((always, traces.clone())),
+        None => always,
     };
     let options = EngineOptions {
         sources,
@@ -279,11 +332,7 @@ async fn engine(
         limits: config.limits(),
         clock: Clock::System,
         observer,
-        workers: if role.applies() {
-            config.worker.count.unwrap_or(2)
-        } else {
-            0
-        },
+        workers: process.workers(config),
         forwarder: Some(forwarder),
     };
     Engine::start(store.clone(), options)

@@ -3,8 +3,13 @@
 //! This keeps a flood of events from filling the disk. The metrics still count everything.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::layer::{Context, Layer};
 
 /// The most lines per minute for each subject and kind.
 const MAX_LINES: u64 = 10;
@@ -14,18 +19,20 @@ const MINUTE: Duration = Duration::from_secs(60);
 static FLOODS: Floods = Floods(Mutex::new(BTreeMap::new()));
 
 /// This minute's line counts, by subject and kind.
-struct Floods(Mutex<BTreeMap<(String, &'static str), u64>>);
+struct Floods(Mutex<BTreeMap<(String, String), u64>>);
 
 impl Floods {
-    fn should_log(&self, about: &str, what: &'static str) -> bool {
+    fn should_log(&self, about: &str, what: &str) -> bool {
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let count = lines.entry((about.to_owned(), what)).or_default();
+        let count = lines
+            .entry((about.to_owned(), what.to_owned()))
+            .or_default();
         *count += 1;
         *count <= MAX_LINES
     }
 
     /// Resets the counts, and returns how many lines were suppressed.
-    fn take_suppressed(&self) -> Vec<(String, &'static str, u64)> {
+    fn take_suppressed(&self) -> Vec<(String, String, u64)> {
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::take(&mut *lines)
             .into_iter()
@@ -36,8 +43,51 @@ impl Floods {
 }
 
 /// Counts a line about a source or destination, and returns whether to write it.
-pub(super) fn should_log(about: &str, what: &'static str) -> bool {
+pub(super) fn should_log(about: &str, what: &str) -> bool {
     FLOODS.should_log(about, what)
+}
+
+/// Drops a warning or an error that repeats the `error` of earlier lines from the same place, as all do during an outage.
+pub(super) struct RepeatedErrors;
+
+impl<S: Subscriber> Layer<S> for RepeatedErrors {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        if *event.metadata().level() > Level::WARN {
+            return true;
+        }
+        let mut fields = ErrorFields::default();
+        event.record(&mut fields);
+        match fields {
+            ErrorFields {
+                event: Some(name),
+                error: Some(error),
+                is_about_event: false,
+            } => should_log(&error, &name),
+            _ => true,
+        }
+    }
+}
+
+/// The fields by which a repeated error is recognised.
+#[derive(Default)]
+struct ErrorFields {
+    event: Option<String>,
+    error: Option<String>,
+    /// Lines about single events are limited by their source instead.
+    is_about_event: bool,
+}
+
+impl Visit for ErrorFields {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        match field.name() {
+            "event" => self.event = Some(value.to_owned()),
+            "error" => self.error = Some(value.to_owned()),
+            "status" => self.is_about_event = true,
+            _ => {}
+        }
+    }
+
+    fn record_debug(&mut self, _: &Field, _: &dyn Debug) {}
 }
 
 /// Logs the number of suppressed lines once a minute.
@@ -75,7 +125,7 @@ mod tests {
         };
         assert_eq!((count("shop"), count("bank")), (10, 10));
         assert!(floods.should_log("shop", "dead_letter"));
-        let more = |about: &str| (about.to_owned(), "conflict", 9_990);
+        let more = |about: &str| (about.to_owned(), "conflict".to_owned(), 9_990);
         assert_eq!(floods.take_suppressed(), [more("bank"), more("shop")]);
         assert!(floods.take_suppressed().is_empty() && floods.should_log("shop", "conflict"));
     }

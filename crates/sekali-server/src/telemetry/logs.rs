@@ -10,8 +10,10 @@ use anyhow::Context as _;
 use sekali_model::observer::{DeliveryAttempt, Received, Settled};
 use sekali_model::reason::{Outcome, Status};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
 
-use super::floods::should_log;
+use super::floods::{RepeatedErrors, should_log};
 use super::stderr::{Flush, LogQueue};
 use crate::config::{LogConfig, LogFormat};
 
@@ -32,8 +34,17 @@ pub(crate) fn start_logs(config: &LogConfig) -> anyhow::Result<Flush> {
         .with_writer(queue.clone());
     // A second start in one process (a test) keeps the first.
     let _ = match config.format {
-        LogFormat::Human => lines.with_target(false).try_init(),
-        LogFormat::Json => lines.json().flatten_event(true).try_init(),
+        LogFormat::Human => lines
+            .with_target(false)
+            .finish()
+            .with(RepeatedErrors)
+            .try_init(),
+        LogFormat::Json => lines
+            .json()
+            .flatten_event(true)
+            .finish()
+            .with(RepeatedErrors)
+            .try_init(),
     };
     // The default hook would block on standard error.
     std::panic::set_hook(Box::new(

@@ -44,7 +44,7 @@ pub(crate) fn types(server: &Server) -> Vec<String> {
 fn a_dead_letter_alert_fires_once_and_resolves_once() {
     let once = "retry = { base = \"10ms\", cap = \"10ms\", max_attempts = 1 }";
     let mut server = Server::start(&format!("{}{ALERTS}", orders_with(once)));
-    server.edit("alter table orders rename to hidden");
+    server.break_table("orders");
     for id in ["e-1", "e-2"] {
         let reply = hook(id, order(id, 1, "paid")).send(&server);
         assert_eq!(reply.says(), "202 accepted");
@@ -56,7 +56,7 @@ fn a_dead_letter_alert_fires_once_and_resolves_once() {
     assert_eq!(data, ["event_dead_letter", "orders", "raised"]);
     let text = alert["text"].as_str().unwrap();
     assert!(text.contains("source orders has"), "{text}");
-    server.edit("alter table hidden rename to orders");
+    server.mend_table("orders");
     let sent = "select count(*) from webhook_outbox where processing_status = 'processed'";
     eventually("it is noted", || server.count(sent, &[]) == 1);
     // A restart does not repeat the alert.
@@ -83,11 +83,11 @@ fn an_alert_fires_again_even_if_resolutions_are_not_sent() {
         .replace("to = \"ops\"", "to = \"ops\"\nwhen = [\"*.raised\"]");
     let server = Server::start(&format!("{}{alerts}", orders_with(once)));
     for round in 1..=2 {
-        server.edit("alter table orders rename to hidden");
+        server.break_table("orders");
         let id = format!("e-{round}");
         hook(&id, order(&id, 1, "paid")).send(&server);
         eventually("it is told", || told(&server).len() == round);
-        server.edit("alter table hidden rename to orders");
+        server.mend_table("orders");
         let redriven = server.run(&["events", "redrive", "--source", "orders"]);
         assert!(redriven.status.success(), "{redriven:?}");
         let ends =
@@ -140,7 +140,8 @@ fn many_nodes_send_an_alert_once(kind: Kind) {
         format!("{config}{ALERTS}")
     };
     let pair = Pair::configured(kind, |_| {}, configure);
-    pair.database.sql("alter table runs rename to hidden");
+    pair.database
+        .sql(&crate::support::break_writes(Some(kind), "runs"));
     for number in 0..6 {
         let id = format!("e-{number}");
         assert_eq!(

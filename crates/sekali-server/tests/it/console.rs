@@ -21,6 +21,7 @@ mod scripts;
 mod search;
 mod secrets;
 mod stalls;
+mod support;
 
 // The space before `listen` keeps `Start` from removing that line.
 const ADMIN: &str = "\n[admin]\n listen = \"127.0.0.1:0\"\nprivate = [\"/status\"]\n";
@@ -104,7 +105,7 @@ fn some_events(server: &Server) {
         200
     );
     server.wait_applied();
-    server.edit("alter table orders rename to hidden");
+    server.break_table("orders");
     assert_eq!(
         hook("fails", order("o-3", 1, "paid")).send(server).status,
         202
@@ -112,7 +113,7 @@ fn some_events(server: &Server) {
     eventually("the event is given up", || {
         server.status("fails") == "dead_letter"
     });
-    server.edit("alter table hidden rename to orders");
+    server.mend_table("orders");
 }
 
 fn orders() -> String {

@@ -217,15 +217,24 @@ fn repairing_emptied_rows() {
     play_on_postgres(page!("partial-events"));
 }
 
-#[test]
-fn billing_with_django() {
+fn play_with_django(text: &str) {
     let server = Postgres::start(&[]);
     let mut page = Page {
         clients: Some(&**DJANGO),
         ..Page::new(APPLICATION, free_port())
     };
     page.env.push(("DATABASE_URL", server.database()));
-    page.play(page!("django"));
+    page.play(text);
+}
+
+#[test]
+fn billing_with_django() {
+    play_with_django(page!("django"));
+}
+
+#[test]
+fn migrations_under_load_with_django() {
+    play_with_django(page!("deploys"));
 }
 
 #[test]

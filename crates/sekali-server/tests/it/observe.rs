@@ -40,7 +40,7 @@ fn every_kind() -> Server {
     assert_eq!(stranger.send(&server).status, 401);
     let late = hook("late", typed("created", "o-1", 9)).timestamp(at - 400);
     assert_eq!(late.send(&server).status, 400);
-    server.edit("alter table orders rename to hidden");
+    server.break_table("orders");
     say("failing", typed("created", "o-3", 1), "accepted");
     assert_eq!(server.status("failing"), "dead_letter");
     server

@@ -8,7 +8,7 @@ use sekali_testkit::proxy::Fault;
 use super::support::{Kind, on_each_server};
 
 mod connections;
-mod disk;
+pub(crate) mod disk;
 mod harness;
 mod start;
 

@@ -103,20 +103,20 @@ fn concurrent_duplicates_of_a_payment_have_one_effect() {
 #[test]
 fn a_first_try_that_fails_does_not_poison_its_key() {
     let server = start(EXAMPLE);
-    server.edit("alter table inventory rename to elsewhere");
+    server.break_table("inventory");
     let paid = payment("e", "o-1", "SUCCESS");
     let reply = send(&server, &paid);
     assert_eq!(reply.says(), "503 failed effect_failed");
     assert!(reply.header("retry-after").is_some());
-    server.edit("alter table elsewhere rename to inventory");
+    server.mend_table("inventory");
     assert_eq!(send(&server, &paid).says(), "200 processed");
     assert_eq!(shop(&server), ["PAID PENDING", "9"]);
 
     // Without a resend, a worker finishes the event and stores the answer for later duplicates.
-    server.edit("alter table inventory rename to elsewhere");
+    server.break_table("inventory");
     let other = payment("f", "o-2", "SUCCESS");
     assert_eq!(send(&server, &other).says(), "503 failed effect_failed");
-    server.edit("alter table elsewhere rename to inventory");
+    server.mend_table("inventory");
     server.wait_applied();
     assert_eq!(send(&server, &other).says(), "200 processed");
     assert_eq!(shop(&server), ["PAID PAID", "8"]);

@@ -58,7 +58,7 @@ const MISSING: &str = "sekali_missing_events{source=\"shop\"}";
 const FAILED: &str = "sekali_reconcile_failed{source=\"shop\"}";
 
 /// Adds the secrets, a read-only key and the stand-ins' CA.
-fn with_secrets(start: Start) -> Start {
+pub(crate) fn with_secrets(start: Start) -> Start {
     start
         .env("SECRET", SECRET)
         .env("BASE64_SECRET", BASE64_SECRET)

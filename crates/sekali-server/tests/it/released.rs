@@ -198,7 +198,8 @@ pub(crate) fn receiver_with_a_history() -> (Server, StandIn) {
         |name: &str| eventually(name, || server.internal("/metrics").text().contains(name));
     wait_for("sekali_received_to_sent_seconds_count");
     wait_for("sekali_problem{kind=\"events_missing\"");
-    server.edit("alter table orders rename to no_orders; alter table webhook_entities rename to no_entities");
+    server.break_table("orders");
+    server.edit("alter table webhook_entities rename to no_entities");
     hook("fails", order("o-2", 1, "new")).send(&server);
     wait_for("sekali_store_errors_total");
     server.edit("alter table no_entities rename to webhook_entities");

@@ -3,8 +3,9 @@
 use sekali_testkit::mysql::{self, Flavor};
 use sekali_testkit::postgres;
 
+use crate::erase;
 use crate::facts::overtaken;
-use crate::support::{Connection, ORDERS, Server, Start, eventually, hook, order};
+use crate::support::{Connection, ORDERS, Server, Start, assert_has, eventually, hook, order};
 
 mod database;
 
@@ -28,6 +29,9 @@ const REFUSED: &[&str] = &[
     "delete from webhook_attempts",
     "delete from webhook_inbox",
     "delete from webhook_entities",
+    "delete from webhook_erasures",
+    "update webhook_erasure_key set secret = secret",
+    "update webhook_audit set subject = ''",
     "insert into webhook_schema (version) values (99)",
     "alter table webhook_inbox add column more bigint",
     "drop view sekali_events",
@@ -160,6 +164,9 @@ fn commands(db: &RoleDatabase) {
         ),
         (&["events", "export", "--id", "e-1"], "\"body\""),
         (&["replays", "list"], "a test"),
+        (&["reload"], "loaded the file"),
+        (&["refusals", "list"], "signature"),
+        (&["events", "list", "--key", "o"], "e-2"),
         (&["events", "accept", "e-1", "--variant", "1"], ""),
         (&["entities", "show", "orders", "", "o"], "e-2"),
         (&["entities", "reset", "orders", "", "o", "--yes"], ""),
@@ -172,6 +179,7 @@ fn commands(db: &RoleDatabase) {
     for arguments in [
         &["prune"][..],
         &["events", "erase", "e-1", "--yes"],
+        &["entities", "erase", "orders", "o", "--yes"],
         &["migrate"],
     ] {
         let (code, said) = ran(&configured(&db.receiver, OLD), arguments);
@@ -255,9 +263,18 @@ fn an_overtaken_event_is_skipped_with_the_grants_on_mariadb() {
 fn orders_by_entity_without_the_grants_for_rows(db: &RoleDatabase) {
     let start = configured(&db.receiver, "");
     assert!(!start.succeeds(&["check"]).contains("[missing_grant]"));
-    for table in ["webhook_origins", "webhook_row_owners"] {
+    for table in [
+        "origins",
+        "row_owners",
+        "nodes",
+        "outages",
+        "fitted_effects",
+        "row_keys",
+        "erasure_key",
+        "erasures",
+    ] {
         db.owned(&format!(
-            "revoke all on {table} from {}",
+            "revoke all on webhook_{table} from {}",
             db.receiver_name()
         ));
     }
@@ -268,6 +285,74 @@ fn orders_by_entity_without_the_grants_for_rows(db: &RoleDatabase) {
         db.wait_applied();
     }
     assert_eq!(db.owned("select status from orders"), "new");
+    assert_has(
+        &server.start.succeeds(&["status"]),
+        "All is well\nnote: the database role may not read",
+    );
+    assert_has(
+        &server.start.succeeds(&["events", "list", "--key", "o"]),
+        "old",
+    );
+}
+
+/// The keeper erases a person, and the receiver keeps her late event out and lets a new one in.
+fn erases_a_person(db: &RoleDatabase) {
+    db.owned(erase::TABLES);
+    for table in ["people", "shops", "phones"] {
+        db.owned(&format!(
+            "grant select, insert, update, delete on {table} to {}",
+            db.receiver_name()
+        ));
+    }
+    let with_people = |url: &str| {
+        let start = configured(url, "");
+        let config = start.read("sekali.toml") + erase::PEOPLE;
+        start.file("sekali.toml", config)
+    };
+    let server = with_people(&db.receiver).serve();
+    let apply = |age| {
+        assert_has(
+            &erase::send(&server, &erase::event("jane@example.test", age, "Jane")),
+            "202",
+        );
+        db.wait_applied();
+    };
+    apply(100);
+    eventually("the message is sent", || {
+        db.owned("select processing_status from webhook_outbox") == "processed"
+    });
+    server.start.succeeds(&[
+        "events",
+        "replay",
+        "--entity",
+        "jane@example.test",
+        "--because",
+        "jane@example.test asked",
+        "--wait",
+    ]);
+    with_people(&db.keeper).succeeds(&[
+        "entities",
+        "erase",
+        "--matching",
+        "jane@example.test",
+        "--yes",
+    ]);
+    apply(50);
+    apply(-280);
+    assert_eq!(
+        db.owned("select processing_status from webhook_inbox order by seq"),
+        "erased\nerased\nprocessed"
+    );
+}
+
+#[test]
+fn the_keeper_erases_a_person_on_postgres() {
+    erases_a_person(&RoleDatabase::postgres());
+}
+
+#[test]
+fn the_keeper_erases_a_person_on_mariadb() {
+    erases_a_person(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod config;
 mod connection;
 pub(crate) mod counted;
 mod database;
+mod faults;
 mod group;
 mod hook;
 mod language;
@@ -25,6 +26,7 @@ pub(crate) use config::{
 };
 pub(crate) use connection::{Connection, Reply};
 pub(crate) use database::{Database, Hold, Kind, on_each_server};
+pub(crate) use faults::{break_writes, mend_writes};
 pub(crate) use group::Group;
 pub(crate) use hook::{Hook, hook, research_hook, sign};
 pub(crate) use language::{Language, ROOT, installed, pdo_dsn};

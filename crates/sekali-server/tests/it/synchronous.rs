@@ -167,11 +167,11 @@ fn an_id_is_scoped_to_its_source() {
 fn a_resend_revives_a_dead_letter() {
     let hasty = "mode = \"sync\"\nretry = { base = \"10ms\", cap = \"10ms\", max_attempts = 3 }";
     let server = Server::start(&waiting(ORDERS).replace("mode = \"sync\"", hasty));
-    server.edit("alter table orders rename to elsewhere");
+    server.break_table("orders");
     let paid = hook("e", order("o-1", 1, "paid"));
     assert_eq!(paid.send(&server).says(), "503 failed effect_failed");
     eventually("it is given up", || server.status("e") == "dead_letter");
-    server.edit("alter table elsewhere rename to orders");
+    server.mend_table("orders");
     assert_eq!(paid.send(&server).says(), "200 processed");
     assert_eq!(server.writes("e"), 1);
 }

@@ -80,6 +80,8 @@ pub struct Payloads {
     pub currency_exponents: BTreeMap<String, u8>,
     /// The names of the fields that are amounts in minor units, at any depth. Their currency is the object's `currency`.
     pub minor_units: Vec<String>,
+    /// The paths of the fields that are known to name or reach a person, written as `admin.private` takes them.
+    pub personal: Vec<String>,
     /// The main objects, by their names in the singular.
     pub objects: BTreeMap<String, PayloadObject>,
 }

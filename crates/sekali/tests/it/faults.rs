@@ -66,7 +66,7 @@ async fn a_missing_field_is_a_dead_letter() {
 #[tokio::test]
 async fn a_transient_failure_is_retried_when_due() {
     let rig = Rig::start(&docs("retry = { base = \"10s\" }")).await;
-    rig.script("alter table docs rename to hidden")
+    rig.script("create trigger broken before insert on docs begin select fail(); end")
         .await
         .unwrap();
     rig.accept("docs", update("e", "d", 1)).await;
@@ -78,9 +78,7 @@ async fn a_transient_failure_is_retried_when_due() {
         (100..=10_000).contains(&next),
         "tried again after {next} ms"
     );
-    rig.script("alter table hidden rename to docs")
-        .await
-        .unwrap();
+    rig.script("drop trigger broken").await.unwrap();
     rig.advance(next - 1);
     rig.accept("docs", update("mark", "m", 1)).await;
     rig.settled("mark", "processed").await;
@@ -99,7 +97,7 @@ async fn a_transient_failure_is_retried_when_due() {
 #[tokio::test]
 async fn attempts_are_bounded_and_a_resend_does_not_hide_the_dead_letter() {
     let rig = Rig::start(&docs("retry = { max_attempts = 3, base = \"1s\" }")).await;
-    rig.script("alter table docs rename to hidden")
+    rig.script("create trigger broken before insert on docs begin select fail(); end")
         .await
         .unwrap();
     rig.accept("docs", update("e", "d", 1)).await;

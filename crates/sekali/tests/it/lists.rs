@@ -22,7 +22,7 @@ async fn events_are_filtered_by_reason_and_time_received() {
         rig.drain().await;
         rig.advance(60_000);
     }
-    rig.script("alter table docs rename to hidden")
+    rig.script("create trigger broken before insert on docs begin select fail(); end")
         .await
         .unwrap();
     rig.accept("docs", update("dead", "other", 1)).await;

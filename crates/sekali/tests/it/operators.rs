@@ -34,14 +34,12 @@ pub(super) fn conflict<T: std::fmt::Debug>(result: Result<T>) -> String {
 #[tokio::test]
 async fn a_dead_letter_is_redriven_once_its_cause_is_gone() {
     let rig = Rig::start(&docs("retry = { max_attempts = 1 }")).await;
-    rig.script("alter table docs rename to hidden")
+    rig.script("create trigger broken before insert on docs begin select fail(); end")
         .await
         .unwrap();
     rig.accept("docs", update("e", "d", 1)).await;
     rig.settled("e", "dead_letter").await;
-    rig.script("alter table hidden rename to docs")
-        .await
-        .unwrap();
+    rig.script("drop trigger broken").await.unwrap();
     assert_eq!(redrive(&rig, "e", false).await.unwrap(), 1);
     rig.engine.wake();
     assert_eq!(rig.settled("e", "processed").await.attempts, 1);

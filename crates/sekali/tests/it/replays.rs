@@ -84,14 +84,12 @@ async fn finished_events_are_skipped_without_force() {
     let rig = Rig::start(&docs("retry = { max_attempts = 1 }")).await;
     rig.accept("docs", update("done", "d", 1)).await;
     rig.drain().await;
-    rig.script("alter table docs rename to hidden")
+    rig.script("create trigger broken before insert on docs begin select fail(); end")
         .await
         .unwrap();
     rig.accept("docs", update("dead", "x", 1)).await;
     rig.settled("dead", "dead_letter").await;
-    rig.script("alter table hidden rename to docs")
-        .await
-        .unwrap();
+    rig.script("drop trigger broken").await.unwrap();
     let careful = StartReplay {
         force: false,
         ..replay(EventFilter::default())

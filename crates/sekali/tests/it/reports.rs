@@ -120,7 +120,7 @@ async fn reports_show_alert_conditions_latest_events_and_latency() {
         Outcome::InconsistentDuplicate
     );
     rig.drain().await;
-    rig.script("alter table docs rename to hidden")
+    rig.script("create trigger broken before insert on docs begin select fail(); end")
         .await
         .unwrap();
     for id in ["x", "y"] {

@@ -40,7 +40,7 @@ async fn a_stall_reports_the_database_error_and_ends_with_its_cause() {
 }
 
 #[tokio::test]
-async fn events_without_a_worker_are_stalled_after_half_a_minute() {
+async fn events_without_a_worker_are_stalled_after_twenty_seconds() {
     let rig = Rig::with(
         sources(&docs("")),
         Options {
@@ -51,7 +51,7 @@ async fn events_without_a_worker_are_stalled_after_half_a_minute() {
     .await;
     rig.accept("docs", update("a", "d", 1)).await;
     rig.accept("docs", update("b", "d", 2)).await;
-    rig.advance(29_000);
+    rig.advance(19_000);
     assert_eq!(stalls(&rig).await, []);
     rig.advance(1_000);
     assert_eq!(
@@ -63,7 +63,7 @@ async fn events_without_a_worker_are_stalled_after_half_a_minute() {
 #[tokio::test]
 async fn an_event_that_waits_for_its_retry_is_not_a_stall() {
     let rig = Rig::start(&docs("retry = { base = \"1000h\", cap = \"1000h\" }")).await;
-    rig.script("alter table docs rename to hidden")
+    rig.script("create trigger broken before insert on docs begin select fail(); end")
         .await
         .unwrap();
     rig.accept("docs", update("e", "d", 1)).await;

@@ -115,16 +115,14 @@ async fn a_dead_letter_does_not_block_the_next_version() {
 #[tokio::test]
 async fn a_failed_version_holds_its_followers_until_it_recovers() {
     let rig = Rig::start(&docs(&format!("{FROM_ONE}\nretry = {{ base = \"1s\" }}"))).await;
-    rig.script("alter table docs rename to hidden")
+    rig.script("create trigger broken before insert on docs begin select fail(); end")
         .await
         .unwrap();
     rig.accept("docs", update("v1", "d", 1)).await;
     rig.settled("v1", "failed").await;
     rig.accept("docs", update("v2", "d", 2)).await;
     waits(&rig, "v2").await;
-    rig.script("alter table hidden rename to docs")
-        .await
-        .unwrap();
+    rig.script("drop trigger broken").await.unwrap();
     rig.advance(1000);
     rig.drain().await;
     assert_eq!(writes(&rig).await, "v1 v2");

@@ -101,6 +101,7 @@ fn message(history: &EventHistory, row: &MessageRow) -> Markup {
             @for send in &sends {
                 p.about {
                     (at(send.started_at)) ": " (attempt_result(message_status(&send.status))) ", took " (micros(send.duration_us))
+                    @if let Some(code) = send.http_status { ", HTTP " (code) }
                     @if let Some(error) = &send.message { " – " (error) }
                 }
             }

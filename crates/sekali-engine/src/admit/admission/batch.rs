@@ -56,6 +56,7 @@ pub(super) struct BatchWriter {
     pub(super) claims: QueueConsumer,
     pub(super) releaser: LeaseReleaser,
     pub(super) in_flight: InFlight,
+    pub(super) has_fast_path: bool,
 }
 
 /// The requests that wait for admission.
@@ -137,10 +138,7 @@ impl BatchWriter {
         // The single statement may leave deliveries for a later commit, which would split a request with several
         // events.
         let has_one_event_each = waiting.len() == deliveries.len();
-        if has_one_event_each
-            && self.claims.store.has_native_statements()
-            && deliveries.iter().any(FastAdmit::takes)
-        {
+        if has_one_event_each && self.has_fast_path && deliveries.iter().any(FastAdmit::takes) {
             (deliveries, waiting) = self.commit_at_once(deliveries.into(), waiting).await;
         }
         if waiting.is_empty() {
@@ -275,6 +273,7 @@ impl BatchWriter {
         // The commit may have succeeded although its answer was lost.
         self.claims.wake.announce_scheduled();
         self.claims.observer.store_failed("admit deliveries");
+        self.claims.observer.admission_failed(error);
         tracing::error!(
             target: "sekali::admission::batch",
             event = "store.failed",

@@ -1,7 +1,9 @@
 //! Records rejected deliveries in the background. Above a limit per source and minute, they are only counted.
+//!
+//! Those that cannot be written are counted in memory, and recorded when the database is back.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use sekali_db::Store;
@@ -16,6 +18,8 @@ use crate::store::{ReadWrongSignatures, WriteRejected, WrongSignatures};
 const BATCH_LEN: usize = 128;
 /// The pause between writes, in which rows accumulate. No request waits for them.
 const GATHER: Duration = Duration::from_millis(200);
+/// The pause before counts that could not be written are tried again.
+const RETRY: Duration = Duration::from_secs(2);
 /// Checks for a wrong secret, per source and minute. Anyone can send wrong signatures, so this bounds the log.
 const SECRET_CHECKS: u32 = 5;
 
@@ -34,16 +38,11 @@ impl Overflow {
             rejected.source.clone(),
             rejected.outcome,
         );
-        *self
-            .counts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .entry(key)
-            .or_default() += 1;
+        *self.lock().entry(key).or_default() += 1;
     }
 
-    fn take(&self) -> HashMap<RejectionKey, i64> {
-        std::mem::take(&mut *self.counts.lock().unwrap_or_else(PoisonError::into_inner))
+    fn lock(&self) -> MutexGuard<'_, HashMap<RejectionKey, i64>> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -70,7 +69,12 @@ impl RejectionWriter {
 
     pub(super) async fn run(&mut self, queue: &mut mpsc::Receiver<Rejected>) {
         let mut batch = Vec::with_capacity(BATCH_LEN);
-        while queue.recv_many(&mut batch, BATCH_LEN).await > 0 {
+        loop {
+            let has_counts = !self.overflow.lock().is_empty();
+            tokio::select! {
+                len = queue.recv_many(&mut batch, BATCH_LEN) => if len == 0 { break },
+                () = tokio::time::sleep(RETRY), if has_counts => {}
+            }
             let rows: Vec<_> = batch
                 .drain(..)
                 .filter(|rejected| self.has_room(rejected))
@@ -137,25 +141,31 @@ impl RejectionWriter {
     }
 
     async fn write(&self, rows: Vec<Rejected>) {
-        let counted: Vec<_> = self
-            .overflow
-            .take()
-            .into_iter()
-            .map(|((minute, source, outcome), count)| (minute, source, outcome, count))
-            .collect();
-        if rows.is_empty() && counted.is_empty() {
+        let counts = std::mem::take(&mut *self.overflow.lock());
+        if rows.is_empty() && counts.is_empty() {
             return;
         }
-        let len = rows.len();
-        if let Err(error) = self.store.write(WriteRejected { rows, counted }).await {
-            // No accepted event is lost, and the metrics still count these rejections.
+        let write = WriteRejected {
+            rows: rows.clone(),
+            counted: counts
+                .iter()
+                .map(|((minute, source, outcome), count)| {
+                    (*minute, source.clone(), *outcome, *count)
+                })
+                .collect(),
+        };
+        if let Err(error) = self.store.write(write).await {
             tracing::warn!(
                 target: "sekali::admission::rejected",
                 event = "rejection.record_failed",
-                rows = len,
+                rows = rows.len(),
                 error = chain(&error),
-                "could not record rejected deliveries"
+                "could not record rejected deliveries; they are counted in memory until the database is back"
             );
+            rows.iter().for_each(|row| self.overflow.count(row));
+            for (key, count) in counts {
+                *self.overflow.lock().entry(key).or_default() += count;
+            }
         }
     }
 }

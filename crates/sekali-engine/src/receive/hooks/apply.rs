@@ -86,7 +86,7 @@ impl HookRequest<'_> {
         event_id: &str,
     ) -> ((Outcome, Option<Reason>), Option<StoredAnswer>) {
         let outcome = match answered.status {
-            Status::Failed => Outcome::Failed,
+            status if status.awaits_retry(answered.reason) => Outcome::Failed,
             status if status.is_pending() => Outcome::Accepted,
             status => {
                 let answers = &self.source.sender.answers;

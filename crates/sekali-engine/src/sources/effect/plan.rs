@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use sekali_db::Cell;
 
+use super::column::ValueDefinition;
 use super::key::RowKey;
 use super::list::PlannedList;
 use super::message::PlannedMessage;
@@ -42,6 +43,23 @@ impl Plan {
                 .map(|key| (key, &planned.key[..])),
             Self::List(_) | Self::Message(_) | Self::Handler(_) => None,
         }
+    }
+
+    /// Lists the values by which it finds rows, each with its definition. The rows of a list are found by their parent.
+    pub(crate) fn key_values(&self) -> Vec<(&ValueDefinition, &Cell)> {
+        let (key, cells) = match (self, self.named_row()) {
+            (_, Some(named)) => named,
+            (Self::List(list), None) => (&list.effect.parent, &list.parent[..]),
+            (Self::Statements(planned), None) => return planned.compared().collect(),
+            (Self::Row(_) | Self::Transition(_) | Self::Message(_) | Self::Handler(_), None) => {
+                return Vec::new();
+            }
+        };
+        key.columns
+            .iter()
+            .map(|(_, value)| value)
+            .zip(cells)
+            .collect()
     }
 
     /// Returns how many rows it may write, for time limits.

@@ -1,10 +1,13 @@
-//! Decides from the configuration whether a column may hold a private value.
+//! Decides from the configuration whether a column or an id may hold a private value.
 //!
 //! Redacting a body is not enough for a value that is read from a table, because the body may be gone.
 
-use sekali_verify::{Pointer, ValueSource};
+use sekali_model::private::holds_former_values;
+use sekali_model::warning::{Warning, WarningCode};
+use sekali_verify::{MapRule, Pointer, ValueSource, ValueSources};
 
 use super::{ValueDefinition, ValuePath};
+use crate::sources::source::Source;
 
 impl ValueDefinition {
     /// Returns whether it reads beside a batch element.
@@ -33,12 +36,76 @@ fn overlaps(place: &ValueSource, hidden: &Pointer) -> bool {
         | ValueSource::Literal(_)
         | ValueSource::Nonce => false,
         ValueSource::Body(path) => path.pointer().is_none_or(|read| {
-            hidden
-                .tokens()
-                .iter()
-                .zip(read.tokens())
-                .all(|(hidden, read)| hidden == "*" || hidden == read)
+            let (hidden, read) = (hidden.tokens(), read.tokens());
+            // A former value is below such a member, which stands for its parent or for its sibling.
+            let former = read.iter().position(|name| holds_former_values(name));
+            starts_alike(hidden, read)
+                || former.is_some_and(|at| {
+                    let is_below = |from| {
+                        hidden
+                            .get(from..)
+                            .is_some_and(|hidden| starts_alike(hidden, &read[at + 1..]))
+                    };
+                    starts_alike(hidden, &read[..at]) && (is_below(at) || is_below(at + 1))
+                })
         }),
         _ => true,
+    }
+}
+
+fn starts_alike(hidden: &[String], read: &[String]) -> bool {
+    hidden
+        .iter()
+        .zip(read)
+        .all(|(hidden, read)| hidden == "*" || hidden == read)
+}
+
+impl Source {
+    /// Warns if an id is made of a private value. Ids are shown to every viewer, and written to logs.
+    pub(crate) fn private_ids(&self) -> impl Iterator<Item = Warning> {
+        let mapping = &self.mapping;
+        let of_rules = |key: fn(&MapRule) -> &Option<ValueSources>| {
+            let rules = mapping
+                .rules
+                .all
+                .iter()
+                .filter(|rule| rule.revision <= mapping.rules.revision);
+            rules
+                .flat_map(key)
+                .flat_map(|places| places.0.clone())
+                .collect::<Vec<_>>()
+        };
+        let ids = [
+            (
+                "event id",
+                [mapping.id_places(), &of_rules(|rule| &rule.event_id_suffix)].concat(),
+            ),
+            (
+                "entity id",
+                [&mapping.entity_id[..], &of_rules(|rule| &rule.entity_id)].concat(),
+            ),
+            ("tenant", mapping.scope.clone()),
+        ];
+        ids.into_iter().filter_map(|(id, mut places)| {
+            places.retain(|place| !matches!(place, ValueSource::Hash(_)));
+            let places = ValueSources(places);
+            let hidden = self.private.iter().find(|hidden| places.all().any(|place| is_within(place, hidden)))?;
+            let message = format!(
+                "the private path {hidden} is part of the {id}, which the console, the API and the logs show; map another field, or accept this"
+            );
+            Some(Warning::new(WarningCode::PrivateInId, message))
+        })
+    }
+}
+
+/// Returns whether a place is the hidden path, or below it.
+fn is_within(place: &ValueSource, hidden: &Pointer) -> bool {
+    let hidden = hidden.tokens();
+    match place {
+        ValueSource::Body(path) => path.pointer().is_some_and(|read| {
+            read.tokens().len() >= hidden.len() && starts_alike(hidden, read.tokens())
+        }),
+        ValueSource::Form(name) => hidden == std::slice::from_ref(name),
+        _ => false,
     }
 }

@@ -11,7 +11,7 @@ use sekali_model::order::row::RowChange;
 use super::key::{RowKey, RowLookup, lookup_checks};
 use super::row::NoRow;
 use super::value::{Reader, read_all};
-use super::{Cell, ParameterDefinition, ValueDefinition};
+use super::{Cell, ParameterDefinition, ParameterKind, ValueDefinition};
 
 /// The settings of `kind = "sql"`.
 #[derive(Default)]
@@ -56,6 +56,33 @@ pub struct PlannedStatements {
     pub cells: Vec<Cell>,
     /// The key of the row that they write. Empty if they name none.
     pub key: Vec<Cell>,
+}
+
+impl PlannedStatements {
+    /// Lists the texts and integers by which its statements choose rows.
+    pub(super) fn compared(&self) -> impl Iterator<Item = (&ValueDefinition, &Cell)> {
+        let Statements {
+            parameters,
+            statement_batch,
+            ..
+        } = &*self.statements;
+        parameters
+            .iter()
+            .zip(&self.cells)
+            .filter_map(|((name, parameter), cell)| {
+                let may_be_key = matches!(
+                    parameter.kind(),
+                    ParameterKind::Text | ParameterKind::Integer
+                );
+                let is_compared = || {
+                    statement_batch
+                        .statements()
+                        .iter()
+                        .any(|sql| sql.finds_rows_by(name))
+                };
+                (may_be_key && is_compared()).then_some((&parameter.value, cell))
+            })
+    }
 }
 
 /// What statements do to one table.

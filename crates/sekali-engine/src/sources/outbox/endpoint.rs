@@ -7,7 +7,9 @@ use sekali_model::clock::Clock;
 use sekali_model::event::StoredAnswer;
 
 use super::{Answer, Message, Publisher, Sending};
-use crate::sources::forward::{Forward, ForwardConfig, Forwarder, HeaderEncoding, retry_after};
+use crate::sources::forward::{
+    Forward, ForwardConfig, Forwarder, HeaderEncoding, describe_refusal, retry_after,
+};
 
 /// Statuses that refuse a message permanently: Gone and Content Too Large.
 const PERMANENT: [u16; 2] = [410, 413];
@@ -89,7 +91,7 @@ fn classify(answer: Result<StoredAnswer, String>, now_ms: i64) -> Answer {
         Err(problem) => return Answer::unavailable(problem),
     };
     let status = answer.status;
-    let message = || format!("the application answered {status}");
+    let message = || describe_refusal(&answer);
     let result = match status {
         200..=299 => Answer::taken(None),
         _ if PERMANENT.contains(&status) => Answer::refused(message()),

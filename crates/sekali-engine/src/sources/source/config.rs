@@ -61,6 +61,8 @@ pub struct SourceDefinition<E = EffectDefinition> {
     /// How many requests with a wrong signature are stored for inspection.
     #[serde(default)]
     pub keep_rejected: u32,
+    /// Whether the sender repeats a delivery that was answered 503. The default is true, unless the preset knows better.
+    pub sender_retries: Option<bool>,
     /// Must be true if the sender does not sign.
     #[serde(default)]
     pub unsigned: bool,
@@ -143,6 +145,16 @@ impl<E> SourceDefinition<E> {
     #[doc(hidden)]
     pub fn error(&self, field: &str, problem: impl Into<String>) -> Error {
         Error::config(format!("source.{}.{field}", self.id), problem)
+    }
+
+    /// Returns whether a delivery that is not stored is lost, because the sender does not repeat it.
+    #[doc(hidden)]
+    pub fn loses_refused(&self) -> bool {
+        let preset = self.preset.as_deref().and_then(Preset::find);
+        self.sender_retries.map_or_else(
+            || preset.is_some_and(|preset| preset.retries.window == "none"),
+            |retries| !retries,
+        )
     }
 
     /// Fills in the defaults of its edition.

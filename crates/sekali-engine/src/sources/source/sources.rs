@@ -67,6 +67,7 @@ impl Sources {
         let of_source = |source: &Arc<Source>| {
             source
                 .risks()
+                .chain(source.private_ids())
                 .map(|risk| risk.of_source(&source.id))
                 .collect::<Vec<_>>()
         };

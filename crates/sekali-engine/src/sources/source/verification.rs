@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use sekali_db::error::{Error, Result};
-use sekali_verify::{CannotVerify, Handshake, Preset, Scheme, Secret, Settings, Verifier, Window};
+use sekali_verify::{
+    CannotVerify, Handshake, Preset, RequestField, Scheme, Secret, Settings, Verb, Verifier, Window,
+};
 
 use super::setting::{SchemeRef, SecretRef};
 use super::{Resolve, SourceDefinition};
@@ -127,6 +129,35 @@ impl<E> SourceDefinition<E> {
                 scheme.ok_or_else(|| self.error("scheme", format!("{name} is unknown; {hint}")))
             }
         }
+    }
+
+    /// Lists the names of the body fields in which the sender puts the secret. With GET, the query is the body.
+    #[doc(hidden)]
+    pub fn body_secrets(&self) -> Vec<String> {
+        let preset = self.preset.as_deref().and_then(Preset::find);
+        let mut settings = preset.map(Preset::defaults).unwrap_or_default();
+        self.settings
+            .iter()
+            .for_each(|(name, value)| settings.insert(name, value));
+        let methods = self
+            .methods
+            .as_ref()
+            .or(preset.map(|preset| &preset.methods));
+        let takes_get = methods.is_some_and(|methods| methods.contains(&Verb::Get));
+        let schemes = self
+            .schemes()
+            .ok()
+            .or(preset.map(|preset| preset.schemes.clone()))
+            .unwrap_or_default();
+        let tokens = schemes.iter().filter(|scheme| !scheme.signs_text());
+        tokens
+            .filter_map(|scheme| match scheme.signature_field() {
+                RequestField::Json(path) => path.tokens().last().cloned(),
+                RequestField::Form(name) => Some(name.clone()),
+                RequestField::Query(name) if takes_get => settings.expand(name),
+                _ => None,
+            })
+            .collect()
     }
 
     pub(super) fn window(&self) -> Result<Window> {

@@ -1,7 +1,7 @@
 //! The fast path of admission. PostgreSQL stores and commits a batch, its chunks and its deliveries in one statement.
 //!
 //! It handles new events and byte-identical duplicates. Everything else is left untouched for the slow path,
-//! [`super::Admit`]: variants, replays, late retries, delayed or unusable events, events with a context, and keys that another node inserted
+//! [`super::Admit`]: variants, replays, late retries, delayed or unusable events, events with a context, events of erased entities, and keys that another node inserted
 //! concurrently. Only single-event requests use the fast path, so the events of a request still commit together.
 
 use std::collections::HashMap;
@@ -18,6 +18,7 @@ use super::{
     ADMIT_TIMEOUT, Admitted, WorkerLease, event_columns, facts, has_facts, identity, key,
     request_lease, request_token,
 };
+use crate::store::erasures::mask_sql;
 use crate::store::markers::{self, is_webhook};
 
 /// Admits those single-event requests that the fast path can handle.
@@ -60,7 +61,11 @@ macro_rules! admit {
                 case when lease_ms is null then 'received' else 'processing' end, (lease_ms is not null)::int,
                 lease_ms + coalesce(now_ms, (extract(epoch from clock_timestamp()) * 1000)::bigint),
                 lease_ms + coalesce(now_ms, (extract(epoch from clock_timestamp()) * 1000)::bigint), token", $(", ", $fact,)* "
-            from v where is_first > 0 order by n
+            from v where is_first > 0 and not exists (
+                select 1 from webhook_erasure_key k where k.id = 1 and exists (
+                    select 1 from webhook_erasures e where e.digest in (", mask_sql!("v.source", "v.scope"), ", ",
+                        mask_sql!("v.source", "v.scope", "v.entity_type", "v.entity_id"), ") offset 0) offset 0)
+            order by n
             on conflict do nothing
             returning seq, source, scope, event_id),
         met as materialized (

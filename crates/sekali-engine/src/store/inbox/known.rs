@@ -11,9 +11,10 @@ use sekali_model::event::{
 use sekali_model::facts::EventOrigin;
 use sekali_model::reason::{Outcome, Reason, Status};
 
+use super::erased::is_erased;
 use super::{EventKey, request_lease, request_token};
-use crate::store::markers;
 use crate::store::variants::store_variant;
+use crate::store::{markers, read_state};
 
 /// The event that is already stored under a delivery's id.
 pub(super) struct ExistingEvent {
@@ -47,6 +48,12 @@ impl ExistingEvent {
             state: None,
         }
     }
+
+    pub(super) fn is_erased(&self) -> bool {
+        self.state
+            .as_ref()
+            .is_some_and(|state| state.status == Some(Status::Erased))
+    }
 }
 
 /// Determines the outcome of a delivery that inserted no event.
@@ -72,7 +79,7 @@ async fn admit_known(
     if known.origin != EventOrigin::Webhook {
         adopt_replay_key(conn, delivery, known.seq).await?;
     }
-    if is_same_content(conn, delivery, known).await? {
+    if is_erased(delivery) || is_same_content(conn, delivery, known).await? {
         return admit_duplicate(conn, delivery, known, now_ms).await;
     }
     // A provider's API may render an event differently than its webhook did, so that needs no review.
@@ -119,7 +126,10 @@ async fn admit_duplicate(
         return Ok(in_progress);
     };
     let is_free = match state.status {
-        Some(Status::Failed | Status::DeadLetter) => true,
+        Some(Status::DeadLetter) => true,
+        Some(status) if status.awaits_retry(state.reason) && state.next_attempt_at.is_some() => {
+            true
+        }
         // Its lease expired, or it was released and has not been claimed again.
         Some(Status::Processing | Status::Received)
             if state.next_attempt_at.is_some_and(|due| due <= now_ms) =>
@@ -182,7 +192,10 @@ async fn admit_replay(conn: &mut Conn<'_>, delivery: &Delivery) -> Result<Receip
     let (seq, _) = find_by_replay_key(conn, delivery)
         .await?
         .ok_or(Error::Busy { queue: "database" })?;
-    store_variant(conn, seq, delivery, None).await?;
+    // A replay has the body of its event.
+    if !is_erased(delivery) && read_state(conn, seq).await?.status != Some(Status::Erased) {
+        store_variant(conn, seq, delivery, None).await?;
+    }
     Ok(Receipt::new(Outcome::Replay, None, Some(seq)))
 }
 

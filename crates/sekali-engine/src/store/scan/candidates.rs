@@ -6,7 +6,7 @@ use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Reason, Status};
 
 use super::ids::{self, IdRange};
-use crate::store::{EventFilter, chunks};
+use crate::store::{EventFilter, chunks, row_keys};
 
 const STEP: &str = "look for events by an index";
 /// Maximum number of candidates. Each costs a random read by `seq`.
@@ -57,6 +57,57 @@ pub async fn find(
         found = fetch_if_few(conn, OF_SOURCE, &[Value::Text(source)]).await?;
     }
     Ok(found.map(|seqs| Candidates::in_range(seqs, 0, below)))
+}
+
+/// Finds the newest events below a `seq` that name a row by a key. That includes the events of an entity with that id.
+pub async fn by_row_key(conn: &mut Conn<'_>, key: &str, below: i64) -> Result<Candidates> {
+    const OF_KEY: &str =
+        "select seq from webhook_row_keys where key_hash = ? and seq < ? order by seq desc";
+    let of_entity = format!("{OF_ENTITY} and seq < ? order by seq desc");
+    let mut lists = vec![fetch_limited(conn, &of_entity, &[Value::Text(key), below.into()]).await?];
+    if conn.may("select", row_keys::TABLE).await.step(STEP)? {
+        lists.push(fetch_limited(conn, OF_KEY, &[row_keys::hash(key).into(), below.into()]).await?);
+    }
+    let cuts = lists
+        .iter()
+        .filter_map(|seqs| seqs.get(MAX_CANDIDATES).copied());
+    let lowest = cuts.max().unwrap_or(0);
+    Ok(Candidates::in_range(lists.concat(), lowest, below))
+}
+
+/// Finds the events of a small tenant below a `seq`. Returns `None` if it has many.
+pub async fn of_tenant(
+    conn: &mut Conn<'_>,
+    source: Option<&str>,
+    tenant: &str,
+    below: i64,
+) -> Result<Option<Candidates>> {
+    const NEXT_SOURCE: &str =
+        "select source from webhook_inbox where source > ? order by source limit 1";
+    const OF_TENANT: &str =
+        "select seq from webhook_inbox where source = ? and scope = ? order by event_id";
+    let mut sources = Vec::from_iter(source.map(str::to_owned));
+    while source.is_none()
+        && let Some(next) = conn
+            .query_value(
+                NEXT_SOURCE,
+                &[sources.last().map_or("", String::as_str).into()],
+            )
+            .await
+            .step(STEP)?
+    {
+        sources.push(next);
+    }
+    let mut seqs = Vec::new();
+    for source in &sources {
+        seqs.extend(
+            fetch_limited(conn, OF_TENANT, &[Value::Text(source), Value::Text(tenant)]).await?,
+        );
+        if seqs.len() > MAX_CANDIDATES {
+            return Ok(None);
+        }
+    }
+    Ok(Some(Candidates::in_range(seqs, 0, below)))
 }
 
 impl Candidates {

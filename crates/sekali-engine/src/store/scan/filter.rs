@@ -24,7 +24,7 @@ pub struct EventFilter {
     /// Only events for this entity.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub entity_id: Option<String>,
-    /// Only events of this type.
+    /// Only events of this type. One `*` matches any text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub event_type: Option<String>,
     /// Only events received at or after this time, in milliseconds UTC.
@@ -44,6 +44,15 @@ pub struct WhereClause<'f> {
 }
 
 impl EventFilter {
+    /// Validates a value for `event_type`.
+    #[doc(hidden)]
+    pub fn parse_type(text: &str) -> Result<String, &'static str> {
+        if text.matches('*').count() > 1 {
+            return Err("may have one * at most");
+        }
+        Ok(text.to_owned())
+    }
+
     /// Returns the filter's SQL condition. `last_id` is the upper bound for `id_prefix`.
     ///
     /// Callers select rows by `seq`. A planner without statistics would prefer an index on a filtered column and read
@@ -51,9 +60,29 @@ impl EventFilter {
     #[doc(hidden)]
     pub fn condition<'f>(&'f self, last_id: Option<&'f str>) -> WhereClause<'f> {
         let text = |value: &'f Option<String>| value.as_deref().map(Value::Text);
+        // Not `like`: the databases disagree on its case, and `_` is common in types.
+        let pattern = self
+            .event_type
+            .as_deref()
+            .and_then(|pattern| pattern.split_once('*'));
+        let (start, end) = pattern
+            .map(|(start, end)| (Value::Text(start), Value::Text(end)))
+            .unzip();
         let parts = [
             ("coalesce(source, '') = ?", text(&self.source)),
-            ("event_type = ?", text(&self.event_type)),
+            (
+                "event_type = ?",
+                text(&self.event_type).filter(|_| pattern.is_none()),
+            ),
+            ("substr(event_type, 1, length(?)) = ?", start),
+            (
+                "substr(event_type, length(event_type) - length(?) + 1) = ?",
+                end,
+            ),
+            (
+                "length(event_type) >= length(?) - 1",
+                text(&self.event_type).filter(|_| pattern.is_some()),
+            ),
             ("entity_id = ?", text(&self.entity_id)),
             ("coalesce(event_id, '') >= ?", text(&self.id_prefix)),
             ("coalesce(event_id, '') <= ?", last_id.map(Value::Text)),
@@ -73,7 +102,7 @@ impl EventFilter {
             if let Some(value) = value {
                 sql.push_str(" and ");
                 sql.push_str(part);
-                values.push(value);
+                values.extend(part.matches('?').map(|_| value));
             }
         }
         WhereClause { sql, values }

@@ -6,6 +6,7 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Rows, Select};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_engine::store::Admit;
+use sekali_engine::store::erasures::ErasureKey;
 use sekali_engine::store::markers::IS_WEBHOOK;
 use sekali_model::event::{Delivery, EntityKey, Receipt};
 use sekali_model::reason::Status;
@@ -38,13 +39,21 @@ impl Transaction for FindStatuses {
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        let mut rows = Rows::with_capacity(3, self.events.len());
-        let mut event_of_row = Vec::new();
+        let erasure = ErasureKey::read(conn).await?;
+        let mut sought = Vec::new();
         for (event, keys) in self.events.iter().enumerate() {
-            for key in keys {
-                rows.push([&*self.source, &key.scope, &key.event_id].map(Value::Text));
-                event_of_row.push(event);
+            for EventKey { scope, event_id } in keys {
+                sought.push((event, scope, event_id.clone()));
+                sought.extend(
+                    erasure
+                        .as_ref()
+                        .map(|key| (event, scope, key.event(&self.source, scope, event_id))),
+                );
             }
+        }
+        let mut rows = Rows::with_capacity(3, sought.len());
+        for (_, scope, event_id) in &sought {
+            rows.push([&*self.source, scope, event_id].map(Value::Text));
         }
         let found = conn
             .select_all(&STATUS, &rows, |index, row| {
@@ -54,7 +63,7 @@ impl Transaction for FindStatuses {
             .step(STEP)?;
         let mut statuses = vec![None; self.events.len()];
         for (row, status) in found {
-            statuses[event_of_row[row]] = status;
+            statuses[sought[row].0] = status;
         }
         Ok(statuses)
     }

@@ -50,6 +50,39 @@ impl Transaction for ListEvents {
     const STEP: &'static str = "list events";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<EventPage> {
+        self.page(conn, None, None).await
+    }
+}
+
+/// Lists events with two more filters, which bulk actions do not have.
+#[derive(Clone, Debug)]
+pub struct FindEvents {
+    /// The other filters, and the page.
+    pub list: ListEvents,
+    /// Only events of this tenant.
+    pub tenant: Option<String>,
+    /// Only events that name a row by this key, or whose entity has this id.
+    pub row_key: Option<String>,
+}
+
+impl Transaction for FindEvents {
+    type Output = EventPage;
+    const STEP: &'static str = ListEvents::STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<EventPage> {
+        self.list
+            .page(conn, self.tenant.as_deref(), self.row_key.as_deref())
+            .await
+    }
+}
+
+impl ListEvents {
+    async fn page(
+        &self,
+        conn: &mut Conn<'_>,
+        tenant: Option<&str>,
+        row_key: Option<&str>,
+    ) -> Result<EventPage> {
         let filter = &self.filter;
         let last_id = filter.id_prefix.as_deref().map(ids::prefix_upper_bound);
         let mut search = Search {
@@ -65,11 +98,28 @@ impl Transaction for ListEvents {
         if let Some(until_ms) = filter.until_ms {
             search.below = search.below.min(times::first_after(conn, until_ms).await?);
         }
+        if let Some(tenant) = tenant {
+            search
+                .condition
+                .sql
+                .push_str(" and coalesce(scope, '') = ?");
+            search.condition.values.push(Value::Text(tenant));
+        }
+        if let Some(key) = row_key {
+            let candidates = candidates::by_row_key(conn, key, search.below).await?;
+            search.read(conn, &candidates).await?;
+            return Ok(search.page());
+        }
         search.read_back(conn, FIRST_ROWS).await?;
         if search.is_done() {
             return Ok(search.page());
         }
-        if let Some(candidates) = candidates::find(conn, filter, search.below).await? {
+        let mut found = candidates::find(conn, filter, search.below).await?;
+        if let (None, Some(tenant)) = (&found, tenant) {
+            found =
+                candidates::of_tenant(conn, filter.source.as_deref(), tenant, search.below).await?;
+        }
+        if let Some(candidates) = found {
             search.read(conn, &candidates).await?;
             return Ok(search.page());
         }

@@ -10,7 +10,7 @@ use sekali_model::event::EntityKey;
 
 use super::EventRow;
 use super::entity_page::events_by_seq;
-use crate::messages::{MessageRow, of_event};
+use crate::messages::{FindMessages, MessageRow};
 
 /// The most matches of each kind.
 const MAX_MATCHES: usize = 10;
@@ -67,7 +67,7 @@ impl Transaction for SearchIds {
         }
         let mut events = events_by_seq(conn, &seqs).await?;
         let mut replays = self.replays(conn).await.step(Self::STEP)?;
-        let messages = self.messages(conn).await.step(Self::STEP)?;
+        let messages = FindMessages(self.text.clone()).run(conn).await?;
         let has_more = entities.len().max(events.len()).max(replays.len()) > MAX_MATCHES;
         entities.truncate(MAX_MATCHES);
         events.truncate(MAX_MATCHES);
@@ -145,23 +145,6 @@ impl SearchIds {
         })
         .await?;
         Ok((seqs, entities))
-    }
-
-    /// Finds a message by the number in its id, `msg_NUMBER_NONCE`.
-    async fn messages(&self, conn: &mut Conn<'_>) -> Result<Vec<MessageRow>, DbError> {
-        const EVENT: &str = "select inbox_seq from webhook_outbox where seq = ?";
-        let number = self
-            .text
-            .strip_prefix("msg_")
-            .and_then(|rest| rest.split('_').next()?.parse::<i64>().ok());
-        let mut messages = Vec::new();
-        if let Some(seq) = number
-            && let Some(event) = conn.query_value::<i64>(EVENT, &[Value::Int(seq)]).await?
-        {
-            messages = of_event(conn, event).await?;
-            messages.retain(|message| message.id.starts_with(&self.text));
-        }
-        Ok(messages)
     }
 
     async fn replays(&self, conn: &mut Conn<'_>) -> Result<Vec<String>, DbError> {

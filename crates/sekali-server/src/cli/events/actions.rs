@@ -1,16 +1,18 @@
-//! `sekali events redrive`, `accept` and `erase`.
+//! `sekali events redrive`, `accept`, `dismiss` and `erase`.
 
 use std::io::{IsTerminal as _, stdin, stdout};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use sekali_db::Store;
-use sekali_db::error::Error;
+use sekali_db::error::{Error, if_granted};
 use sekali_engine::store::{EventFilter, Redrive};
 use sekali_ops::actions;
 use sekali_ops::bulk::{self, BulkResult, Selection, expect_unfinished};
 use sekali_ops::corrections::Erase;
 use sekali_ops::display::format::counted;
+use sekali_ops::erasure::{self, Hidden};
 use sekali_ops::reports::ShowEvent;
 use serde_json::json;
 
@@ -159,6 +161,28 @@ impl Accept {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct Dismiss {
+    #[command(flatten)]
+    one: EventArgs,
+    /// The reason, for the event's history and the audit log
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    because: String,
+}
+
+impl Dismiss {
+    pub(super) async fn run(self) -> anyhow::Result<u8> {
+        let (store, history) = self.one.find().await?;
+        let actor = audit::actor().with_reason(Some(self.because));
+        actions::dismiss_event(&store, &actor, history.event.seq).await?;
+        output::line(&format!(
+            "dismissed {}; `sekali events replay --force` can still apply it",
+            history.event.event_id
+        ));
+        Ok(DONE)
+    }
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct EraseArgs {
     #[command(flatten)]
     one: EventArgs,
@@ -183,6 +207,19 @@ impl EraseArgs {
             "erased the content of {}; its id and hashes remain",
             history.event.event_id
         ));
+        match if_granted(erasure::hide_if_last(&store, event).await)? {
+            Some(Hidden::HasOtherEvents) => {}
+            Some(Hidden::Everywhere) => {
+                output::line("it was its entity's last event, so the entity's id is hidden too")
+            }
+            Some(Hidden::ExceptInOrder) => output::line(
+                "it was its entity's last event, so the entity's id is hidden too, except where it keeps your rows in order; \
+                 `sekali entities erase` with the id removes that as well",
+            ),
+            None => output::note(
+                "note: its entity's id remains, because the database role lacks this release's grants",
+            ),
+        }
         Ok(DONE)
     }
 }

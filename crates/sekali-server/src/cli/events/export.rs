@@ -6,7 +6,6 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
-use sekali_ops::display::body::without_private;
 use sekali_ops::display::unsafe_text::escape_json;
 use sekali_ops::reports::{EventRow, StoredEvent};
 use serde::Serialize;
@@ -83,7 +82,6 @@ impl Export {
             .config
             .load_for_source(self.chosen.filter.source.as_deref())?;
         let store = run::open_store(&config).await?;
-        let private = if self.private { &[] } else { config.private() };
         let path = self.output.as_deref();
         let mut out: BufWriter<Box<dyn Write + Send>> = BufWriter::new(match path {
             Some(path) => {
@@ -98,8 +96,8 @@ impl Export {
             .scan(&store)
             .await?
             .for_each(|mut event| {
-                if let Some(body) = &mut event.body {
-                    *body = without_private(body, private).into_owned();
+                if let Some(body) = event.body.as_mut().filter(|_| !self.private) {
+                    *body = config.redacted(&event.row.source, body);
                 }
                 let line = match self.format {
                     Format::Sekali => serde_json::to_string(&exported_event(&event)),

@@ -5,7 +5,7 @@ use clap::Args;
 use sekali_engine::store::EventFilter;
 use sekali_model::reason::{Reason, Status};
 use sekali_ops::display::format::parse_time;
-use sekali_ops::reports::ListEvents;
+use sekali_ops::reports::{FindEvents, ListEvents};
 
 #[derive(Debug, Args)]
 pub(super) struct FilterArgs {
@@ -24,8 +24,8 @@ pub(super) struct FilterArgs {
     /// Only events of this entity
     #[arg(long, value_name = "ENTITY_ID")]
     entity: Option<String>,
-    /// Only events of this type
-    #[arg(long = "type", value_name = "EVENT_TYPE")]
+    /// Only events of this type; one * matches any text, as in 'order.*'
+    #[arg(long = "type", value_name = "EVENT_TYPE", value_parser = EventFilter::parse_type)]
     event_type: Option<String>,
     /// Only events received since this time: 2026-12-01T08:00:00Z, or 2h for two hours ago
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
@@ -57,16 +57,35 @@ fn parse_reason(text: &str) -> Result<Reason, String> {
     })
 }
 
-impl FilterArgs {
+/// The filters of `events list` and `events tail`.
+#[derive(Debug, Args)]
+pub(super) struct ListFilterArgs {
+    #[command(flatten)]
+    pub(super) common: FilterArgs,
+    /// Only events of this tenant
+    #[arg(long, visible_alias = "scope")]
+    tenant: Option<String>,
+    /// Only events that name one of your rows by this key, such as an order number
+    #[arg(long)]
+    key: Option<String>,
+}
+
+impl ListFilterArgs {
     /// Builds the query for one page of events below `before_seq`.
-    pub(super) fn page(&self, before_seq: Option<i64>, limit: i64) -> anyhow::Result<ListEvents> {
-        Ok(ListEvents {
-            filter: self.to_filter()?,
-            before_seq,
-            limit,
+    pub(super) fn page(&self, before_seq: Option<i64>, limit: i64) -> anyhow::Result<FindEvents> {
+        Ok(FindEvents {
+            list: ListEvents {
+                filter: self.common.to_filter()?,
+                before_seq,
+                limit,
+            },
+            tenant: self.tenant.clone(),
+            row_key: self.key.clone(),
         })
     }
+}
 
+impl FilterArgs {
     /// Converts the options to the store's filter. Fails if the time range is empty.
     pub(super) fn to_filter(&self) -> anyhow::Result<EventFilter> {
         if let (Some(since), Some(until)) = (self.since, self.until)

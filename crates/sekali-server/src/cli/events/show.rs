@@ -3,7 +3,6 @@
 use clap::Args;
 use sekali_engine::store::VariantRow;
 use sekali_model::reason::Reason;
-use sekali_ops::display::body::without_private;
 use sekali_ops::display::format::{columns_note, decision_text, signature};
 use sekali_ops::display::redact::redact_story;
 use sekali_ops::reports::{EventHistory, EventRow};
@@ -32,7 +31,7 @@ impl ShowEventArgs {
         let redacted = history
             .body
             .as_deref()
-            .map(|body| without_private(body, config.private()));
+            .map(|body| config.redacted(&history.event.source, body));
         let body = redacted.as_deref().map(String::from_utf8_lossy);
         if self.json {
             let mut value = serde_json::to_value(&history)?;

@@ -8,7 +8,7 @@ use sekali_db::Store;
 use sekali_ops::display::redact::redact_rows;
 use sekali_ops::reports::EventRow;
 
-use super::filter::FilterArgs;
+use super::filter::ListFilterArgs;
 use crate::cli::output::{self, or_dash, time};
 use crate::cli::{ConfigArgs, DONE};
 use crate::config::Config;
@@ -23,7 +23,7 @@ pub(crate) struct TailArgs {
     #[command(flatten)]
     config: ConfigArgs,
     #[command(flatten)]
-    filter: FilterArgs,
+    filter: ListFilterArgs,
     /// Number of existing events to show first
     #[arg(short = 'n', long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(0..=1000))]
     lines: u16,
@@ -34,7 +34,9 @@ pub(crate) struct TailArgs {
 
 impl TailArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
-        let config = self.config.load_for_source(self.filter.source.as_deref())?;
+        let config = self
+            .config
+            .load_for_source(self.filter.common.source.as_deref())?;
         let store = run::open_store(&config).await?;
         let mut seen = BTreeMap::new();
         let mut first = self.newest(&store, &config).await?;

@@ -134,6 +134,7 @@ pub(super) fn source(preset: &Preset, secret: &str) -> String {
             let _ = writeln!(text, "settings.{name} = \"{value}\"     # {}", rule.about);
         }
     }
+    text += &personal_fields(preset);
     // Written as a comment, because an explicit setting would override later fixes to the preset.
     let ids: Vec<_> = preset
         .map
@@ -147,6 +148,27 @@ pub(super) fn source(preset: &Preset, secret: &str) -> String {
     } else {
         text + &format!("# The preset sets event_id = {ids:?}\n")
     }
+}
+
+/// Lists a preset's personal fields, as a comment that can be copied into `[admin]`.
+fn personal_fields(preset: &Preset) -> String {
+    let paths: Vec<String> = preset
+        .payloads()
+        .personal
+        .iter()
+        .map(|path| quoted(path))
+        .collect();
+    if paths.is_empty() {
+        return String::new();
+    }
+    let lines = String::from_iter(
+        paths
+            .chunks(3)
+            .map(|some| format!("#       {},\n", some.join(", "))),
+    );
+    format!(
+        "# These fields are personal. To hide them in the console and in exports, write below [admin]:\n#   private = [\n{lines}#   ]\n"
+    )
 }
 
 fn next_steps(id: &str, preset: Option<&Preset>, secret: &str, app_steps: &str) -> String {

@@ -7,7 +7,7 @@ fn with_dead_letters() -> Server {
     let server = Server::start(&orders_with(
         "retry = { base = '10ms', cap = '10ms', max_attempts = 1 }",
     ));
-    server.edit("alter table orders rename to hidden");
+    server.break_table("orders");
     for id in ["a", "b"] {
         assert_eq!(hook(id, order(id, 1, "paid")).send(&server).status, 202);
     }
@@ -33,6 +33,6 @@ fn a_replay_waits_for_its_outcome() {
     let all = ["events", "replay", "--because", "test", "--wait"];
     beside(&server, &all).assert(1, "0 applied, 2 failed");
     beside(&server, &["events", "replay", "a", "--wait"]).assert(1, "0 applied, 1 failed");
-    server.edit("alter table hidden rename to orders");
+    server.mend_table("orders");
     beside(&server, &all).assert(0, "2 applied, 0 failed");
 }

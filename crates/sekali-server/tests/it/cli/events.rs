@@ -134,12 +134,12 @@ fn show_prints_the_whole_history() {
 fn redrive_gives_a_dead_letter_another_try() {
     let retry = "retry = { base = \"10ms\", cap = \"10ms\", max_attempts = 1 }";
     let server = Server::start(&orders_with(retry));
-    server.edit("alter table orders rename to hidden");
+    server.break_table("orders");
     for id in ["e1", "e2", "e3"] {
         deliver(&server, id, id, 1);
         assert_eq!(server.status(id), "dead_letter");
     }
-    server.edit("alter table hidden rename to orders");
+    server.mend_table("orders");
     beside(&server, &["events", "redrive", "--dry-run"]).assert(0, "3 events would be retried");
     assert_eq!(server.status("e1"), "dead_letter");
     beside(&server, &["events", "redrive", "e1"]).assert(0, "1 events will be retried");
@@ -230,14 +230,14 @@ fn tail_shows_new_events_and_status_changes() {
     let mut line = || lines.next().unwrap().unwrap();
     assert!(line().contains("processed                newest"));
     deliver(&server, "other", "o-2", 1);
-    server.edit("alter table orders rename to hidden");
+    server.break_table("orders");
     assert_eq!(
         hook("waits", order("o-1", 3, "paid")).send(&server).status,
         202
     );
     let mut shown = vec![line()];
     assert!(shown[0].contains("waits"), "{shown:?}");
-    server.edit("alter table hidden rename to orders");
+    server.mend_table("orders");
     while !shown[shown.len() - 1].contains("processed") {
         shown.push(line());
     }
@@ -261,9 +261,9 @@ fn redrive_skips_a_page_of_events_that_cannot_be_applied() {
     let settings =
         "unusable = \"store\"\nretry = { base = \"10ms\", cap = \"10ms\", max_attempts = 1 }";
     let server = Server::start(&orders_with(settings));
-    server.edit("alter table orders rename to hidden");
+    server.break_table("orders");
     deliver(&server, "fails", "o-1", 1);
-    server.edit("alter table hidden rename to orders");
+    server.mend_table("orders");
     // These can never be applied, and they fill the newest page.
     for number in 0..200 {
         let reply = hook(&format!("empty-{number}"), "{}").send(&server);

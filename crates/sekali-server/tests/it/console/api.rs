@@ -102,11 +102,12 @@ fn operations_have_unique_ids_and_examples_that_work() {
             }
             let request = format!("{} {}", method.to_uppercase(), example_url(path, operation));
             let reply = console.api(&request, &token, &body["example"]);
-            // A replay's id is random, so the example's is unknown.
-            let (status, content) = if id == "changeReplay" {
-                (404, failure)
-            } else {
-                (200, success)
+            let (status, content) = match id {
+                // A replay's id is random, and no request was kept.
+                "changeReplay" | "admitKeptRequest" => (404, failure),
+                // There is neither a dead letter nor an outage.
+                "dismissEvent" | "settleRefusals" => (409, failure),
+                _ => (200, success),
             };
             assert_eq!(reply.status, status, "{request}: {}", reply.text());
             check(content, &reply.json());
@@ -239,7 +240,7 @@ fn the_status_names_the_problems() {
     let token = console.token("eve", "viewer");
     assert_eq!(
         get(&console, &token, "/status"),
-        json!({ "ok": true, "problems": [] })
+        json!({ "ok": true, "problems": [], "notes": [] })
     );
     some_events(&console.server);
     let status = get(&console, &token, "/status");

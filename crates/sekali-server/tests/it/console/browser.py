@@ -14,7 +14,7 @@ from selenium.webdriver.support.ui import WebDriverWait
 
 URL, OPERATOR, VIEWER, FOLDER = sys.argv[1], sys.argv[2], sys.argv[3], pathlib.Path(sys.argv[4])
 AXE = (pathlib.Path(axe_core_python.__file__).parent / "axe.min.js").read_text()
-PAGES = ["/", "/events", "/events/1?body", "/events/2?body", "/variants", "/entities?source=orders", "/entity?source=orders&id=o-1", "/destinations", "/replays?source=orders", "/sources", "/audit"]
+PAGES = ["/", "/events", "/events/1?body", "/events/2?body", "/variants", "/entities?source=orders", "/entity?source=orders&id=o-1", "/destinations", "/replays?source=orders", "/sources", "/audit", "/refusals", "/search?q=o-1", "/events/4"]
 
 
 def start():

@@ -28,7 +28,8 @@ fn concurrent_duplicates_on_two_nodes_all_succeed_and_one_is_applied(kind: Kind)
 
 fn a_resend_to_another_node_neither_repeats_nor_cancels_a_retry(kind: Kind) {
     let pair = Pair::start(kind);
-    pair.database.sql("alter table runs rename to hidden");
+    pair.database
+        .sql(&crate::support::break_writes(Some(kind), "runs"));
     let body = order("o", 1, "paid");
     assert_eq!(pair.send(0, "e", &body), "202 accepted");
     for attempt in 1..=3 {
@@ -39,7 +40,8 @@ fn a_resend_to_another_node_neither_repeats_nor_cancels_a_retry(kind: Kind) {
         });
         assert_eq!(pair.send(1, "e", &body), "200 duplicate");
     }
-    pair.database.sql("alter table hidden rename to runs");
+    pair.database
+        .sql(&crate::support::mend_writes(Some(kind), "runs"));
     pair.wait_applied();
     assert_eq!(pair.runs("e"), 1);
     assert_eq!(pair.send(1, "e", &body), "200 duplicate");

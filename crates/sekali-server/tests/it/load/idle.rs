@@ -36,7 +36,7 @@ fn an_event_takes_two_transactions_and_an_idle_node_polls_less_and_less_on_postg
         sent += 1;
         send(&server, &format!("e-{sent}"), sent);
         eventually("the event is applied", || calls("COMMIT") > 0);
-        calls("%") <= 8 && calls("COMMIT") == 1
+        calls("%") <= 9 && calls("COMMIT") == 1
     });
     eventually("six seconds pass with one statement at most", || {
         sql("select pg_stat_statements_reset()");

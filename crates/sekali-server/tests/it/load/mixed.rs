@@ -34,7 +34,8 @@ fn start(kind: Kind) -> Pair {
         database.sql(database.pick("alter table partners owner to owners", ""));
     };
     let pair = Pair::configured(kind, partners, configure);
-    pair.database.sql("drop table partners");
+    pair.database
+        .sql(&crate::support::break_writes(Some(kind), "partners"));
     pair
 }
 

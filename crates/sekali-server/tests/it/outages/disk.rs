@@ -50,13 +50,13 @@ end //
 call fill() //
 ";
 
-pub(super) struct SmallDisk {
+pub(crate) struct SmallDisk {
     place: Option<PathBuf>,
 }
 
 impl SmallDisk {
     /// Puts an empty database on a disk of its own.
-    pub(super) fn under(database: &Database) -> Self {
+    pub(crate) fn under(database: &Database) -> Self {
         let (place, user) = match database.kind() {
             Kind::Postgres => (database.folder().join("rows"), "postgres"),
             // Where the server looks for the database's tables.
@@ -74,7 +74,7 @@ impl SmallDisk {
     }
 
     /// Fills the disk, and the free space inside the payload table.
-    pub(super) fn fill(&self, database: &Database) {
+    pub(crate) fn fill(&self, database: &Database) {
         let Some(place) = &self.place else {
             database.sql(database.pick(FULL_POSTGRES, FULL_MYSQL));
             return;
@@ -95,7 +95,7 @@ impl SmallDisk {
     }
 
     /// Makes room again.
-    pub(super) fn free(&self, database: &Database) {
+    pub(crate) fn free(&self, database: &Database) {
         match &self.place {
             Some(place) => std::fs::remove_file(place.join("ballast")).unwrap(),
             None => {

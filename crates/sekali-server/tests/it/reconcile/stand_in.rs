@@ -305,6 +305,11 @@ impl StandIn {
         self.account().url.clone()
     }
 
+    /// Sets the keys that the API accepts.
+    pub(crate) fn set_keys(&self, keys: &[&'static str]) {
+        self.account().keys = keys.to_vec();
+    }
+
     pub(super) fn requests(&self) -> usize {
         self.server.requests.load(Ordering::SeqCst)
     }
@@ -318,7 +323,7 @@ impl StandIn {
     }
 
     /// Returns the table of the source `shop`. Its keys are dotted, because `Start` removes lines that start with `url`.
-    pub(super) fn source(&self, more: &str) -> String {
+    pub(crate) fn source(&self, more: &str) -> String {
         let (settings, url) = (self.provider.settings.join("\n"), self.url());
         format!(
             "

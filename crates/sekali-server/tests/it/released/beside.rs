@@ -154,3 +154,30 @@ fn handlers_catch_up_on_what_an_old_node_applied() {
     assert_eq!(model.counted(), ids);
     assert_eq!(model.latest()["order"], "49");
 }
+
+#[test]
+#[ignore = "needs the binary of 0.1.1"]
+fn an_old_node_is_a_note_and_leaves_new_alerts_alone_on_postgres() {
+    let (store, config) = (
+        TestStore::on(Kind::Postgres),
+        format!("{CONFIG}{}", crate::alerts::ALERTS),
+    );
+    let old = old_node(&store, &config);
+    let start = store.receiver(&config, TABLE);
+    start.succeeds(&["migrate"]);
+    send(&old, ("customer", "a", 1), json!({ "name": "first" }));
+    crate::support::assert_has(
+        &start.succeeds(&["status"]),
+        "All is well\nnote: no node reports",
+    );
+
+    let new = start.serve();
+    hook("forged", "{}")
+        .secret("a-fake-secret-of-nobody")
+        .send(&new);
+    let alerts =
+        || store.query("select event_type from webhook_inbox where source = 'sekali' order by seq");
+    crate::support::eventually("it is raised", || !alerts().is_empty());
+    std::thread::sleep(std::time::Duration::from_secs(4));
+    assert_eq!(alerts(), "wrong_signatures.raised");
+}

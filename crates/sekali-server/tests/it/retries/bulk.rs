@@ -28,7 +28,7 @@ on_each_store! {
 fn dead_letters_are_queued_oldest_first(store: &TestStore) {
     store.run("create table counter (total integer); insert into counter values (0)");
     let server = store.receiver(COUNTER, "").serve();
-    store.run("alter table counter rename to hidden");
+    store.run(&crate::support::break_writes(store.kind, "counter"));
     let mut connection = Connection::open(server.address());
     for n in 1..=EVENTS {
         let id = format!("e{n}");
@@ -40,7 +40,7 @@ fn dead_letters_are_queued_oldest_first(store: &TestStore) {
     let all = EVENTS.to_string();
     eventually("all are dead letters", || store.query(dead) == all);
 
-    store.run("alter table hidden rename to counter");
+    store.run(&crate::support::mend_writes(store.kind, "counter"));
     server.start.succeeds(&["events", "redrive", "--all"]);
     store.wait_applied();
     let queued = store.query(

@@ -5,7 +5,7 @@ use crate::support::{Connection, Server, at_once, eventually, hook, order, order
 #[test]
 fn five_hundred_failures_of_one_second_are_spread_over_the_window() {
     let server = Server::start(&orders_with("retry = { base = \"1h\", cap = \"1h\" }"));
-    server.edit("alter table orders rename to hidden");
+    server.break_table("orders");
     at_once(10, |lane| {
         let mut connection = Connection::open(server.address());
         for number in 0..50 {

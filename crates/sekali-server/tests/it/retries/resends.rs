@@ -6,7 +6,7 @@ fn start(max_attempts: u32) -> Server {
     let retry =
         format!("retry = {{ base = \"10ms\", cap = \"20ms\", max_attempts = {max_attempts} }}");
     let server = Server::start(&orders_with(&retry));
-    server.edit("alter table orders rename to hidden");
+    server.break_table("orders");
     server
 }
 
@@ -23,7 +23,7 @@ fn a_resend_neither_repeats_nor_cancels_a_retry() {
         eventually("the attempt failed", || attempts(&server) >= attempt);
         assert_eq!(send(), "200 duplicate");
     }
-    server.edit("alter table hidden rename to orders");
+    server.mend_table("orders");
     server.wait_applied();
     assert_eq!(server.status("e"), "processed");
     assert_eq!(server.writes("e"), 1);

@@ -69,7 +69,7 @@ fn every_path(server: &Server) -> String {
         })
         .collect();
     server.wait_applied();
-    server.edit("alter table orders rename to hidden");
+    server.break_table("orders");
     assert_eq!(marked("missing", "o-2", 1).send(server).status, 202);
     eventually("it is given up", || {
         server.status("missing") == "dead_letter"

@@ -200,6 +200,15 @@ impl Server {
         self.writer().execute_batch(sql).unwrap();
     }
 
+    /// Makes the writes to a table fail until it is mended.
+    pub(crate) fn break_table(&self, table: &str) {
+        self.edit(&super::break_writes(None, table));
+    }
+
+    pub(crate) fn mend_table(&self, table: &str) {
+        self.edit(&super::mend_writes(None, table));
+    }
+
     /// Reloads the config file, and waits until the server has loaded it.
     pub(crate) fn reload(&self) {
         let reloads = || self.log().matches("configuration reloaded").count();

@@ -1,8 +1,8 @@
 //! Translates the tests' SQL from SQLite's dialect to that of the store under test.
 //!
 //! Only what the tests use is translated: their few types, and triggers of the form `create trigger NAME before|after
-//! insert|update on TABLE when CONDITION begin STATEMENT; end`, in which `select raise(abort, 'why')` refuses the row
-//! and `select busy()` runs for longer than any limit.
+//! insert|update on TABLE when CONDITION begin STATEMENT; end`, in which `select raise(abort, 'why')` refuses the row,
+//! `select busy()` runs for longer than any limit, and `select fail()` is an error that is retried.
 
 use super::store_name;
 
@@ -24,7 +24,9 @@ pub(super) fn translated(sql: &str) -> Vec<String> {
         let (statement, after) = rest.split_at(end.unwrap_or(rest.len()));
         rest = after.trim_start_matches(';').trim();
         out.push(match store.as_str() {
-            "sqlite" => statement.replace("select busy()", COUNTS_FOR_EVER),
+            "sqlite" => statement
+                .replace("select busy()", COUNTS_FOR_EVER)
+                .replace("fail()", "abs(-9223372036854775808)"),
             store => match Trigger::read(statement) {
                 Some(trigger) => trigger.write(store),
                 None => plain(statement, store),
@@ -108,6 +110,9 @@ impl<'t> Trigger<'t> {
             let body = match (is_refusal, is_busy) {
                 (true, _) => format!("raise exception '{why}'"),
                 (_, true) => "perform pg_sleep(600)".to_owned(),
+                _ if self.body == "select fail()" => {
+                    "raise exception 'out of order' using errcode = '38000'".to_owned()
+                }
                 _ => self.body.to_owned(),
             };
             return format!(
@@ -122,6 +127,10 @@ impl<'t> Trigger<'t> {
         let body = match (is_refusal, is_busy) {
             (true, _) => format!("signal sqlstate '45000' set message_text = '{why}'"),
             (_, true) => "do sleep(600)".to_owned(),
+            _ if self.body == "select fail()" => {
+                "signal sqlstate 'HY000' set mysql_errno = 1105, message_text = 'out of order'"
+                    .to_owned()
+            }
             _ => self.body.to_owned(),
         };
         format!(

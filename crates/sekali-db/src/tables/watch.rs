@@ -1,0 +1,168 @@
+//! Notices that users' tables were altered, so that no value is converted by a type that is out of date.
+//!
+//! Types are cached, because reading them costs more than a write. A transaction therefore compares a cheap signature of
+//! each table with the last one. It does so after its writes: their locks keep the table from changing before the commit.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::quoted;
+use crate::Conn;
+use crate::error::{DbError, DbErrorKind};
+
+/// Rises whenever a table has changed. Every effect has caches of its own, and one number reaches all of them.
+static EPOCH: AtomicU64 = AtomicU64::new(0);
+
+/// Returns the number that a cache must store before it reads a table's types. They are valid while it stays the same.
+pub(crate) fn epoch() -> u64 {
+    EPOCH.load(Ordering::Acquire)
+}
+
+/// Any change to a column writes a new version of its row in `pg_attribute`.
+const POSTGRES: &str = "select (select string_agg(a.attrelid || '.' || a.xmin, ',' order by a.attnum) from pg_attribute a \
+    where a.attrelid = to_regclass(t.name) and a.attnum > 0) \
+    from unnest(string_to_array(?, ' ')) with ordinality t (name, place) order by t.place";
+
+/// The last known signatures of tables.
+#[derive(Debug, Default)]
+pub struct TableWatch(Mutex<Signatures>);
+
+#[derive(Debug, Default)]
+struct Signatures {
+    /// A table that does not exist has `None`.
+    by_table: HashMap<String, Option<String>>,
+    changes: u64,
+}
+
+impl TableWatch {
+    /// Returns how often a table was found changed. Work that began at a lower count may have used old types.
+    pub fn changes(&self) -> u64 {
+        self.lock().changes
+    }
+
+    /// Returns a number that rises with each change, and with each table that is seen for the first time.
+    pub fn revision(&self) -> u64 {
+        let known = self.lock();
+        known.changes + known.by_table.len() as u64
+    }
+
+    /// Prepares a transaction that writes these tables. Pass the result to [`Self::confirm`] after its last write.
+    pub async fn begin(
+        &self,
+        conn: &mut Conn<'_>,
+        tables: &BTreeSet<&str>,
+    ) -> Result<u64, DbError> {
+        let has_unknown = tables
+            .iter()
+            .any(|table| !self.lock().by_table.contains_key(*table));
+        if conn.is_local() || has_unknown {
+            self.refresh(conn, tables).await?;
+        }
+        Ok(self.changes())
+    }
+
+    /// Fails if a table has changed since [`Self::begin`]. The store then runs the transaction again.
+    pub async fn confirm(
+        &self,
+        conn: &mut Conn<'_>,
+        tables: &BTreeSet<&str>,
+        begun: u64,
+    ) -> Result<(), DbError> {
+        // SQLite's writer has locked the whole file since the beginning.
+        if conn.is_local() {
+            return Ok(());
+        }
+        self.refresh(conn, tables).await?;
+        if self.changes() == begun {
+            Ok(())
+        } else {
+            Err(DbError::Broken)
+        }
+    }
+
+    /// Reads the tables' signatures, and drops all cached types if one is new.
+    pub async fn refresh(
+        &self,
+        conn: &mut Conn<'_>,
+        tables: &BTreeSet<&str>,
+    ) -> Result<(), DbError> {
+        if tables.is_empty() {
+            return Ok(());
+        }
+        let signatures = read_signatures(conn, tables).await?;
+        let mut known = self.lock();
+        for (table, signature) in tables.iter().zip(signatures) {
+            if known.by_table.get(*table) != Some(&signature) {
+                EPOCH.fetch_add(1, Ordering::AcqRel);
+                let former = known.by_table.insert((*table).to_owned(), signature);
+                known.changes += u64::from(former.is_some());
+            }
+        }
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Signatures> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn read_signatures(
+    conn: &mut Conn<'_>,
+    tables: &BTreeSet<&str>,
+) -> Result<Vec<Option<String>>, DbError> {
+    match conn {
+        Conn::Sqlite { .. } => {
+            let version = conn
+                .query_value::<i64>("pragma schema_version", &[])
+                .await?;
+            reload_sqlite_schema(conn).await?;
+            Ok(vec![
+                version.map(|version| version.to_string());
+                tables.len()
+            ])
+        }
+        Conn::Postgres { .. } => {
+            let names = Vec::from_iter(tables.iter().map(|table| quoted(table, '"'))).join(" ");
+            conn.query_column(POSTGRES, &[names.as_str().into()]).await
+        }
+        Conn::MySql { .. } => {
+            let mut signatures = Vec::with_capacity(tables.len());
+            for table in tables {
+                signatures.push(mysql_signature(conn, table).await?);
+            }
+            Ok(signatures)
+        }
+    }
+}
+
+/// Makes SQLite read its schema again if another connection has changed it. Preparing a statement does not.
+pub(super) async fn reload_sqlite_schema(conn: &mut Conn<'_>) -> Result<(), DbError> {
+    conn.fetch_one("select 1 from sqlite_schema limit 1", &[], |_| Ok(()))
+        .await
+        .map(drop)
+}
+
+/// Returns the definition without the table's options, one of which is the next `auto_increment`.
+async fn mysql_signature(conn: &mut Conn<'_>, table: &str) -> Result<Option<String>, DbError> {
+    match conn
+        .text_rows(&format!("show create table {}", quoted(table, '`')))
+        .await
+    {
+        Ok(shown) => {
+            let definition = shown.rows.first().and_then(|row| row.get(1)?.as_deref());
+            Ok(definition.map(|sql| {
+                sql.rsplit_once("\n)")
+                    .map_or(sql, |(columns, _)| columns)
+                    .to_owned()
+            }))
+        }
+        // A role that has privileges on single columns may still list those.
+        Err(error) if error.kind() == DbErrorKind::Forbidden => {
+            let columns = super::read_columns(conn, table).await?;
+            Ok(Some(format!("{columns:?}")))
+        }
+        Err(error) if error.kind() == DbErrorKind::Other => Ok(None),
+        Err(error) => Err(error),
+    }
+}

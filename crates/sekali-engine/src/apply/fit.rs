@@ -1,0 +1,393 @@
+//! Knows whether each effect still fits its table, so that a migration may come before or after its configuration.
+//!
+//! An effect is checked when the engine starts, and again if one of its events fails. If it no longer fits, its events are
+//! held: they wait without using up attempts. A task checks such an effect until it fits again, and then wakes them.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use sekali_db::error::{Error, Result, StepContext as _, if_granted};
+use sekali_db::{Check, CheckAll, Conn, Store, TableWatch, Transaction};
+use sekali_model::error::chain;
+use sekali_model::reason::Reason;
+use sekali_model::warning::{Warning, WarningCode};
+use sha2::{Digest as _, Sha256};
+use tokio::sync::Notify;
+
+use super::prepare::Prepared;
+use crate::queue::wake::Wake;
+use crate::sources::effect::Effect;
+use crate::sources::source::{Source, Sources};
+use crate::store::{Fitted, ReadFitted, RecordFitted, wake_held};
+
+/// The time between two checks of an effect that does not fit, or whose events keep failing.
+const RECHECK: Duration = Duration::from_secs(1);
+
+/// The warnings that predict failures, although the database accepts the effect's statements.
+const FLAWS: [WarningCode; 3] = [
+    WarningCode::UnfilledColumn,
+    WarningCode::NoUniqueKey,
+    WarningCode::TypeMismatch,
+];
+
+/// How an effect suits its table.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+enum Fit {
+    #[default]
+    Fits,
+    /// It has a flaw that it once did not have. Its events are tried, and held if they fail.
+    Flawed(String),
+    /// The database refuses one of its statements. Its events are held without a try.
+    Refused(String),
+}
+
+/// The last check of an effect.
+#[derive(Clone, Default)]
+struct Review {
+    fit: Fit,
+    /// When it began, and the [revision](TableWatch::revision) of the tables at that time.
+    began: Option<(Instant, u64)>,
+}
+
+/// One effect's checks, and their last result.
+struct EffectFit {
+    source: Arc<str>,
+    name: String,
+    checks: Vec<Check>,
+    digest: String,
+    was_flawless: AtomicBool,
+    /// Whether events were held for it since they were last woken.
+    has_held: AtomicBool,
+    review: Mutex<Review>,
+}
+
+impl EffectFit {
+    fn new(source: &Source, effect: &Effect) -> Self {
+        let own = source
+            .checks_by_effect()
+            .filter(|(owner, _)| std::ptr::eq(*owner, effect));
+        let checks: Vec<Check> = own.map(|(_, check)| check).collect();
+        let needs = Vec::from_iter(checks.iter().map(Check::needs)).join("\0");
+        Self {
+            source: source.id.clone(),
+            name: effect.name().to_owned(),
+            checks,
+            digest: hex::encode(&Sha256::digest(needs)[..16]),
+            was_flawless: AtomicBool::new(false),
+            has_held: AtomicBool::new(false),
+            review: Mutex::default(),
+        }
+    }
+
+    /// Returns the warnings. Fails with [`Error::Config`] if the database refuses a statement.
+    async fn check(&self, store: &Store) -> Result<Vec<Warning>> {
+        if self.checks.is_empty() {
+            return Ok(Vec::new());
+        }
+        let checks = CheckAll::new(store.database(), None, self.checks.clone());
+        Ok(store.write(checks.with_codes()).await?.concat())
+    }
+
+    /// Turns the result of a check into a fit. Other errors than a refused statement are passed on.
+    fn judge(&self, checked: Result<Vec<Warning>>) -> Result<Fit> {
+        let explain = |problem: &str| {
+            let cause = problem.lines().next().unwrap_or_default();
+            format!("{} no longer fits its table: {cause}", self.name)
+        };
+        match checked {
+            Ok(warnings) => Ok(flaw(&warnings)
+                .filter(|_| self.was_flawless.load(Ordering::Relaxed))
+                .map_or(Fit::Fits, |flaw| Fit::Flawed(explain(&flaw.to_string())))),
+            Err(Error::Config { problem, .. }) => Ok(Fit::Refused(explain(&problem))),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn review(&self) -> MutexGuard<'_, Review> {
+        self.review.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stores the result of a check, and logs it if it is new.
+    fn record(&self, review: Review) {
+        let former = std::mem::replace(&mut *self.review(), review.clone());
+        let (source, effect) = (&*self.source, &*self.name);
+        match review.fit {
+            fit if fit == former.fit => {}
+            Fit::Fits => tracing::info!(
+                target: "sekali::worker::fit", event = "effect.fits_again", source, effect,
+                "the effect fits its table again"
+            ),
+            Fit::Flawed(error) | Fit::Refused(error) => tracing::error!(
+                target: "sekali::worker::fit", event = "effect.misfit", source, effect, error,
+                "events of this effect wait until the table or the configuration is changed"
+            ),
+        }
+    }
+
+    fn fitted(&self, is_flawless: bool) -> Fitted {
+        Fitted {
+            digest: self.digest.clone(),
+            is_flawless,
+        }
+    }
+
+    /// Returns whether the task has to check it.
+    fn is_watched(&self) -> bool {
+        self.has_held.load(Ordering::Relaxed) || matches!(self.review().fit, Fit::Refused(_))
+    }
+}
+
+fn flaw(warnings: &[Warning]) -> Option<&Warning> {
+    warnings
+        .iter()
+        .find(|warning| FLAWS.contains(&warning.code))
+}
+
+/// The fit of all effects of an engine. The default has none, so it never holds an event.
+#[derive(Default)]
+pub(crate) struct Fits {
+    /// Each source's effects, in their order.
+    effects: HashMap<Arc<str>, Vec<EffectFit>>,
+    pub(super) tables: TableWatch,
+    /// Wakes the task when it gets an effect to watch.
+    has_work: Notify,
+}
+
+impl Fits {
+    /// Checks all effects. Fails if one does not fit, unless it has fitted before: a typo must stop a rollout, and a
+    /// migration must not.
+    pub(crate) async fn check(store: &Store, sources: &Sources) -> Result<Self> {
+        let known = if_granted(store.read(ReadFitted).await)?.unwrap_or_default();
+        let (mut effects, mut new) = (HashMap::<_, Vec<_>>::new(), HashSet::new());
+        for effect in all_effects(sources) {
+            let was_flawless = known.contains(&effect.fitted(true));
+            effect.was_flawless.store(was_flawless, Ordering::Relaxed);
+            let checked = effect.check(store).await;
+            match &checked {
+                Ok(warnings) => {
+                    for warning in warnings {
+                        tracing::warn!(target: "sekali::engine", event = "effect.warning", "{warning}");
+                    }
+                    let is_flawless = flaw(warnings).is_none();
+                    effect.was_flawless.fetch_or(is_flawless, Ordering::Relaxed);
+                    new.extend((!effect.checks.is_empty()).then(|| effect.fitted(is_flawless)));
+                }
+                Err(_) if was_flawless || known.contains(&effect.fitted(false)) => {}
+                Err(_) => return checked.map(|_| Self::default()),
+            }
+            let fit = effect.judge(checked)?;
+            effect.record(Review { fit, began: None });
+            effects
+                .entry(effect.source.clone())
+                .or_default()
+                .push(effect);
+        }
+        let new = Vec::from_iter(new.difference(&known).cloned());
+        if !new.is_empty() {
+            if_granted(store.write(RecordFitted(new)).await)?;
+        }
+        Ok(Self {
+            effects,
+            ..Self::default()
+        })
+    }
+
+    /// Fails if an effect of `next` does not fit, unless `running` has the same one. A reload must not stop events that
+    /// are being applied.
+    pub(crate) async fn check_replacement(
+        store: &Store,
+        next: &Sources,
+        running: &Sources,
+    ) -> Result<()> {
+        let running: HashSet<String> = all_effects(running).map(|effect| effect.digest).collect();
+        for effect in all_effects(next).filter(|effect| !running.contains(&effect.digest)) {
+            effect.check(store).await?;
+        }
+        Ok(())
+    }
+
+    fn of<'f>(&'f self, prepared: &'f Prepared) -> impl Iterator<Item = &'f EffectFit> + Send {
+        let effects = self.effects.get(&prepared.source.id);
+        prepared
+            .plans
+            .iter()
+            .filter_map(move |(index, _)| effects?.get(*index))
+    }
+
+    /// Lists the tables whose types these events use.
+    pub(super) fn tables_of<'f>(&'f self, events: &'f [Prepared]) -> BTreeSet<&'f str> {
+        let mut tables = BTreeSet::new();
+        for effect in events.iter().flat_map(|prepared| self.of(prepared)) {
+            tables.extend(effect.checks.iter().filter_map(Check::table));
+        }
+        tables
+    }
+
+    /// Returns why an event must be held without a try, if it must.
+    pub(super) fn refusal(&self, prepared: &Prepared) -> Option<Hold<'_>> {
+        self.hold(prepared, false)
+    }
+
+    /// Checks the effects of a failed event again if their tables may have changed. Returns why it must be held, if it must.
+    pub(super) async fn after_failure(
+        &self,
+        store: &Store,
+        prepared: &Prepared,
+        reason: Reason,
+    ) -> Result<Option<Hold<'_>>> {
+        use Reason::{Constraint, EffectFailed, ValueOutOfRange, WaitingForRow};
+        if !matches!(
+            reason,
+            EffectFailed | Constraint | ValueOutOfRange | WaitingForRow
+        ) {
+            return Ok(None);
+        }
+        let is_last_try = prepared.event.attempt >= i64::from(prepared.source.retry.max_attempts);
+        for effect in self.of(prepared) {
+            let is_due = effect.review().began.is_none_or(|(at, revision)| {
+                // The tables of a user's own statements are not watched.
+                let may_be_refused =
+                    reason == EffectFailed && (is_last_try || at.elapsed() > RECHECK);
+                may_be_refused || revision != self.tables.revision()
+            });
+            if is_due {
+                self.review(store, effect).await?;
+            }
+        }
+        Ok(self.hold(prepared, true))
+    }
+
+    fn hold(&self, prepared: &Prepared, has_failed: bool) -> Option<Hold<'_>> {
+        let effects = self.effects.get(&prepared.source.id)?;
+        prepared.plans.iter().find_map(|(index, _)| {
+            let effect = effects.get(*index)?;
+            let cause = match &effect.review().fit {
+                Fit::Refused(cause) => cause.clone(),
+                Fit::Flawed(cause) if has_failed => cause.clone(),
+                Fit::Flawed(_) | Fit::Fits => return None,
+            };
+            Some(Hold {
+                cause,
+                effect,
+                fits: self,
+            })
+        })
+    }
+
+    /// Returns whether any event may be held. The rows that it would create are then missing for others.
+    pub(super) fn is_any_held(&self) -> bool {
+        self.effects.values().flatten().any(EffectFit::is_watched)
+    }
+
+    async fn review(&self, store: &Store, effect: &EffectFit) -> Result<()> {
+        let began = Some((Instant::now(), self.tables.revision()));
+        let fit = effect.judge(effect.check(store).await)?;
+        effect.record(Review { fit, began });
+        if effect.is_watched() {
+            self.has_work.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Wakes the events that an earlier configuration held, and then those whose effects fit again. Never returns.
+    pub(crate) async fn watch(&self, store: &Store, wake: &Wake) {
+        let mut to_wake: BTreeSet<&Arc<str>> = self.effects.keys().collect();
+        loop {
+            if let Err(error) = self.recover(store, wake, &mut to_wake).await {
+                tracing::warn!(
+                    target: "sekali::worker::fit", event = "effect.check_failed", error = chain(&error),
+                    "could not check whether the effects fit their tables"
+                );
+            }
+            if to_wake.is_empty() && !self.is_any_held() {
+                self.has_work.notified().await;
+            }
+            tokio::time::sleep(RECHECK).await;
+        }
+    }
+
+    async fn recover<'f>(
+        &'f self,
+        store: &Store,
+        wake: &Wake,
+        to_wake: &mut BTreeSet<&'f Arc<str>>,
+    ) -> Result<()> {
+        for effect in self.effects.values().flatten() {
+            if effect.is_watched() {
+                self.review(store, effect).await?;
+                // Another node may have held its events.
+                if effect.review().fit == Fit::Fits {
+                    effect.has_held.store(false, Ordering::Relaxed);
+                    to_wake.insert(&effect.source);
+                }
+            }
+        }
+        while let Some(source) = to_wake.first() {
+            if wake_held(store, source).await? > 0 {
+                wake.announce();
+            }
+            to_wake.pop_first();
+        }
+        Ok(())
+    }
+
+    /// Wakes the events that this engine has held. The next one may have a configuration that fits.
+    pub(crate) async fn release(&self, store: &Store) -> Result<()> {
+        for (source, effects) in &self.effects {
+            if effects
+                .iter()
+                .any(|effect| effect.has_held.load(Ordering::Relaxed))
+            {
+                wake_held(store, source).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn all_effects(sources: &Sources) -> impl Iterator<Item = EffectFit> + Send {
+    sources.iter().flat_map(|source| {
+        source
+            .effects
+            .iter()
+            .map(|effect| EffectFit::new(source, effect))
+    })
+}
+
+/// The decision to hold an event.
+pub(super) struct Hold<'f> {
+    /// What does not fit. It contains no data from a sender.
+    pub(super) cause: String,
+    effect: &'f EffectFit,
+    fits: &'f Fits,
+}
+
+impl Hold<'_> {
+    /// Notes that the event is stored as held. Before that, waking the source would miss it.
+    pub(super) fn done(self) {
+        self.effect.has_held.store(true, Ordering::Relaxed);
+        self.fits.has_work.notify_one();
+    }
+}
+
+/// Looks for changes in the tables of some events, after their transaction has failed.
+pub(super) struct RefreshTables {
+    pub(super) fits: Arc<Fits>,
+    pub(super) tables: Vec<String>,
+}
+
+impl Transaction for RefreshTables {
+    type Output = ();
+    const STEP: &'static str = "look for altered tables";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        let tables = self.tables.iter().map(String::as_str).collect();
+        self.fits
+            .tables
+            .refresh(conn, &tables)
+            .await
+            .step(Self::STEP)
+    }
+}

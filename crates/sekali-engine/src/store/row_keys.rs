@@ -1,0 +1,49 @@
+//! The index from the keys of users' rows to the events that name them, for the question why a row is as it is.
+//!
+//! It has only keys that differ from their event's entity id, so a flat mirror pays nothing for it.
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::{Conn, Kind};
+use sha2::{Digest as _, Sha256};
+
+/// The table.
+pub const TABLE: &str = "webhook_row_keys";
+
+/// The hash of a key's value, and the number of an event that names it.
+pub(crate) type RowKeyEntry = (i64, i64);
+
+static ENTRIES: Insert = Insert::new(
+    TABLE,
+    &[("key_hash", Kind::Int), ("seq", Kind::Int)],
+    OnConflict::Ignore,
+);
+
+/// Returns the hash under which a value is indexed.
+pub fn hash(value: &str) -> i64 {
+    Sha256::digest(value)[..8]
+        .iter()
+        .fold(0, |number, byte| number << 8 | i64::from(*byte))
+}
+
+/// Builds the insert for entries.
+pub(super) fn record(entries: &[RowKeyEntry]) -> BulkWrite<'static> {
+    let mut rows = Rows::with_capacity(2, entries.len());
+    for (hash, seq) in entries {
+        rows.push([(*hash).into(), (*seq).into()]);
+    }
+    BulkWrite::insert(&ENTRIES, rows)
+}
+
+/// Deletes the entries of those events in a range that are pruned or erased. A role without the privilege leaves them.
+pub async fn forget(conn: &mut Conn<'_>, first: i64, last: i64) -> Result<()> {
+    const STEP: &str = "delete the keys of rows";
+    const FORGET: &str = "delete from webhook_row_keys where seq >= ? and seq <= ? and not exists \
+        (select 1 from webhook_inbox i where i.seq = webhook_row_keys.seq and i.processing_status <> 'erased')";
+    if conn.may("delete", TABLE).await.step(STEP)? {
+        conn.execute(FORGET, &[first.into(), last.into()])
+            .await
+            .step(STEP)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,100 @@
+//! Finds and deletes the kept requests that hold an id. They were never verified, so they have no entity.
+
+use std::collections::{BTreeSet, HashSet};
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Store, Transaction};
+use sekali_model::erased::parts;
+use sekali_model::event::EntityKey;
+
+use super::plan::Selection;
+use super::search::{holds, readings};
+use super::words::Words;
+use crate::corrections::overwrite_deleted;
+
+/// Finds the kept requests that hold the text that was searched for, or all parts of the id of an entity or of the tenant.
+pub(super) async fn find_kept(
+    store: &Store,
+    selection: &Selection,
+    entities: &BTreeSet<EntityKey>,
+) -> Result<Vec<i64>> {
+    let tenant = selection
+        .tenant
+        .iter()
+        .map(|(source, scope)| (&**source, &**scope));
+    let ids = entities
+        .iter()
+        .map(|entity| (&*entity.source, &*entity.entity_id))
+        .chain(tenant);
+    let ids: Vec<(&str, String)> = ids
+        .map(|(source, id)| (source, id.to_ascii_lowercase()))
+        .collect();
+    let words = Words::new(ids.iter().flat_map(|(_, id)| parts(id)))?;
+    let text = selection.text.as_deref().map(str::to_lowercase);
+    let mut kept = store.read(ReadKept).await?;
+    kept.retain(|request| {
+        let content = readings(&request.content).join("\n").to_ascii_lowercase();
+        let found: HashSet<&str> = words.find(&content).map(|found| &content[found]).collect();
+        ids.iter().any(|(source, id)| {
+            *source == request.source && parts(id).all(|part| found.contains(part))
+        }) || text
+            .as_ref()
+            .is_some_and(|text| holds(&request.content, text))
+    });
+    Ok(kept.into_iter().map(|request| request.id).collect())
+}
+
+pub(super) struct KeptRequest {
+    pub(super) id: i64,
+    pub(super) source: String,
+    /// Its URL, headers and body.
+    pub(super) content: Vec<u8>,
+}
+
+/// Reads all kept requests. Each source has only a few.
+pub(super) struct ReadKept;
+
+impl Transaction for ReadKept {
+    type Output = Vec<KeptRequest>;
+    const STEP: &'static str = "read the kept requests";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        const ALL: &str =
+            "select id, source, url, headers, body from webhook_rejected_requests order by id";
+        conn.query(ALL, &[], |row| {
+            let head = format!(
+                "{}\n{}\n",
+                row.get::<String>("url")?,
+                row.get::<String>("headers")?
+            );
+            Ok(KeptRequest {
+                id: row.get("id")?,
+                source: row.get("source")?,
+                content: [head.into_bytes(), row.get("body")?].concat(),
+            })
+        })
+        .await
+        .step(Self::STEP)
+    }
+}
+
+/// Deletes kept requests.
+pub(super) struct DeleteKept(pub(super) Vec<i64>);
+
+impl Transaction for DeleteKept {
+    type Output = usize;
+    const STEP: &'static str = "delete kept requests";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
+        overwrite_deleted(conn).await?;
+        for id in &self.0 {
+            conn.execute(
+                "delete from webhook_rejected_requests where id = ?",
+                &[(*id).into()],
+            )
+            .await
+            .step(Self::STEP)?;
+        }
+        Ok(self.0.len())
+    }
+}

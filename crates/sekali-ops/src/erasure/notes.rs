@@ -1,0 +1,201 @@
+//! Replaces ids in texts that only mention them: the audit log, replays, and what other events say about being overtaken.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use sekali_db::error::{DbError, Result, StepContext as _};
+use sekali_db::{Conn, NamedRow, Store, Transaction, Value};
+use sekali_engine::store::erasures::ErasureKey;
+use sekali_model::erased::MIN_NAME_LEN;
+use sekali_model::event::EntityKey;
+
+use super::plan::StoredEvent;
+use super::words::Words;
+use super::{BATCH_LEN, SCAN_TIMEOUT};
+use crate::corrections::overwrite_deleted;
+
+/// A table with texts that may mention an id.
+struct Notes {
+    table: &'static str,
+    key: &'static str,
+    read_key: fn(&NamedRow<'_>) -> Result<RowId, DbError>,
+    columns: &'static [&'static str],
+    /// Leaves out the rows that cannot mention one.
+    condition: &'static str,
+}
+
+/// What operators have written or asked for.
+static OF_OPERATORS: [Notes; 2] = [
+    Notes {
+        table: "webhook_audit",
+        key: "id",
+        read_key: |row| row.get("id").map(RowId::Number),
+        columns: &["subject", "why"],
+        condition: "true",
+    },
+    Notes {
+        table: "webhook_replays",
+        key: "id",
+        read_key: |row| row.get("id").map(RowId::Text),
+        columns: &["reason", "filter", "payload_filter"],
+        condition: "true",
+    },
+];
+
+/// A late event names the newer one, which may be about another entity.
+static OF_EVENTS: [Notes; 2] = [
+    Notes {
+        table: "webhook_attempts",
+        key: "id",
+        read_key: |row| row.get("id").map(RowId::Number),
+        columns: &["decisions", "message"],
+        condition: "message is not null or decisions like '%note%'",
+    },
+    Notes {
+        table: "webhook_inbox",
+        key: "seq",
+        read_key: |row| row.get("seq").map(RowId::Number),
+        columns: &["error_message"],
+        condition: "error_message is not null",
+    },
+];
+
+/// Replaces a text, the ids of entities, and those ids of their events that are masked with them.
+pub(super) async fn scrub_notes(
+    store: &Store,
+    key: &ErasureKey,
+    entities: &BTreeSet<EntityKey>,
+    events: &[StoredEvent],
+    text: Option<&str>,
+) -> Result<()> {
+    let is_masked = |event: &&StoredEvent| {
+        entities.contains(&event.about)
+            && key.event_of(&event.about, &event.event_id) != event.event_id
+    };
+    let event_ids: Vec<&str> = events
+        .iter()
+        .filter(is_masked)
+        .map(|event| &*event.event_id)
+        .collect();
+    let all = entities
+        .iter()
+        .map(|entity| &*entity.entity_id)
+        .chain(text)
+        .chain(event_ids.iter().copied());
+    scrub(store, &OF_OPERATORS, all.collect()).await?;
+    scrub(store, &OF_EVENTS, event_ids).await
+}
+
+async fn scrub(store: &Store, places: &'static [Notes], mut ids: Vec<&str>) -> Result<()> {
+    ids.retain(|id| id.len() >= MIN_NAME_LEN);
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let edits = store
+        .read(FindNotes {
+            places,
+            words: Words::new(ids.into_iter())?,
+        })
+        .await?;
+    for edits in edits.chunks(BATCH_LEN) {
+        store.write(EditNotes(edits.to_vec())).await?;
+    }
+    Ok(())
+}
+
+#[derive(Clone)]
+enum RowId {
+    Number(i64),
+    Text(String),
+}
+
+#[derive(Clone)]
+struct NoteEdit {
+    place: &'static Notes,
+    column: &'static str,
+    id: RowId,
+    text: String,
+}
+
+struct FindNotes {
+    places: &'static [Notes],
+    words: Words,
+}
+
+impl Transaction for FindNotes {
+    type Output = Vec<NoteEdit>;
+    const STEP: &'static str = "find the notes that mention an id";
+
+    fn within(&self) -> Duration {
+        SCAN_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let mut edits = Vec::new();
+        for place in self.places {
+            let Notes {
+                table,
+                key,
+                columns,
+                condition,
+                ..
+            } = place;
+            conn.query(
+                &format!(
+                    "select {key}, {} from {table} where {condition}",
+                    columns.join(", ")
+                ),
+                &[],
+                |row| {
+                    for column in *columns {
+                        if let Some(text) = row
+                            .get::<Option<String>>(column)?
+                            .and_then(|text| self.words.scrub(&text))
+                        {
+                            edits.push(NoteEdit {
+                                place,
+                                column,
+                                id: (place.read_key)(row)?,
+                                text,
+                            });
+                        }
+                    }
+                    Ok(())
+                },
+            )
+            .await
+            .step(Self::STEP)?;
+        }
+        Ok(edits)
+    }
+}
+
+struct EditNotes(Vec<NoteEdit>);
+
+impl Transaction for EditNotes {
+    type Output = ();
+    const STEP: &'static str = "remove an id from notes";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        overwrite_deleted(conn).await?;
+        for NoteEdit {
+            place: Notes { table, key, .. },
+            column,
+            id,
+            text,
+        } in &self.0
+        {
+            let id = match id {
+                RowId::Number(id) => Value::Int(*id),
+                RowId::Text(id) => Value::Text(id),
+            };
+            conn.execute(
+                &format!("update {table} set {column} = ? where {key} = ?"),
+                &[Value::Text(text), id],
+            )
+            .await
+            .step(Self::STEP)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,184 @@
+//! Masks entities in the origins of shared rows and lists, which have no index by entity.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Store, Transaction, Value};
+use sekali_engine::store::erasures::ErasureKey;
+use sekali_model::event::EntityKey;
+use sekali_model::order::shared::{self, Origin};
+
+use super::plan::is_absent_or_masked;
+use super::{BATCH_LEN, SCAN_TIMEOUT};
+use crate::corrections::overwrite_deleted;
+
+/// What happens to the keys that a list of an erased entity remembers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lists {
+    /// The next list still deletes the rows that it lacks.
+    Keep,
+    /// They are values of the entity, too.
+    Forget,
+}
+
+/// The key of an entry of `webhook_origins`: a table and a digest.
+type OriginsKey = (String, String);
+
+/// Finds the entries of `webhook_origins` that may name one of the entities.
+pub(super) async fn find_origins(
+    store: &Store,
+    entities: &BTreeSet<EntityKey>,
+) -> Result<Vec<OriginsKey>> {
+    // Many entities are looked for by their tenants, so that the table is read once.
+    let len = if entities.len() > BATCH_LEN { 2 } else { 4 };
+    let pattern = |entity: &EntityKey| {
+        let key = serde_json::json!(
+            [
+                &*entity.source,
+                &*entity.scope,
+                &*entity.entity_type,
+                &*entity.entity_id
+            ][..len]
+        )
+        .to_string();
+        format!(
+            "%{}%",
+            key[..key.len() - 1]
+                .replace('!', "!!")
+                .replace('%', "!%")
+                .replace('_', "!_")
+        )
+    };
+    let patterns: Vec<String> = entities
+        .iter()
+        .map(pattern)
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .collect();
+    let mut found = Vec::new();
+    for patterns in patterns.chunks(BATCH_LEN) {
+        found.extend(store.read(FindOrigins(patterns.to_vec())).await?);
+    }
+    Ok(found)
+}
+
+struct FindOrigins(Vec<String>);
+
+impl Transaction for FindOrigins {
+    type Output = Vec<OriginsKey>;
+    const STEP: &'static str = "search the origins of rows";
+
+    fn within(&self) -> Duration {
+        SCAN_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let condition = vec!["origins like ? escape '!'"; self.0.len()].join(" or ");
+        let values: Vec<_> = self.0.iter().map(|pattern| Value::Text(pattern)).collect();
+        let sql = format!("select table_name, row_key from webhook_origins where {condition}");
+        conn.query(&sql, &values, |row| {
+            Ok((row.get("table_name")?, row.get("row_key")?))
+        })
+        .await
+        .step(Self::STEP)
+    }
+}
+
+/// Masks the entities in the origins of shared rows and lists. Those keep their order among other entities' events.
+///
+/// `changed` gets the new JSON of each entry.
+pub(super) async fn mask_origins(
+    store: &Store,
+    key: &ErasureKey,
+    entities: &BTreeSet<EntityKey>,
+    lists: Lists,
+    mut changed: impl FnMut(&str),
+) -> Result<()> {
+    let mut entities = entities.clone();
+    if lists == Lists::Forget {
+        // An entity that was hidden before has kept its lists.
+        entities.extend(
+            entities
+                .iter()
+                .map(|entity| key.entity(entity))
+                .collect::<Vec<_>>(),
+        );
+    }
+    let mut entries = find_origins(store, &entities).await?;
+    // Workers lock entries in this order.
+    entries.sort_unstable();
+    let entities = Arc::new(entities);
+    for entries in entries.chunks(BATCH_LEN) {
+        let mask = MaskOrigins {
+            key: key.clone(),
+            entities: entities.clone(),
+            entries: entries.to_vec(),
+            lists,
+        };
+        store
+            .write(mask)
+            .await?
+            .iter()
+            .for_each(|json| changed(json));
+    }
+    Ok(())
+}
+
+struct MaskOrigins {
+    key: ErasureKey,
+    entities: Arc<BTreeSet<EntityKey>>,
+    entries: Vec<OriginsKey>,
+    lists: Lists,
+}
+
+impl Transaction for MaskOrigins {
+    /// The new JSON of the entries that have changed.
+    type Output = Vec<String>;
+    const STEP: &'static str = "mask the origins of rows";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<String>> {
+        const READ: &str =
+            "select origins from webhook_origins where table_name = ? and row_key = ?";
+        const WRITE: &str =
+            "update webhook_origins set origins = ? where table_name = ? and row_key = ?";
+        overwrite_deleted(conn).await?;
+        let read = if conn.is_local() {
+            READ.to_owned()
+        } else {
+            format!("{READ} for update")
+        };
+        let mask = |origin: &Origin| {
+            self.entities.contains(&origin.entity).then(|| {
+                if is_absent_or_masked(&origin.entity.entity_id) {
+                    return origin.clone();
+                }
+                let mut masked = Origin {
+                    entity: self.key.entity(&origin.entity),
+                    ..origin.clone()
+                };
+                masked.position.event_id =
+                    self.key.event_of(&origin.entity, &origin.position.event_id);
+                masked
+            })
+        };
+        let mut changed = Vec::new();
+        for (table, row) in &self.entries {
+            let json = conn
+                .query_value::<Option<String>>(&read, &[Value::Text(table), Value::Text(row)])
+                .await
+                .step(Self::STEP)?;
+            if let Some(masked) = json
+                .flatten()
+                .and_then(|json| shared::replace_origins(&json, mask, self.lists == Lists::Forget))
+            {
+                conn.execute(WRITE, &[&masked, table, row].map(|text| Value::Text(text)))
+                    .await
+                    .step(Self::STEP)?;
+                changed.push(masked);
+            }
+        }
+        Ok(changed)
+    }
+}

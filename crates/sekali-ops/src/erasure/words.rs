@@ -1,0 +1,40 @@
+//! Finds many ids in a text at once.
+
+use std::ops::Range;
+
+use aho_corasick::{AhoCorasick, MatchKind};
+use sekali_db::error::{Error, Result};
+use sekali_model::erased::is_word;
+
+/// A set of words. The case of ASCII letters does not matter.
+pub(super) struct Words(AhoCorasick);
+
+impl Words {
+    pub(super) fn new<'w>(words: impl Iterator<Item = &'w str>) -> Result<Self> {
+        let built = AhoCorasick::builder()
+            .match_kind(MatchKind::LeftmostLongest)
+            .ascii_case_insensitive(true)
+            .build(words);
+        built.map(Self).map_err(|error| Error::Conflict {
+            problem: format!("too many ids for one erasure: {error}"),
+        })
+    }
+
+    pub(super) fn find<'t>(&'t self, text: &'t str) -> impl Iterator<Item = Range<usize>> + 't {
+        self.0
+            .find_iter(text)
+            .map(|found| found.range())
+            .filter(|found| is_word(text, found.clone()))
+    }
+
+    /// Returns the text without the words, or `None` if it has none of them.
+    pub(super) fn scrub(&self, text: &str) -> Option<String> {
+        let (mut scrubbed, mut copied) = (String::new(), 0);
+        for found in self.find(text) {
+            scrubbed.push_str(&text[copied..found.start]);
+            scrubbed.push_str("[erased]");
+            copied = found.end;
+        }
+        (copied > 0).then(|| scrubbed + &text[copied..])
+    }
+}

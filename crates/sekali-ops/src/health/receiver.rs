@@ -1,0 +1,291 @@
+//! The problems of the receiver itself: whether a server runs, can store, and has loaded its config file.
+//!
+//! Evidence that is missing for a harmless reason, such as an older node, is a note.
+
+use sekali_db::error::{DbErrorKind, Error};
+use sekali_db::{Database, Store};
+use sekali_engine::store::Ping;
+use sekali_model::error::chain;
+
+use super::{ALERTS, Health, HealthProblem, HealthSettings, ProblemKind};
+use crate::display::format::{counted, duration, time};
+use crate::nodes::{Node, NodeState, Nodes, PROBE_BYTES};
+use crate::outages::{Outage, OutageKind, RECENT_MS};
+
+const STORE_ADVICE: &str = "deliveries are answered 503 until the database accepts writes again";
+
+impl Health {
+    /// `nodes` is `None` if the database role may not read them.
+    pub(super) async fn judge_receiver(
+        &mut self,
+        store: &Store,
+        settings: &HealthSettings,
+        nodes: Option<Nodes>,
+    ) {
+        let is_granted = nodes.is_some();
+        self.nodes = nodes.unwrap_or_default();
+        if let Some(own) = &settings.own_node {
+            self.nodes
+                .include(own.borrow().clone(), self.traffic.now_ms);
+        } else if store.database().is_served() == Some(false) {
+            // The lock shows at once that a process has crashed.
+            let running = self
+                .nodes
+                .all
+                .iter_mut()
+                .filter(|node| node.state == NodeState::Running);
+            running.for_each(|node| node.state = NodeState::Gone);
+        }
+        let failure = self
+            .store_failure()
+            .or_else(|| self.full_disk(store.database()));
+        self.problems.extend(failure);
+        if !is_granted {
+            self.notes.push(
+                "the database role may not read webhook_nodes, so it is unknown which servers run; run this release's grants".to_owned(),
+            );
+        } else if !self.nodes.running().any(|node| node.receives) {
+            self.judge_absence(store).await;
+        }
+        self.judge_configs();
+        self.judge_outages(settings);
+    }
+
+    fn store_failure(&self) -> Option<HealthProblem> {
+        let failing = self
+            .nodes
+            .running()
+            .filter_map(|node| Some((node, node.store_failure.as_ref()?)));
+        let refused = failing.clone().map(|(_, failure)| failure.refused).sum();
+        let (node, failure) = failing.min_by_key(|(_, failure)| failure.since)?;
+        let text = format!(
+            "node {} cannot store deliveries{}",
+            node.name,
+            refusals(refused)
+        );
+        let problem = HealthProblem::new(
+            ProblemKind::StoreUnavailable,
+            ALERTS,
+            refused,
+            failure.since,
+            text,
+        );
+        Some(problem.with_detail(format!("{}; {STORE_ADVICE}", failure.cause)))
+    }
+
+    fn full_disk(&self, database: &Database) -> Option<HealthProblem> {
+        let is_full = database.free_bytes()?.ok()? < PROBE_BYTES as u64;
+        is_full.then(|| self.cannot_store("the database's disk is full", "free some space"))
+    }
+
+    fn cannot_store(&self, text: &str, cause: &str) -> HealthProblem {
+        HealthProblem::new(
+            ProblemKind::StoreUnavailable,
+            ALERTS,
+            0,
+            self.traffic.now_ms,
+            text.to_owned(),
+        )
+        .with_detail(format!("{cause}; {STORE_ADVICE}"))
+    }
+
+    /// Explains why no receiving node has reported.
+    async fn judge_absence(&mut self, store: &Store) {
+        let (is_served, last) = (store.database().is_served(), self.nodes.last_receiver());
+        let problem = if is_served != Some(false) && self.has(ProblemKind::StoreUnavailable, ALERTS)
+        {
+            return;
+        } else if let Err(error) = store.read(Ping).await
+            && matches!(&error, Error::Store { source, .. } if source.kind() == DbErrorKind::Unavailable)
+        {
+            self.cannot_store("the database does not accept writes", &chain(&error))
+        } else if is_served == Some(true) && last.is_some_and(|last| last.state == NodeState::Gone)
+        {
+            self.cannot_store(
+                "the server runs, but has stopped writing to the database",
+                "its log says why; the disk may be full, or the process frozen",
+            )
+        } else if is_served.unwrap_or_else(|| self.nodes.may_have_unreported()) {
+            let note = "no node reports, so it is unknown whether a server runs and has loaded its config file; \
+                nodes of 0.1.1 do not report, nor do Rust applications or roles without this release's grants";
+            return self.notes.push(note.to_owned());
+        } else {
+            no_server(last, self.traffic.now_ms)
+        };
+        self.problems.push(problem);
+    }
+
+    fn judge_configs(&mut self) {
+        let (comparable, piped): (Vec<_>, Vec<_>) = self
+            .nodes
+            .running()
+            .partition(|node| node.config.is_comparable);
+        for node in piped {
+            let (name, path) = (&node.name, &node.config.path);
+            self.notes.push(match &node.config.lag {
+                Some(lag) => format!("node {name} {}: {}", lag.text(), lag.detail()),
+                None => format!("node {name} cannot read {path} again, as with a pipe, so it is unknown whether its configuration is current"),
+            });
+        }
+        let lagging: Vec<_> = comparable
+            .iter()
+            .filter_map(|node| Some((node, node.config.lag.as_ref()?)))
+            .collect();
+        if let [(node, lag), others @ ..] = &lagging[..] {
+            let others = if others.is_empty() {
+                String::new()
+            } else {
+                format!(" (and {})", counted(others.len(), "other node"))
+            };
+            let text = format!("node {} {}{others}", node.name, lag.text());
+            let (count, at) = (
+                lagging.len() as i64,
+                node.config.reloaded_at.unwrap_or(node.started_at),
+            );
+            self.problems.push(
+                HealthProblem::new(ProblemKind::ConfigNotLoaded, ALERTS, count, at, text)
+                    .with_detail(lag.detail()),
+            );
+        }
+    }
+
+    fn judge_outages(&mut self, settings: &HealthSettings) {
+        for lost in self
+            .outages
+            .iter()
+            .filter(|outage| outage.kind == OutageKind::DeliveriesLost)
+        {
+            let has_api = settings
+                .sources
+                .iter()
+                .any(|source| source.id == lost.subject && source.has_api);
+            self.problems.push(lost_deliveries(lost, has_api));
+        }
+        // Nothing has counted the deliveries of that time, so there may have been none.
+        let at_risk = Vec::from_iter(
+            settings
+                .sources
+                .iter()
+                .filter(|source| source.loses_refused)
+                .map(|source| &*source.id),
+        );
+        if let Some(outage) = self
+            .last_outage(OutageKind::NoServer)
+            .filter(|_| !at_risk.is_empty())
+        {
+            let (span, sources) = (span(outage), at_risk.join(", "));
+            self.notes.push(format!("no server ran {span}; the senders of {sources} do not retry, so reconcile or resend that time"));
+        }
+    }
+
+    fn last_outage(&self, kind: OutageKind) -> Option<&Outage> {
+        let last = self.outages.iter().rfind(|outage| outage.kind == kind);
+        last.filter(|outage| self.traffic.now_ms - outage.last_at < RECENT_MS)
+    }
+
+    /// Returns the last outage of each kind that no alert can report while it lasts. Its `at` is its end.
+    pub fn ended_outages(&self) -> impl Iterator<Item = HealthProblem> {
+        let kinds = [
+            (OutageKind::NoServer, ProblemKind::NoServer, "no server ran"),
+            (
+                OutageKind::StoreUnavailable,
+                ProblemKind::StoreUnavailable,
+                "the database could not store deliveries",
+            ),
+        ];
+        kinds.into_iter().filter_map(|(kind, problem, what)| {
+            let outage = self.last_outage(kind)?;
+            let text = format!(
+                "{what} for {}{}",
+                duration(outage.last_at - outage.first_at),
+                refusals(outage.refused)
+            );
+            let cause = outage
+                .cause
+                .as_ref()
+                .map_or_else(String::new, |cause| format!("{cause}; "));
+            let detail = format!(
+                "{cause}it lasted {}; reconcile or resend that time for senders that do not retry",
+                span(outage)
+            );
+            Some(
+                HealthProblem::new(problem, ALERTS, outage.refused, outage.last_at, text)
+                    .with_detail(detail),
+            )
+        })
+    }
+}
+
+fn no_server(last: Option<&Node>, now_ms: i64) -> HealthProblem {
+    let detail = match last {
+        None => "start `sekali serve`".to_owned(),
+        Some(Node {
+            report,
+            state,
+            seen_at,
+        }) => {
+            let (name, ago) = (&report.name, duration(now_ms - seen_at));
+            if *state == NodeState::Stopped {
+                format!("node {name} was stopped {ago} ago; start `sekali serve`")
+            } else {
+                format!(
+                    "node {name} last reported {ago} ago, so it has crashed or cannot reach the database; read its log, and start it"
+                )
+            }
+        }
+    };
+    let (at, text) = (
+        last.map_or(now_ms, |last| last.seen_at),
+        "no server is receiving webhooks".to_owned(),
+    );
+    HealthProblem::new(ProblemKind::NoServer, ALERTS, 0, at, text).with_detail(detail)
+}
+
+fn lost_deliveries(lost: &Outage, has_api: bool) -> HealthProblem {
+    let id = &lost.subject;
+    let text = format!(
+        "source {id} answered 503 to {}, and its sender does not retry",
+        deliveries(lost.refused)
+    );
+    let remedy = if has_api {
+        format!(
+            "run `sekali reconcile {id} --fill --since {}`",
+            time(lost.first_at / 60_000 * 60_000 - 60_000)
+        )
+    } else {
+        format!("resend them from the provider's side, and then run `sekali refusals settle {id}`")
+    };
+    HealthProblem::new(
+        ProblemKind::DeliveriesLost,
+        id,
+        lost.refused,
+        lost.last_at,
+        text,
+    )
+    .with_detail(format!("that happened {}; {remedy}", span(lost)))
+}
+
+fn span(outage: &Outage) -> String {
+    let second = |at_ms: i64| time(at_ms / 1000 * 1000);
+    format!(
+        "from {} to {}",
+        second(outage.first_at),
+        second(outage.last_at + 999)
+    )
+}
+
+fn deliveries(count: i64) -> String {
+    if count == 1 {
+        "1 delivery".to_owned()
+    } else {
+        format!("{count} deliveries")
+    }
+}
+
+fn refusals(count: i64) -> String {
+    if count == 0 {
+        String::new()
+    } else {
+        format!(": {} got 503", deliveries(count))
+    }
+}

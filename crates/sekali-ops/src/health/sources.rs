@@ -1,0 +1,160 @@
+//! The problems of what a source's sender does, or fails to do.
+
+use sekali_engine::store::{RefusedSources, RejectedDeliveries, WrongSignatures};
+use sekali_model::clock::millis;
+
+use super::{Health, HealthProblem, HealthSettings, IsAlerted, ProblemKind, rules};
+use crate::display::format::{counted, duration};
+use crate::fields::VanishedField;
+use crate::reports::{AlertCondition, AlertConditions, Completeness};
+use crate::traffic::{HOUR_MS, Series};
+
+impl Health {
+    pub(super) fn judge_sources(
+        &mut self,
+        settings: &HealthSettings,
+        conditions: &AlertConditions,
+        vanished: &[VanishedField],
+        refused: RefusedSources,
+        is_alerted: IsAlerted<'_>,
+    ) {
+        let (now_ms, secret_ends) = (self.traffic.now_ms, millis(settings.secret_ends));
+        for source in &settings.sources {
+            let id = &source.id;
+            self.problems.extend(rules::secret_expiry(
+                id,
+                &source.secret_ends,
+                now_ms,
+                secret_ends,
+            ));
+            self.problems.extend(self.silence(id, settings, is_alerted));
+            self.problems.extend(missing_fields(id, vanished));
+        }
+        self.problems.extend(
+            self.completeness
+                .iter()
+                .flat_map(|(id, state)| gaps(id, state)),
+        );
+        self.problems.extend(
+            conditions
+                .variants
+                .iter()
+                .map(|(id, open)| variants(id, open)),
+        );
+        self.problems
+            .extend(refused.wrong_signatures.iter().map(wrong_signatures));
+        self.problems.extend(refused.rejected.iter().map(rejected));
+    }
+
+    fn silence(
+        &self,
+        id: &str,
+        settings: &HealthSettings,
+        is_alerted: IsAlerted<'_>,
+    ) -> Option<HealthProblem> {
+        let hours: Vec<_> = self.traffic.buckets(Series::New, id, HOUR_MS).collect();
+        // Deliveries that are not counted yet neither raise the alert nor end it.
+        let until = if is_alerted(ProblemKind::SourceSilent, id) {
+            self.traffic.now_ms
+        } else {
+            self.traffic.complete_until
+        };
+        let usual = rules::broken_rhythm(&hours, until, millis(settings.silence))?;
+        let last_at = hours.last()?.last_at;
+        let text = format!(
+            "{id} silent for {}, usually every {}",
+            duration(self.traffic.now_ms - last_at),
+            duration(usual)
+        );
+        Some(HealthProblem {
+            detail: Some("check that the webhook is still enabled at the provider, and that its URL can be reached".to_owned()),
+            ..HealthProblem::new(ProblemKind::SourceSilent, id, 1, last_at, text)
+        })
+    }
+}
+
+fn wrong_signatures(suspect: &WrongSignatures) -> HealthProblem {
+    let (count, text) = (suspect.wrong as i64, suspect.to_string());
+    HealthProblem::new(
+        ProblemKind::WrongSignatures,
+        &suspect.source,
+        count,
+        suspect.latest_at,
+        text,
+    )
+    .with_detail(WrongSignatures::ADVICE)
+}
+
+fn rejected(found: &RejectedDeliveries) -> HealthProblem {
+    let RejectedDeliveries {
+        source,
+        rejected,
+        deliveries,
+        reason,
+        latest_at,
+    } = found;
+    let text = format!("{source}: {rejected} of {deliveries} deliveries were rejected");
+    let detail = format!(
+        "{} Compare the source's settings with what its sender does; the reason code is {reason}",
+        reason.sentence()
+    );
+    HealthProblem::new(
+        ProblemKind::DeliveriesRejected,
+        source,
+        *rejected as i64,
+        *latest_at,
+        text,
+    )
+    .with_detail(detail)
+}
+
+fn variants(id: &str, open: &AlertCondition) -> HealthProblem {
+    let text = format!(
+        "source {id} sent different content under {}",
+        counted(open.count, "known event id")
+    );
+    HealthProblem::new(ProblemKind::InconsistentDuplicate, id, open.count, open.latest_at, text)
+        .with_detail("only the first content was applied; accept or dismiss the other on the console's page Variants")
+}
+
+fn missing_fields(id: &str, vanished: &[VanishedField]) -> Option<HealthProblem> {
+    let own = vanished.iter().filter(|field| field.source == id);
+    let since = own.clone().map(|field| field.since).min()?;
+    let names: Vec<&str> = own.map(|field| &*field.field).collect();
+    let text = format!("source {id} no longer sends {}", names.join(", "));
+    Some(HealthProblem {
+        detail: Some(
+            "the provider may have changed its payloads or your API version; check the mapping"
+                .to_owned(),
+        ),
+        ..HealthProblem::new(
+            ProblemKind::FieldMissing,
+            id,
+            names.len() as i64,
+            since,
+            text,
+        )
+    })
+}
+
+fn gaps(id: &str, state: &Completeness) -> impl Iterator<Item = HealthProblem> {
+    let at = state.compared_at.unwrap_or_default();
+    let missing = (state.missing > 0).then(|| {
+        let text = format!(
+            "source {id} is missing {} that its provider lists",
+            counted(state.missing, "event")
+        );
+        HealthProblem {
+            detail: Some(format!("`sekali reconcile {id}` names them")),
+            ..HealthProblem::new(ProblemKind::EventsMissing, id, state.missing, at, text)
+        }
+    });
+    let failed = state.problem.is_some().then(|| {
+        let text = format!("source {id} could not be fully compared with its provider's log");
+        HealthProblem {
+            detail: state.problem.clone(),
+            ..HealthProblem::new(ProblemKind::ReconcileFailed, id, 1, at, text)
+        }
+    });
+    missing.into_iter().chain(failed)
+}

@@ -1,0 +1,176 @@
+//! `sekali refusals`: lists refused requests, admits a kept one, and settles lost deliveries.
+
+use clap::{Args, Subcommand};
+use sekali_ops::actions;
+use sekali_ops::display::format::counted;
+use sekali_ops::refusals::{self, ListRefused, RefusedRow};
+use sekali_ops::reports::{ListRejected, RejectedRow};
+use serde_json::json;
+
+use super::output::{self, or_dash, time};
+use super::{ConfigArgs, DONE, audit};
+use crate::run;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Refusals {
+    /// List the newest refused deliveries, and the requests that were kept
+    List(ListArgs),
+    /// Store the events of kept requests that verify with the current settings
+    Admit(AdmitArgs),
+    /// Take a source's lost deliveries out of the verdict, after you have resent them or given up on them
+    Settle(SettleArgs),
+}
+
+impl Refusals {
+    pub(crate) async fn run(self) -> anyhow::Result<u8> {
+        match self {
+            Self::List(args) => args.run().await,
+            Self::Admit(args) => args.run().await,
+            Self::Settle(args) => args.run().await,
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// Only those of this source
+    #[arg(long)]
+    source: Option<String>,
+    /// Maximum number of each
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(i64).range(1..=10_000))]
+    limit: i64,
+    /// Only deliveries with a lower number (for paging)
+    #[arg(long, value_name = "NUMBER")]
+    before: Option<i64>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl ListArgs {
+    async fn run(self) -> anyhow::Result<u8> {
+        let Self {
+            config,
+            source,
+            limit,
+            before,
+            json,
+        } = self;
+        let store = run::open_store(&config.load_for_source(source.as_deref())?).await?;
+        let kept = store
+            .read(ListRejected {
+                source: source.clone(),
+                limit,
+            })
+            .await?;
+        let (refused, next) = store
+            .read(ListRefused {
+                source,
+                before,
+                limit,
+            })
+            .await?;
+        if json {
+            output::json(&json!({ "refused": refused, "next": next, "kept": kept }))?;
+            return Ok(DONE);
+        }
+        let row = |row: RefusedRow| {
+            vec![
+                time(row.received_at),
+                row.source,
+                row.http_status.to_string(),
+                row.reason.unwrap_or(row.outcome),
+                or_dash(row.remote_address),
+            ]
+        };
+        output::table(
+            &["received", "source", "answer", "reason", "from"],
+            refused.into_iter().map(row).collect(),
+        );
+        if let Some(next) = next {
+            output::note(&format!("there may be more: --before {next}"));
+        }
+        if !kept.is_empty() {
+            output::line("");
+            print_kept(&kept);
+        }
+        Ok(DONE)
+    }
+}
+
+/// Prints kept requests as a table.
+pub(super) fn print_kept(kept: &[RejectedRow]) {
+    let row = |row: &RejectedRow| {
+        vec![
+            row.id.to_string(),
+            time(row.at_ms),
+            row.source.clone(),
+            row.method.clone(),
+            row.bytes.to_string(),
+            row.reason.clone(),
+        ]
+    };
+    output::table(
+        &["id", "at", "source", "method", "bytes", "reason"],
+        kept.iter().map(row).collect(),
+    );
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AdmitArgs {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// The ids of kept requests, from `refusals list`
+    #[arg(required = true)]
+    ids: Vec<i64>,
+    /// The reason, for the audit log
+    #[arg(long, value_name = "TEXT")]
+    because: Option<String>,
+}
+
+impl AdmitArgs {
+    async fn run(mut self) -> anyhow::Result<u8> {
+        let config = self.config.load()?;
+        let (store, sources) = (run::open_store(&config).await?, config.sources()?);
+        let public_url = config.server.public_url()?.map(ToString::to_string);
+        let actor = audit::actor().with_reason(self.because);
+        // Events without a time are ordered by their arrival.
+        self.ids.sort_unstable();
+        self.ids.dedup();
+        for id in self.ids {
+            let seqs = refusals::admit(&store, &actor, &sources, public_url.as_deref(), id).await?;
+            let numbers = String::from_iter(seqs.iter().map(|seq| format!(" #{seq}")));
+            output::line(&format!(
+                "request {id} was admitted: {}{numbers}",
+                counted(seqs.len(), "event")
+            ));
+        }
+        Ok(DONE)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SettleArgs {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// Source id
+    source: String,
+    /// The reason, for the audit log
+    #[arg(long, value_name = "TEXT")]
+    because: Option<String>,
+}
+
+impl SettleArgs {
+    async fn run(self) -> anyhow::Result<u8> {
+        let store = run::open_store(&self.config.load_for_source(Some(&self.source))?).await?;
+        let actor = audit::actor().with_reason(self.because);
+        let count = actions::settle_lost(&store, &actor, &self.source).await?;
+        output::line(&format!(
+            "settled the lost deliveries of {}: {count}",
+            self.source
+        ));
+        Ok(DONE)
+    }
+}
