@@ -136,6 +136,7 @@ impl<DB: Driver> NetworkStore<DB> {
         if autocommits {
             pooled.ping_if_idle().await?;
         }
+        let prepared_in = pooled.prepared_in();
         let (db, functions) = pooled.session();
         if !session.is_pooled {
             for statement_batch in transaction.statement_batches() {
@@ -149,7 +150,7 @@ impl<DB: Driver> NetworkStore<DB> {
         };
         let mut conn = DB::conn(
             &mut *db,
-            ConnectionState::new(&self.clock, now, functions),
+            ConnectionState::new(&self.clock, now, functions).prepared_in(&prepared_in),
             &self.shared,
         );
         let result = transaction.run(&mut conn).await;

@@ -191,6 +191,37 @@ impl Sql {
         self.changes.as_deref()
     }
 
+    /// Lists the words in the places of tables. A few may be something else, as in `extract(day from at)`.
+    pub(crate) fn likely_tables(&self) -> Vec<String> {
+        let words: Vec<&str> = self
+            .text
+            .split(|character: char| character.is_whitespace() || "(),;".contains(character))
+            .filter(|word| !word.is_empty())
+            .collect();
+        let is_before_table = |word: &str| {
+            ["from", "join"]
+                .iter()
+                .any(|keyword| word.eq_ignore_ascii_case(keyword))
+        };
+        let read = words
+            .windows(2)
+            .filter(|pair| is_before_table(pair[0]))
+            .map(|pair| pair[1]);
+        let written = self
+            .changes()
+            .into_iter()
+            .flatten()
+            .map(|change| &*change.qualified);
+        let is_name = |name: &String| {
+            name.chars()
+                .all(|character| character.is_alphanumeric() || "_.$".contains(character))
+        };
+        read.chain(written)
+            .map(|name| name.replace('`', ""))
+            .filter(is_name)
+            .collect()
+    }
+
     /// Returns whether it has `= :parameter` after a `where`. That is a good guess at the key of its rows.
     pub fn finds_rows_by(&self, parameter: &str) -> bool {
         self.compared.iter().any(|name| name == parameter)

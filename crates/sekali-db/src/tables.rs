@@ -357,10 +357,18 @@ impl Check {
         Self { field, checked }
     }
 
-    /// Returns the table whose column types the checked part uses. A user's statement uses none.
+    /// Lists the tables whose column types the checked part uses. A user's statement uses them only on MySQL, which derives
+    /// the types of parameters from them.
     #[doc(hidden)]
-    pub fn table(&self) -> Option<&str> {
-        self.any_write().map(Write::table)
+    pub fn tables(&self, database: &crate::Database) -> Vec<String> {
+        match (&self.checked, database) {
+            (Checked::Sql(sql), crate::Database::MySql(_)) => sql.likely_tables(),
+            _ => self
+                .any_write()
+                .map(|write| write.table().to_owned())
+                .into_iter()
+                .collect(),
+        }
     }
 
     /// Describes what the checked part needs from the schema. Digests of this text are stored, so it must not change.

@@ -96,6 +96,15 @@ pub(super) fn text(text: impl ToString) -> Markup {
     html! { (text.to_string()) }
 }
 
+/// Renders advice that was written for a terminal. What it has in backticks becomes code.
+pub(super) fn advice(text: &str) -> Markup {
+    html! {
+        @for (index, part) in text.split('`').enumerate() {
+            @if index % 2 == 1 { code { (part) } } @else { (part) }
+        }
+    }
+}
+
 /// Renders Unix milliseconds as a relative time, with UTC on hover. The script keeps it current and adds local time.
 pub(super) fn at(at_ms: i64) -> Markup {
     let (utc, age_ms) = (time(at_ms), Clock::System.now_ms().saturating_sub(at_ms));

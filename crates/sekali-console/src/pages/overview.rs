@@ -14,7 +14,7 @@ use sekali_ops::traffic::Series;
 use serde::Deserialize;
 
 use super::chart::{Chart, Period};
-use super::components::{at, status, table, text, url};
+use super::components::{advice, at, status, table, text, url};
 use super::handler::{query, render_page, render_with_health};
 use super::layout::problem_page;
 use crate::input::read;
@@ -68,7 +68,7 @@ fn problems(health: &Health) -> Markup {
                     @for problem in &verdict.problems {
                         li {
                             a href=(problem_page(problem)) { (problem.text) }
-                            @if let Some(detail) = &problem.detail { span.about { " – " (detail) } }
+                            @if let Some(detail) = &problem.detail { span.about { " – " (advice(detail)) } }
                             @if let Some(error) = &problem.error { pre tabindex="0" { (error) } }
                         }
                     }

@@ -13,7 +13,7 @@ use sekali_ops::refusals::{ListRefused, RefusedRow};
 use sekali_ops::reports::{ListRejected, RejectedRow};
 use serde::Deserialize;
 
-use super::components::{at, button, form_key, reason, status, table, text, url, why};
+use super::components::{advice, at, button, form_key, reason, status, table, text, url, why};
 use super::handler::{query, render_with_health, submit_and_redirect};
 use crate::auth::Visitor;
 use crate::input::read;
@@ -61,7 +61,7 @@ fn lost(visitor: &Visitor, health: &Health) -> Markup {
         @for problem in health.problems.iter().filter(|problem| problem.kind == ProblemKind::DeliveriesLost) {
             section.card {
                 h2.problem { (problem.text) }
-                @if let Some(detail) = &problem.detail { p { (detail) } }
+                @if let Some(detail) = &problem.detail { p { (advice(detail)) } }
                 @if visitor.is_operator() {
                     form.inline method="post" action="/refusals/settle" {
                         (form_key(visitor))

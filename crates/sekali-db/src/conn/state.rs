@@ -1,5 +1,6 @@
 //! The state of a server connection that the driver does not track.
 
+use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
 use sekali_model::clock::Clock;
@@ -18,6 +19,8 @@ pub struct ConnectionState<'c> {
     pub(super) now: Option<i64>,
     /// The statement batches installed in the session.
     pub(crate) functions: &'c SessionFunctions,
+    /// The epoch of table definitions in which the statements of a pooled connection were prepared.
+    pub(crate) prepared_in: Option<&'c AtomicU64>,
 }
 
 impl<'c> ConnectionState<'c> {
@@ -27,6 +30,14 @@ impl<'c> ConnectionState<'c> {
             deadline: None,
             now,
             functions,
+            prepared_in: None,
+        }
+    }
+
+    pub(crate) fn prepared_in(self, epoch: &'c AtomicU64) -> Self {
+        Self {
+            prepared_in: Some(epoch),
+            ..self
         }
     }
 

@@ -4,6 +4,7 @@
 //! when a transaction fails to begin. Nothing has run at that point, so the caller takes another connection. An
 //! autocommit statement has no such step, so a connection that has been idle is pinged before it.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -51,6 +52,8 @@ struct OpenConnection<DB: Driver> {
     /// client.
     backend: Option<i64>,
     functions: SessionFunctions,
+    /// The epoch of table definitions in which its statements were prepared.
+    prepared_in: Arc<AtomicU64>,
     opened_at: Instant,
     used_at: Instant,
 }
@@ -155,6 +158,7 @@ impl<DB: Driver> ConnectionPool<DB> {
             db,
             backend,
             functions: SessionFunctions::default(),
+            prepared_in: Arc::default(),
             opened_at: now,
             used_at: now,
         })
@@ -169,6 +173,10 @@ impl<DB: Driver> PooledConnection<DB> {
     /// Returns the connection and the functions installed in its session.
     pub(super) fn session(&mut self) -> (&mut DB::Connection, &mut SessionFunctions) {
         (&mut self.open.db, &mut self.open.functions)
+    }
+
+    pub(super) fn prepared_in(&self) -> Arc<AtomicU64> {
+        self.open.prepared_in.clone()
     }
 
     pub(super) async fn ping_if_idle(&mut self) -> Result<(), DbError> {

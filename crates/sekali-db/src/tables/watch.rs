@@ -7,6 +7,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use sqlx::Connection as _;
+
 use super::quoted;
 use crate::Conn;
 use crate::error::{DbError, DbErrorKind};
@@ -59,7 +61,16 @@ impl TableWatch {
         if conn.is_local() || has_unknown {
             self.refresh(conn, tables).await?;
         }
-        Ok(self.changes())
+        let begun = self.changes();
+        // MySQL keeps the types that it first derived for a statement's parameters. It would go on comparing `007` as a number.
+        if let Conn::MySql { db, wire } = conn
+            && let Some(prepared_in) = wire.prepared_in
+            && let now = epoch()
+            && prepared_in.swap(now, Ordering::Relaxed) != now
+        {
+            db.clear_cached_statements().await?;
+        }
+        Ok(begun)
     }
 
     /// Fails if a table has changed since [`Self::begin`]. The store then runs the transaction again.

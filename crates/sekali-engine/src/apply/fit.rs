@@ -56,6 +56,8 @@ struct EffectFit {
     source: Arc<str>,
     name: String,
     checks: Vec<Check>,
+    /// The tables whose types it uses.
+    tables: Vec<String>,
     digest: String,
     was_flawless: AtomicBool,
     /// Whether events were held for it since they were last woken.
@@ -64,7 +66,7 @@ struct EffectFit {
 }
 
 impl EffectFit {
-    fn new(source: &Source, effect: &Effect) -> Self {
+    fn new(store: &Store, source: &Source, effect: &Effect) -> Self {
         let own = source
             .checks_by_effect()
             .filter(|(owner, _)| std::ptr::eq(*owner, effect));
@@ -73,6 +75,10 @@ impl EffectFit {
         Self {
             source: source.id.clone(),
             name: effect.name().to_owned(),
+            tables: checks
+                .iter()
+                .flat_map(|check| check.tables(store.database()))
+                .collect(),
             checks,
             digest: hex::encode(&Sha256::digest(needs)[..16]),
             was_flawless: AtomicBool::new(false),
@@ -161,7 +167,7 @@ impl Fits {
     pub(crate) async fn check(store: &Store, sources: &Sources) -> Result<Self> {
         let known = if_granted(store.read(ReadFitted).await)?.unwrap_or_default();
         let (mut effects, mut new) = (HashMap::<_, Vec<_>>::new(), HashSet::new());
-        for effect in all_effects(sources) {
+        for effect in all_effects(store, sources) {
             let was_flawless = known.contains(&effect.fitted(true));
             effect.was_flawless.store(was_flawless, Ordering::Relaxed);
             let checked = effect.check(store).await;
@@ -201,8 +207,10 @@ impl Fits {
         next: &Sources,
         running: &Sources,
     ) -> Result<()> {
-        let running: HashSet<String> = all_effects(running).map(|effect| effect.digest).collect();
-        for effect in all_effects(next).filter(|effect| !running.contains(&effect.digest)) {
+        let running: HashSet<String> = all_effects(store, running)
+            .map(|effect| effect.digest)
+            .collect();
+        for effect in all_effects(store, next).filter(|effect| !running.contains(&effect.digest)) {
             effect.check(store).await?;
         }
         Ok(())
@@ -220,7 +228,7 @@ impl Fits {
     pub(super) fn tables_of<'f>(&'f self, events: &'f [Prepared]) -> BTreeSet<&'f str> {
         let mut tables = BTreeSet::new();
         for effect in events.iter().flat_map(|prepared| self.of(prepared)) {
-            tables.extend(effect.checks.iter().filter_map(Check::table));
+            tables.extend(effect.tables.iter().map(String::as_str));
         }
         tables
     }
@@ -247,7 +255,7 @@ impl Fits {
         let is_last_try = prepared.event.attempt >= i64::from(prepared.source.retry.max_attempts);
         for effect in self.of(prepared) {
             let is_due = effect.review().began.is_none_or(|(at, revision)| {
-                // The tables of a user's own statements are not watched.
+                // The tables of a user's own statements may not be watched.
                 let may_be_refused =
                     reason == EffectFailed && (is_last_try || at.elapsed() > RECHECK);
                 may_be_refused || revision != self.tables.revision()
@@ -347,12 +355,12 @@ impl Fits {
     }
 }
 
-fn all_effects(sources: &Sources) -> impl Iterator<Item = EffectFit> + Send {
-    sources.iter().flat_map(|source| {
+fn all_effects(store: &Store, sources: &Sources) -> impl Iterator<Item = EffectFit> + Send {
+    sources.iter().flat_map(move |source| {
         source
             .effects
             .iter()
-            .map(|effect| EffectFit::new(source, effect))
+            .map(move |effect| EffectFit::new(store, source, effect))
     })
 }
 

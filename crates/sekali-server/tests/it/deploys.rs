@@ -1,7 +1,11 @@
 //! A migration and a new configuration arrive in either order. The guide's walkthrough, with Django, is in `guide`.
 
+use std::io::Write as _;
+use std::process::Stdio;
+
 use crate::support::{
-    Kind, Server, Start, TestStore, assert_has, eventually, hook, on_each_server, on_each_store,
+    Background, Kind, PATIENCE, Server, Start, TestStore, assert_has, eventually, hook,
+    on_each_server, on_each_store, within,
 };
 
 const SOURCE: &str = "
@@ -40,6 +44,7 @@ on_each_store! {
 on_each_server! {
     reload_names_the_node_that_has_another_file;
     an_altered_column_converts_by_its_new_type_for_every_kind_of_effect;
+    a_statement_compares_by_the_new_type_of_a_table_that_it_reads;
 }
 
 fn send(server: &Server, (kind, order, version): (&str, &str, i64), note: &str) -> String {
@@ -179,9 +184,14 @@ fn an_altered_column_converts_by_its_new_type_for_every_kind_of_effect(kind: Kin
         [[source.effect]]\nkind = 'upsert'\nwhen = ['paid']\ntable = 'orders'\nkey.id = '/order'\ncolumns.zip = '/note'
         [[source.effect]]\nkind = 'update'\nwhen = ['moved']\ntable = 'orders'\nkey.id = '/order'\ncolumns.zip = '/note'
         [[source.effect]]\nkind = 'delete'\nwhen = ['gone']\ntable = 'places'\nkey.zip = '/note'
+        [[source.effect]]\nkind = 'transition'\nwhen = ['closed']\nstate = '/type'\ninitial = 'open'\ntransitions.open = ['closed']
+        table = 'places'\nkey.zip = '/note'\ncolumn = 'state'
+        [[source.effect]]\nkind = 'sql'\nwhen = ['closed']\nparameters.n = { from = '/v', type = 'integer' }
+        statements = ['insert into counts (n) values (:n * 1000000000)']
     ";
     let store = TestStore::on(kind);
-    store.run("create table orders (id varchar(40) primary key, zip integer); create table places (zip integer primary key)");
+    store.run("create table orders (id varchar(40) primary key, zip integer); create table places (zip integer primary key, state varchar(9)); \
+        create table counts (n integer); insert into places values (5, 'open')");
     let server = store.receiver(&format!("{SOURCE}{EFFECTS}"), "").serve();
     let apply = |event, zip| {
         send(&server, event, zip);
@@ -190,21 +200,53 @@ fn an_altered_column_converts_by_its_new_type_for_every_kind_of_effect(kind: Kin
     for (version, kind) in [(1, "paid"), (2, "moved"), (3, "gone")] {
         apply((kind, "a", version), "01234");
     }
+    apply(("closed", "d", 1), "005");
     let change = if kind == Kind::Postgres {
         "alter zip type"
     } else {
         "modify zip"
     };
-    store.run(&format!("alter table orders {change} varchar(10); alter table places {change} varchar(10); insert into places values ('7'), ('007')"));
+    store.run(&format!("alter table orders {change} varchar(10); alter table places {change} varchar(10); \
+        insert into places values ('7', 'open'), ('007', 'open'), ('8', 'open'), ('008', 'open'); alter table counts {} bigint", change.replace("zip", "n")));
     apply(("paid", "b", 1), "01234");
     apply(("moved", "a", 4), "SW1A 1AA");
     apply(("gone", "c", 1), "007");
+    apply(("closed", "e", 5), "008");
     assert_first_attempts(&store);
     assert_eq!(
         store.query("select zip from orders order by id"),
         "SW1A 1AA\n01234"
     );
-    assert_eq!(store.query("select zip from places"), "7");
+    assert_eq!(
+        store.query("select zip, state from places order by zip"),
+        "008|closed\n5|closed\n7|open\n8|open"
+    );
+    assert_eq!(store.query("select max(n) from counts"), "5000000000");
+}
+
+fn a_statement_compares_by_the_new_type_of_a_table_that_it_reads(kind: Kind) {
+    let store = TestStore::on(kind);
+    // PostgreSQL compares no number with a text, so there the column only gets wider.
+    let (before, change) = if kind == Kind::Postgres {
+        ("varchar(3)", "alter zip type")
+    } else {
+        ("integer", "modify zip")
+    };
+    store.run(&format!(
+        "create table places (zip {before}); create table notes (note varchar(40))"
+    ));
+    let effect = STATEMENT.replace("values (:note)", "select zip from places where zip = :note");
+    let server = store.receiver(&format!("{SOURCE}{effect}"), "").serve();
+    for version in 1..=8 {
+        send(&server, ("noted", "a", version), "1");
+        store.wait_applied();
+    }
+    store.run(&format!(
+        "alter table places {change} varchar(10); insert into places values ('7'), ('007')"
+    ));
+    send(&server, ("noted", "a", 9), "007");
+    assert_first_attempts(&store);
+    assert_eq!(store.query("select note from notes"), "007");
 }
 
 #[test]
@@ -233,4 +275,51 @@ fn reload_fails_without_a_server() {
     let start = Start::new(SOURCE);
     start.succeeds(&["migrate"]);
     assert_has(&start.fails(&["reload"]), "no running node");
+}
+
+#[test]
+fn a_changed_file_is_a_problem_until_it_is_loaded() {
+    let store = TestStore::sqlite();
+    let server = serve(&store);
+    edit_file(&server, "['paid']", "['paid', 'shipped']");
+    server.start.succeeds(&["status"]);
+    within(PATIENCE * 2, "it is overdue", || {
+        !server.run(&["status"]).status.success()
+    });
+    assert_has(&server.start.fails(&["status"]), "sekali reload");
+    server.start.succeeds(&["reload"]);
+    server.start.succeeds(&["status"]);
+}
+
+#[test]
+fn a_piped_configuration_is_a_note() {
+    let start = Start::new(SOURCE);
+    let mut serve = start.command(&["serve", "--config", "/dev/stdin"]);
+    let mut server = Background(
+        serve
+            .stdin(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap(),
+    );
+    let database = start.folder.path().join("sekali.db");
+    let config = start
+        .read("sekali.toml")
+        .replace(
+            "sqlite:sekali.db",
+            &format!("sqlite:{}", database.display()),
+        )
+        .replace("setup = ", "# ");
+    server
+        .0
+        .stdin
+        .take()
+        .unwrap()
+        .write_all(config.as_bytes())
+        .unwrap();
+    eventually("status has a note", || {
+        let status = start.command(&["status"]).output().unwrap();
+        status.status.success()
+            && String::from_utf8_lossy(&status.stdout).contains("as with a pipe")
+    });
 }

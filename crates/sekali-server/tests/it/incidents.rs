@@ -183,6 +183,28 @@ fn the_disk_is_full_on_postgres() {
 }
 
 #[test]
+fn the_disk_of_a_sqlite_file_is_full() {
+    let store = TestStore::sqlite();
+    let folder = std::path::Path::new(store.url.trim_start_matches("sqlite:"))
+        .parent()
+        .unwrap();
+    let Some(_disk) = SmallDisk::at(folder) else {
+        return println!(
+            "no right to mount a disk; the test on PostgreSQL has a trigger for this case"
+        );
+    };
+    let mut watched = Watched::start(&store.url, "");
+    SmallDisk::add_ballast(folder);
+    watched.load.wait_for_refusals();
+    watched.expect_from_commands("store_unavailable", "full");
+    watched.expect_from_server("store_unavailable", "sekali", "full");
+    std::fs::remove_file(folder.join("ballast")).unwrap();
+    watched.expect_alert("store_unavailable", "got 503");
+    watched.expect_recovery("store_unavailable");
+    watched.finish(|sql| store.query(sql));
+}
+
+#[test]
 fn a_reload_fails() {
     let store = TestStore::sqlite();
     let mut watched = Watched::start(&store.url, "");

@@ -73,12 +73,15 @@ impl SmallDisk {
         Self { place: Some(place) }
     }
 
-    /// Fills the disk, and the free space inside the payload table.
-    pub(crate) fn fill(&self, database: &Database) {
-        let Some(place) = &self.place else {
-            database.sql(database.pick(FULL_POSTGRES, FULL_MYSQL));
-            return;
-        };
+    /// Mounts an empty disk for a SQLite file. Returns `None` if that is not allowed.
+    pub(crate) fn at(place: &Path) -> Option<Self> {
+        mount(place, "root").then(|| Self {
+            place: Some(place.to_owned()),
+        })
+    }
+
+    /// Fills a disk with the file `ballast`.
+    pub(crate) fn add_ballast(place: &Path) {
         let mut ballast = File::create(place.join("ballast")).unwrap();
         let mut len = 1 << 20;
         while len > 0 {
@@ -86,6 +89,15 @@ impl SmallDisk {
                 len /= 2;
             }
         }
+    }
+
+    /// Fills the disk, and the free space inside the payload table.
+    pub(crate) fn fill(&self, database: &Database) {
+        let Some(place) = &self.place else {
+            database.sql(database.pick(FULL_POSTGRES, FULL_MYSQL));
+            return;
+        };
+        Self::add_ballast(place);
         if database.kind() == Kind::Postgres {
             database.sql(FILL_POSTGRES);
         } else {

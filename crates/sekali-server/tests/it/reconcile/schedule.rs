@@ -112,3 +112,29 @@ fn pages_commands_and_json_show_the_origin() {
         assert_eq!(list.matches("(reconciled)").count(), 1, "{list}");
     }
 }
+
+#[test]
+fn a_reconcile_of_their_time_settles_lost_deliveries() {
+    let (api, server) = serve(&STRIPE, "");
+    api.deliver(1);
+    api.lose(2);
+    let at = api.event(2).at_ms;
+    server.edit(&format!("insert into webhook_outages values ('deliveries_lost', 'shop', {at}, 'node', {at}, 1, null)"));
+    let verdict = server.start.fails(&["status"]);
+    let advice: Vec<&str> = verdict
+        .split('`')
+        .nth(1)
+        .expect(&verdict)
+        .split(' ')
+        .skip(1)
+        .collect();
+    server
+        .start
+        .succeeds(&["reconcile", "shop", "--since", "6m"]);
+    assert_has(
+        &server.start.fails(&["status"]),
+        "answered 503 to 1 delivery",
+    );
+    server.start.succeeds(&advice);
+    assert_has(&server.start.succeeds(&["status"]), "All is well");
+}
