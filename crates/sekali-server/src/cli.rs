@@ -190,7 +190,7 @@ enum Command {
     Replays(replays::Replays),
     /// Rebuild a table from stored events
     Rebuild(rebuild::RebuildArgs),
-    /// Inspect and reset entities (the objects that events are about)
+    /// Inspect, reset and erase entities (the objects that events are about)
     #[command(subcommand)]
     Entities(entities::Entities),
     /// List, pause, resume and test destinations

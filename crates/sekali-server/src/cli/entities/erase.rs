@@ -96,6 +96,9 @@ async fn search(store: &Store, text: &str) -> anyhow::Result<Found> {
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("what").args(["ids", "tenant", "matching"]).required(true))]
+#[command(override_usage = "sekali entities erase <SOURCE> <ID>... [OPTIONS]
+       sekali entities erase <SOURCE> --tenant <TENANT> [OPTIONS]
+       sekali entities erase --matching <TEXT> [OPTIONS]")]
 pub(crate) struct EraseArgs {
     #[command(flatten)]
     config: ConfigArgs,
