@@ -11,6 +11,8 @@ use crate::traffic::Series;
 
 /// A destination that has failed for this long is a problem.
 const UNREACHABLE_AFTER_MS: i64 = 20_000;
+/// Five failures are enough sooner, unless it has answered this recently. A busy destination always has a few retries waiting.
+const RECENT_ANSWER_MS: i64 = 5_000;
 
 impl Health {
     pub(super) fn judge_queues(
@@ -124,7 +126,8 @@ impl Health {
     ) -> Option<HealthProblem> {
         let kind = ProblemKind::DestinationUnavailable;
         // Without recorded history, the failed attempts may be too old to be seen.
-        let is_unknown = self.traffic.last_at(Series::Reached, id).is_none();
+        let answered_at = self.traffic.last_at(Series::Reached, id);
+        let is_unknown = answered_at.is_none();
         let since = unreachable_since(&self.traffic, id).or(retried
             .filter(|_| is_unknown)
             .map(|messages| messages.latest_at))?;
@@ -134,7 +137,9 @@ impl Health {
             .destinations
             .get(id)
             .map_or(0, |queue| queue.pending);
-        (lasted >= UNREACHABLE_AFTER_MS || retried.is_some() || is_alerted(kind, id)).then(|| {
+        let keeps_failing =
+            retried.is_some() && answered_at < Some(self.traffic.now_ms - RECENT_ANSWER_MS);
+        (lasted >= UNREACHABLE_AFTER_MS || keeps_failing || is_alerted(kind, id)).then(|| {
             HealthProblem {
                 detail: Some(format!(
                     "{} waiting; start it, or find the cause with `sekali destinations test {id}`",

@@ -41,7 +41,14 @@ pub fn unreachable_since(traffic: &Traffic, id: &str) -> Option<i64> {
     // That hour also had an earlier outage. Its minutes are more precise, if they are still kept.
     let minute =
         failures(MINUTE_MS).find(|minute| (reached + 1..=hour.last_at).contains(&minute.last_at));
-    Some(minute.map_or(reached, |minute| minute.first_at.max(reached)))
+    // If the answer came between a minute's failures, only the last one is known to have followed it.
+    Some(minute.map_or(reached, |minute| {
+        if minute.first_at > reached {
+            minute.first_at
+        } else {
+            minute.last_at
+        }
+    }))
 }
 
 /// Returns a problem if a secret expires within `within_ms`, or if all have expired. `ends` has each secret's expiry
@@ -123,6 +130,19 @@ mod tests {
                 since.map(|minute| minute * MINUTE_MS)
             );
         }
+    }
+
+    #[test]
+    fn a_pause_between_two_single_failures_is_no_outage() {
+        let mut traffic = Traffic::default();
+        for (series, at) in [
+            (Series::Unreachable, 1_000),
+            (Series::Reached, 2_000),
+            (Series::Unreachable, 50_000),
+        ] {
+            traffic.add(series, "a", Bucket::new(1, at, at));
+        }
+        assert_eq!(unreachable_since(&traffic, "a"), Some(50_000));
     }
 
     #[test]

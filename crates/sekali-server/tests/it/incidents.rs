@@ -289,12 +289,13 @@ fn healthy_traffic_with_deploys_and_single_retries_raises_no_alarm_on_postgres()
         }
     });
     let store = TestStore::on(Kind::Postgres);
-    let mut watched = Watched::start(&store.url, &to_billing(&application, ""));
+    // With this delay, several messages always wait for their retry.
+    let mut watched = Watched::start(&store.url, &to_billing(&application, "retry.base = '10s'"));
     let (path, first) = (
         watched.server.folder().join("sekali.toml"),
         watched.server.start.read("sekali.toml"),
     );
-    let end = Instant::now() + Duration::from_secs(asked("SEKALI_HEALTHY_SECONDS", 25) as u64);
+    let end = Instant::now() + Duration::from_secs(asked("SEKALI_HEALTHY_SECONDS", 30) as u64);
     for round in (0..).take_while(|_| Instant::now() < end) {
         match round % 20 {
             3 => {
