@@ -1,12 +1,10 @@
 //! The actions of console and API users. Each change commits together with its audit log entry.
 
-use std::borrow::Cow;
 use std::sync::PoisonError;
 
 use sekali_db::error::Error;
 use sekali_engine::sources::outbox::Destination;
 use sekali_engine::store::{EventFilter, VariantRow};
-use sekali_model::private::without_secrets;
 use sekali_ops::actor::Actor;
 use sekali_ops::corrections::DismissVariant;
 use sekali_ops::display::body::{pretty, without_private};
@@ -87,19 +85,9 @@ impl Admin {
         Ok(history)
     }
 
-    /// Returns a body without a secret that its sender put into it. Every body that is shown or searched passes here.
-    pub(super) fn without_secrets<'b>(&self, source: &str, body: &'b [u8]) -> Cow<'b, [u8]> {
-        without_secrets(
-            body,
-            self.sources
-                .get(source)
-                .map_or(&[], |source| &source.body_secrets),
-        )
-    }
-
     /// Formats a body for a viewer.
     pub(super) fn shown_body(&self, source: &str, body: &[u8]) -> String {
-        pretty(&self.without_secrets(source, body), &self.settings.private)
+        pretty(&self.secrets.hide(source, body), &self.settings.private)
     }
 
     /// Records in the audit log that a user viewed an event's body.
@@ -140,11 +128,8 @@ impl Admin {
         actor.record(&self.store, "entity.look", &subject).await?;
         let seqs = entity.events.iter().rev().map(|event| event.seq).collect();
         let open = |body: &[u8]| {
-            without_private(
-                &self.without_secrets(&source.id, body),
-                &self.settings.private,
-            )
-            .into_owned()
+            without_private(&self.secrets.hide(&source.id, body), &self.settings.private)
+                .into_owned()
         };
         Ok(sekali_ops::reports::changes(&self.store, source, seqs, open).await?)
     }

@@ -3,4 +3,5 @@
 pub mod body;
 pub mod format;
 pub mod redact;
+pub mod secrets;
 pub mod unsafe_text;

@@ -17,8 +17,8 @@ use sekali_engine::sources::source::{
 };
 use sekali_model::edition::Edition;
 use sekali_model::limits::Limits;
-use sekali_model::private::without_secrets;
 use sekali_ops::display::body::without_private;
+use sekali_ops::display::secrets::BodySecrets;
 use sekali_ops::health::ALERTS;
 use sekali_verify::Pointer;
 use serde::Deserialize;
@@ -419,16 +419,12 @@ impl Config {
         self.admin.as_ref().map_or(&[], |admin| &admin.private)
     }
 
-    /// Returns a body of a source without its private values, and without a secret that the sender put into it.
-    pub(crate) fn redacted(&self, source: &str, body: &[u8]) -> Vec<u8> {
-        let source = self
-            .source
-            .iter()
-            .find(|definition| definition.id == source);
-        let secrets = source
-            .map(SourceDefinition::body_secrets)
-            .unwrap_or_default();
-        without_private(&without_secrets(body, &secrets), self.private()).into_owned()
+    /// Returns a function that takes a source's id and a body, and removes the private values and the sender's secret.
+    pub(crate) fn redactor(&self) -> impl Fn(&str, &[u8]) -> Vec<u8> {
+        let secrets = BodySecrets::new(&self.source);
+        move |source, body| {
+            without_private(&secrets.hide(source, body), self.private()).into_owned()
+        }
     }
 
     /// Returns the largest body of a source that has no limit of its own.

@@ -46,6 +46,7 @@ pub use sekali_model::fingerprint::FingerprintRule;
 pub use sekali_verify::{Span, Unusable};
 pub use setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
 pub use sources::Sources;
+pub use verification::body_secrets_of;
 use verification::verifier;
 
 /// Resolves a secret reference (`env:NAME`, `file:PATH`) to its bytes, or returns an error message.

@@ -149,15 +149,7 @@ impl<E> SourceDefinition<E> {
             .ok()
             .or(preset.map(|preset| preset.schemes.clone()))
             .unwrap_or_default();
-        let tokens = schemes.iter().filter(|scheme| !scheme.signs_text());
-        tokens
-            .filter_map(|scheme| match scheme.signature_field() {
-                RequestField::Json(path) => path.tokens().last().cloned(),
-                RequestField::Form(name) => Some(name.clone()),
-                RequestField::Query(name) if takes_get => settings.expand(name),
-                _ => None,
-            })
-            .collect()
+        secret_fields(&schemes, &settings, takes_get)
     }
 
     pub(super) fn window(&self) -> Result<Window> {
@@ -228,4 +220,23 @@ impl<E> SourceDefinition<E> {
         }
         Ok(settings)
     }
+}
+
+/// Lists the names of the body fields in which a preset's sender puts the secret.
+#[doc(hidden)]
+pub fn body_secrets_of(preset: &Preset) -> Vec<String> {
+    let takes_get = preset.methods.contains(&Verb::Get);
+    secret_fields(&preset.schemes, &preset.defaults(), takes_get)
+}
+
+fn secret_fields(schemes: &[Scheme], settings: &Settings, takes_get: bool) -> Vec<String> {
+    let tokens = schemes.iter().filter(|scheme| !scheme.signs_text());
+    tokens
+        .filter_map(|scheme| match scheme.signature_field() {
+            RequestField::Json(path) => path.tokens().last().cloned(),
+            RequestField::Form(name) => Some(name.clone()),
+            RequestField::Query(name) if takes_get => settings.expand(name),
+            _ => None,
+        })
+        .collect()
 }

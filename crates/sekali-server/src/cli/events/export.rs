@@ -90,6 +90,7 @@ impl Export {
             }
             None => Box::new(std::io::stdout()),
         });
+        let redact = config.redactor();
         let mut count = 0;
         let written = self
             .chosen
@@ -97,7 +98,7 @@ impl Export {
             .await?
             .for_each(|mut event| {
                 if let Some(body) = event.body.as_mut().filter(|_| !self.private) {
-                    *body = config.redacted(&event.row.source, body);
+                    *body = redact(&event.row.source, body);
                 }
                 let line = match self.format {
                     Format::Sekali => serde_json::to_string(&exported_event(&event)),

@@ -31,7 +31,7 @@ impl ShowEventArgs {
         let redacted = history
             .body
             .as_deref()
-            .map(|body| config.redacted(&history.event.source, body));
+            .map(|body| config.redactor()(&history.event.source, body));
         let body = redacted.as_deref().map(String::from_utf8_lossy);
         if self.json {
             let mut value = serde_json::to_value(&history)?;

@@ -291,35 +291,59 @@ fn a_secret_in_the_body_is_shown_to_nobody() {
     }
     let token = console.token("eve", "viewer");
     let cookie = console.log_in(&token);
-    for number in 1..=2 {
-        for shown in [
-            console
-                .api(
-                    &format!("GET /api/v1/events/%23{number}?body=true"),
-                    &token,
-                    &Value::Null,
-                )
-                .text(),
-            console
-                .page(&format!("/events/{number}?body"), &cookie)
-                .text(),
-            server
-                .start
-                .succeeds(&["events", "show", &format!("#{number}"), "--body"]),
-            server.start.succeeds(&["events", "export"]),
-        ] {
-            assert!(
-                shown.contains("•••") && !shown.contains(ORDERS_SECRET),
-                "{shown}"
-            );
+    let assert_hidden = || {
+        for number in 1..=2 {
+            for shown in [
+                console
+                    .api(
+                        &format!("GET /api/v1/events/%23{number}?body=true"),
+                        &token,
+                        &Value::Null,
+                    )
+                    .text(),
+                console
+                    .page(&format!("/events/{number}?body"), &cookie)
+                    .text(),
+                server
+                    .start
+                    .succeeds(&["events", "show", &format!("#{number}"), "--body"]),
+                server.start.succeeds(&["events", "export"]),
+            ] {
+                assert!(
+                    shown.contains("•••") && !shown.contains(ORDERS_SECRET),
+                    "{shown}"
+                );
+            }
         }
-    }
-    let found = console.api(
-        &format!("GET /api/v1/events?text={}", &ORDERS_SECRET[..12]),
-        &token,
-        &Value::Null,
+        let found = console.api(
+            &format!("GET /api/v1/events?text={}", &ORDERS_SECRET[..12]),
+            &token,
+            &Value::Null,
+        );
+        assert_eq!(found.json()["events"], json!([]));
+    };
+    assert_hidden();
+    // A renamed source usually keeps its secret.
+    server.wait_applied();
+    let file = server.folder().join("sekali.toml");
+    let renamed = std::fs::read_to_string(&file)
+        .unwrap()
+        .replace("id = 'flip'", "id = 'payouts'");
+    // No source is left that has Graph's field.
+    let renamed = renamed.replace(
+        "id = 'graph'\npreset = 'microsoft-graph'",
+        "id = 'code'\npreset = 'github'",
     );
-    assert_eq!(found.json()["events"], json!([]));
+    std::fs::write(file, renamed).unwrap();
+    server.reload();
+    let sources = console
+        .api("GET /api/v1/sources", &token, &Value::Null)
+        .text();
+    assert!(
+        sources.contains("payouts") && !sources.contains("graph"),
+        "{sources}"
+    );
+    assert_hidden();
     assert_has(
         &server.start.succeeds(&["events", "export", "--private"]),
         ORDERS_SECRET,
