@@ -48,7 +48,7 @@ pub struct Erased {
     pub events: usize,
     /// The kept requests that were deleted.
     pub kept_requests: usize,
-    /// The numbers of the unfinished events that were left. Their entities keep their ids.
+    /// The numbers of the events that were left, because they are unfinished or arrived meanwhile. Their entities keep their ids.
     pub skipped: Vec<i64>,
 }
 
@@ -124,6 +124,14 @@ pub async fn erase(
         };
         erased.entities += usize::from(store.write(hide).await?);
     }
+    // A delivery may have read the marks before they were stored, and committed after the plan was read.
+    let planned: BTreeSet<i64> = plan.events.iter().map(|event| event.seq).collect();
+    let after = self::plan(store, selection).await?;
+    let arrived = after
+        .events
+        .iter()
+        .filter(|event| event.entity().is_some() && !planned.contains(&event.seq));
+    erased.skipped.extend(arrived.map(|event| event.seq));
     Ok(erased)
 }
 

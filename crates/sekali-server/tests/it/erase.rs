@@ -395,3 +395,27 @@ fn sqlite_s_file_no_longer_has_the_bytes() {
     let file = std::fs::read(store.url.trim_start_matches("sqlite:")).unwrap();
     assert!(!String::from_utf8_lossy(&file).contains("Jane Doe"));
 }
+
+#[test]
+fn an_event_that_arrives_during_an_erasure_is_reported() {
+    let server = Server::start(
+        "[[source]]\nid = 'people'\nscheme = 'timestamped'\nsecrets = ['env:ORDERS_SECRET']\n\
+         map = { event_id = '/id', entity_id = '/email' }\n",
+    );
+    for email in [JANE, "bob@example.test"] {
+        assert_has(&send(&server, &event(email, 10, "name")), "202 accepted");
+    }
+    server.wait_applied();
+    // The trigger gives Jane a second event after the erasure has listed her events.
+    server.edit(&format!(
+        "create trigger arrival after delete on webhook_payloads when old.seq = 1 \
+         begin update webhook_inbox set entity_id = '{JANE}' where seq = 2; end"
+    ));
+    let erase = ["entities", "erase", "people", JANE, "--yes"];
+    assert_has(&server.start.fails(&erase), "their entities' ids: #2");
+    server.start.succeeds(&erase);
+    assert_eq!(
+        server.count("select count(*) from webhook_payloads", &[]),
+        0
+    );
+}

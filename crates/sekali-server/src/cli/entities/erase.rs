@@ -266,7 +266,7 @@ impl EraseArgs {
             "repeat the command when they are finished, or with --force"
         };
         output::note(&format!(
-            "error: these events are unfinished, and remain with their entities' ids: {}; {advice}",
+            "error: these events are unfinished or have just arrived, and remain with their entities' ids: {}; {advice}",
             listed(&erased.skipped)
         ));
         Ok(FAILED)
