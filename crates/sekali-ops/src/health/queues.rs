@@ -11,7 +11,8 @@ use crate::traffic::Series;
 
 /// A destination that has failed for this long is a problem.
 const UNREACHABLE_AFTER_MS: i64 = 20_000;
-/// Five failures are enough sooner, unless it has answered this recently. A busy destination always has a few retries waiting.
+/// Five failed attempts make a destination a problem sooner, if it has not answered for this long. Failures alone are not
+/// enough, because a busy destination always has a few retries waiting.
 const RECENT_ANSWER_MS: i64 = 5_000;
 
 impl Health {

@@ -41,7 +41,7 @@ pub fn unreachable_since(traffic: &Traffic, id: &str) -> Option<i64> {
     // That hour also had an earlier outage. Its minutes are more precise, if they are still kept.
     let minute =
         failures(MINUTE_MS).find(|minute| (reached + 1..=hour.last_at).contains(&minute.last_at));
-    // If the answer came between a minute's failures, only the last one is known to have followed it.
+    // A minute records only its first and last failure. If the destination answered between them, count from the last.
     Some(minute.map_or(reached, |minute| {
         if minute.first_at > reached {
             minute.first_at
