@@ -87,7 +87,10 @@ impl Admin {
 
     /// Formats a body for a viewer.
     pub(super) fn shown_body(&self, source: &str, body: &[u8]) -> String {
-        pretty(&self.secrets.hide(source, body), &self.settings.private)
+        pretty(
+            &self.sources.hide_secret(source, body),
+            &self.settings.private,
+        )
     }
 
     /// Records in the audit log that a user viewed an event's body.
@@ -128,8 +131,11 @@ impl Admin {
         actor.record(&self.store, "entity.look", &subject).await?;
         let seqs = entity.events.iter().rev().map(|event| event.seq).collect();
         let open = |body: &[u8]| {
-            without_private(&self.secrets.hide(&source.id, body), &self.settings.private)
-                .into_owned()
+            without_private(
+                &self.sources.hide_secret(&source.id, body),
+                &self.settings.private,
+            )
+            .into_owned()
         };
         Ok(sekali_ops::reports::changes(&self.store, source, seqs, open).await?)
     }

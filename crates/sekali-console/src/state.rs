@@ -7,7 +7,6 @@ use sekali_db::Store;
 use sekali_engine::engine::Engine;
 use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::{SourceDefinition, Sources};
-use sekali_ops::display::secrets::BodySecrets;
 use sekali_ops::health::HealthSettings;
 use sekali_ops::last_hour::LastHour;
 use sekali_verify::Pointer;
@@ -37,8 +36,6 @@ pub(super) struct Admin {
     pub(super) sources: Sources,
     pub(super) destinations: Vec<Destination>,
     pub(super) last_hour: Arc<LastHour>,
-    /// Every body that is shown or searched passes through this.
-    pub(super) secrets: BodySecrets,
     pub(super) settings: ConsoleSettings,
     pub(super) failed_logins: Semaphore,
     /// The idempotency keys of multi-transaction requests that are running.
@@ -58,7 +55,6 @@ impl Admin {
             sources: engine.sources().clone(),
             destinations,
             last_hour,
-            secrets: BodySecrets::new(&settings.sources),
             settings,
             failed_logins: Semaphore::new(MAX_FAILED_LOGINS),
             in_flight: Mutex::default(),

@@ -48,7 +48,7 @@ const CLAIMS_AT_ONCE: u32 = 4;
 pub(crate) struct Relay {
     claims: QueueConsumer,
     clock: Clock,
-    sources: Sources,
+    sources: Arc<Sources>,
     destinations: Arc<HashMap<Arc<str>, Arc<DestinationState>>>,
     /// The destinations at which a dead letter blocks its entity's later messages.
     blocking: Arc<HashSet<Arc<str>>>,
@@ -121,7 +121,7 @@ impl Relay {
         Self {
             claims,
             clock,
-            sources,
+            sources: Arc::new(sources),
             destinations: Arc::new(destinations.into_iter().map(state).collect()),
             blocking: Arc::new(blocking),
         }

@@ -132,6 +132,18 @@ pub fn without_secrets<'b>(body: &'b [u8], names: &[String]) -> Cow<'b, [u8]> {
     Cow::Owned(take_secrets(body, names, &mut BTreeSet::new()))
 }
 
+/// Like [`without_secrets`], but returns a body that has none of the fields unchanged.
+#[doc(hidden)]
+pub fn without_secrets_if_present<'b>(body: &'b [u8], names: &[String]) -> Cow<'b, [u8]> {
+    let mut found = BTreeSet::new();
+    let hidden = take_secrets(body, names, &mut found);
+    if found.is_empty() {
+        Cow::Borrowed(body)
+    } else {
+        Cow::Owned(hidden)
+    }
+}
+
 fn take_secrets(body: &[u8], names: &[String], found: &mut BTreeSet<String>) -> Vec<u8> {
     let is_secret = |name: &str| names.iter().any(|secret| secret == name);
     if let Ok(mut json) = Json::parse(body) {

@@ -3,5 +3,4 @@
 pub mod body;
 pub mod format;
 pub mod redact;
-pub mod secrets;
 pub mod unsafe_text;

@@ -3,6 +3,7 @@
 //! This is the only module that reads the environment. An unknown key is an error that names its line and the closest
 //! known key, so a typo never silently disables a protection.
 
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,12 +14,11 @@ use sekali_engine::queue::lock::Lock;
 use sekali_engine::receive::{KeyOptions, PublicUrl, ReceiverOptions};
 use sekali_engine::sources::effect::FilterSandbox;
 use sekali_engine::sources::source::{
-    Addresses, RateLimit, Source, SourceDefinition, Sources, Span,
+    Addresses, RateLimit, Source, SourceDefinition, Sources, Span, hide_body_secret,
 };
 use sekali_model::edition::Edition;
 use sekali_model::limits::Limits;
 use sekali_ops::display::body::without_private;
-use sekali_ops::display::secrets::BodySecrets;
 use sekali_ops::health::ALERTS;
 use sekali_verify::Pointer;
 use serde::Deserialize;
@@ -421,9 +421,12 @@ impl Config {
 
     /// Returns a function that takes a source's id and a body, and removes the private values and the sender's secret.
     pub(crate) fn redactor(&self) -> impl Fn(&str, &[u8]) -> Vec<u8> {
-        let secrets = BodySecrets::new(&self.source);
+        let fields = |source: &SourceDefinition| (source.id.clone(), source.body_secrets());
+        let secrets: HashMap<_, _> = self.source.iter().map(fields).collect();
         move |source, body| {
-            without_private(&secrets.hide(source, body), self.private()).into_owned()
+            let own = secrets.get(source).map(Vec::as_slice);
+            let body = hide_body_secret(body, own, secrets.values().flatten());
+            without_private(&body, self.private()).into_owned()
         }
     }
 

@@ -162,7 +162,7 @@ fn variants(admin: &Admin, visitor: &Visitor, history: &EventHistory, is_open: b
         // Comparing large bodies is slow, and must not block deliveries on this thread.
         tokio::task::block_in_place(|| {
             let [one, other] =
-                [one, other].map(|body| admin.secrets.hide(&history.event.source, body));
+                [one, other].map(|body| admin.sources.hide_secret(&history.event.source, body));
             body::differences(&one, &other, &admin.settings.private, MAX_DIFFERENCES)
         })
         .into_iter()

@@ -9,7 +9,7 @@ use sekali_model::reason::Reason;
 
 use crate::sources::app::{AppAnswer, AppRequest};
 use crate::sources::outbox::{Answer, Destination, Message, Publisher};
-use crate::sources::source::{Source, Sources};
+use crate::sources::source::Sources;
 use crate::store::LeasedMessage;
 
 /// Returns a failure's text without the private values that it may quote.
@@ -32,9 +32,9 @@ pub(super) async fn send(
     leased: &LeasedMessage,
     to: &Destination,
     publisher: &dyn Publisher,
-    source: Option<&Source>,
+    sources: &Sources,
 ) -> (Answer, Option<AppAnswer>) {
-    let message = match outgoing(leased, to) {
+    let message = match outgoing(leased, to, sources) {
         Ok(message) => message,
         Err(answer) => return (answer, None),
     };
@@ -47,7 +47,8 @@ pub(super) async fn send(
         placed,
         version: leased.version,
         occurred_at: leased.occurred_at,
-        document: source
+        document: sources
+            .get(&leased.source)
             .and_then(|source| source.mapping.form_as_json(&message.headers, &message.body)),
         forward_key: None,
     };
@@ -64,7 +65,11 @@ pub(super) async fn send(
 }
 
 /// Builds the message to send, or returns the permanent failure that prevents it.
-pub(super) fn outgoing(message: &LeasedMessage, to: &Destination) -> Result<Message, Answer> {
+pub(super) fn outgoing(
+    message: &LeasedMessage,
+    to: &Destination,
+    sources: &Sources,
+) -> Result<Message, Answer> {
     let permanent = |reason: Reason| Answer {
         http_status: None,
         failure: Some(Failure {
@@ -115,7 +120,12 @@ pub(super) fn outgoing(message: &LeasedMessage, to: &Destination) -> Result<Mess
         topic: message.topic.clone(),
         headers,
         body: match &to.edit {
-            Some(edit) => edit(body),
+            Some(edit) => edit(
+                sources
+                    .hide_secret(&message.source, &body)
+                    .into_owned()
+                    .into(),
+            ),
             None => body,
         },
         is_stale: message.is_stale,

@@ -255,7 +255,7 @@ impl Pull {
             let (first, others) = split_first(chain);
             done.extend(others);
             let Some(message) = first else { continue };
-            match outgoing(&message, &state.destination) {
+            match outgoing(&message, &state.destination, &self.relay.sources) {
                 Ok(outgoing) => ready.push((message, outgoing)),
                 Err(answer) => {
                     let took = Duration::ZERO;

@@ -121,7 +121,7 @@ impl<'a> InFlightSends<'a> {
         let deadline = self.deadline.clone();
         let scheduler = self.relay.claims.scheduler.clone();
         let congestion = self.relay.claims.congestion.clone();
-        let source = self.relay.sources.get(&message.source).cloned();
+        let sources = self.relay.sources.clone();
         let mut stop = self.relay.claims.stop.clone();
         self.tasks.spawn(async move {
             let _permit = state.permits.acquire().await;
@@ -141,12 +141,7 @@ impl<'a> InFlightSends<'a> {
             let began = Instant::now();
             let (answer, handled) = match &state.destination.outlet {
                 Some(publisher) if !is_skipped => {
-                    let sending = send(
-                        &message,
-                        &state.destination,
-                        &**publisher,
-                        source.as_deref(),
-                    );
+                    let sending = send(&message, &state.destination, &**publisher, &sources);
                     let panicked = |_| (Answer::not_now("the attempt panicked"), None);
                     let (answer, handled) = AssertUnwindSafe(sending)
                         .catch_unwind()

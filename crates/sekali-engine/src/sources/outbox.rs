@@ -39,7 +39,8 @@ pub struct Destination {
     pub concurrency: usize,
     /// The limit on messages per second.
     pub per_second: Option<u32>,
-    /// Rewrites each body before it is sent, for example to remove private values.
+    /// Rewrites each body before it is sent, for example to remove private values. If the sender put its secret into the
+    /// body, that is already hidden.
     pub edit: Option<Edit>,
 }
 

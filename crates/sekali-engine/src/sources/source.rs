@@ -31,6 +31,7 @@ use crate::sources::mapping::Mapping;
 
 mod addresses;
 mod api;
+mod body_secrets;
 mod config;
 mod mapping;
 mod setting;
@@ -39,6 +40,7 @@ mod verification;
 
 pub use addresses::{Addresses, Network};
 pub use api::{ApiSettings, ReconcileSettings};
+pub use body_secrets::hide_body_secret;
 use config::BuildEffect;
 pub use config::SourceDefinition;
 pub use sekali_model::answers::{Answers, default_status};
@@ -46,7 +48,6 @@ pub use sekali_model::fingerprint::FingerprintRule;
 pub use sekali_verify::{Span, Unusable};
 pub use setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
 pub use sources::Sources;
-pub use verification::body_secrets_of;
 use verification::verifier;
 
 /// Resolves a secret reference (`env:NAME`, `file:PATH`) to its bytes, or returns an error message.

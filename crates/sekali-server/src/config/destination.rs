@@ -8,9 +8,7 @@ use std::time::Duration;
 use sekali_db::error::{Error, Result};
 use sekali_engine::sources::forward::{Forwarder, HeaderEncoding};
 use sekali_engine::sources::outbox::{Destination, Edit};
-use sekali_engine::sources::source::SourceDefinition;
 use sekali_engine::sources::source::{RetryConfig, Span};
-use sekali_model::private::without_secrets;
 use sekali_model::retry::Retry;
 use sekali_ops::display::body::without_private;
 use serde::Deserialize;
@@ -196,23 +194,8 @@ impl DestinationConfig {
                 "admin.private is empty; list the paths to hide there",
             ));
         }
-        let feeds = |source: &&SourceDefinition| {
-            source
-                .effect
-                .iter()
-                .any(|effect| effect.destination() == Some(&self.id))
-        };
-        let secrets = Vec::from_iter(
-            config
-                .source
-                .iter()
-                .filter(feeds)
-                .flat_map(SourceDefinition::body_secrets),
-        );
         Ok(Some(Arc::new(move |body| {
-            without_private(&without_secrets(&body, &secrets), &private)
-                .into_owned()
-                .into()
+            without_private(&body, &private).into_owned().into()
         })))
     }
 }

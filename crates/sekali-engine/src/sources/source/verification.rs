@@ -223,8 +223,7 @@ impl<E> SourceDefinition<E> {
 }
 
 /// Lists the names of the body fields in which a preset's sender puts the secret.
-#[doc(hidden)]
-pub fn body_secrets_of(preset: &Preset) -> Vec<String> {
+pub(super) fn body_secrets_of(preset: &Preset) -> Vec<String> {
     let takes_get = preset.methods.contains(&Verb::Get);
     secret_fields(&preset.schemes, &preset.defaults(), takes_get)
 }

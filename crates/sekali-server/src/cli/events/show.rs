@@ -28,10 +28,11 @@ impl ShowEventArgs {
         let (store, mut history) = self.one.find().await?;
         let config = self.one.config.load()?;
         redact_story(&mut history, &store, config.private()).await?;
+        let redact = config.redactor();
         let redacted = history
             .body
             .as_deref()
-            .map(|body| config.redactor()(&history.event.source, body));
+            .map(|body| redact(&history.event.source, body));
         let body = redacted.as_deref().map(String::from_utf8_lossy);
         if self.json {
             let mut value = serde_json::to_value(&history)?;

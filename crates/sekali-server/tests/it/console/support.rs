@@ -384,3 +384,40 @@ fn a_private_field_is_hidden_in_previous_attributes_and_warned_of_in_an_id() {
         "\"/data/object/email\"",
     );
 }
+
+#[test]
+fn a_waiting_message_loses_the_secret_after_its_effect_was_removed() {
+    let config = |effect: &str| {
+        format!(
+            "[[source]]\nid = 'graph'\npreset = 'microsoft-graph'\nsecrets = ['env:ORDERS_SECRET']\n{effect}\n\
+             [[destination]]\nid = 'out'\nkind = 'file'\npath = 'out.jsonl'\nhide_private = true\n\
+             [admin]\n listen = '127.0.0.1:0'\nprivate = ['/email']\n"
+        )
+    };
+    let mut server =
+        crate::support::Server::start(&config("effect = [{ kind = 'message', to = 'out' }]"));
+    server.start.succeeds(&["destinations", "pause", "out"]);
+    // A running server notices a pause only after a moment.
+    server.kill9();
+    server.restart();
+    let body = json!({ "value": [{ "clientState": ORDERS_SECRET, "changeType": "created", "resource": "r/1", "tenantId": "t" }] });
+    Connection::open(server.address()).ask(
+        "POST /hooks/graph",
+        &[("Content-Type", "application/json")],
+        &body.to_string(),
+    );
+    server.wait_applied();
+    assert_eq!(
+        server.count(
+            "select count(*) from webhook_outbox where attempts = 0",
+            &[]
+        ),
+        1
+    );
+    server.reconfigure(&config(""));
+    server.reload();
+    server.start.succeeds(&["destinations", "resume", "out"]);
+    let sent = || std::fs::read_to_string(server.folder().join("out.jsonl")).unwrap_or_default();
+    crate::support::eventually("the message is sent", || sent().contains("r/1"));
+    assert!(!sent().contains(ORDERS_SECRET), "{}", sent());
+}

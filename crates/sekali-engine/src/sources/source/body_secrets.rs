@@ -1,0 +1,63 @@
+//! Hides the secret that a sender puts into its bodies, also after its source was renamed or removed.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use sekali_model::private::{without_secrets, without_secrets_if_present};
+use sekali_verify::Preset;
+
+use super::Sources;
+use super::verification::body_secrets_of;
+
+static OF_PRESETS: LazyLock<BTreeSet<String>> =
+    LazyLock::new(|| Preset::all().flat_map(body_secrets_of).collect());
+
+/// Returns a body without its sender's secret. `own` names the fields that hold it, and is `None` if the source was removed.
+///
+/// A removed source's secret may still be valid, but its field is unknown. This then hides the secret fields of all
+/// presets, and those of the `configured` sources.
+#[doc(hidden)]
+pub fn hide_body_secret<'b, 'n>(
+    body: &'b [u8],
+    own: Option<&[String]>,
+    configured: impl Iterator<Item = &'n String>,
+) -> Cow<'b, [u8]> {
+    if let Some(names) = own {
+        return without_secrets(body, names);
+    }
+    let names: Vec<String> = OF_PRESETS.iter().chain(configured).cloned().collect();
+    without_secrets_if_present(body, &names)
+}
+
+impl Sources {
+    /// Returns a body of a source without its sender's secret.
+    #[doc(hidden)]
+    pub fn hide_secret<'b>(&self, source: &str, body: &'b [u8]) -> Cow<'b, [u8]> {
+        let own = self.get(source).map(|source| &source.body_secrets[..]);
+        hide_body_secret(
+            body,
+            own,
+            self.iter().flat_map(|source| &source.body_secrets),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removed_source_keeps_the_bytes_of_a_body_without_a_secret() {
+        for body in [
+            "{ \"page_token\": 1 }",
+            "<feed>token</feed>",
+            "Body=your+token&b=2",
+        ] {
+            assert_eq!(
+                hide_body_secret(body.as_bytes(), None, [].iter()),
+                body.as_bytes()
+            );
+        }
+    }
+}
